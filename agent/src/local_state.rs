@@ -18,12 +18,27 @@ pub(crate) fn files(config: &RuntimeConfig, tokens: &Tokens) -> FileDefinitions 
     }
 }
 
+fn checker_settings(base: &Arc<Base>) -> checks::external::Settings {
+    let (config, base) = (base.config.load_full(), base.clone());
+    checks::external::Settings {
+        node: config.node.name.0.clone(),
+        partition: config.node.tenancy.partition().into(),
+        allowed_networks: config.external_checks.allowed_networks.clone(),
+        passing_threshold: config.external_checks.passing_threshold,
+        critical_threshold: config.external_checks.critical_threshold,
+        token: Box::new(move || {
+            let own = base.config.load().external_checks.token.clone();
+            if own.is_empty() { base.tokens.agent() } else { own }
+        }),
+    }
+}
+
 /// Loads them and keeps the catalog in step with them from now on.
 ///
 /// # Errors
 /// A definition is refused, or the data directory cannot be used.
 pub(crate) async fn start(
-    base: &Base,
+    base: &Arc<Base>,
     requests: &Requests,
     members: &Members,
     servers: &ServerList,
@@ -48,6 +63,9 @@ pub(crate) async fn start(
         seed: base.world.seed,
         tasks: base.tasks.clone(),
     };
+    if config.external_checks.enabled {
+        checks::external::start(checker_settings(base), ports.clone(), &base.metrics);
+    }
     let mut additions = servers.additions();
     let local = LocalState::start(settings, files, ports)
         .await

@@ -26,6 +26,7 @@ mod changes;
 mod directory;
 mod draft;
 mod export_resources;
+mod external;
 mod gateway_vips;
 mod kv_history;
 mod namespace_defaults;

@@ -112,6 +112,7 @@ impl Store {
             | Command::PartitionWithoutGossipSet(_)
             | Command::Peering(_)
             | Command::KvHistory(_)
+            | Command::External(_)
             | Command::ReplicateTenancies(_)
             | Command::EnableGatewayVips
             | Command::PreparedQueryRe2Set { .. } => Ok(()),

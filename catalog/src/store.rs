@@ -29,6 +29,7 @@ use entries::EntryTable;
 use export_resources::ExportTable;
 use federation::FederationTable;
 use history::History;
+use imbl::OrdMap;
 use kv::KvTable;
 use nodes::Catalog;
 use peerings::PeeringTable;
@@ -48,6 +49,8 @@ use vips::Vips;
 pub struct Store {
     index: u64,
     pub(crate) catalog: Catalog,
+    /// The index of each checker's last report, by partition. A partition stays when it loses its checkers.
+    pub(crate) checkers: OrdMap<Str, OrdMap<Str, u64>>,
     pub(crate) kv: Scoped<KvTable>,
     pub(crate) histories: PrefixMap<Arc<History>>,
     pub(crate) entries: Scoped<EntryTable>,
@@ -80,6 +83,7 @@ const _: () = {
         Store {
             index,
             catalog,
+            checkers,
             kv,
             histories,
             entries,
@@ -101,6 +105,7 @@ const _: () = {
         Box::new((
             index,
             catalog,
+            checkers,
             kv,
             histories,
             entries,

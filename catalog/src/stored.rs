@@ -19,7 +19,7 @@ use types::{
 };
 
 impl Store {
-    fn node_row(
+    pub(crate) fn node_row(
         &self,
         tenancy: &Tenancy,
         peer: &PeerName,

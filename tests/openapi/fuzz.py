@@ -35,6 +35,7 @@ NEVER_SUCCEED = {
     "agent_force_leave": "needs a failed member",
     "auth_oidc_callback": "needs an identity provider",
     "auth_oidc_url": "needs an identity provider",
+    "operator_release_external_checks": "needs a checker, which would connect to generated addresses",
     "operator_remove_peer": "needs a second server",
     "operator_transfer_leader": "needs a second server",
 }

@@ -2,6 +2,8 @@
 
 #[path = "load/changes.rs"]
 mod changes;
+#[path = "load/external.rs"]
+pub mod external;
 #[path = "load/history.rs"]
 mod history;
 
@@ -131,7 +133,7 @@ impl Application {
             let Some(agent) = world.agent(at % all.len()) else { continue };
             self.sequence += 1;
             let is_large_due = world.shape.has(Kind::SlowLinks) && self.last_large.elapsed().as_secs() >= 4;
-            match self.rng.random_range(0..26) {
+            match self.rng.random_range(0..27) {
                 _ if self.number == 0 && is_large_due => self.write_large(&agent).await,
                 0..=4 => self.write(&agent).await,
                 5..=9 => self.read(&agent).await,
@@ -147,6 +149,7 @@ impl Application {
                 20..=22 => self.read_stale(&agent).await,
                 23 | 24 => self.follow_changes(&agent).await,
                 25 => self.use_history(&agent).await,
+                26 => self.act_as_checker(&agent).await,
                 _ => self.release_lock(&agent).await,
             }
         }

@@ -161,6 +161,7 @@ impl Store {
             Command::Export(command) => self
                 .change_export(index, command, changes)
                 .map_or_else(CommandResponse::Refused, CommandResponse::Export),
+            Command::External(command) => answer(self.apply_external(ctx, command, changes)),
             Command::KvHistory(command) => self.apply_history(index, command),
             Command::Stamped { .. } => CommandResponse::Refused("only a whole log entry has a stamp".into()),
             Command::Revised(_) => CommandResponse::Refused("the command has no revised form".into()),

@@ -61,6 +61,7 @@ impl Store {
             Query::KvKeys { tenancy, prefix, separator } => {
                 self.kv.read(tenancy, |t| t.read_keys(prefix, separator))
             }
+            Query::External(query) => (QueryResult::External(self.read_external(query)), self.row_index()),
             Query::KvHistory(query) => (QueryResult::KvHistory(self.read_history(query)), self.row_index()),
             Query::ConfigEntry { tenancy, kind, name } => {
                 self.entries.read_entry(tenancy, &EntryKey::new(*kind, name))

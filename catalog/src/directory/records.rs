@@ -37,6 +37,12 @@ impl Store {
         self.queries.save(parts);
         self.federation.save(parts);
         self.peerings.save(parts);
+        for (partition, checkers) in &self.checkers {
+            parts.head(Record::Checkers {
+                partition: partition.clone(),
+                heartbeats: checkers.clone().into_iter().collect(),
+            });
+        }
         self.staging.iter().for_each(|staging| staging.save(parts));
     }
 
@@ -97,6 +103,9 @@ impl Store {
             Record::Kv(entry) => drop(self.kv.get_mut(&Scope::local(&entry.tenancy)).insert(entry)),
             Record::HistoryPrefix { tenancy, prefix, retention, horizon } => {
                 self.histories.0.insert((tenancy, prefix), Arc::new(History::new(retention, horizon)));
+            }
+            Record::Checkers { partition, heartbeats } => {
+                drop(self.checkers.insert(partition, heartbeats.into_iter().collect()))
             }
             Record::KvUndo { tenancy, undo } => {
                 self.history_of(&tenancy, &undo.key)

@@ -53,6 +53,7 @@ impl Record {
             Self::ExportResources { .. } => "ExportResources",
             Self::HistoryPrefix { .. } => "KVSHistoryPrefix",
             Self::KvUndo { .. } => "KVSVersion",
+            Self::Checkers { .. } => "ExternalCheckers",
             // Indexes of tables and names, and what frames the rest.
             Self::Start { .. }
             | Self::NodeTable { .. }
@@ -257,6 +258,10 @@ pub(crate) enum Record {
     KvUndo {
         tenancy: Tenancy,
         undo: Arc<Undo>,
+    },
+    Checkers {
+        partition: Str,
+        heartbeats: Vec<(Str, u64)>,
     },
 }
 

@@ -60,7 +60,7 @@ pub(super) fn released_format(record: &Record) -> u8 {
         | Record::Peering(_)
         | Record::ReplicatedTenancy(..) => 3,
         Record::ExportResources { .. } => 4,
-        Record::HistoryPrefix { .. } | Record::KvUndo { .. } => 5,
+        Record::HistoryPrefix { .. } | Record::KvUndo { .. } | Record::Checkers { .. } => 5,
         Record::Start { .. }
         | Record::NodeTable { .. }
         | Record::ServiceTable { .. }
@@ -127,9 +127,9 @@ fn name(record: &Record) -> Option<String> {
         Record::Partition(row) => row.name.to_string(),
         Record::Namespace(row) => format!("{}/{}", row.partition, row.name),
         Record::ReplicatedTenancy(partition, name) => format!("{partition}/{name}"),
-        Record::PartitionWithoutGossip(partition) | Record::ExportResources { partition, .. } => {
-            partition.to_string()
-        }
+        Record::PartitionWithoutGossip(partition)
+        | Record::ExportResources { partition, .. }
+        | Record::Checkers { partition, .. } => partition.to_string(),
         Record::HistoryPrefix { tenancy, prefix, .. } => within(tenancy, prefix),
         Record::AclToken(row) => within(&row.tenancy, &row.accessor),
         Record::AclPolicy(row) => within(&row.tenancy, &row.name),

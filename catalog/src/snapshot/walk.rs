@@ -44,6 +44,7 @@ impl Seen<'_> {
             | Record::Kv(_)
             | Record::HistoryPrefix { .. }
             | Record::KvUndo { .. }
+            | Record::Checkers { .. }
             | Record::Tombstone { .. }
             | Record::Autopilot(_)
             | Record::End { .. }

@@ -67,6 +67,7 @@ pub(super) fn adds_data(command: &Command, state: &Store) -> bool {
         | Command::SessionDestroy { .. }
         | Command::ExpireKeys { .. }
         | Command::KvHistory(_)
+        | Command::External(_)
         | Command::RestoreCommit { .. }
         | Command::RestoreAbort
         | Command::PartitionDelete { .. }

@@ -19,6 +19,7 @@ mod conformance_go;
 mod core;
 mod deployments;
 mod differential;
+mod external_checks;
 mod far_servers;
 mod federation;
 mod files;

@@ -98,6 +98,11 @@ fn kv_history() -> Result<()> {
 }
 
 #[test]
+fn external_services() -> Result<()> {
+    follow("how-to/external-services.md")
+}
+
+#[test]
 fn federation() -> Result<()> {
     follow("how-to/federation.md")
 }

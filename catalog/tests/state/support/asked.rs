@@ -12,7 +12,7 @@ use types::{
 };
 
 /// What never waits, and so is told nothing.
-const READS_ONCE: [&str; 3] = ["Txn", "Execute", "KvHistory"];
+const READS_ONCE: [&str; 4] = ["Txn", "Execute", "KvHistory", "External"];
 
 /// Every query over the universe of names.
 pub fn queries() -> Vec<Query> {

@@ -15,6 +15,7 @@ use crate::{
     coordinate::CoordinateRow,
     entry::{ConfigEntry, EntryKey, EntryKind},
     export_resource::{ExportCommand, ExportOutcome},
+    external::{self, ExternalCommand, ExternalOp},
     format::{FIRST, REVISED, of_snapshot},
     kv_history::{self, HistoryCommand, Stamp},
     names::{CheckId, DatacenterName, NodeName, PeerName, ServiceId, ServiceName, Str, Tenancy},
@@ -420,6 +421,8 @@ pub enum Command {
         #[serde(deserialize_with = "crate::codec::nested")]
         command: Box<Self>,
     },
+    /// Changes external checks or their checkers.
+    External(Box<ExternalCommand>),
 }
 
 /// The difference between the partitions and namespaces of the primary datacenter and the local ones.
@@ -542,6 +545,10 @@ impl Command {
                 own(kv_history::FORMAT)
             }
             Self::KvHistory(_) => local(kv_history::FORMAT),
+            Self::External(command) => match command.op {
+                ExternalOp::Report { .. } | ExternalOp::Release => local(external::FORMAT),
+                ExternalOp::Expire { .. } | ExternalOp::FailUnchecked => own(external::FORMAT),
+            },
             Self::EnableGatewayVips | Self::ReplicateTenancies(_) => own(3),
             Self::Peering(_) => own(peering::FORMAT),
             Self::Acl(command) => Facts { writer: command.writer(), global: command.is_global(), format: 2 },

@@ -17,6 +17,7 @@ pub mod entry;
 pub mod error;
 pub mod event;
 pub mod export_resource;
+pub mod external;
 pub mod format;
 pub mod hash;
 pub mod kv_history;

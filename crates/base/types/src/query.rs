@@ -8,6 +8,7 @@ use crate::{
     coordinate::CoordinateRow,
     entry::{ConfigEntry, EntryKind, ServiceRef},
     export_resource::StoredExports,
+    external::{ExternalQuery, ExternalRows},
     kv_history::{HistoryQuery, HistoryRows},
     names::{DatacenterName, NodeName, PeerName, SecretToken, ServiceName, Str, Tenancy},
     peering::{PeeringQuery, PeeringRows},
@@ -368,6 +369,8 @@ pub enum Query {
     Changes(Box<ChangesQuery>),
     /// Earlier versions of keys. Needs format 5, and has no fallback.
     KvHistory(HistoryQuery),
+    /// External checks and their checkers. Needs format 5, and has no fallback.
+    External(ExternalQuery),
 }
 
 /// A service lookup in a sameness group.
@@ -646,6 +649,7 @@ pub enum QueryResult {
     ExportResources(StoredExports),
     Changes(Box<Changes>),
     KvHistory(HistoryRows),
+    External(ExternalRows),
 }
 
 /// A check that does not pass.

@@ -3,6 +3,7 @@
 //! Each submodule implements one duty; `run.rs` schedules them.
 
 mod autopilot;
+pub(crate) mod checkers;
 mod establish;
 pub(crate) mod history;
 mod reconcile;

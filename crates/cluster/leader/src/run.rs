@@ -4,6 +4,7 @@ use crate::{
     config::LeaderConfig,
     duties::{
         Duties, Halt,
+        checkers::{CHECKERS_INTERVAL, Silence},
         history::HISTORY_INTERVAL,
         tokens::TOKENS_INTERVAL,
         tombstones::{IndexAges, TOMBSTONE_SAMPLES},
@@ -169,6 +170,8 @@ impl<R: RngCore> Duties<'_, R> {
         let mut tombstones = tick(self.config.tombstone_ttl / TOMBSTONE_SAMPLES);
         let mut tokens = tick(TOKENS_INTERVAL);
         let mut history = tick(HISTORY_INTERVAL);
+        let mut checkers = tick(CHECKERS_INTERVAL);
+        let mut silence = Silence::default();
         let mut open = true;
         loop {
             // The branch futures only wait, so they are safe to cancel; the chosen handler runs to completion.
@@ -181,6 +184,7 @@ impl<R: RngCore> Duties<'_, R> {
                 _ = full.tick() => self.full_pass().await,
                 _ = tombstones.tick() => self.reap_tombstones().await,
                 _ = history.tick() => self.expire_history().await,
+                _ = checkers.tick() => self.expire_checkers(&mut silence).await,
                 _ = tokens.tick(), if self.config.access => self.reap_tokens().await,
             };
             match outcome {

@@ -8,6 +8,7 @@
 //! Start with [`LocalState`]; `sync` is the anti-entropy loop, `runner` the life of one check, `probe` one look at a target.
 
 mod config;
+pub mod external;
 mod files;
 mod inner;
 mod persistence;

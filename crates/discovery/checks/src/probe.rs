@@ -15,7 +15,7 @@ pub(crate) use outcome::Outcome;
 use crate::{Environment, LocalConfig};
 use arc_swap::ArcSwap;
 use local::ProbeKind;
-use outbound::{Client, TlsOptions, dial::Dialer};
+use outbound::{AllowList, Client, TlsOptions, dial::Dialer};
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::Semaphore, time::timeout};
 use types::definition::CheckDefinition;
@@ -45,6 +45,15 @@ impl Prober {
             environment,
             running: Semaphore::new(RUNNING_MAX),
         }
+    }
+
+    /// A prober for targets that the catalog names, with a budget of its own.
+    pub(crate) fn confined(environment: Environment, allowed: AllowList, running_max: usize) -> Self {
+        let shared = Shared {
+            client: Dialer::confined(&environment, allowed).into(),
+            docker: docker::Engine::new(environment.docker_host()),
+        };
+        Self { shared: ArcSwap::from_pointee(shared), environment, running: Semaphore::new(running_max) }
     }
 
     /// A reload: authorities that the host has learned to trust since then count from now on.

@@ -13,6 +13,7 @@ mod duration;
 mod error;
 mod excerpt;
 mod expose;
+pub mod external;
 mod hash;
 mod health;
 mod index;

@@ -112,6 +112,23 @@ operations:
       global: flag | Counts every datacenter.
     responses:
       "200": UsageReport | The counts.
+  GET /v1/operator/external-checks:
+    id: operator_external_checks
+    summary: List the agents that run the checks of external nodes
+    about: Not in Consul.
+    acl: operator:read
+    scope: [dc]
+    with: [consistency]
+    responses:
+      "200": CheckedPartition[] | The partitions that have or had such agents.
+  DELETE /v1/operator/external-checks:
+    id: operator_release_external_checks
+    summary: Stop failing the external checks of a partition that no agent runs
+    about: An agent that still runs them undoes this with its next heartbeat. Not in Consul.
+    acl: operator:write
+    scope: [dc, partition]
+    responses:
+      "200": boolean | Always true.
   GET /v1/operator/federation:
     id: operator_federation
     summary: Read how a server sees the other datacenters
@@ -322,3 +339,13 @@ objects:
       Kind!: string | Kind of object.
       Count!: integer | How many there are.
       Names!: string[] | Some of their names.
+  CheckedPartition:
+    about: A partition whose external checks are run by agents.
+    fields:
+      Partition!: string | Its name.
+      Checkers!: Checker[] | Those agents. Without any, the checks turn critical.
+  Checker:
+    about: An agent that runs external checks.
+    fields:
+      Node!: string | Its node name.
+      Checks!: uint64 | The number of checks in its share.

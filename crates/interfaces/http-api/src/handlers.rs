@@ -21,6 +21,7 @@ mod coordinate;
 mod event;
 mod explain;
 mod exports;
+mod external_checks;
 mod federation;
 mod format;
 mod health;
@@ -295,6 +296,7 @@ pub(crate) const TABLE: &[Route] = routes! {
         Put THERE wait(operator::set_autopilot);
     OPERATOR  "/v1/operator/autopilot/health" => Get THERE wait(operator::autopilot_health);
     OPERATOR  "/v1/operator/autopilot/state" => Get THERE wait(operator::autopilot_state);
+    OPERATOR  "/v1/operator/external-checks" => Get THERE wait(external_checks::list), Delete THERE wait(external_checks::release);
     OPERATOR  "/v1/operator/federation" => Get THERE wait(federation::view);
     OPERATOR  "/v1/operator/format" => Get THERE wait(format::report);
     OPERATOR  "/v1/operator/usage" => Get THERE wait(usage::usage);

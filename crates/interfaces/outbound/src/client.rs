@@ -162,7 +162,7 @@ async fn round_trip(
         let target = if proxy.is_some() { hop.target.absolute() } else { hop.target.path() };
         *request.uri_mut() = uri(target)?;
         let stream = match proxy {
-            None => dial::tcp(&host, port).await?,
+            None => dialer.tcp(&host, port).await?,
             Some(proxy) => {
                 if let Some(value) = &proxy.authorization {
                     request.headers_mut().insert(header::PROXY_AUTHORIZATION, value.clone());

@@ -1,6 +1,7 @@
 //! Opens TCP and TLS connections, directly or through an HTTP proxy.
 
 use crate::{
+    allow_list::{AllowList, NOT_ALLOWED},
     environment::Environment,
     proxy::{Proxies, Proxy},
     request::TlsOptions,
@@ -37,6 +38,7 @@ fn split(target: &str) -> Option<(&str, u16)> {
 pub struct Dialer {
     tls: TlsSettings,
     pub(crate) proxies: Proxies,
+    allowed: Option<AllowList>,
 }
 
 impl Dialer {
@@ -45,7 +47,25 @@ impl Dialer {
         Self {
             tls: TlsSettings::new(agent_tls, environment.authorities.clone()),
             proxies: environment.proxies.clone(),
+            allowed: None,
         }
+    }
+
+    /// Connects only to allowed addresses. It shows no client certificate, and uses no proxy, which would resolve names itself.
+    pub fn confined(environment: &Environment, allowed: AllowList) -> Self {
+        Self { proxies: Proxies::default(), allowed: Some(allowed), ..Self::new(environment, None) }
+    }
+
+    /// Every connection starts here. A name is resolved once, so the addresses that were checked are those that are used.
+    pub(crate) async fn tcp(&self, host: &str, port: u16) -> Result<Stream, String> {
+        let mut addresses = resolve(host, port).await?;
+        if let (Some(allowed), Some(&first)) = (&self.allowed, addresses.first()) {
+            addresses.retain(|address| allowed.allows(address.ip()));
+            if addresses.is_empty() {
+                return Err(format!("dial tcp {first}: {NOT_ALLOWED}"));
+            }
+        }
+        connect_any(host, addresses).await
     }
 
     /// Connects directly to `host:port`, with TLS if ALPN `protocols` are given.
@@ -59,7 +79,7 @@ impl Dialer {
         protocols: Option<&[&[u8]]>,
     ) -> Result<Stream, String> {
         let (host, port) = host_port("tcp", target)?;
-        let stream = tcp(host, port).await?;
+        let stream = self.tcp(host, port).await?;
         match protocols {
             None => Ok(stream),
             Some(protocols) => Ok(self.handshake(stream, host, tls, protocols).await?.0),
@@ -88,7 +108,7 @@ impl Dialer {
     /// The proxy setting is invalid, or the connection fails.
     pub async fn connect_proxied(&self, host: &str, port: u16) -> Result<Stream, String> {
         match self.proxies.choose(true, host, port)? {
-            None => tcp(host, port).await,
+            None => self.tcp(host, port).await,
             Some(proxy) => self.tunnel(proxy, host, port).await,
         }
     }
@@ -97,7 +117,7 @@ impl Dialer {
     pub(crate) async fn connect_to_proxy(&self, proxy: &Proxy) -> Result<Stream, String> {
         let failed = |e: String| format!("proxyconnect tcp: {e}");
         let (host, port) = proxy.target.host_port();
-        let stream = tcp(&host, port).await.map_err(failed)?;
+        let stream = self.tcp(&host, port).await.map_err(failed)?;
         if !proxy.target.secure() {
             return Ok(stream);
         }
@@ -144,10 +164,17 @@ pub fn host_port<'a>(network: &str, target: &'a str) -> Result<(&'a str, u16), S
 /// # Errors
 /// The name does not resolve, or no address accepts the connection.
 pub async fn tcp(host: &str, port: u16) -> Result<Stream, String> {
-    let found =
-        lookup_host((host, port)).await.map_err(|_e| format!("dial tcp: lookup {host}: no such host"))?;
+    connect_any(host, resolve(host, port).await?).await
+}
+
+async fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
+    let found = lookup_host((host, port)).await;
+    found.map(Iterator::collect).map_err(|_e| format!("dial tcp: lookup {host}: no such host"))
+}
+
+async fn connect_any(host: &str, addresses: Vec<SocketAddr>) -> Result<Stream, String> {
     // An address that drops packets must not use up the whole timeout.
-    let mut waiting = found.collect::<Vec<_>>().into_iter();
+    let mut waiting = addresses.into_iter();
     let mut open = JoinSet::new();
     let mut failure = None;
     loop {

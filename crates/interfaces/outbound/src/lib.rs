@@ -6,6 +6,7 @@
 //! redacted. [`dial`] and [`wire`] are the lower layers, for protocols other than plain HTTP.
 
 mod address;
+mod allow_list;
 mod client;
 pub mod dial;
 mod environment;
@@ -17,6 +18,7 @@ mod tls;
 pub mod wire;
 
 pub use address::redact_url;
+pub use allow_list::{AllowList, NOT_ALLOWED};
 pub use client::{Client, Response, ResponseTail};
 pub use environment::{Environment, NoCertificate};
 pub use request::{Request, TlsOptions, USER_AGENT};

@@ -22,6 +22,7 @@ use types::{
     PeerName, RequestError, Str, Tenancy,
     command::{Command, EntryChange},
     entry::EntryKind,
+    external::{ExternalOp, ExternalQuery},
     peering::{PeeringQuery, PeeringRows},
     prepared::PreparedQuery,
     query::{ChainParts, IntentionsAbout, Query, QueryResult, ServiceLookup},
@@ -47,6 +48,8 @@ pub enum Need {
     OrProxy(Permission),
     /// To read the services that this partition imports.
     Imports(Str),
+    /// To run the external checks of this partition: `node:write` on every node, and `service:read` on every service.
+    Checker(Str),
     /// To be a server of this datacenter.
     Server,
 }
@@ -82,6 +85,8 @@ pub fn need(query: &Query, lists_keys: bool) -> Need {
         | Query::FederationStates
         | Query::FederationState { .. }
         | Query::AllConfigEntries => operator(Read),
+        Query::External(ExternalQuery::Partitions { .. }) => operator(Read),
+        Query::External(ExternalQuery::Assigned { partition, .. }) => Need::Checker(partition.clone()),
         Query::CaConfig => operator(Write),
         Query::ExportResources { partition } => need(&Query::exported_services(partition), lists_keys),
         Query::ConfigEntry { tenancy, kind, name } => match entry_permission(*kind, tenancy, name) {
@@ -199,6 +204,22 @@ impl Need {
             Self::OrProxy(one) if caller.rights.writes_a_service(one.tenancy.partition()) => Ok(()),
             Self::Anywhere(one) | Self::OrProxy(one) => caller.require(one),
             Self::Imports(partition) if caller.rights.reads_imports(Resource::Service, partition) => Ok(()),
+            Self::Checker(partition) => {
+                let home = Tenancy::new(partition, "");
+                let lacks =
+                    |resource, level| Err(caller.denied(&Permission::named(resource, level, &home, "")));
+                if !caller.rights.allows_prefix(Resource::Node, Level::Write, &home, "") {
+                    lacks(Resource::Node, Level::Write)
+                } else if !caller.rights.allows_in_all_namespaces(
+                    Resource::Service,
+                    Level::Read,
+                    home.partition(),
+                ) {
+                    lacks(Resource::Service, Level::Read)
+                } else {
+                    Ok(())
+                }
+            }
             Self::Server if caller.rights.allows_everything() => Ok(()),
             Self::Imports(_) | Self::Server => Err(denied()),
         }
@@ -357,6 +378,7 @@ pub(crate) fn keep(
         )
         | QueryResult::Tenancies { .. }
         | QueryResult::ExportResources(_)
+        | QueryResult::External(_)
         | QueryResult::Services(_)
         | QueryResult::Kv(_)
         | QueryResult::KvKeys(_)
@@ -430,6 +452,11 @@ pub fn check(store: &Store, caller: &Caller, command: &Command) -> Result<(), Re
         Command::Deregister(request) => deregister(store, caller, request)?,
         Command::Kv { tenancy, op } => kv(caller, tenancy, op)?,
         Command::KvHistory(command) => kv_prefixes::change_history(caller, command)?,
+        Command::External(command) => match command.op {
+            ExternalOp::Report { .. } => Need::Checker(command.partition.clone()).check(caller)?,
+            ExternalOp::Release => operator()?,
+            ExternalOp::Expire { .. } | ExternalOp::FailUnchecked => return Err(denied().into()),
+        },
         Command::AutopilotSet { .. } => operator()?,
         Command::Batch(commands) => batch(store, caller, commands)?,
         Command::ConfigEntrySet { entry, .. } => set_entry(store, caller, entry)?,

@@ -9,6 +9,7 @@ mod auto_config;
 mod config_entry;
 mod env;
 mod error;
+mod external_checks;
 mod groups;
 mod limits;
 mod names;

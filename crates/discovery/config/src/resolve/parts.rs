@@ -1,8 +1,8 @@
 //! The order in which a configuration is put together and checked; whoever meets two mistakes sees the same one first.
 
 use super::{
-    ConfigError, Env, Reader, addresses, audit, auto_config, config_entry, groups, limits, names, rules,
-    services, slips, tls, tolerated, ui,
+    ConfigError, Env, Reader, addresses, audit, auto_config, config_entry, external_checks, groups, limits,
+    names, rules, services, slips, tls, tolerated, ui,
 };
 use crate::settings::{AutoEncryptSettings, RuntimeConfig};
 use std::path::PathBuf;
@@ -46,6 +46,7 @@ pub(super) fn config(r: &Reader<'_>, env: &Env<'_>, dev: bool) -> Result<Runtime
         telemetry: groups::telemetry(r),
         log: groups::log(r),
         audit: audit::sinks(r),
+        external_checks: external_checks::read(r),
         process: groups::process(r, server),
         services: services::services(r),
         checks: services::checks(r),

@@ -211,6 +211,14 @@ pub(super) const DNS_CONFIG: &[Field] = &[
     key("use_cache", Bool),
 ];
 
+pub(super) const EXTERNAL_CHECKS: &[Field] = &[
+    key("allowed_networks", TextList),
+    key("critical_threshold", Int),
+    key("enabled", Bool),
+    key("passing_threshold", Int),
+    with("token", Text, Reload),
+];
+
 pub(super) const GOSSIP: &[Field] = &[
     key("gossip_interval", Duration),
     key("gossip_nodes", Int),

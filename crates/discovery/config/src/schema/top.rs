@@ -61,6 +61,7 @@ pub static TOP: &[Field] = &[
     key("encrypt_verify_incoming", Bool),
     key("encrypt_verify_outgoing", Bool),
     key("experiments", TextList),
+    key("external_checks", Stanza(EXTERNAL_CHECKS)),
     key("gossip_lan", Stanza(GOSSIP)),
     key("gossip_wan", Stanza(GOSSIP)),
     key("http_config", Stanza(HTTP_CONFIG)),

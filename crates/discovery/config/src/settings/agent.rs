@@ -1,7 +1,7 @@
 //! The node itself, its checks, tokens, logs and metrics.
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
-use types::{DatacenterName, NodeName, SecretToken, Str, Tenancy, record::Locality};
+use types::{DatacenterName, NodeName, SecretToken, Str, Tenancy, net::Cidr, record::Locality};
 
 /// Name, id, metadata and place of this node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -145,6 +145,21 @@ pub struct LogSettings {
     pub syslog: bool,
     /// Syslog facility.
     pub syslog_facility: Str,
+}
+
+/// `external_checks`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ExternalCheckSettings {
+    /// This agent runs a share of them.
+    pub enabled: bool,
+    /// Where probes may connect.
+    pub allowed_networks: Vec<Cidr>,
+    /// Additional successes before a check passes.
+    pub passing_threshold: u32,
+    /// Additional failures before it fails.
+    pub critical_threshold: u32,
+    /// Empty for the agent token.
+    pub token: SecretToken,
 }
 
 /// A place for the audit log (`audit.sink`).

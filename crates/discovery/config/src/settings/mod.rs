@@ -11,8 +11,8 @@ mod raft;
 mod tls;
 
 pub use agent::{
-    AclSettings, AclTokens, AuditSink, CheckSettings, LogSettings, NodeSettings, ProcessSettings,
-    TelemetrySettings, WatchDefinition,
+    AclSettings, AclTokens, AuditSink, CheckSettings, ExternalCheckSettings, LogSettings, NodeSettings,
+    ProcessSettings, TelemetrySettings, WatchDefinition,
 };
 pub(crate) use gossip::redacted;
 pub use gossip::{GossipSettings, GossipTiming, JoinSettings};
@@ -87,6 +87,8 @@ pub struct RuntimeConfig {
     pub log: LogSettings,
     /// Places for the audit log; none when it is off.
     pub audit: Vec<AuditSink>,
+    /// Checks of nodes without an agent.
+    pub external_checks: ExternalCheckSettings,
     /// Signals, leaving, pid file and the like.
     pub process: ProcessSettings,
     /// Services of the files, in order.

@@ -3,11 +3,14 @@
 use crate::{
     context::Ctx,
     error::HttpError,
+    options::{Family, query_options},
     port::PortError,
     reply::{MetaHeaders, Reply},
 };
+use api::encode::{Array, Object};
 use types::{
-    Str,
+    RequestError, Str,
+    command::{Command, CommandResponse},
     query::{Query, QueryMeta, QueryOptions, QueryResponse},
 };
 
@@ -29,7 +32,7 @@ pub(super) fn filter<T: filter::Selectable>(ctx: &Ctx<'_>) -> Result<Option<filt
         "" => Ok(None),
         expression => filter::Filter::compile(expression)
             .map(Some)
-            .map_err(|e| HttpError::from(types::RequestError::Filter(Str::from(e.to_string())))),
+            .map_err(|e| HttpError::from(RequestError::Filter(Str::from(e.to_string())))),
     }
 }
 
@@ -58,4 +61,41 @@ pub(super) async fn ask(
     options: &QueryOptions,
 ) -> Result<QueryResponse, HttpError> {
     Ok(ctx.server.query.query(query, options.clone()).await?)
+}
+
+/// Runs a query of format 5 that never blocks.
+pub(super) async fn read_once(
+    ctx: &Ctx<'_>,
+    query: Query,
+) -> Result<(QueryResponse, QueryOptions), HttpError> {
+    let options = QueryOptions { min_index: 0, ..query_options(ctx, Family::Other)? };
+    match ctx.server.query.query(query, options.clone()).await {
+        Ok(response) => Ok((response, options)),
+        Err(RequestError::Malformed(_)) => {
+            Err(HttpError::internal("This request needs servers of version 0.3.0 or later"))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Submits a change of settings. A refusal has the status 400.
+pub(super) async fn configure(ctx: &Ctx<'_>, command: Command) -> Result<CommandResponse, HttpError> {
+    match ctx.server.submit.submit(ctx.datacenter().as_deref(), &ctx.token(), command).await {
+        Ok((_, response)) => Ok(response),
+        Err(RequestError::Refused(text)) => Err(HttpError::bad_request(text.to_string())),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// A list of JSON objects.
+pub(super) fn objects<T>(rows: &[T], fields: fn(&mut Object<'_>, &T)) -> Vec<u8> {
+    let mut out = Vec::new();
+    let mut list = Array::open(&mut out);
+    for row in rows {
+        let mut object = Object::open(list.item());
+        fields(&mut object, row);
+        object.close();
+    }
+    list.close();
+    out
 }

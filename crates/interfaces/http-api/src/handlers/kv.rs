@@ -148,30 +148,6 @@ pub(super) fn raw(value: Bytes) -> Reply {
         .with("content-security-policy", "sandbox")
 }
 
-/// Reads about prefixes, without blocking. Servers before 0.3.0 cannot decode such a query.
-pub(super) async fn read_once(
-    ctx: &Ctx<'_>,
-    query: Query,
-) -> Result<(QueryResponse, QueryOptions), HttpError> {
-    let options = QueryOptions { min_index: 0, ..options(ctx)? };
-    match ctx.server.query.query(query, options.clone()).await {
-        Ok(response) => Ok((response, options)),
-        Err(RequestError::Malformed(_)) => {
-            Err(HttpError::internal("This request needs servers of version 0.3.0 or later"))
-        }
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// Changes the settings of a prefix.
-pub(super) async fn configure(ctx: &Ctx<'_>, command: Command) -> Result<CommandResponse, HttpError> {
-    match ctx.server.submit.submit(ctx.datacenter().as_deref(), &ctx.token(), command).await {
-        Ok((_, response)) => Ok(response),
-        Err(RequestError::Refused(text)) => Err(HttpError::bad_request(text.to_string())),
-        Err(error) => Err(error.into()),
-    }
-}
-
 pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {
     let mut out = Vec::new();
     match &response.result {

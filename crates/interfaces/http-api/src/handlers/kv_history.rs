@@ -1,13 +1,13 @@
 //! `/v1/kv-history/*`: earlier versions of keys. Not in Consul.
 
 use super::{
-    common::{unexpected, with_meta},
+    common::{configure, objects, read_once, unexpected, with_meta},
     kv::{self, NO_KEY},
 };
 use crate::{context::Ctx, error::HttpError, read::missing, reply::Reply};
 use api::{
     decode::quote,
-    encode::{self, Array, Object},
+    encode::{self, Object},
 };
 use bytes::Bytes;
 use http::StatusCode;
@@ -136,7 +136,7 @@ async fn read(
     ctx: &Ctx<'_>,
     query: HistoryQuery,
 ) -> Result<(HistoryRows, impl FnOnce(Vec<u8>) -> Reply + use<>), HttpError> {
-    let (response, options) = kv::read_once(ctx, Query::KvHistory(query.clone())).await?;
+    let (response, options) = read_once(ctx, Query::KvHistory(query.clone())).await?;
     let (QueryResult::KvHistory(rows), meta) = (response.result, response.meta) else {
         return Err(unexpected());
     };
@@ -163,23 +163,10 @@ async fn entry_at(ctx: &Ctx<'_>, at: u64) -> Result<Option<Arc<KvEntry>>, HttpEr
 }
 
 async fn write(ctx: &Ctx<'_>, command: HistoryCommand) -> Result<Reply, HttpError> {
-    Ok(match kv::configure(ctx, Command::KvHistory(Box::new(command))).await? {
+    Ok(match configure(ctx, Command::KvHistory(Box::new(command))).await? {
         CommandResponse::Number(purged) => Reply::json(format!(r#"{{"Purged":{purged}}}"#).into_bytes()),
         _ => Reply::bool(true),
     })
-}
-
-/// A list of JSON objects.
-pub(super) fn objects<T>(rows: &[T], fields: fn(&mut Object<'_>, &T)) -> Vec<u8> {
-    let mut out = Vec::new();
-    let mut list = Array::open(&mut out);
-    for row in rows {
-        let mut object = Object::open(list.item());
-        fields(&mut object, row);
-        object.close();
-    }
-    list.close();
-    out
 }
 
 fn prefix_fields(object: &mut Object<'_>, row: &HistoryPrefix) {

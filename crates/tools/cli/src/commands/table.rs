@@ -302,6 +302,7 @@ pub(crate) static ALL: &[Entry] = &[
     C(&operator::autopilot::SET),
     C(&operator::autopilot::STATE),
     C(&operator::federation::FEDERATION),
+    C(&operator::external_checks::COMMAND),
     C(&operator::format::COMMAND),
     group(
         "operator raft",

@@ -1,0 +1,116 @@
+//! Health checks of external nodes, which have no agent. Agents that opt in, the *checkers*, share them within a partition.
+
+use crate::{CheckId, NodeName, Str, record::HealthCheck};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The format of everything in this module.
+pub const FORMAT: u8 = 5;
+/// Results in one [`ExternalOp::Report`].
+pub const RESULTS_MAX: usize = 256;
+
+/// Changes the checkers or the external checks of a partition.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct ExternalCommand {
+    /// The partition.
+    pub partition: Str,
+    /// The change.
+    pub op: ExternalOp,
+}
+
+/// See [`ExternalCommand`].
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub enum ExternalOp {
+    /// A checker's heartbeat, with the results that differ from the catalog.
+    Report {
+        /// Its node name.
+        checker: Str,
+        /// Each applies on its own.
+        results: Vec<CheckResult>,
+    },
+    /// Removes a silent checker, unless it has reported again.
+    Expire {
+        /// Its node name.
+        checker: Str,
+        /// [`Checker::heartbeat`].
+        heartbeat: u64,
+    },
+    /// If the partition has lost all its checkers, turns a batch of its external checks critical.
+    FailUnchecked,
+    /// Forgets that the partition had checkers, so that its external checks are left alone.
+    Release,
+}
+
+/// What a checker found.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct CheckResult {
+    /// The check's namespace.
+    pub namespace: Str,
+    /// Its node.
+    pub node: NodeName,
+    /// Its ID.
+    pub check_id: CheckId,
+    /// Its modify index. The result is ignored if the check has changed since.
+    pub index: u64,
+    /// The new status.
+    pub status: Str,
+    /// The new output.
+    pub output: Str,
+    /// It has been critical for its `DeregisterCriticalServiceAfter`.
+    pub deregisters: bool,
+}
+
+/// Reads about external checks. These queries never block.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub enum ExternalQuery {
+    /// The partitions that have or had checkers.
+    Partitions {
+        /// Whether to fill in [`Checker::checks`], which visits every node.
+        count_checks: bool,
+    },
+    /// The checks that one checker runs.
+    Assigned {
+        /// Its partition.
+        partition: Str,
+        /// Its node name.
+        checker: Str,
+        /// The digest of those that it has.
+        known: Option<u64>,
+    },
+}
+
+/// The result of an [`ExternalQuery`].
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub enum ExternalRows {
+    /// By name.
+    Partitions(Vec<CheckedPartition>),
+    /// A checker's share.
+    Assigned {
+        /// Changes with any of the checks.
+        digest: u64,
+        /// `None` if the checker has them.
+        checks: Option<Vec<Arc<HealthCheck>>>,
+    },
+}
+
+/// A partition whose external checks are run by agents.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct CheckedPartition {
+    /// Its name.
+    pub partition: Str,
+    /// By name.
+    pub checkers: Vec<Checker>,
+    /// Whether it has no checker, and an external check that is not critical.
+    pub has_stale_results: bool,
+}
+
+/// An agent that runs external checks.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Checker {
+    /// Its node name.
+    pub name: Str,
+    /// The index of its last report.
+    pub heartbeat: u64,
+    /// The number of checks in its share.
+    pub checks: u64,
+}

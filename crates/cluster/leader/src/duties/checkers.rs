@@ -1,0 +1,73 @@
+//! Removes silent checkers of external nodes, and fails the checks that no checker is left for.
+
+use super::{Duties, Halt};
+use std::{collections::BTreeMap, time::Duration};
+use tokio::time::Instant;
+use types::{
+    Str,
+    command::Command,
+    external::{CheckedPartition, ExternalCommand, ExternalOp, ExternalQuery, ExternalRows},
+    query::{Query, QueryResult},
+};
+
+pub(crate) const CHECKERS_INTERVAL: Duration = Duration::from_secs(1);
+/// Four heartbeats.
+const CHECKER_TIMEOUT: Duration = Duration::from_secs(12);
+/// Further time for the only checker to restart.
+const UNCHECKED_TIMEOUT: Duration = Duration::from_secs(18);
+
+/// A partition, with a checker and its heartbeat or without any checker.
+type Observation = (Str, Option<(Str, u64)>);
+
+/// Since when this leader has seen each heartbeat unchanged, and each partition without checkers.
+#[derive(Default)]
+pub(crate) struct Silence(BTreeMap<Observation, Instant>);
+
+impl Silence {
+    fn due(&mut self, partitions: Vec<CheckedPartition>, now: Instant) -> Vec<ExternalCommand> {
+        let earlier = std::mem::take(&mut self.0);
+        let mut age = |seen: Observation| {
+            let since = earlier.get(&seen).copied().unwrap_or(now);
+            self.0.insert(seen, since);
+            now - since
+        };
+        let mut due = Vec::new();
+        for CheckedPartition { partition, checkers, has_stale_results } in partitions {
+            let command = |op| ExternalCommand { partition: partition.clone(), op };
+            if checkers.is_empty() && age((partition.clone(), None)) >= UNCHECKED_TIMEOUT && has_stale_results
+            {
+                due.push(command(ExternalOp::FailUnchecked));
+            }
+            for checker in checkers {
+                if age((partition.clone(), Some((checker.name.clone(), checker.heartbeat))))
+                    >= CHECKER_TIMEOUT
+                {
+                    due.push(command(ExternalOp::Expire {
+                        checker: checker.name,
+                        heartbeat: checker.heartbeat,
+                    }));
+                }
+            }
+        }
+        due
+    }
+}
+
+impl<R> Duties<'_, R> {
+    pub(crate) async fn expire_checkers(&mut self, silence: &mut Silence) -> Result<(), Halt> {
+        let query = Query::External(ExternalQuery::Partitions { count_checks: false });
+        let QueryResult::External(ExternalRows::Partitions(partitions)) = self.read(query).await? else {
+            return Ok(());
+        };
+        for command in silence.due(partitions, Instant::now()) {
+            let partition = &command.partition;
+            if let ExternalOp::Expire { checker, .. } = &command.op {
+                tracing::warn!(%partition, %checker, "an agent has stopped running external checks");
+            } else {
+                tracing::error!(%partition, "no agent runs external checks, marking them critical");
+            }
+            self.write(Command::External(Box::new(command))).await?;
+        }
+        Ok(())
+    }
+}

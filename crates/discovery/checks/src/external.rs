@@ -1,0 +1,240 @@
+//! Runs this agent's share of the checks of external nodes.
+//!
+//! Every second it asks the servers for its share, and reports the results that differ from the catalog. A report is also the
+//! heartbeat, so a checker that cannot read its share or write results loses it.
+
+use crate::{CHECK_OUTPUT_MAX_SIZE_DEFAULT, Ports, probe::Prober};
+use local::{
+    ProbeKind,
+    external::{ExternalCheck, FlapThresholds, Observation, probe_of},
+};
+use outbound::{AllowList, NOT_ALLOWED};
+use parking_lot::Mutex;
+use rand::Rng as _;
+use rand_chacha::ChaCha8Rng;
+use runtime::Shutdown;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use telemetry::{Counter, Gauge, Metrics};
+use tokio::time::{Instant, sleep, timeout};
+use types::{
+    CheckId, NodeName, RequestError, SecretToken, Str, Tenancy,
+    command::Command,
+    definition::CheckDefinition,
+    external::{CheckResult, ExternalCommand, ExternalOp, ExternalQuery, ExternalRows, RESULTS_MAX},
+    net::Cidr,
+    query::{Query, QueryOptions, QueryResult},
+    record::{HealthCheck, status::CRITICAL},
+};
+
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
+/// First probes are spread over at most this time, so that a takeover is quick.
+const FIRST_PROBE_DELAY: Duration = Duration::from_secs(5);
+const RUNNING_MAX: usize = 2048;
+/// A probe that waits longer for its turn fails, so that no result stays passing on an overloaded checker.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The settings of a checker.
+pub struct Settings {
+    /// The agent's node name.
+    pub node: Str,
+    /// The agent's partition.
+    pub partition: Str,
+    /// Where probes may connect.
+    pub allowed_networks: Vec<Cidr>,
+    /// Additional successes before a check passes.
+    pub passing_threshold: u32,
+    /// Additional failures before it fails.
+    pub critical_threshold: u32,
+    /// Returns the current token.
+    pub token: Box<dyn Fn() -> SecretToken + Send + Sync>,
+}
+
+/// Starts the checker. It ends with the tasks of `ports`.
+pub fn start(settings: Settings, ports: Ports, metrics: &Metrics) {
+    let probes = Probes {
+        prober: Prober::confined(
+            ports.environment.clone(),
+            AllowList(settings.allowed_networks.clone()),
+            RUNNING_MAX,
+        ),
+        thresholds: FlapThresholds {
+            passing: settings.passing_threshold,
+            critical: settings.critical_threshold,
+        },
+        started: Instant::now(),
+        completed: metrics.counter("external_checks.probes", &[]),
+        skipped: metrics.counter("external_checks.skipped", &[]),
+    };
+    let tasks = ports.tasks.clone();
+    let checker = Checker {
+        settings,
+        probes: Arc::new(probes),
+        rng: ports.seed.fork("external checks"),
+        ports,
+        running: BTreeMap::new(),
+        digest: None,
+        next_heartbeat: Instant::now(),
+        assigned: metrics.gauge("external_checks.assigned", &[]),
+    };
+    tasks.spawn("external checks", until(tasks.shutdown().clone(), checker.run()));
+}
+
+async fn until(stop: Shutdown, work: impl Future<Output = ()>) {
+    tokio::select! {
+        () = stop.wait() => {}
+        () = work => {}
+    }
+}
+
+/// A check whose task ends with it.
+struct Running {
+    check: Arc<Mutex<ExternalCheck>>,
+    stop: Shutdown,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.stop.trigger();
+    }
+}
+
+struct Checker {
+    settings: Settings,
+    ports: Ports,
+    probes: Arc<Probes>,
+    rng: ChaCha8Rng,
+    running: BTreeMap<(Tenancy, NodeName, CheckId), Running>,
+    digest: Option<u64>,
+    next_heartbeat: Instant,
+    assigned: Gauge,
+}
+
+impl Checker {
+    async fn run(mut self) {
+        let mut logged = None;
+        loop {
+            let outcome = self.sync().await.map_err(|error| match error {
+                RequestError::Malformed(_) => "the servers must run version 0.3.0 or later".to_owned(),
+                other => other.to_string(),
+            });
+            if outcome.is_err() {
+                self.running.values().for_each(|running| running.check.lock().suspend_deregistration());
+            }
+            match &outcome {
+                _ if logged.as_ref() == Some(&outcome) => {}
+                Ok(()) => tracing::info!("running external checks"),
+                Err(error) => tracing::warn!(error, "cannot run external checks, trying again"),
+            }
+            logged = Some(outcome);
+            sleep(SYNC_INTERVAL).await;
+        }
+    }
+
+    async fn sync(&mut self) -> Result<(), RequestError> {
+        let Settings { node, partition, token, .. } = &self.settings;
+        let query = ExternalQuery::Assigned {
+            partition: partition.clone(),
+            checker: node.clone(),
+            known: self.digest,
+        };
+        let options = QueryOptions { token: token(), ..QueryOptions::default() };
+        let response = self.ports.query.query(Query::External(query), options).await?;
+        let QueryResult::External(ExternalRows::Assigned { digest, checks }) = response.result else {
+            return Err(RequestError::Malformed("external checks expected".into()));
+        };
+        self.digest = Some(digest);
+        if let Some(rows) = checks {
+            self.assign(&rows);
+        }
+        let now = self.probes.started.elapsed();
+        let results: Vec<_> =
+            self.running.values().filter_map(|running| running.check.lock().pending(now)).collect();
+        for batch in results.chunks(RESULTS_MAX) {
+            self.report(batch).await?;
+        }
+        if Instant::now() >= self.next_heartbeat {
+            self.report(&[]).await?;
+        }
+        Ok(())
+    }
+
+    async fn report(&mut self, results: &[CheckResult]) -> Result<(), RequestError> {
+        let Settings { node, partition, token, .. } = &self.settings;
+        let op = ExternalOp::Report { checker: node.clone(), results: results.to_vec() };
+        let command = Command::External(Box::new(ExternalCommand { partition: partition.clone(), op }));
+        let sent = Instant::now();
+        self.ports.submit.submit(None, &token(), command).await?;
+        self.next_heartbeat = sent + HEARTBEAT_INTERVAL;
+        for CheckResult { node, check_id, .. } in results.iter().filter(|result| result.deregisters) {
+            tracing::info!(%node, check = %check_id, "deregistered an external service whose check stayed critical");
+        }
+        Ok(())
+    }
+
+    /// Keeps the checks that are unchanged, starts new ones and stops the rest.
+    fn assign(&mut self, rows: &[Arc<HealthCheck>]) {
+        let (mut earlier, now) = (std::mem::take(&mut self.running), self.probes.started.elapsed());
+        for row in rows {
+            let key = (row.tenancy.clone(), row.node.clone(), row.check_id.clone());
+            let kept = earlier.remove(&key).filter(|running| running.check.lock().update(row, now));
+            if let Some(running) = kept.or_else(|| self.spawn(row)) {
+                self.running.insert(key, running);
+            }
+        }
+        self.assigned.set(self.running.len() as f64);
+    }
+
+    fn spawn(&mut self, row: &Arc<HealthCheck>) -> Option<Running> {
+        let (kind, definition) = probe_of(row)?;
+        let mut pause = definition.interval.min(FIRST_PROBE_DELAY).mul_f64(self.rng.random());
+        // The second pause spreads the checks of one takeover over their whole interval.
+        let mut next_pause = definition.interval.mul_f64(self.rng.random());
+        let running = Running {
+            check: Arc::new(Mutex::new(ExternalCheck::new(row.clone()))),
+            stop: self.ports.tasks.shutdown().child(),
+        };
+        let (probes, check) = (self.probes.clone(), running.check.clone());
+        let probing = async move {
+            loop {
+                sleep(pause).await;
+                // Boxed, so that a waiting check takes little memory.
+                let seen = Box::pin(probes.probe(kind, &definition)).await;
+                check.lock().observe(seen, probes.thresholds, probes.started.elapsed());
+                pause = std::mem::replace(&mut next_pause, definition.interval);
+            }
+        };
+        self.ports.tasks.spawn("external check", until(running.stop.clone(), probing));
+        Some(running)
+    }
+}
+
+/// What the tasks of all checks share.
+struct Probes {
+    prober: Prober,
+    thresholds: FlapThresholds,
+    started: Instant,
+    completed: Counter,
+    skipped: Counter,
+}
+
+impl Probes {
+    async fn probe(&self, kind: ProbeKind, definition: &CheckDefinition) -> Observation {
+        let probe = self.prober.probe(kind, definition, CHECK_OUTPUT_MAX_SIZE_DEFAULT);
+        let seen = match timeout(QUEUE_TIMEOUT + definition.timeout, probe).await {
+            Ok(outcome) => Observation {
+                status: outcome.status,
+                is_conclusive: !outcome.output.ends_with(NOT_ALLOWED),
+                // The output quotes the target, whose length the catalog does not limit.
+                output: local::truncate_ttl_output(&outcome.output, 2 * CHECK_OUTPUT_MAX_SIZE_DEFAULT).into(),
+            },
+            Err(_elapsed) => Observation {
+                status: CRITICAL,
+                output: "The agent that runs this check is overloaded".into(),
+                is_conclusive: false,
+            },
+        };
+        (if seen.is_conclusive { &self.completed } else { &self.skipped }).incr();
+        seen
+    }
+}

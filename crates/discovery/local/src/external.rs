@@ -1,0 +1,186 @@
+//! The state of one external check on its checker, with consul-esm's thresholds and defaults.
+
+use crate::ProbeKind;
+use std::{sync::Arc, time::Duration};
+use types::{
+    Str,
+    definition::CheckDefinition,
+    external::CheckResult,
+    record::{
+        HealthCheck,
+        status::{CRITICAL, PASSING},
+    },
+};
+
+const INTERVAL_DEFAULT: Duration = Duration::from_secs(30);
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
+const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+/// How long a change of the output alone is held back.
+const OUTPUT_INTERVAL: Duration = Duration::from_secs(300);
+
+/// The probe of a catalog row. Only the fields of network probes are copied, so no row can make an agent run a program.
+pub fn probe_of(check: &HealthCheck) -> Option<(ProbeKind, CheckDefinition)> {
+    let row = *check.definition.clone()?;
+    let targets = [(ProbeKind::Http, &row.http), (ProbeKind::Tcp, &row.tcp), (ProbeKind::Grpc, &row.grpc)];
+    let (kind, _) = targets.into_iter().find(|(_, target)| !target.is_empty())?;
+    let definition = CheckDefinition {
+        http: row.http,
+        method: row.method,
+        header: row.header,
+        body: row.body,
+        disable_redirects: row.disable_redirects,
+        tcp: row.tcp,
+        tcp_use_tls: row.tcp_use_tls,
+        grpc: row.grpc,
+        grpc_use_tls: row.grpc_use_tls,
+        tls_server_name: row.tls_server_name,
+        tls_skip_verify: row.tls_skip_verify,
+        interval: if row.interval.is_zero() { INTERVAL_DEFAULT } else { row.interval.max(INTERVAL_MIN) },
+        timeout: if row.timeout.is_zero() { TIMEOUT_DEFAULT } else { row.timeout.min(TIMEOUT_MAX) },
+        ..CheckDefinition::default()
+    };
+    Some((kind, definition))
+}
+
+/// How many additional results it takes to change the status. A result that agrees with the status cancels one.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct FlapThresholds {
+    /// To become passing.
+    pub passing: u32,
+    /// To become warning or critical.
+    pub critical: u32,
+}
+
+/// The result of one probe.
+#[derive(Clone, Debug)]
+pub struct Observation {
+    /// Its status.
+    pub status: &'static str,
+    /// Its output.
+    pub output: Str,
+    /// False if the checker did not try the target. Such a failure never deregisters a service.
+    pub is_conclusive: bool,
+}
+
+/// One check. Times are durations since any fixed instant.
+#[derive(Debug)]
+pub struct ExternalCheck {
+    stored: Arc<HealthCheck>,
+    /// What the catalog should say.
+    verdict: Option<Observation>,
+    disagreements: u32,
+    critical_since: Option<Duration>,
+    deregisters: bool,
+    output_held_until: Duration,
+}
+
+impl ExternalCheck {
+    /// Before the first probe.
+    pub fn new(stored: Arc<HealthCheck>) -> Self {
+        Self {
+            stored,
+            verdict: None,
+            disagreements: 0,
+            critical_since: None,
+            deregisters: false,
+            output_held_until: Duration::ZERO,
+        }
+    }
+
+    /// Takes the catalog's current row. Returns false if the results so far do not apply to it.
+    pub fn update(&mut self, row: &Arc<HealthCheck>, now: Duration) -> bool {
+        let old = std::mem::replace(&mut self.stored, row.clone());
+        if old.output != row.output {
+            // A repeated registration erases the output.
+            self.output_held_until = if row.output.is_empty() { now } else { now + OUTPUT_INTERVAL };
+        }
+        (old.index.create, &old.service_id, &old.definition)
+            == (row.index.create, &row.service_id, &row.definition)
+    }
+
+    /// Takes the result of a probe.
+    pub fn observe(&mut self, seen: Observation, thresholds: FlapThresholds, now: Duration) {
+        let has_failed = seen.status == CRITICAL && seen.is_conclusive;
+        let status = self.verdict.as_ref().map_or(self.stored.status.as_str(), |verdict| verdict.status);
+        let threshold = if seen.status == PASSING { thresholds.passing } else { thresholds.critical };
+        let is_held_back = seen.status != status && self.disagreements < threshold;
+        if is_held_back {
+            self.disagreements += 1;
+        } else {
+            self.disagreements = if seen.status == status { self.disagreements.saturating_sub(1) } else { 0 };
+            self.verdict = Some(seen);
+        }
+        self.critical_since = (has_failed && !is_held_back).then(|| self.critical_since.unwrap_or(now));
+        let limit = self
+            .stored
+            .definition
+            .as_ref()
+            .map_or(Duration::ZERO, |probe| probe.deregister_critical_service_after);
+        self.deregisters = !limit.is_zero()
+            && !self.stored.service_id.is_empty()
+            && self.critical_since.is_some_and(|since| now.saturating_sub(since) >= limit);
+    }
+
+    /// Restarts the time until deregistration. A checker that cannot reach the servers may be the one that is cut off.
+    pub fn suspend_deregistration(&mut self) {
+        (self.critical_since, self.deregisters) = (None, false);
+    }
+
+    /// What to write to the catalog, if that differs.
+    pub fn pending(&self, now: Duration) -> Option<CheckResult> {
+        let (verdict, stored) = (self.verdict.as_ref()?, &self.stored);
+        let is_due = self.deregisters
+            || stored.status != verdict.status
+            || (stored.output != verdict.output && now >= self.output_held_until);
+        is_due.then(|| CheckResult {
+            namespace: Str::new(stored.tenancy.namespace()),
+            node: stored.node.clone(),
+            check_id: stored.check_id.clone(),
+            index: stored.index.modify,
+            status: Str::new_static(verdict.status),
+            output: verdict.output.clone(),
+            deregisters: self.deregisters,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use types::record::HealthCheckDefinition;
+
+    /// One probe a second: `p`asses, `f`ails or `i`s inconclusive. After each: nothing to write (`.`), `c`ritical or `d`eregister.
+    fn writes(probes: &str, critical: u32) -> String {
+        let definition = HealthCheckDefinition {
+            deregister_critical_service_after: Duration::from_secs(2),
+            ..Default::default()
+        };
+        let row = HealthCheck {
+            status: PASSING.into(),
+            service_id: "db".into(),
+            definition: Some(Box::new(definition)),
+            ..Default::default()
+        };
+        let mut check = ExternalCheck::new(Arc::new(row));
+        let step = |(second, probe)| {
+            let (now, status) = (Duration::from_secs(second), if probe == 'p' { PASSING } else { CRITICAL });
+            let seen = Observation { status, output: Str::default(), is_conclusive: probe != 'i' };
+            check.observe(seen, FlapThresholds { passing: 0, critical }, now);
+            check.pending(now).map_or('.', |result| if result.deregisters { 'd' } else { 'c' })
+        };
+        (0..).zip(probes.chars()).map(step).collect()
+    }
+
+    #[test]
+    fn a_success_cancels_one_failure() {
+        assert_eq!(writes("ffff", 3), "...c");
+        assert_eq!(writes("ffpfpffpp", 2), "......c..");
+    }
+
+    #[test]
+    fn only_uninterrupted_failures_of_the_target_deregister() {
+        assert_eq!(writes("ffpfff", 0), "cc.ccd");
+        assert_eq!(writes("iiiiffif", 0), "cccccccc");
+    }
+}
