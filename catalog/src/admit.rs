@@ -106,6 +106,7 @@ impl Store {
             Command::Batch(commands) => commands.iter().try_for_each(|command| self.admit(command)),
             Command::Revised(command) | Command::Stamped { command, .. } => self.admit(command),
             Command::External(command) => self.admit_external(command),
+            Command::KvReplica(command) => self.admit_replica(command),
             Command::KvHistory(command) => self.admit_history(command),
             Command::Acl(change) => self.acl.admit_name(change),
             Command::ConfigEntrySet { entry, .. } => self.admit_entry(entry),

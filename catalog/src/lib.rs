@@ -29,6 +29,7 @@ mod export_resources;
 mod external;
 mod gateway_vips;
 mod kv_history;
+mod kv_replica;
 mod namespace_defaults;
 mod owners;
 mod peering;

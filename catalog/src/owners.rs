@@ -112,6 +112,7 @@ impl Store {
             | Command::PartitionWithoutGossipSet(_)
             | Command::Peering(_)
             | Command::KvHistory(_)
+            | Command::KvReplica(_)
             | Command::External(_)
             | Command::ReplicateTenancies(_)
             | Command::EnableGatewayVips
@@ -175,6 +176,7 @@ impl Store {
             ("nodes", nodes.sum()),
             ("services", services.sum()),
             ("keys", keys.sum()),
+            ("replicated prefixes", self.replicas.0.keys().filter(|(t, _)| owner(t)).count()),
             ("prefixes with a history", self.histories.0.keys().filter(|(t, _)| owner(t)).count()),
             ("sessions", sessions.sum()),
             ("configuration entries", entries.sum()),

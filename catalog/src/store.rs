@@ -41,6 +41,7 @@ use tenancies::TenancyTable;
 use types::{
     PeerName, Str, Tenancy,
     ca::{CaConfig, CaProviderState, CaRoot},
+    kv_replica::ReplicaPrefix,
 };
 use vips::Vips;
 
@@ -53,6 +54,7 @@ pub struct Store {
     pub(crate) checkers: OrdMap<Str, OrdMap<Str, u64>>,
     pub(crate) kv: Scoped<KvTable>,
     pub(crate) histories: PrefixMap<Arc<History>>,
+    pub(crate) replicas: PrefixMap<ReplicaPrefix>,
     pub(crate) entries: Scoped<EntryTable>,
     pub(crate) export_resources: ExportTable,
     pub(crate) acl: AclTable,
@@ -86,6 +88,7 @@ const _: () = {
             checkers,
             kv,
             histories,
+            replicas,
             entries,
             export_resources,
             acl,
@@ -108,6 +111,7 @@ const _: () = {
             checkers,
             kv,
             histories,
+            replicas,
             entries,
             export_resources,
             acl,

@@ -36,6 +36,8 @@ NEVER_SUCCEED = {
     "auth_oidc_callback": "needs an identity provider",
     "auth_oidc_url": "needs an identity provider",
     "operator_release_external_checks": "needs a checker, which would connect to generated addresses",
+    "replication_enable": "needs a secondary datacenter",
+    "replication_disable": "needs a secondary datacenter",
     "operator_remove_peer": "needs a second server",
     "operator_transfer_leader": "needs a second server",
 }

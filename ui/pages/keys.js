@@ -2,7 +2,7 @@
 /** Keys and values: a tree, a search below any folder, and an editor that overwrites nobody's change. */
 
 import { encode, encodeKey, go, link } from '../address.js';
-import { Failure, ask, live, may, read } from '../api.js';
+import { Failure, ask, live, may, read, scope, settings } from '../api.js';
 import { confirmed, copy, dialog, download, facts, field, guarded, h, input, overtaken, quantity, replace, saved, time, trouble } from '../dom.js';
 import { editor } from '../editor.js';
 import { list } from '../list.js';
@@ -104,6 +104,15 @@ const crumbs = (key) => {
   return h('p.crumbs', null, link('kv', 'Key/Value'), parts.map((part, i) => [' / ', link(at(`${parts.slice(0, i + 1).join('/')}/`), part || '(empty)')]).flat());
 };
 
+/** A notice if the key or folder is replicated. Without one, the servers still refuse a write. @param {string} path @param {AbortSignal} signal */
+async function replicaNotice(path, signal) {
+  if ((scope.dc || settings.LocalDatacenter) === settings.PrimaryDatacenter) return null;
+  /** @type {{ Prefix: string, LastSync?: string }[]} */
+  const all = await read('kv-replication/prefixes', {}, signal).catch(() => []);
+  const replica = all.find(({ Prefix }) => path.startsWith(Prefix));
+  return replica ? h('p.dim', null, `Read-only replica of ${settings.PrimaryDatacenter}. `, replica.LastSync ? ['Last synchronized ', time(replica.LastSync), '.'] : 'Not yet complete.') : null;
+}
+
 /** @param {number} n */
 const counted = (n) => quantity(n, 'keys');
 
@@ -181,7 +190,8 @@ async function tree(folder, { signal, again }) {
   live(`changes/keys/${around(folder)}`, { separator }, (all) => keys.show(names(all, folder, deep)), (error) => {
     replace(note, trouble(error), error.status === 403 && !error.expired && h('p', null, 'Listing this folder requires ', h('code', null, `key_prefix "${folder}" { policy = "list" }`), '. You can still open a key or folder by entering its name in the search box at the top.'));
   }, signal);
-  const can = await may('key', 'write', folder);
+  const replica = await replicaNotice(folder, signal);
+  const can = !replica && (await may('key', 'write', folder));
   const remove = guarded(note, async () => {
     const all = names(await found(read(`kv/${around(folder)}`, { keys: '' }), []), folder, true);
     // The command takes a / off the front, and would delete more.
@@ -229,7 +239,7 @@ async function tree(folder, { signal, again }) {
   return {
     title: folder || 'Key/Value', stop: keys.stop,
     node: h('div', null, folder && crumbs(folder), h('h1', null, folder || 'Key/Value'), note,
-      h('div.actions', null, can ? link(at(`${folder}create`), 'Create key') : h('span.dim', null, `Writing here requires key_prefix "${folder}" = "write".`), can && folder && h('button.danger', { type: 'button', click: remove }, 'Delete folder'), h('button', { type: 'button', click: save }, 'Export'), can && [file, h('button', { type: 'button', click: () => file.click() }, 'Import')], h('label.check', null, box, 'Include subfolders')), keys.node),
+      h('div.actions', null, can ? link(at(`${folder}create`), 'Create key') : replica || h('span.dim', null, `Writing here requires key_prefix "${folder}" = "write".`), can && folder && h('button.danger', { type: 'button', click: remove }, 'Delete folder'), h('button', { type: 'button', click: save }, 'Export'), can && [file, h('button', { type: 'button', click: () => file.click() }, 'Import')], h('label.check', null, box, 'Include subfolders')), keys.node),
   };
 }
 
@@ -297,7 +307,8 @@ function rename({ Key, Value, Flags, ModifyIndex: Index, Session, ExpirationTime
 
 /** @param {string} key @param {import('../main.js').Context} context */
 async function edit(key, { signal, again }) {
-  const can = await may('key', 'write', key);
+  const replica = await replicaNotice(key, signal);
+  const can = !replica && (await may('key', 'write', key));
   const folder = key.slice(0, key.lastIndexOf('/') + 1);
   const there = await get(key, signal);
   const versions = !ODD.test(key) && h('button', { type: 'button', click: () => showHistory(key, can, again) }, 'History');
@@ -354,7 +365,7 @@ async function edit(key, { signal, again }) {
   code?.area.addEventListener('input', () => (unsaved = true));
   return {
     title: key,
-    node: h('form', { submit: (/** @type {SubmitEvent} */ event) => event.preventDefault() }, crumbs(key), h('h1', null, key.slice(folder.length) || key, copy(key, 'Copy key')), !can && h('p.dim', null, `Read-only. Editing requires key "${key}" = "write".`), about,
+    node: h('form', { submit: (/** @type {SubmitEvent} */ event) => event.preventDefault() }, crumbs(key), h('h1', null, key.slice(folder.length) || key, copy(key, 'Copy key')), !can && (replica || h('p.dim', null, `Read-only. Editing requires key "${key}" = "write".`)), about,
       !code ? [h('p', null, `Binary value, ${quantity(value.length, 'bytes')}. Hex preview:`), h('pre', { tabindex: '0', 'aria-label': 'Hex preview' }, dump(value)), can && field('Replace with a file', file)] : code.node, can && field('TTL', life, LIVES), note,
       h('div.actions', null, can && code && h('button.main', { type: 'button', click: guarded(note, () => save(new TextEncoder().encode(withEnds(code.area.value, text(bytes(entry.Value)) ?? '')))) }, 'Save'), fetched, versions, can && [move, remove])),
   };

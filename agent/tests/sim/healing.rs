@@ -2,7 +2,7 @@
 
 use crate::{
     host::{PRIMARY, SECONDARY},
-    load::set,
+    load::{SHARED, replicate_shared, set},
     world::World,
 };
 use catalog::{Store, run_query};
@@ -175,7 +175,7 @@ pub fn health(state: &Store, name: &str) -> Option<String> {
     }
 }
 
-/// What a secondary datacenter replicates: config entries, the load's tokens and the active CA root.
+/// What a secondary datacenter replicates: config entries, the load's tokens, the active CA root and one prefix.
 fn global_data(world: &World, state: &Store) -> BTreeSet<String> {
     let none = Str::default;
     let tokens = AclQuery::Tokens { policy: none(), role: none(), auth_method: none(), service: none() };
@@ -189,9 +189,11 @@ fn global_data(world: &World, state: &Store) -> BTreeSet<String> {
         // A root that a wrong clock has dated into the future is not valid before then.
         QueryResult::CaRoots(_) if world.shape.has_wrong_clocks => Vec::new(),
         QueryResult::CaRoots(roots) => vec![roots.active_root_id.to_string()],
+        QueryResult::KvList(entries) => entries.iter().map(|e| format!("{} {:?}", e.key, e.value)).collect(),
         other => panic!("{other:?}"),
     };
-    [Query::AllConfigEntries, Query::Acl(tokens), Query::CaRoots].into_iter().flat_map(rows).collect()
+    let keys = Query::KvList { tenancy: Tenancy::default(), prefix: SHARED.into() };
+    [Query::AllConfigEntries, Query::Acl(tokens), Query::CaRoots, keys].into_iter().flat_map(rows).collect()
 }
 
 /// Without load, the secondary datacenter gets the primary's global data.
@@ -203,6 +205,8 @@ pub async fn converge(world: &World) {
         let [Some(primary), Some(secondary)] = [PRIMARY, SECONDARY].map(|name| world.leader(name)) else {
             return Some("no leader".into());
         };
+        // In case the load never got to it. It changes nothing otherwise.
+        let _ = secondary.propose(replicate_shared()).await;
         let (primary, secondary) =
             (global_data(world, &primary.state()), global_data(world, &secondary.state()));
         (primary != secondary)

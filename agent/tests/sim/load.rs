@@ -9,7 +9,7 @@ mod history;
 
 use crate::{
     check::{Done, Event, Mark, REGISTER},
-    host::PRIMARY,
+    host::{PRIMARY, SECONDARY},
     nemesis::PAUSE_MAX,
     shape::Kind,
     world::World,
@@ -29,6 +29,7 @@ use types::{
     command::{Command, CommandResponse, KvOp, Register},
     definition::ServiceDefinition,
     entry::EntryKind,
+    kv_replica::{ReplicaCommand, ReplicaOp},
     query::{Consistency, Query, QueryOptions, QueryResult},
     record::{KvEntry, Session},
     txn::{KvVerb, TxnOp},
@@ -72,6 +73,14 @@ pub fn create(session: Session) -> Command {
     let node = Register { node: "locks".into(), address: "10.9.9.9".into(), ..Register::default() };
     let session = Session { node: "locks".into(), ..session };
     Command::Batch(vec![Command::Register(Box::new(node)), Command::SessionCreate(Box::new(session))])
+}
+
+/// The prefix that the secondary datacenter replicates.
+pub const SHARED: &str = "shared/";
+
+pub fn replicate_shared() -> Command {
+    let op = ReplicaOp::Enable { overwrite: false };
+    Command::KvReplica(Box::new(ReplicaCommand { tenancy: Tenancy::default(), prefix: SHARED.into(), op }))
 }
 
 fn destroy(id: &Str) -> Command {
@@ -133,7 +142,7 @@ impl Application {
             let Some(agent) = world.agent(at % all.len()) else { continue };
             self.sequence += 1;
             let is_large_due = world.shape.has(Kind::SlowLinks) && self.last_large.elapsed().as_secs() >= 4;
-            match self.rng.random_range(0..27) {
+            match self.rng.random_range(0..28) {
                 _ if self.number == 0 && is_large_due => self.write_large(&agent).await,
                 0..=4 => self.write(&agent).await,
                 5..=9 => self.read(&agent).await,
@@ -150,6 +159,7 @@ impl Application {
                 23 | 24 => self.follow_changes(&agent).await,
                 25 => self.use_history(&agent).await,
                 26 => self.act_as_checker(&agent).await,
+                27 if world.shape.secondary_servers > 0 => self.change_replica(&agent).await,
                 _ => self.release_lock(&agent).await,
             }
         }
@@ -350,6 +360,15 @@ impl Application {
         } else {
             let _ = agent.local().deregister_service(id.as_str()).await;
         }
+    }
+
+    async fn change_replica(&mut self, agent: &Agent) {
+        let key = format!("{SHARED}{}", self.rng.random_range(0..6));
+        let _ = match self.rng.random_range(0..4) {
+            0 => agent.service().submit(Some(SECONDARY), &self.world.token(), replicate_shared()).await,
+            1 => self.submit(agent, kv(KvOp::Delete { key: key.into() })).await,
+            _ => self.submit(agent, set(&key, &self.name("v"))).await,
+        };
     }
 
     async fn change_entry(&mut self, agent: &Agent) {

@@ -36,8 +36,8 @@ impl Store {
         };
         let within = |scope| EntryCheck { scope, rules };
         let answer = |r: Result<(), Str>| r.map_or_else(CommandResponse::Refused, |()| CommandResponse::Ok);
-        if let Err(missing) = self.owners_exist(command) {
-            return CommandResponse::Refused(missing);
+        if let Err(why) = self.owners_exist(command).and_then(|()| self.check_writable(command)) {
+            return CommandResponse::Refused(why);
         }
         match command {
             Command::Noop => CommandResponse::Ok,
@@ -162,6 +162,7 @@ impl Store {
                 .change_export(index, command, changes)
                 .map_or_else(CommandResponse::Refused, CommandResponse::Export),
             Command::External(command) => answer(self.apply_external(ctx, command, changes)),
+            Command::KvReplica(command) => self.apply_replica(ctx, command, changes),
             Command::KvHistory(command) => self.apply_history(index, command),
             Command::Stamped { .. } => CommandResponse::Refused("only a whole log entry has a stamp".into()),
             Command::Revised(_) => CommandResponse::Refused("the command has no revised form".into()),

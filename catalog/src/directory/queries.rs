@@ -62,6 +62,10 @@ impl Store {
                 self.kv.read(tenancy, |t| t.read_keys(prefix, separator))
             }
             Query::External(query) => (QueryResult::External(self.read_external(query)), self.row_index()),
+            Query::KvReplicas(tenancy) => {
+                let rows = self.replicas.of(tenancy.as_ref()).map(|(_, row)| row.clone());
+                (QueryResult::KvReplicas(rows.collect()), self.row_index())
+            }
             Query::KvHistory(query) => (QueryResult::KvHistory(self.read_history(query)), self.row_index()),
             Query::ConfigEntry { tenancy, kind, name } => {
                 self.entries.read_entry(tenancy, &EntryKey::new(*kind, name))

@@ -25,6 +25,7 @@ impl Store {
         self.catalog.save(parts);
         self.kv.iter().for_each(|(scope, table)| table.save(&scope, parts));
         self.histories.0.iter().for_each(|(prefix, history)| history.save(prefix.clone(), parts));
+        self.replicas.0.values().for_each(|row| parts.head(Record::ReplicaPrefix(row.clone())));
         self.sessions.iter().for_each(|(scope, table)| table.save(&scope, parts));
         self.entries.iter().for_each(|(scope, table)| table.save(&scope, parts));
         self.export_resources.save(parts);
@@ -105,7 +106,10 @@ impl Store {
                 self.histories.0.insert((tenancy, prefix), Arc::new(History::new(retention, horizon)));
             }
             Record::Checkers { partition, heartbeats } => {
-                drop(self.checkers.insert(partition, heartbeats.into_iter().collect()))
+                self.checkers.insert(partition, heartbeats.into_iter().collect());
+            }
+            Record::ReplicaPrefix(row) => {
+                self.replicas.0.insert((row.tenancy.clone(), row.prefix.clone()), row);
             }
             Record::KvUndo { tenancy, undo } => {
                 self.history_of(&tenancy, &undo.key)

@@ -280,6 +280,10 @@ pub fn topics_of(query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
         Query::Deadlines { .. } => smallvec![TableTopic::Deadlines.into()],
         Query::Peering(query) => crate::peering::topics(query),
         // These never block.
-        Query::Txn(_) | Query::Execute(_) | Query::KvHistory(_) | Query::External(_) => smallvec![],
+        Query::Txn(_)
+        | Query::Execute(_)
+        | Query::KvHistory(_)
+        | Query::KvReplicas(_)
+        | Query::External(_) => smallvec![],
     }
 }

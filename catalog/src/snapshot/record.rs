@@ -19,6 +19,7 @@ use types::{
     entry::{ConfigEntry, EntryKind},
     export_resource::ExportResource,
     kv_history::Retention,
+    kv_replica::ReplicaPrefix,
     prepared::PreparedQuery,
     record::{FederationState, HealthCheck, KvEntry, Namespace, Node, NodeService, Partition, Session},
 };
@@ -53,6 +54,7 @@ impl Record {
             Self::ExportResources { .. } => "ExportResources",
             Self::HistoryPrefix { .. } => "KVSHistoryPrefix",
             Self::KvUndo { .. } => "KVSVersion",
+            Self::ReplicaPrefix(_) => "KVSReplicaPrefix",
             Self::Checkers { .. } => "ExternalCheckers",
             // Indexes of tables and names, and what frames the rest.
             Self::Start { .. }
@@ -263,6 +265,7 @@ pub(crate) enum Record {
         partition: Str,
         heartbeats: Vec<(Str, u64)>,
     },
+    ReplicaPrefix(ReplicaPrefix),
 }
 
 /// ACL state that belongs to no row.

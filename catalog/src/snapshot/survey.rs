@@ -60,7 +60,10 @@ pub(super) fn released_format(record: &Record) -> u8 {
         | Record::Peering(_)
         | Record::ReplicatedTenancy(..) => 3,
         Record::ExportResources { .. } => 4,
-        Record::HistoryPrefix { .. } | Record::KvUndo { .. } | Record::Checkers { .. } => 5,
+        Record::HistoryPrefix { .. }
+        | Record::KvUndo { .. }
+        | Record::ReplicaPrefix(_)
+        | Record::Checkers { .. } => 5,
         Record::Start { .. }
         | Record::NodeTable { .. }
         | Record::ServiceTable { .. }
@@ -131,6 +134,7 @@ fn name(record: &Record) -> Option<String> {
         | Record::ExportResources { partition, .. }
         | Record::Checkers { partition, .. } => partition.to_string(),
         Record::HistoryPrefix { tenancy, prefix, .. } => within(tenancy, prefix),
+        Record::ReplicaPrefix(row) => within(&row.tenancy, &row.prefix),
         Record::AclToken(row) => within(&row.tenancy, &row.accessor),
         Record::AclPolicy(row) => within(&row.tenancy, &row.name),
         Record::AclRole(row) => within(&row.tenancy, &row.name),

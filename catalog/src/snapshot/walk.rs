@@ -44,6 +44,7 @@ impl Seen<'_> {
             | Record::Kv(_)
             | Record::HistoryPrefix { .. }
             | Record::KvUndo { .. }
+            | Record::ReplicaPrefix(_)
             | Record::Checkers { .. }
             | Record::Tombstone { .. }
             | Record::Autopilot(_)

@@ -401,6 +401,10 @@ impl KvTable {
         }
     }
 
+    pub fn has_ttl(&self, key: &str) -> bool {
+        self.expiries.contains_key(key)
+    }
+
     /// Keys and the end of their time, the soonest first.
     pub fn soonest(&self) -> impl Iterator<Item = &(u64, Str)> {
         self.by_expiry.iter()

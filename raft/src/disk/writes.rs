@@ -5,6 +5,7 @@ use types::{
     acl::{AclCommand, TokenPurpose},
     command::{Command, EntryChange, KvOp, Register},
     entry::{ConfigEntry, EntryKind},
+    kv_replica::ReplicaOp,
     peering::PeeringCommand,
     query::{Query, QueryResult},
     txn::{KvVerb, RowVerb, TxnOp},
@@ -40,6 +41,9 @@ pub(super) fn adds_data(command: &Command, state: &Store) -> bool {
             | AclCommand::BindingRuleSet { create, .. } => *create,
             _ => false,
         },
+        Command::KvReplica(replica) => {
+            matches!(&replica.op, ReplicaOp::Apply { writes, .. } if writes.iter().any(|write| write.content.is_some()))
+        }
         Command::Peering(peering) => {
             matches!(**peering, PeeringCommand::Accept { .. } | PeeringCommand::Dial(_))
         }

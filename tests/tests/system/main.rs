@@ -36,6 +36,7 @@ mod interrupted_restore;
 mod ipv6;
 mod kubernetes;
 mod kv_history;
+mod kv_replication;
 mod limits;
 mod logins;
 mod manual;

@@ -103,6 +103,11 @@ fn external_services() -> Result<()> {
 }
 
 #[test]
+fn kv_replication() -> Result<()> {
+    follow("how-to/kv-replication.md")
+}
+
+#[test]
 fn federation() -> Result<()> {
     follow("how-to/federation.md")
 }

@@ -12,7 +12,7 @@ use types::{
 };
 
 /// What never waits, and so is told nothing.
-const READS_ONCE: [&str; 4] = ["Txn", "Execute", "KvHistory", "External"];
+const READS_ONCE: [&str; 5] = ["Txn", "Execute", "KvHistory", "KvReplicas", "External"];
 
 /// Every query over the universe of names.
 pub fn queries() -> Vec<Query> {

@@ -18,6 +18,7 @@ use crate::{
     external::{self, ExternalCommand, ExternalOp},
     format::{FIRST, REVISED, of_snapshot},
     kv_history::{self, HistoryCommand, Stamp},
+    kv_replica::{self, ReplicaCommand, ReplicaOp},
     names::{CheckId, DatacenterName, NodeName, PeerName, ServiceId, ServiceName, Str, Tenancy},
     peering::{self, PeeringCommand},
     prepared::PreparedQuery,
@@ -423,6 +424,8 @@ pub enum Command {
     },
     /// Changes external checks or their checkers.
     External(Box<ExternalCommand>),
+    /// Changes a KV prefix that is replicated from the primary datacenter.
+    KvReplica(Box<ReplicaCommand>),
 }
 
 /// The difference between the partitions and namespaces of the primary datacenter and the local ones.
@@ -545,6 +548,10 @@ impl Command {
                 own(kv_history::FORMAT)
             }
             Self::KvHistory(_) => local(kv_history::FORMAT),
+            Self::KvReplica(command) => match command.op {
+                ReplicaOp::Enable { .. } | ReplicaOp::Disable => local(kv_replica::FORMAT),
+                ReplicaOp::Apply { .. } => own(kv_replica::FORMAT),
+            },
             Self::External(command) => match command.op {
                 ExternalOp::Report { .. } | ExternalOp::Release => local(external::FORMAT),
                 ExternalOp::Expire { .. } | ExternalOp::FailUnchecked => own(external::FORMAT),

@@ -21,6 +21,7 @@ pub mod external;
 pub mod format;
 pub mod hash;
 pub mod kv_history;
+pub mod kv_replica;
 pub mod legacy;
 pub mod login;
 pub mod member;

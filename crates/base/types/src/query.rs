@@ -10,6 +10,7 @@ use crate::{
     export_resource::StoredExports,
     external::{ExternalQuery, ExternalRows},
     kv_history::{HistoryQuery, HistoryRows},
+    kv_replica::ReplicaPrefix,
     names::{DatacenterName, NodeName, PeerName, SecretToken, ServiceName, Str, Tenancy},
     peering::{PeeringQuery, PeeringRows},
     prepared::{Execute, Executed, PreparedQuery},
@@ -371,6 +372,8 @@ pub enum Query {
     KvHistory(HistoryQuery),
     /// External checks and their checkers. Needs format 5, and has no fallback.
     External(ExternalQuery),
+    /// The replicated KV prefixes of one namespace, or with `None` of all. Never blocks. Needs format 5, and has no fallback.
+    KvReplicas(Option<Tenancy>),
 }
 
 /// A service lookup in a sameness group.
@@ -650,6 +653,7 @@ pub enum QueryResult {
     Changes(Box<Changes>),
     KvHistory(HistoryRows),
     External(ExternalRows),
+    KvReplicas(Vec<ReplicaPrefix>),
 }
 
 /// A check that does not pass.

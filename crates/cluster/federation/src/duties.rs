@@ -3,6 +3,7 @@
 
 use crate::{
     acl::AclReplicator,
+    prefixes,
     replicate::{Kind, same_instances, told},
     status::Status,
     tenancies::TenancyReplicator,
@@ -120,13 +121,21 @@ impl Duties {
             tokio::join!(self.publish(), self.prune());
         } else {
             let tenancies = self.tenancies();
-            let [entries, states, acl, namespaces] = Kind::ALL.map(|kind| self.replicate(kind, &tenancies));
+            let [entries, states, acl, namespaces] =
+                Kind::GLOBAL.map(|kind| self.replicate(kind, &tenancies));
             let acl = async {
                 if self.settings.acl {
                     acl.await;
                 }
             };
-            tokio::join!(self.publish(), namespaces, entries, states, acl);
+            tokio::join!(
+                self.publish(),
+                namespaces,
+                entries,
+                states,
+                acl,
+                prefixes::replicate(&self.settings, &self.deps)
+            );
         }
     }
 

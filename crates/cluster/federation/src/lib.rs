@@ -19,6 +19,7 @@ mod lanes;
 pub mod names;
 pub mod net;
 pub mod packets;
+mod prefixes;
 pub mod replicate;
 pub mod sink;
 pub mod status;

@@ -27,11 +27,13 @@ pub enum Kind {
     Acl,
     /// Partitions and namespaces.
     Tenancies,
+    /// All replicated KV prefixes together.
+    Keys,
 }
 
 impl Kind {
-    /// All kinds.
-    pub const ALL: [Self; 4] = [Self::ConfigEntries, Self::FederationStates, Self::Acl, Self::Tenancies];
+    /// The kinds that every secondary datacenter replicates.
+    pub const GLOBAL: [Self; 4] = [Self::ConfigEntries, Self::FederationStates, Self::Acl, Self::Tenancies];
 
     /// The word of metrics and answers.
     pub fn as_str(self) -> &'static str {
@@ -40,16 +42,18 @@ impl Kind {
             Self::FederationStates => "federation-state",
             Self::Acl => "acl",
             Self::Tenancies => "namespaces",
+            Self::Keys => "kv",
         }
     }
 
-    /// What is watched in the primary: all rows, or for ACLs their digests.
+    /// What is watched in the primary: all rows, or for ACLs their digests. For keys, the local list of prefixes.
     pub fn query(self) -> Query {
         match self {
             Self::ConfigEntries => Query::AllConfigEntries,
             Self::FederationStates => Query::FederationStates,
             Self::Acl => Query::Acl(AclQuery::ReplicaSummary { known: BTreeMap::new() }),
             Self::Tenancies => Query::Tenancies,
+            Self::Keys => Query::KvReplicas(None),
         }
     }
 

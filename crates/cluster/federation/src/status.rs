@@ -42,6 +42,10 @@ impl Status {
         self.0.lock().clear();
     }
 
+    pub(crate) fn set(&self, kind: Kind, replication: Replication) {
+        self.0.lock().insert(kind, replication);
+    }
+
     /// True when it had failed before.
     pub(crate) fn succeeded(&self, kind: Kind, index: u64) -> bool {
         let mut all = self.0.lock();

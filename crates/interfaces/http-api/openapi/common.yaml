@@ -1,4 +1,4 @@
-areas: [catalog, health, kv, history, changes, sessions, txn, services, checks, agent, queries, events, coordinates, config, mesh, intentions, acl, auth, tenancy, peering, operator]
+areas: [catalog, health, kv, history, replication, changes, sessions, txn, services, checks, agent, queries, events, coordinates, config, mesh, intentions, acl, auth, tenancy, peering, operator]
 
 about: >-
   The HTTP API of a Praetor agent, which is compatible with Consul's. The manual's reference/http-api.md describes tokens, errors,

@@ -29,6 +29,7 @@ mod intentions;
 mod internal_ui;
 mod kv;
 mod kv_history;
+mod kv_replication;
 mod multicluster;
 mod openapi;
 mod operator;
@@ -269,6 +270,8 @@ pub(crate) const TABLE: &[Route] = routes! {
     SERVERS   "/v1/kv-history/entry/" => Get THERE wait(kv_history::entry);
     SERVERS   "/v1/kv-history/diff/" => Get THERE wait(kv_history::diff);
     SERVERS   "/v1/kv-history/revert/" => Put THERE wait(kv_history::revert);
+    SERVERS   "/v1/kv-replication/prefixes" => Get THERE wait(kv_replication::prefixes);
+    SERVERS   "/v1/kv-replication/prefix/" => Put THERE wait(kv_replication::enable), Delete THERE wait(kv_replication::disable);
 
     OWNERS    "/v1/namespaces" => Get THERE Read(tenancy::namespaces, tenancy::show_rows, Meta::Index);
     OWNERS    "/v1/namespace" => Put THERE wait(tenancy::set_namespace);

@@ -265,6 +265,7 @@ const DERIVED: &[(&str, &str)] = &[
     ("/v1/kv-history/entry/", "/v1/kv/"),
     ("/v1/kv-history/diff/", "/v1/kv/"),
     ("/v1/kv-history/revert/", "/v1/kv/"),
+    ("/v1/kv-replication/prefix/", "/v1/kv/"),
 ];
 
 /// The path that has the same data as `path`, if that belongs to a derived route.

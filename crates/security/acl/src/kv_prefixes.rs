@@ -1,4 +1,4 @@
-//! Permissions for the KV history.
+//! Permissions for the KV history and for prefix replication.
 
 use crate::{
     caller::{Caller, denied},
@@ -9,6 +9,7 @@ use crate::{
 use types::{
     Tenancy,
     kv_history::{HistoryCommand, HistoryQuery, HistoryRows},
+    kv_replica::{ReplicaCommand, ReplicaOp},
     query::Query,
     record::KeyRange,
 };
@@ -56,5 +57,15 @@ pub(crate) fn change_history(caller: &Caller, command: &HistoryCommand) -> Check
             caller.require(&Permission::named(Resource::Key, Level::Write, &keys.tenancy, &keys.key))
         }
         HistoryCommand::Expire { .. } => Err(denied()),
+    }
+}
+
+pub(crate) fn change_replica(caller: &Caller, command: &ReplicaCommand) -> Checked {
+    caller.require(&Permission::of(Resource::Operator, Level::Write))?;
+    match command.op {
+        ReplicaOp::Enable { .. } | ReplicaOp::Disable => {
+            write_tree(caller, &command.tenancy, &command.prefix)
+        }
+        ReplicaOp::Apply { .. } => Err(denied()),
     }
 }

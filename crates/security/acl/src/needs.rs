@@ -137,6 +137,7 @@ pub fn need(query: &Query, lists_keys: bool) -> Need {
         Query::ConfigEntries { .. }
         | Query::KvList { .. }
         | Query::KvKeys { .. }
+        | Query::KvReplicas(_)
         | Query::ServiceHealth { .. }
         | Query::Nodes { .. }
         | Query::Services { .. }
@@ -360,6 +361,9 @@ pub(crate) fn keep(
             let sees = instance_filter(caller, exports, query);
             retain(&mut found.nodes, |r| sees(&r.node, &r.service))
         }
+        QueryResult::KvReplicas(rows) => {
+            retain(rows, |row| kv_prefixes::sees_prefix(caller, &row.tenancy, &row.prefix))
+        }
         QueryResult::KvHistory(rows) => kv_prefixes::keep_history(caller, query, rows),
         QueryResult::Changes(_) => return Err(denied()),
         QueryResult::Acl(answer) => {
@@ -457,6 +461,7 @@ pub fn check(store: &Store, caller: &Caller, command: &Command) -> Result<(), Re
             ExternalOp::Release => operator()?,
             ExternalOp::Expire { .. } | ExternalOp::FailUnchecked => return Err(denied().into()),
         },
+        Command::KvReplica(command) => kv_prefixes::change_replica(caller, command)?,
         Command::AutopilotSet { .. } => operator()?,
         Command::Batch(commands) => batch(store, caller, commands)?,
         Command::ConfigEntrySet { entry, .. } => set_entry(store, caller, entry)?,

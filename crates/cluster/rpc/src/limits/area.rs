@@ -60,9 +60,11 @@ fn of_query(query: &Query) -> Option<RequestArea> {
         | Query::ServiceHealth { .. }
         | Query::KindHealth { .. }
         | Query::GroupHealth(_) => RequestArea::Health,
-        Query::KvGet { .. } | Query::KvList { .. } | Query::KvKeys { .. } | Query::KvHistory(_) => {
-            RequestArea::Kv
-        }
+        Query::KvGet { .. }
+        | Query::KvList { .. }
+        | Query::KvKeys { .. }
+        | Query::KvHistory(_)
+        | Query::KvReplicas(_) => RequestArea::Kv,
         Query::CaRoots | Query::CaConfig => RequestArea::ConnectCa,
         Query::ConfigEntry { kind, .. } => of_kind(Some(*kind)),
         Query::ConfigEntries { kind, .. } => of_kind(*kind),
@@ -103,7 +105,7 @@ fn of_command(command: &Command) -> Option<RequestArea> {
         Command::RestoreChunk { at: 1.., .. } | Command::RestoreCommit { .. } => return None,
         Command::Batch(commands) => commands.first().and_then(of_command).unwrap_or(RequestArea::Internal),
         Command::Register(_) | Command::Deregister(_) => RequestArea::Catalog,
-        Command::Kv { .. } | Command::KvHistory(_) => RequestArea::Kv,
+        Command::Kv { .. } | Command::KvHistory(_) | Command::KvReplica(_) => RequestArea::Kv,
         Command::Txn { .. } => RequestArea::Txn,
         Command::Export(_) => RequestArea::ConfigEntry,
         Command::ConfigEntrySet { .. } | Command::ConfigEntryDelete { .. } | Command::EntryChange(_) => {

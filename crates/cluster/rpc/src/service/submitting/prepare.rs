@@ -22,6 +22,7 @@ use types::{
     RequestError, SecretToken, Str,
     command::{Command, CommandResponse},
     kv_history::Stamp,
+    kv_replica::ReplicaOp,
 };
 
 /// The format of [`Command::renewed`].
@@ -82,7 +83,14 @@ pub(super) async fn for_log(
     deadline: Instant,
 ) -> Result<Prepared, RequestError> {
     let is_understood = |format| server.consensus.refusal(format).is_none();
-    if matches!(command, Command::KvHistory(_)) {
+    if matches!(&command, Command::KvReplica(replica) if matches!(replica.op, ReplicaOp::Enable { .. }))
+        && !service.access.secondary
+    {
+        return Err(RequestError::Refused(
+            "only a secondary datacenter can replicate a prefix, and this is the primary".into(),
+        ));
+    }
+    if matches!(command, Command::KvHistory(_) | Command::KvReplica(_)) {
         // A new leader may not have applied the prefix yet.
         Box::pin(service.reach_read_point(server, deadline)).await?;
     }

@@ -7,6 +7,7 @@ pub(super) mod get;
 pub(super) mod history;
 pub(super) mod import;
 pub(super) mod put;
+pub(super) mod replication;
 
 use super::{Context, Failure, Outcome};
 use crate::{

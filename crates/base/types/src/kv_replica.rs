@@ -1,0 +1,73 @@
+//! Prefix replication: a secondary datacenter's read-only replicas of KV prefixes of the primary.
+
+use crate::{Str, Tenancy};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// The format of everything in this module.
+pub const FORMAT: u8 = 5;
+
+/// A replicated prefix.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ReplicaPrefix {
+    /// Partition and namespace, in both datacenters.
+    pub tenancy: Tenancy,
+    /// The prefix.
+    pub prefix: Str,
+    /// The local index at which replication was enabled.
+    pub created: u64,
+    /// The local index of the last [`ReplicaOp::Apply`], or `created`.
+    pub revision: u64,
+    /// `None` until the first listing is complete.
+    pub position: Option<Position>,
+}
+
+/// How current a replica is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Position {
+    /// The index of the primary datacenter.
+    pub index: u64,
+    /// When the primary answered, in Unix milliseconds.
+    pub time_ms: u64,
+}
+
+/// Changes a replicated prefix.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct ReplicaCommand {
+    /// Partition and namespace.
+    pub tenancy: Tenancy,
+    /// The prefix.
+    pub prefix: Str,
+    /// The change.
+    pub op: ReplicaOp,
+}
+
+/// See [`ReplicaCommand`].
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub enum ReplicaOp {
+    /// Makes the prefix read-only, and starts to replicate it.
+    Enable {
+        /// Whether local keys may be replaced and deleted.
+        overwrite: bool,
+    },
+    /// Makes its keys ordinary local ones.
+    Disable,
+    /// Stores changes of the primary. Answers the new revision as `Number`.
+    Apply {
+        /// The revision that they are based on. It fences a delayed write of an earlier leader.
+        revision: u64,
+        /// The changes.
+        writes: Vec<ReplicaWrite>,
+        /// Set in the last command of a set of changes.
+        position: Option<Position>,
+    },
+}
+
+/// The new state of one key. Locks and TTLs stay in the primary.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct ReplicaWrite {
+    /// The key.
+    pub key: Str,
+    /// Its value and flags; `None` deletes it.
+    pub content: Option<(Bytes, u64)>,
+}

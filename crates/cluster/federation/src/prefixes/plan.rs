@@ -1,0 +1,49 @@
+//! The writes that make a replica equal to the primary's keys. Deletions come last, so that a moved key is never missing.
+
+use std::sync::Arc;
+use types::{changes::RowId, kv_replica::ReplicaWrite, record::KvEntry};
+
+/// Changes up to this size are applied atomically. A log entry ends with the key that takes it past this size.
+const BATCH_BYTES: usize = 1 << 20;
+/// Counted for each key, which bounds the time to apply an entry of small ones.
+const KEY_BYTES: usize = 128;
+
+fn put(entry: &Arc<KvEntry>) -> ReplicaWrite {
+    ReplicaWrite { key: entry.key.clone(), content: Some((entry.value.clone(), entry.flags)) }
+}
+
+pub(super) fn from_delta(changed: &[Arc<KvEntry>], deleted: Vec<RowId>) -> Vec<ReplicaWrite> {
+    let delete = |id| if let RowId::Key(key) = id { Some(ReplicaWrite { key, content: None }) } else { None };
+    changed.iter().map(put).chain(deleted.into_iter().filter_map(delete)).collect()
+}
+
+/// Both listings are sorted by key.
+pub(super) fn from_listings(local: &[Arc<KvEntry>], primary: &[Arc<KvEntry>]) -> Vec<ReplicaWrite> {
+    let find =
+        |rows: &[Arc<KvEntry>], entry: &KvEntry| rows.binary_search_by(|row| row.key.cmp(&entry.key)).ok();
+    let differs = |entry: &&Arc<KvEntry>| {
+        find(local, entry).is_none_or(|at| (&local[at].value, local[at].flags) != (&entry.value, entry.flags))
+    };
+    let deleted = local.iter().filter(|entry| find(primary, entry).is_none());
+    primary
+        .iter()
+        .filter(differs)
+        .map(put)
+        .chain(deleted.map(|entry| ReplicaWrite { key: entry.key.clone(), content: None }))
+        .collect()
+}
+
+/// At least one batch, which carries the position.
+pub(super) fn batches(writes: Vec<ReplicaWrite>) -> Vec<Vec<ReplicaWrite>> {
+    let (mut all, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for write in writes {
+        if bytes >= BATCH_BYTES {
+            all.push(std::mem::take(&mut batch));
+            bytes = 0;
+        }
+        bytes += KEY_BYTES + write.key.len() + write.content.as_ref().map_or(0, |(value, _)| value.len());
+        batch.push(write);
+    }
+    all.push(batch);
+    all
+}
