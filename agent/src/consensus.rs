@@ -361,6 +361,9 @@ impl leader::Membership for RaftConsensus {
     fn demote(&self, id: u128) -> BoxFuture<'_, Result<(), MembershipError>> {
         Box::pin(async move { self.raft.demote(ServerId(id)).await.map_err(membership_error) })
     }
+    fn transfer(&self, id: u128) -> BoxFuture<'_, Result<(), MembershipError>> {
+        Box::pin(async move { self.raft.transfer_leader(Some(ServerId(id))).await.map_err(membership_error) })
+    }
     fn remove(&self, id: u128) -> BoxFuture<'_, Result<(), MembershipError>> {
         Box::pin(async move { self.raft.remove(ServerId(id)).await.map_err(membership_error) })
     }

@@ -275,7 +275,8 @@ pub fn leader(config: &RuntimeConfig) -> LeaderConfig {
         min_quorum: pilot.min_quorum,
         server_stabilization_time_ns: ns(pilot.server_stabilization_time),
         redundancy_zone_tag: pilot.redundancy_zone_tag.clone(),
-        ..types::command::AutopilotConfig::default()
+        disable_upgrade_migration: pilot.disable_upgrade_migration,
+        upgrade_version_tag: pilot.upgrade_version_tag.clone(),
     };
     // A secondary datacenter has its authority signed by the primary.
     out.makes_root = config.connect.enabled && config.node.datacenter == config.node.primary_datacenter;

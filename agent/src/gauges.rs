@@ -6,7 +6,7 @@ use membership::GossipPools;
 use parking_lot::Mutex;
 use platform::signal::{Signal, Signals};
 use raft::{DiskProblem, RaftStatus, Role, ServerId};
-use rpc::{Datacenters, Service};
+use rpc::{Datacenters, Service, report::UpgradeStatus};
 use std::{
     collections::HashMap,
     io::Write as _,
@@ -55,6 +55,7 @@ struct ServerGauges {
     blocking: Gauge,
     healthy: Gauge,
     tolerance: Gauge,
+    upgrading: Gauge,
     ttl_sessions: Gauge,
     /// Requests for other datacenters, and how many there were before.
     cross_dc: (Counter, AtomicU64),
@@ -100,6 +101,7 @@ impl Gauges {
             blocking: gauge("rpc.queries_blocking"),
             healthy: gauge("autopilot.healthy"),
             tolerance: gauge("autopilot.failure_tolerance"),
+            upgrading: gauge("autopilot.upgrading"),
             ttl_sessions: gauge("session_ttl.active"),
             cross_dc: (metrics.counter("rpc.cross-dc", &[]), AtomicU64::new(0)),
             refused: (metrics.counter("raft.cluster.refused", &[]), AtomicU64::new(0)),
@@ -163,6 +165,7 @@ impl Gauges {
             gauges.followers.lock().clear();
             gauges.healthy.set(f64::NAN);
             gauges.tolerance.set(f64::NAN);
+            gauges.upgrading.set(f64::NAN);
             return;
         }
         gauges.follow(&status);
@@ -170,6 +173,10 @@ impl Gauges {
         if let Ok(report) = self.service.autopilot(None, self.service.server_token()).await {
             gauges.healthy.set(yes(report.healthy));
             gauges.tolerance.set(report.failure_tolerance as f64);
+            let status = report.upgrade.map(|upgrade| upgrade.status);
+            gauges
+                .upgrading
+                .set(yes(!matches!(status, None | Some(UpgradeStatus::Idle | UpgradeStatus::Disabled))));
         }
     }
 }

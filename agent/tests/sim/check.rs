@@ -30,7 +30,7 @@ marks! {
     LeaderChanged LeaderOnSlowDisk HungLeaderReplaced NeededSnapshot UnknownOutcome RefusedForDisk StartRefused
     StartedWithoutLog Recovered LeftOutServerExited NewServers Restored KeyExpired SessionsExpired LockDelayed
     TokenDeletedInSecondary CaRotated LeafVerified StaleRead LostFileReplaced DamagedSnapshotReplaced
-    DeltaVerified ListedAgain VersionVerified VersionForgotten
+    DeltaVerified ListedAgain VersionVerified VersionForgotten Upgraded
 }
 pub type Marks = BTreeMap<Mark, u64>;
 

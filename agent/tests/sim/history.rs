@@ -109,10 +109,11 @@ pub async fn of_faults(seed: u64) -> History {
     }
     // The situations take the hosts after the first three for clients, which added servers are not.
     if is_sound() && world.servers(PRIMARY) == [0, 1, 2] && world.shape.secondary_servers == 0 {
-        match seed % 4 {
+        match seed % 5 {
             1 => situations::silent_server(&world, &mut rng).await,
             2 => situations::empty_restart(&world, &mut rng).await,
             3 => situations::neighbor(&world, &mut rng).await,
+            4 => situations::automated_upgrade(&world).await,
             _ => situations::silent_client(&world, &mut rng).await,
         }
     }

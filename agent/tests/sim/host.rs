@@ -64,6 +64,8 @@ pub struct Host {
     pub datacenter: &'static str,
     pub is_server: bool,
     pub expect: usize,
+    /// Its version in automated upgrades.
+    pub version: u32,
     /// The argument of [`ip`] for its current address.
     pub place: usize,
     pub clock: Arc<HostClock>,
@@ -94,6 +96,7 @@ impl Host {
             datacenter,
             is_server: expect.is_some(),
             expect: expect.unwrap_or(0),
+            version: 1,
             place,
             clock: HostClock::new(since),
             files: MemFiles::new(),
@@ -107,7 +110,7 @@ impl Host {
 
     /// The settings of this host alone. `lan` and `wan` are the addresses to join.
     pub fn settings(&self, shape: &Shape, lan: &[String], wan: &[String]) -> String {
-        let Self { name, id, datacenter, expect, .. } = self;
+        let Self { name, id, datacenter, expect, version, .. } = self;
         let mut text = format!(
             r#"
             node_name = "{name}"
@@ -122,6 +125,7 @@ impl Host {
                 r#"
                 server = true
                 bootstrap_expect = {expect}
+                node_meta {{ version = "{version}" }}
                 raft_snapshot_threshold = {}
                 raft_snapshot_interval = "1s"
                 raft_trailing_logs = 20

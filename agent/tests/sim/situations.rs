@@ -1,7 +1,7 @@
 //! Situations that need a healthy cluster to start from. Most histories end with one of them.
 
 use crate::{
-    check::get,
+    check::{Mark, get},
     healing::{heal, health},
     host::{HostClock, PRIMARY, ip},
     load::set,
@@ -14,15 +14,17 @@ use raft::storage::MemFiles;
 use rand::Rng;
 use rpc::{Reader as _, Writer as _};
 use runtime::Shutdown;
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 use types::{
     RequestError, Tenancy,
+    command::{AutopilotConfig, Command},
     query::{Consistency, Query, QueryOptions, QueryResult},
 };
 
 /// How long a watcher may miss a change after its server has gone silent.
 const WATCH_BOUND: Duration = Duration::from_secs(15);
+const UPGRADE_BOUND: Duration = Duration::from_secs(120);
 const KEY: &str = "situation";
 /// The host of the other cluster's server.
 const NEIGHBOR: usize = 15;
@@ -241,4 +243,32 @@ pub async fn silent_client(world: &Arc<World>, rng: &mut impl Rng) {
     if let Err(text) = seen.await.unwrap_or_else(late) {
         world.journal.fail(text);
     }
+}
+
+/// Three servers of a newer version take over all votes, and no write fails meanwhile.
+pub async fn automated_upgrade(world: &Arc<World>) {
+    let (client, token) = (agents(world)[SERVERS].clone(), world.token());
+    let config = AutopilotConfig { upgrade_version_tag: "version".into(), ..AutopilotConfig::default() };
+    let mut command = Command::AutopilotSet { config, cas: None };
+    let (mut newer, start) = (BTreeSet::new(), Instant::now());
+    while start.elapsed() < UPGRADE_BOUND {
+        if let Err(error) = client.service().submit(None, &token, command).await {
+            return world.journal.fail(format!("a write failed during the upgrade: {error}"));
+        }
+        command = set(KEY, "upgrade");
+        if newer.len() < SERVERS {
+            let at = world.add(format!("u{}", newer.len()), PRIMARY, Some(0));
+            world.host(at, |host| host.version = 2);
+            newer.insert(world.host(at, |host| host.id));
+            world.start(at).await;
+        }
+        let voters = |raft: raft::RaftHandle| {
+            raft.membership().servers.iter().filter(|s| s.voter).map(|s| s.id).collect::<BTreeSet<_>>()
+        };
+        if world.leader(PRIMARY).map(voters).as_ref() == Some(&newer) {
+            return world.journal.mark(Mark::Upgraded);
+        }
+        sleep(Duration::from_millis(20)).await;
+    }
+    world.journal.fail("the newer servers did not take over".into());
 }

@@ -7,6 +7,7 @@ mod audit;
 mod auto_config;
 mod auto_encrypt;
 mod auto_join;
+mod automated_upgrade;
 mod backups;
 mod bad_input;
 mod ca;

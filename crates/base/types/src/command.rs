@@ -192,9 +192,9 @@ pub struct AutopilotConfig {
     pub server_stabilization_time_ns: u64,
     /// Key of the node metadata that names a server's zone, of which one server votes; empty for no zones.
     pub redundancy_zone_tag: Str,
-    /// Kept and shown; without effect.
+    /// Turns automated upgrades off.
     pub disable_upgrade_migration: bool,
-    /// Kept and shown; without effect.
+    /// Key of the node metadata with a server's version in automated upgrades; empty for its release.
     pub upgrade_version_tag: Str,
 }
 

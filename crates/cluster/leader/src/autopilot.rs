@@ -3,8 +3,10 @@
 use crate::{
     membership::{RaftServer, ServerHealth, ServerId},
     stability::Stability,
+    upgrade::{self, Version},
     zones,
 };
+use rpc::report::UpgradeStatus;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -46,6 +48,8 @@ pub enum Action {
     Demote(ServerId),
     /// Take it out.
     Remove(ServerId, RemoveReason),
+    /// Make it the leader.
+    Transfer(ServerId),
 }
 
 /// For the log, which names the server beside it.
@@ -57,6 +61,7 @@ impl fmt::Display for Action {
             Self::Demote(_) => "Demoting server to nonvoter",
             Self::Remove(_, RemoveReason::Left) => "Removing server that left",
             Self::Remove(_, RemoveReason::Dead) => "Removing dead server",
+            Self::Transfer(_) => "Transferring leadership to a server with a newer version",
         })
     }
 }
@@ -65,7 +70,11 @@ impl Action {
     /// Whom it is about.
     pub fn server(&self) -> ServerId {
         match *self {
-            Self::AddLearner(id, _) | Self::Promote(id) | Self::Demote(id) | Self::Remove(id, _) => id,
+            Self::AddLearner(id, _)
+            | Self::Promote(id)
+            | Self::Demote(id)
+            | Self::Remove(id, _)
+            | Self::Transfer(id) => id,
         }
     }
 }
@@ -87,7 +96,7 @@ pub struct MembershipView<'a> {
     pub config: &'a AutopilotConfig,
     /// Until there are so many voters, a healthy server need not wait for its vote.
     pub bootstrap_expect: u32,
-    /// Metadata of the servers' nodes by name; of no use where `config` names no tag for zones.
+    /// Metadata of the servers' nodes by name; of no use where `config` names no tag for zones or versions.
     pub metadata: &'a BTreeMap<Str, BTreeMap<Str, Str>>,
 }
 
@@ -102,6 +111,14 @@ pub(crate) fn zones_of(view: &MembershipView<'_>) -> BTreeMap<ServerId, Str> {
     if tag.is_empty() { BTreeMap::new() } else { view.members.iter().filter_map(zone).collect() }
 }
 
+/// The version of a server in automated upgrades: its release, or the value of `upgrade_version_tag`.
+fn version_of(view: &MembershipView<'_>, member: &Member) -> Option<Version> {
+    match &view.config.upgrade_version_tag {
+        tag if tag.is_empty() => Version::of_release(member),
+        tag => Version::parse(view.metadata.get(&member.name)?.get(tag)?),
+    }
+}
+
 /// A server as gossip has it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Seen {
@@ -109,6 +126,7 @@ pub(crate) struct Seen {
     pub addr: SocketAddr,
     pub read_replica: bool,
     pub has_disk_problem: bool,
+    pub version: Version,
 }
 
 /// The servers of the datacenter that gossip knows.
@@ -123,6 +141,7 @@ pub(crate) fn seen(view: &MembershipView<'_>) -> BTreeMap<ServerId, Seen> {
             addr: server.rpc_addr,
             read_replica: server.read_replica,
             has_disk_problem: !member.tag(DISK_TAG).is_empty(),
+            version: version_of(view, member).unwrap_or_default(),
         };
         let known = gossip.entry(id).or_insert(entry);
         if !is_alive(known.status) && is_alive(member.status) {
@@ -153,23 +172,30 @@ pub fn plan_membership(view: &MembershipView<'_>, stability: &mut Stability, now
             actions.push(Action::AddLearner(id, seen.addr));
         }
     }
-    let votes = votes(view, &gossip, stability, now_ms);
+    let votes = votes(view, &gossip, stability, now_ms).plan;
     actions.extend(votes.promote.iter().map(|id| Action::Promote(*id)));
     let last = removal(view, &gossip, stability, now_ms).or_else(|| {
         // Not in one pass with a new vote: what it replaces goes once it is there.
         votes.promote.is_empty().then(|| demotion(view, &gossip, &votes.surplus)).flatten()
     });
-    actions.extend(last);
+    actions.extend(last.or(votes.successor.map(Action::Transfer)));
     actions
 }
 
-/// Who should vote: everyone but read replicas, or one server of each zone.
-fn votes(
+/// Who should vote, and how far an upgrade is.
+pub(crate) struct Votes {
+    plan: zones::Plan,
+    pub status: UpgradeStatus,
+    pub target: Version,
+}
+
+/// Who should vote: everyone but read replicas, or one server of each zone. An upgrade limits that to one version.
+pub(crate) fn votes(
     view: &MembershipView<'_>,
     gossip: &BTreeMap<ServerId, Seen>,
     stability: &Stability,
     now_ms: u64,
-) -> zones::Plan {
+) -> Votes {
     let needed = Duration::from_nanos(view.config.server_stabilization_time_ns);
     let zones = zones_of(view);
     let mut voters = view.servers.iter().filter(|s| s.voter).count();
@@ -200,16 +226,16 @@ fn votes(
             alive: seen.is_some_and(|s| is_alive(s.status)),
             ready,
             healthy_since: stability.healthy_since(id),
+            version: seen.map(|s| s.version),
         });
     }
-    let mut plan = if zones.is_empty() {
-        let promote = candidates.iter().filter(|c| c.ready).map(|c| c.id).collect();
-        zones::Plan { promote, surplus: Vec::new() }
+    let (status, mut plan) = if view.config.disable_upgrade_migration {
+        (UpgradeStatus::Disabled, zones::plan(&candidates, view.own_id))
     } else {
-        zones::plan(&candidates, view.own_id)
+        upgrade::plan(&candidates, view.own_id, view.bootstrap_expect.max(view.config.min_quorum) as usize)
     };
     plan.surplus.splice(0..0, replicas);
-    plan
+    Votes { plan, status, target: upgrade::target(&candidates) }
 }
 
 /// The first vote to take away, if enough living voters remain without it.
@@ -238,7 +264,7 @@ fn bootstrap_rival(view: &MembershipView<'_>, id: ServerId) -> Option<(Str, Str)
     Some((this.name, rival.name))
 }
 
-/// Mistakes of the operator that keep servers out of the Raft configuration.
+/// Mistakes of the operator that keep servers out of the Raft configuration, or out of an upgrade.
 pub fn mistakes(view: &MembershipView<'_>) -> BTreeSet<String> {
     let unknown = view.members.iter().filter(|m| is_alive(m.status)).filter_map(|m| {
         let id = server_id(&m.server()?.id)?;
@@ -251,7 +277,18 @@ pub fn mistakes(view: &MembershipView<'_>) -> BTreeSet<String> {
                 "'{a}' and '{b}' are both in bootstrap mode. Only one node should be in bootstrap mode, not adding Raft peer {a}."
             )
         })
+        .chain(invalid_versions(view))
         .collect()
+}
+
+fn invalid_versions(view: &MembershipView<'_>) -> impl Iterator<Item = String> {
+    let tag = &view.config.upgrade_version_tag;
+    view.metadata.iter().filter_map(move |(name, meta)| {
+        let text = meta.get(tag).filter(|text| Version::parse(text).is_none())?;
+        Some(format!(
+            "node_meta {tag} of server '{name}' is {text:?}, not X, X.Y or X.Y.Z: it counts as version 0.0.0"
+        ))
+    })
 }
 
 fn is_alive(status: MemberStatus) -> bool {

@@ -22,6 +22,7 @@ mod reconcile;
 mod report;
 mod run;
 mod stability;
+mod upgrade;
 mod zones;
 
 pub use autopilot::{Action, DISK_TAG, MembershipView, RemoveReason, plan_membership, server_id};
@@ -32,6 +33,7 @@ pub use reconcile::plan_member;
 pub use report::{ServerFacts, report};
 pub use run::{Deps, Leader};
 pub use stability::{Memory, Stability};
+pub use upgrade::RELEASE_TAG;
 
 #[cfg(test)]
 mod tests;

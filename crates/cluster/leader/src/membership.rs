@@ -61,6 +61,8 @@ pub trait Membership: Send + Sync + 'static {
     fn promote(&self, id: ServerId) -> BoxFuture<'_, Result<(), MembershipError>>;
     /// Takes a voter's vote away; it goes on following.
     fn demote(&self, id: ServerId) -> BoxFuture<'_, Result<(), MembershipError>>;
+    /// Hands leadership to a voter.
+    fn transfer(&self, id: ServerId) -> BoxFuture<'_, Result<(), MembershipError>>;
     /// Takes a server out.
     fn remove(&self, id: ServerId) -> BoxFuture<'_, Result<(), MembershipError>>;
 }

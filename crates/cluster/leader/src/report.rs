@@ -1,11 +1,11 @@
 //! What the leader tells of the servers' health.
 
 use crate::{
-    autopilot::{MembershipView, seen, zones_of},
+    autopilot::{MembershipView, Votes, seen, votes, zones_of},
     membership::ServerId,
     stability::{Stability, is_healthy},
 };
-use rpc::report::{AutopilotReport, ServerReport, ServerRole, ZoneReport};
+use rpc::report::{AutopilotReport, ServerReport, ServerRole, UpgradeReport, UpgradeStatus, ZoneReport};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
@@ -95,6 +95,14 @@ pub fn report(
         .into_values()
         .map(|zone| ZoneReport { failure_tolerance: zone.failure_tolerance.saturating_sub(1), ..zone })
         .collect();
+    let Votes { status, target, .. } = votes(view, &gossip, stability, now_ms);
+    if status != UpgradeStatus::Idle || !view.config.upgrade_version_tag.is_empty() {
+        let versions = gossip.iter().map(|(id, seen)| {
+            (uuid::Uuid::from_u128(*id).to_string().into(), seen.version.to_string().into())
+        });
+        out.upgrade =
+            Some(UpgradeReport { status, target: target.to_string().into(), versions: versions.collect() });
+    }
     tolerances(&mut out);
     out
 }

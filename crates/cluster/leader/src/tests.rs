@@ -9,6 +9,7 @@ use types::{
 };
 
 mod nodes;
+mod upgrade;
 mod zones;
 
 fn member(n: u8, status: MemberStatus, server: bool) -> Member {
@@ -42,6 +43,7 @@ struct World {
     servers: Vec<RaftServer>,
     config: AutopilotConfig,
     expect: u32,
+    leader: ServerId,
     stability: Stability,
     metadata: BTreeMap<Str, BTreeMap<Str, Str>>,
 }
@@ -53,6 +55,7 @@ impl World {
             servers,
             config: AutopilotConfig::default(),
             expect: 0,
+            leader: id(1),
             stability: Stability::default(),
             metadata: BTreeMap::new(),
         }
@@ -71,7 +74,7 @@ impl World {
             members: &self.members,
             servers: &self.servers,
             health,
-            own_id: id(1),
+            own_id: self.leader,
             datacenter: &DatacenterName::new("dc1"),
             config: &self.config,
             bootstrap_expect: self.expect,

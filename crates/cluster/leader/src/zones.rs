@@ -3,7 +3,7 @@
 //! A zone that is lost as a whole is made up for by a second voter elsewhere, until it is back. Servers without a zone are
 //! each their own.
 
-use crate::membership::ServerId;
+use crate::{membership::ServerId, upgrade::Version};
 use std::collections::{BTreeMap, BTreeSet};
 use types::Str;
 
@@ -19,6 +19,8 @@ pub(crate) struct Candidate {
     pub ready: bool,
     /// Since when it has been healthy, if it is. Milliseconds.
     pub healthy_since: Option<u64>,
+    /// `None` if gossip does not list it.
+    pub version: Option<Version>,
 }
 
 /// Who should vote and who should not.
@@ -28,6 +30,8 @@ pub(crate) struct Plan {
     pub promote: Vec<ServerId>,
     /// Voters that their zones do not need, those to demote first in front.
     pub surplus: Vec<ServerId>,
+    /// The voter that should take over leadership.
+    pub successor: Option<ServerId>,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,6 +42,12 @@ enum Zone {
 
 /// Decides from all servers that gossip or the configuration knows; `leader` keeps its vote.
 pub(crate) fn plan(candidates: &[Candidate], leader: ServerId) -> Plan {
+    if candidates.iter().all(|c| c.zone.is_none()) {
+        return Plan {
+            promote: candidates.iter().filter(|c| c.ready).map(|c| c.id).collect(),
+            ..Plan::default()
+        };
+    }
     let zone_of = |c: &Candidate| c.zone.clone().map_or(Zone::Own(c.id), Zone::Named);
     let mut zones: BTreeMap<Zone, Vec<&Candidate>> = BTreeMap::new();
     for candidate in candidates {
@@ -78,5 +88,5 @@ pub(crate) fn plan(candidates: &[Candidate], leader: ServerId) -> Plan {
     }
     // What made up for a zone goes on until the zone votes again.
     let surplus = extras.iter().skip(lost + waiting).rev().map(|c| c.id).collect();
-    Plan { promote, surplus }
+    Plan { promote, surplus, successor: None }
 }

@@ -102,6 +102,7 @@ fn behind(server: &Seen, format: u8) -> Str {
 pub fn shown(mut member: Member) -> Member {
     member.name = Str::new(partitions::node_name(&member));
     member.tags.remove(partitions::POOLS_TAG);
+    member.tags.remove(leader::RELEASE_TAG);
     member.tags.remove(partitions::FALLBACK_TAG);
     member.tags.remove(TAG);
     member.tags.remove(crate::server_tags::IDENTITY_TAG);

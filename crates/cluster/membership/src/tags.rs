@@ -29,6 +29,7 @@ pub fn lan(settings: &Settings) -> BTreeMap<Str, Str> {
         }
         put("port", server.rpc_port.to_string());
         put(POOLS_TAG, "1".into());
+        put(leader::RELEASE_TAG, env!("CARGO_PKG_VERSION").into());
         put("raft_vsn", "3".into());
         put("ft_fs", "1".into());
         put("ft_si", "1".into());
@@ -63,6 +64,7 @@ pub fn wan(settings: &Settings) -> BTreeMap<Str, Str> {
     let mut tags = lan(settings);
     tags.remove("wan_join_port");
     tags.remove(POOLS_TAG);
+    tags.remove(leader::RELEASE_TAG);
     tags.remove(formats::WAN_ADDRESS_TAG);
     tags.insert(Str::new_static(federation::names::PRIMARY_TAG), settings.primary_datacenter.0.clone());
     if let Some(server) = &settings.server
@@ -132,7 +134,12 @@ mod tests {
             ("expect", "3"),
             ("grpc_tls_port", "8503"),
         ];
-        let in_lan = [("pools", "1"), ("wan_ip", "192.0.2.1"), ("wan_join_port", "8302")];
+        let in_lan = [
+            ("pools", "1"),
+            ("release", env!("CARGO_PKG_VERSION")),
+            ("wan_ip", "192.0.2.1"),
+            ("wan_join_port", "8302"),
+        ];
         let in_wan =
             [(federation::names::PRIMARY_TAG, "dc1"), (federation::names::ADDRESS_TAG, "192.0.2.1:8302")];
         assert_eq!(added(&lan(&settings)), both.into_iter().chain(in_lan).collect());

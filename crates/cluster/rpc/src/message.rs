@@ -8,7 +8,7 @@
 //! An empty request with ID 0 offers fragments. A server accepts with a [`Kind::Ack`]; earlier releases answer with an error, and
 //! the connection then carries none of the kinds from [`Kind::Fragment`] on.
 
-use crate::report::AutopilotReport;
+use crate::report::{AutopilotReport, UpgradeReport};
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use std::{sync::Arc, time::Duration};
@@ -409,6 +409,8 @@ pub enum Response {
     AutoConfig(Box<AutoConfigured>),
     /// The formats of the servers.
     Formats(FormatReport),
+    /// As `Autopilot`, during an automated upgrade. Needs format 5.
+    AutopilotUpgrade(Box<(AutopilotReport, UpgradeReport)>),
 }
 
 /// What travels back for a [`Request`].

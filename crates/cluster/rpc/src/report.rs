@@ -94,4 +94,41 @@ pub struct AutopilotReport {
     pub servers: Vec<ServerReport>,
     /// The zones; none where servers are not divided into zones.
     pub zones: Vec<ZoneReport>,
+    /// `None` while automated upgrades are idle and have their default settings. The fields above are frozen, so this travels in
+    /// [`Response::AutopilotUpgrade`](crate::message::Response::AutopilotUpgrade).
+    #[serde(skip)]
+    pub upgrade: Option<UpgradeReport>,
+}
+
+/// The state of an automated upgrade.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct UpgradeReport {
+    /// Its stage.
+    pub status: UpgradeStatus,
+    /// The version that should have all votes.
+    pub target: Str,
+    /// The version of each server, by ID.
+    pub versions: BTreeMap<Str, Str>,
+}
+
+/// The stages of an automated upgrade, with their names in the API.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum UpgradeStatus {
+    /// `disable_upgrade_migration` is set.
+    Disabled,
+    /// All servers have the same version.
+    Idle,
+    /// Too few new servers are stable.
+    AwaitNewVoters,
+    /// New servers become voters.
+    Promoting,
+    /// Old servers lose their votes.
+    Demoting,
+    /// The leader is the last old voter.
+    LeaderTransfer,
+    /// Only new servers vote, but there are fewer of them than old ones.
+    AwaitNewServers,
+    /// The old servers can be removed.
+    AwaitServerRemoval,
 }

@@ -377,6 +377,9 @@ fn encode_answer(mut answer: Answer, reader: u8) -> Bytes {
             found.result.restrict_for(reader);
         }
     };
+    if let (..5, Ok(Response::AutopilotUpgrade(both))) = (reader, &answer) {
+        answer = Ok(Response::Autopilot(both.0.clone()));
+    }
     // An older agent can also misread an entry without tagged fields.
     if reader < types::format::FORMAT {
         restrict(&mut answer);

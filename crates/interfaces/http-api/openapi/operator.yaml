@@ -195,8 +195,8 @@ objects:
       MinQuorum: integer | Fewest voters that a cleanup leaves.
       ServerStabilizationTime: duration | How long a new server must be healthy before it votes.
       RedundancyZoneTag: string | Node metadata key that names a server's zone.
-      DisableUpgradeMigration: boolean | Stored, but without effect.
-      UpgradeVersionTag: string | Stored, but without effect.
+      DisableUpgradeMigration: boolean | Turns automated upgrades off.
+      UpgradeVersionTag: string | The node metadata key with a server's version in automated upgrades. By default its release.
       CreateIndex: uint64 | Raft index of their creation. Read-only.
       ModifyIndex: uint64 | Raft index of their last change. Read-only.
   AutopilotHealth:
@@ -236,10 +236,28 @@ objects:
       ReadReplicas: string[] | Node IDs of the read replicas.
       Servers!: ServerState{} | The servers by node ID.
       RedundancyZones: RedundancyZone{} | The zones by name.
+      Upgrade: AutopilotUpgrade | Absent while automated upgrades are idle and have their default settings.
+  UpgradeServers:
+    about: Node IDs by version and role. An empty list is omitted.
+    fields:
+      TargetVersionVoters: string[] | Voters with the target version.
+      TargetVersionNonVoters: string[] | Non-voters with it.
+      TargetVersionReadReplicas: string[] | Read replicas with it.
+      OtherVersionVoters: string[] | Voters with another version.
+      OtherVersionNonVoters: string[] | Non-voters with another.
+      OtherVersionReadReplicas: string[] | Read replicas with another.
+  AutopilotUpgrade:
+    about: The state of an automated upgrade.
+    extends: [UpgradeServers]
+    fields:
+      Status!: string | The stage, such as `await-new-voters` or `await-server-removal`.
+      TargetVersion!: string | The highest version of a live server.
+      RedundancyZones: UpgradeServers{} | The same lists for each zone.
   ServerState:
     about: Autopilot's view of a server.
     extends: [ServerFields]
     fields:
+      UpgradeVersion: string | Its version in automated upgrades. Present with `Upgrade`.
       NodeStatus!: *gossip
       Status!: string | One of `leader`, `voter` and `non-voter`.
       NodeType!: string | Its role, such as `voter` or `read-replica`.

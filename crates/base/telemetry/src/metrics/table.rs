@@ -114,6 +114,7 @@ pub const TABLE: &[Described] = &[
     timer("api.http", &["method", "path"], Every, "HTTP API request latency by method and endpoint, including the wait time of blocking queries."),
     gauge("autopilot.failure_tolerance", "servers", NONE, Servers, "Voting servers that can fail without loss of quorum; NaN except on the leader."),
     gauge("autopilot.healthy", "0 or 1", NONE, Servers, "1 if all servers are healthy; NaN except on the leader."),
+    gauge("autopilot.upgrading", "0 or 1", NONE, Servers, "1 while an automated upgrade waits or runs; NaN except on the leader."),
     timer("catalog.deregister", NONE, Servers, "Time for the leader to commit a node, service or check deregistration."),
     timer("catalog.register", NONE, Servers, "Time for the leader to commit the registration of a node with its services and checks."),
     counter("client.rpc", "requests", NONE, Clients, "RPC requests sent by this client agent to servers."),

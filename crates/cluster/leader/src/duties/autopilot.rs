@@ -26,7 +26,7 @@ impl<R> Duties<'_, R> {
         }
         let health = servers.iter().filter_map(|s| Some((s.id, self.membership.health(s.id)?))).collect();
         let mut metadata = BTreeMap::new();
-        if !config.redundancy_zone_tag.is_empty() {
+        if !config.redundancy_zone_tag.is_empty() || !config.upgrade_version_tag.is_empty() {
             for server in pool.iter().filter(|m| m.server().is_some()) {
                 let meta = self
                     .node_state(&server.tenancy(), &server.name)
@@ -65,6 +65,7 @@ impl<R> Duties<'_, R> {
                 Action::Promote(id) => self.membership.promote(id).await,
                 Action::Demote(id) => self.membership.demote(id).await,
                 Action::Remove(id, _) => self.membership.remove(id).await,
+                Action::Transfer(id) => self.membership.transfer(id).await,
             };
             match done {
                 Ok(()) if before.is_some() => tracing::info!(name, %id, "{action}"),

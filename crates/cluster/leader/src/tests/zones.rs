@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 const STABLE: u64 = 20_000;
 
 /// Servers 1, 2, … in the zones that the letters name; `.` has none. Those in front vote.
-fn divided(zones: &str, voters: u8) -> World {
+pub(super) fn divided(zones: &str, voters: u8) -> World {
     let servers = zones.len() as u8;
     let members = (1..=servers).map(|n| member(n, Alive, true)).collect();
     let mut w = World::new(members, (1..=servers).map(|n| raft(n, n <= voters)).collect());
@@ -21,7 +21,7 @@ fn divided(zones: &str, voters: u8) -> World {
 
 impl World {
     /// Does what is planned, as Raft would.
-    fn settle(&mut self, mut now: u64) -> u64 {
+    pub(super) fn settle(&mut self, mut now: u64) -> u64 {
         for _ in 0..50 {
             let actions = self.at(now);
             if actions.is_empty() {
@@ -46,6 +46,10 @@ impl World {
                 assert!(alive > (voters - 1) / 2, "without {id:x} there is no majority");
             }
             Action::Remove(id, _) => self.servers.retain(|s| s.id != id),
+            Action::Transfer(id) => {
+                assert!(self.server(id).voter);
+                (self.leader, self.stability) = (id, Stability::default());
+            }
         }
     }
 
@@ -57,11 +61,11 @@ impl World {
         self.members[usize::from(n) - 1].status == Alive
     }
 
-    fn set(&mut self, n: u8, status: MemberStatus) {
+    pub(super) fn set(&mut self, n: u8, status: MemberStatus) {
         self.members[usize::from(n) - 1].status = status;
     }
 
-    fn voters(&self) -> BTreeSet<u8> {
+    pub(super) fn voters(&self) -> BTreeSet<u8> {
         self.servers.iter().filter(|s| s.voter).map(|s| (s.id & 0xff) as u8).collect()
     }
 }

@@ -89,6 +89,9 @@ impl Service {
     ) -> BoxFuture<'a, Result<AutopilotReport, RequestError>> {
         Box::pin(async move {
             let answer = self.ask(Envelope::new(datacenter, token, Body::Autopilot)).await?;
+            if let Response::AutopilotUpgrade(both) = answer {
+                return Ok(AutopilotReport { upgrade: Some(both.1), ..both.0 });
+            }
             if let Response::Autopilot(report) = answer { Ok(report) } else { Err(unexpected(&answer)) }
         })
     }

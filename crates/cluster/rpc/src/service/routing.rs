@@ -256,7 +256,11 @@ impl Service {
             Body::Federation => now(self.own_view().map(Response::Federation)),
             Body::Autopilot => {
                 let report = self.server_tasks.get().and_then(|tasks| tasks.autopilot());
-                now(report.map(Response::Autopilot).ok_or(RequestError::NotLeader))
+                let response = report.map(|mut report| match report.upgrade.take() {
+                    Some(upgrade) => Response::AutopilotUpgrade(Box::new((report, upgrade))),
+                    None => Response::Autopilot(report),
+                });
+                now(response.ok_or(RequestError::NotLeader))
             }
             Body::PromiseBootstrap { servers } => {
                 now(Ok(Response::Promise(consensus.promise_bootstrap(&servers))))
@@ -363,7 +367,7 @@ pub(super) fn unexpected(response: &Response) -> RequestError {
         Response::SnapshotOpened(_) => "snapshot",
         Response::SnapshotPiece(_) => "piece of a snapshot",
         Response::Desk(_) => "desk",
-        Response::Autopilot(_) => "autopilot",
+        Response::Autopilot(_) | Response::AutopilotUpgrade(_) => "autopilot",
         Response::Login(_) => "login",
         Response::Peering(_) => "peering",
         Response::AutoConfig(_) => "auto_config",

@@ -121,6 +121,8 @@ pub(super) fn autopilot(r: &Reader<'_>) -> AutopilotSettings {
         min_quorum: r.u32("autopilot.min_quorum", 0),
         server_stabilization_time: r.duration("autopilot.server_stabilization_time", Duration::from_secs(10)),
         redundancy_zone_tag: r.text("autopilot.redundancy_zone_tag").into(),
+        disable_upgrade_migration: r.bool("autopilot.disable_upgrade_migration", false),
+        upgrade_version_tag: r.str("autopilot.upgrade_version_tag"),
     }
 }
 

@@ -88,13 +88,13 @@ pub(super) const AUTO_ENCRYPT: &[Field] =
 
 pub(super) const AUTOPILOT: &[Field] = &[
     key("cleanup_dead_servers", Bool),
-    with("disable_upgrade_migration", Bool, Enterprise),
+    key("disable_upgrade_migration", Bool),
     key("last_contact_threshold", Duration),
     key("max_trailing_logs", Int),
     key("min_quorum", Uint),
     key("redundancy_zone_tag", Text),
     key("server_stabilization_time", Duration),
-    with("upgrade_version_tag", Text, Enterprise),
+    key("upgrade_version_tag", Text),
 ];
 
 pub(super) const CACHE: &[Field] = &[key("entry_fetch_max_burst", Int), key("entry_fetch_rate", Float)];

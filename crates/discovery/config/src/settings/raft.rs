@@ -62,6 +62,10 @@ pub struct AutopilotSettings {
     pub server_stabilization_time: Duration,
     /// Key of the node metadata that names a server's zone; empty for no zones.
     pub redundancy_zone_tag: Str,
+    /// Turns automated upgrades off.
+    pub disable_upgrade_migration: bool,
+    /// Key of the node metadata with a server's version in automated upgrades.
+    pub upgrade_version_tag: Str,
 }
 
 /// Requests between agents.

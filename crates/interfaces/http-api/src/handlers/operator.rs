@@ -13,7 +13,7 @@ use bytes::Bytes;
 use http::{Method, StatusCode};
 use rpc::{
     message::{KeyringOp, KeyringPool},
-    report::{AutopilotReport, ServerReport, ServerRole, ZoneReport},
+    report::{AutopilotReport, ServerReport, ServerRole, UpgradeReport, ZoneReport},
 };
 use runtime::BoxFuture;
 use serde_json::{Value, json};
@@ -283,6 +283,40 @@ fn state(report: &AutopilotReport, disks: &BTreeMap<Str, Str>) -> Value {
     if !report.zones.is_empty() {
         let zones: serde_json::Map<String, Value> = report.zones.iter().map(zone_state).collect();
         out["RedundancyZones"] = Value::Object(zones);
+    }
+    if let Some(upgrade) = &report.upgrade {
+        for server in &report.servers {
+            if let Some(version) = upgrade.versions.get(&server.id) {
+                out["Servers"][server.id.as_str()]["UpgradeVersion"] = json!(version);
+            }
+        }
+        out["Upgrade"] = upgrade_state(report, upgrade);
+    }
+    out
+}
+
+fn upgrade_state(report: &AutopilotReport, upgrade: &UpgradeReport) -> Value {
+    let lists = |zone: Option<&Str>| {
+        let mut lists = BTreeMap::<String, Vec<&Str>>::new();
+        for server in report.servers.iter().filter(|server| {
+            zone.is_none_or(|zone| server.zone == *zone && server.role != ServerRole::ReadReplica)
+        }) {
+            let version =
+                if upgrade.versions.get(&server.id) == Some(&upgrade.target) { "Target" } else { "Other" };
+            let role = match (server.role, server.voter) {
+                (ServerRole::ReadReplica, _) => "ReadReplicas",
+                (_, true) => "Voters",
+                (_, false) => "NonVoters",
+            };
+            lists.entry(format!("{version}Version{role}")).or_default().push(&server.id);
+        }
+        json!(lists)
+    };
+    let mut out = lists(None);
+    out["Status"] = json!(upgrade.status);
+    out["TargetVersion"] = json!(upgrade.target);
+    for zone in &report.zones {
+        out["RedundancyZones"][zone.name.as_str()] = lists(Some(&zone.name));
     }
     out
 }

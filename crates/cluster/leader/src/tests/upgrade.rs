@@ -1,0 +1,64 @@
+use super::{zones::divided, *};
+use std::collections::BTreeSet;
+
+/// Servers with the given zones and versions, of which those in front vote.
+fn mixed(zones: &str, versions: &[&str], voters: u8) -> World {
+    let mut w = divided(zones, voters);
+    w.config.upgrade_version_tag = "build".into();
+    for (n, version) in (1..).zip(versions) {
+        w.metadata.entry(format!("n{n}").into()).or_default().insert("build".into(), (*version).into());
+    }
+    w
+}
+
+/// The voters after several stabilization times.
+fn settled(w: &mut World, from_minute: u64) -> BTreeSet<u8> {
+    for minute in from_minute..from_minute + 3 {
+        w.settle(minute * 60_000);
+    }
+    assert!(w.servers.iter().any(|server| server.voter && server.id == w.leader), "the leader was demoted");
+    w.voters()
+}
+
+#[test]
+fn only_a_complete_set_takes_the_votes() {
+    let cases: [(&str, &[&str], u8, &[u8]); 9] = [
+        (".....", &["1", "1", "1", "2", "2"], 3, &[1, 2, 3]),
+        ("......", &["1.9", "1.9", "1.9", "1.10", "v1.10.0", "1.10"], 3, &[4, 5, 6]),
+        ("......", &["", "", "latest", "1", "1", "1"], 3, &[4, 5, 6]),
+        ("..", &["1", "2"], 1, &[2]),
+        // An upgrade in place, and one in which a server has left and returned.
+        ("...", &["1", "2", "2"], 3, &[1, 2, 3]),
+        (".....", &["1", "1", "1", "1", "2"], 4, &[1, 2, 3, 4, 5]),
+        // Older servers do not displace newer ones.
+        ("......", &["2", "2", "2", "1", "1", "1"], 3, &[1, 2, 3]),
+        ("abcaab", &["1", "1", "1", "2", "2", "2"], 3, &[1, 2, 3]),
+        ("abcaabc", &["1", "1", "1", "2", "2", "2", "2"], 3, &[4, 6, 7]),
+    ];
+    for (zones, versions, voters, expected) in cases {
+        assert_eq!(
+            settled(&mut mixed(zones, versions, voters), 1),
+            expected.iter().copied().collect(),
+            "{zones} {versions:?}"
+        );
+    }
+}
+
+#[test]
+fn an_old_server_votes_again_when_a_new_one_is_lost() {
+    let mut w = mixed("......", &["1", "1", "1", "2", "2", "2"], 3);
+    assert_eq!(settled(&mut w, 1), [4, 5, 6].into());
+    w.set(6, Failed);
+    assert_eq!(settled(&mut w, 10), [1, 4, 5].into());
+}
+
+#[test]
+fn the_release_counts_without_a_tag_unless_upgrades_are_disabled() {
+    for (is_disabled, expected) in [(false, vec![2]), (true, vec![1, 2])] {
+        let mut w = divided("..", 1);
+        w.members[0].tags.insert("build".into(), "1.21.4:praetor020".into());
+        w.members[1].tags.insert(crate::RELEASE_TAG.into(), "0.3.0".into());
+        w.config.disable_upgrade_migration = is_disabled;
+        assert_eq!(settled(&mut w, 1), expected.into_iter().collect());
+    }
+}

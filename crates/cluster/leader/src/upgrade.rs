@@ -1,0 +1,120 @@
+//! Automated upgrades: a complete set of servers with a newer version replaces the voters.
+//!
+//! The plan is a function of the current servers, so any leader continues it. It also reverses if the new servers fail.
+
+use crate::{
+    membership::ServerId,
+    zones::{self, Candidate, Plan},
+};
+use rpc::report::UpgradeStatus;
+use std::{cmp::Reverse, collections::BTreeSet, fmt};
+use types::member::Member;
+
+/// The gossip tag with a server's own version.
+pub const RELEASE_TAG: &str = "release";
+/// The fewest voters that tolerate a failure.
+const TOLERANT: usize = 3;
+
+/// Major, minor and patch. An unknown version is the lowest.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Version([u64; 3]);
+
+impl Version {
+    /// Reads `X`, `X.Y` or `X.Y.Z`.
+    pub fn parse(text: &str) -> Option<Self> {
+        let mut parts = [0; 3];
+        for (at, part) in text.strip_prefix('v').unwrap_or(text).split('.').enumerate() {
+            *parts.get_mut(at)? = part.parse().ok()?;
+        }
+        Some(Self(parts))
+    }
+
+    /// The release that a server runs. Those before 0.3.0 have only the tag `build`.
+    pub fn of_release(member: &Member) -> Option<Self> {
+        let earlier = || member.tag("build").ends_with(":praetor020").then_some(Self([0, 2, 0]));
+        Self::parse(member.tag(RELEASE_TAG).split('-').next()?).or_else(earlier)
+    }
+}
+
+impl fmt::Display for Version {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [major, minor, patch] = self.0;
+        write!(f, "{major}.{minor}.{patch}")
+    }
+}
+
+/// The highest version of a live server.
+pub(crate) fn target(candidates: &[Candidate]) -> Version {
+    candidates.iter().filter(|c| c.alive).filter_map(|c| c.version).max().unwrap_or_default()
+}
+
+/// After a restart gossip may not list a voter yet, which is no reason to demote it.
+fn is_new(server: &Candidate, target: Version) -> bool {
+    server.version.is_none_or(|version| version >= target)
+}
+
+/// How many votes these servers would have: one for each zone, and for each server without one.
+fn votes_of<'a>(servers: impl Iterator<Item = &'a Candidate>) -> usize {
+    servers.map(|c| c.zone.as_ref().ok_or(c.id)).collect::<BTreeSet<_>>().len()
+}
+
+/// Who should vote. `size` is the number of voters that the settings ask for at least.
+pub(crate) fn plan(candidates: &[Candidate], leader: ServerId, size: usize) -> (UpgradeStatus, Plan) {
+    let target = target(candidates);
+    // A failed server stays in gossip for days after its removal.
+    let present = candidates.iter().filter(|c| c.alive || c.voter).cloned();
+    let (new, old): (Vec<_>, Vec<_>) = present.partition(|c| is_new(c, target));
+    if old.is_empty() {
+        return (UpgradeStatus::Idle, zones::plan(candidates, leader));
+    }
+    let available = votes_of(new.iter().filter(|c| c.alive && (c.voter || c.ready)));
+    // Demoted servers count, so that the requirement does not fall during the upgrade.
+    let replaced = votes_of(old.iter());
+    // Two of three servers that are upgraded in place must not demote the third.
+    if available < replaced.max(size) || (available < TOLERANT && available != replaced) {
+        return (UpgradeStatus::AwaitNewVoters, hold_back(candidates, leader, size, target));
+    }
+    let mut plan = zones::plan(&new, leader);
+    let mut old_voters: Vec<_> = old.iter().filter(|c| c.voter).collect();
+    old_voters.sort_by_key(|c| (c.id == leader, c.alive, c.id));
+    let new_voters = || new.iter().filter(|c| c.voter);
+    let status = match old_voters[..] {
+        _ if !plan.promote.is_empty() => UpgradeStatus::Promoting,
+        [] if new.len() < old.len() => UpgradeStatus::AwaitNewServers,
+        [] => UpgradeStatus::AwaitServerRemoval,
+        _ if new_voters().any(|c| c.healthy_since.is_none()) => UpgradeStatus::AwaitNewVoters,
+        [last] if last.id == leader => {
+            plan.successor = new_voters().min_by_key(|c| (c.healthy_since, c.id)).map(|c| c.id);
+            UpgradeStatus::LeaderTransfer
+        }
+        [first, ..] => {
+            plan.surplus.insert(0, first.id);
+            UpgradeStatus::Demoting
+        }
+    };
+    (status, plan)
+}
+
+/// Keeps the vote from servers whose version most voters do not have, unless the datacenter lacks a voter. So servers that leave
+/// and return one by one do not shrink the quorum.
+fn hold_back(candidates: &[Candidate], leader: ServerId, size: usize, target: Version) -> Plan {
+    let mut plan = zones::plan(candidates, leader);
+    // A zone gets a voter only if it lacks one.
+    if candidates.iter().any(|c| c.zone.is_some()) {
+        return plan;
+    }
+    let voters = || candidates.iter().filter(|c| c.voter && c.alive);
+    let mut count = voters().count();
+    let is_mostly_new = 2 * voters().filter(|c| is_new(c, target)).count() > count;
+    let mut ready: Vec<_> =
+        candidates.iter().filter(|c| c.ready).map(|c| (is_new(c, target) == is_mostly_new, c.id)).collect();
+    ready.sort_by_key(|(is_usual, id)| (Reverse(*is_usual), *id));
+    plan.promote.clear();
+    for (is_usual, id) in ready {
+        if is_usual || count < size.max(TOLERANT) || count.is_multiple_of(2) {
+            plan.promote.push(id);
+            count += 1;
+        }
+    }
+    plan
+}
