@@ -151,6 +151,8 @@ impl Received {
     pub(super) fn settings(&self) -> Vec<(&'static str, Value)> {
         let (acl, tls) = (&self.acl, &self.tls);
         let text = |text: &str| Value::Text(Str::new(text));
+        // Anything but an address could run a program: a query, or a template that expands to one.
+        let servers = self.gossip.servers.iter().filter(|server| server.parse::<std::net::SocketAddr>().is_ok());
         let mut all = vec![
             ("primary_datacenter", text(&self.primary_datacenter)),
             ("acl.enabled", Value::Bool(acl.enabled)),
@@ -160,7 +162,7 @@ impl Received {
             ("acl.default_policy", text(&acl.default_policy)),
             ("acl.enable_key_list_policy", Value::Bool(acl.enable_key_list_policy)),
             ("acl.tokens.agent", text(self.agent_token().expose())),
-            ("retry_join", Value::List(self.gossip.servers.iter().map(|server| text(server)).collect())),
+            ("retry_join", Value::List(servers.map(|server| text(server)).collect())),
             ("tls.internal_rpc.verify_server_hostname", Value::Bool(tls.verify_server_hostname)),
             ("tls.internal_rpc.tls_cipher_suites", text(&tls.cipher_suites)),
             ("tls.internal_rpc.tls_min_version", text(&tls.min_version.replace("tls1", "TLSv1_"))),
@@ -241,6 +243,14 @@ mod tests {
         "Gossip": {"Encryption": {"Key": "AAECAwQFBgcICQoLDA0ODw==", "VerifyIncoming": true, "VerifyOutgoing": false},
             "RetryJoinLAN": ["127.0.0.1:8301"]},
         "TLS": {"VerifyOutgoing": true, "VerifyServerHostname": true, "CipherSuites": "", "MinVersion": "tls13"}}"#;
+
+    #[test]
+    fn a_server_cannot_make_the_client_run_a_command() {
+        let mut received: Received = parse(CONSUL).unwrap();
+        let expected = received.settings();
+        received.gossip.servers.extend(["exec=id", r#"{{ "exec=id" }}"#].map(Str::new));
+        assert_eq!(received.settings(), expected);
+    }
 
     #[test]
     fn settings_that_consul_persisted_apply() {

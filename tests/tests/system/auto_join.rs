@@ -156,3 +156,24 @@ fn start(dir: &Path, n: u8, mut config: Value) -> Result<Child> {
         command(dir)?.args(["agent", "-config-file", &file]).stdout(log.try_clone()?).stderr(log).spawn()?;
     Ok(child.into())
 }
+
+#[test]
+fn a_command_finds_the_server() -> Result<()> {
+    let mut cluster = harness::cluster::Cluster::new(1, 0)?;
+    crate::secured::configure(&mut cluster.nodes[0], "bootstrap_expect = 1");
+    cluster.start()?;
+    // Another cluster has other ports, so its client knows no working address.
+    let mut other = harness::cluster::Cluster::new(0, 1)?;
+    let client = &mut other.nodes[0];
+    client.args.push(format!("-retry-join=exec=env TOKEN={SECRET} echo {}", cluster.nodes[0].gossip()));
+    client.start()?;
+    cluster.wait_formed(2).with_context(|| client.log())?;
+
+    let ran = cluster.dir().join("ran");
+    let join = client.call("PUT", &format!("/v1/agent/join/exec=touch%20{}", ran.display()), "");
+    anyhow::ensure!(join.status != 200 && !ran.exists(), "{join:?}");
+    for shown in [client.log(), client.call("GET", "/v1/agent/self", "").body] {
+        anyhow::ensure!(shown.contains("exec=env hidden") && !shown.contains(SECRET), "{shown}");
+    }
+    Ok(())
+}

@@ -32,6 +32,13 @@ impl Group {
         command.stdout(writer.try_clone()?).stderr(writer);
         Ok((Self::spawn(command, Options::default())?, output))
     }
+
+    /// Starts a program with a pipe for its stdout alone.
+    pub async fn spawn_piped(mut command: Command) -> io::Result<(Self, Output)> {
+        let (output, writer) = pipe().await?;
+        command.stdout(writer);
+        Ok((Self::spawn(command, Options::default())?, output))
+    }
 }
 
 impl Drop for Group {

@@ -1,7 +1,7 @@
 //! The entries of a join list.
 
 use crate::{
-    Address, Host, aws, azure,
+    Address, Host, aws, azure, exec,
     found::{ADDRESSES_MAX, Found},
     gce,
     host::LOOKUP_TIMEOUT,
@@ -88,6 +88,7 @@ impl Source {
             match query {
                 Query::Aws(query) => aws::lookup(host, query, &mut found).await,
                 Query::Azure(query) => azure::lookup(host, query, &mut found).await,
+                Query::Exec(query) => exec::lookup(query, &mut found).await,
                 Query::Gce(query) => gce::lookup(host, query, &mut found).await,
                 Query::Kubernetes(query) => kubernetes::lookup(host, query, &self.blocking, &mut found).await,
             }
@@ -105,7 +106,7 @@ fn sanitize(query: &Query, mut error: String) -> String {
     let secrets = match query {
         Query::Aws(aws) => vec![&aws.secret_access_key, &aws.session_token, &aws.access_key_id],
         Query::Azure(azure) => vec![&azure.client_secret],
-        Query::Gce(_) | Query::Kubernetes(_) => Vec::new(),
+        Query::Exec(_) | Query::Gce(_) | Query::Kubernetes(_) => Vec::new(),
     };
     for secret in secrets.into_iter().filter(|secret| !secret.is_empty()) {
         error = error.replace(secret.expose(), "hidden");

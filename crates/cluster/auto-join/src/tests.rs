@@ -293,3 +293,26 @@ fn pods_are_joined_at_their_annotated_port() {
     }
     assert_eq!([address("", "Pending", "True", false), address("", "Running", "False", false)], ["", ""]);
 }
+
+#[tokio::test]
+async fn a_command_gives_all_of_its_addresses_or_none() {
+    let (host, ..) = host(json!({}));
+    let printed = r#"exec=printf '\357\273\27710.0.0.2 "10.0.0.1"\r\n[::1]:9 ::2\n'"#;
+    for (entry, expected) in [
+        (printed, Ok("10.0.0.1 10.0.0.2 [::1]:9 ::2")),
+        ("exec=sh -c 'echo starting >&2; cat; echo 10.0.0.1'", Ok("10.0.0.1")),
+        ("exec=true", Ok("")),
+        ("exec=echo 10.0.0.1 xyzzy", Err("word 2 of the output is not an IP address or IP:PORT")),
+        ("exec=sh -c 'echo 10.0.0.1; exit 3'", Err("the command failed with exit status: 3")),
+        ("exec=yes 10.0.0.1", Err("the command printed more than 1048576 bytes")),
+        ("exec=/nonexistent", Err("cannot run the command: No such file or directory (os error 2)")),
+    ] {
+        assert_eq!(lookup(&host, entry).await.as_deref().map_err(String::as_str), expected, "{entry}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_that_hangs_times_out() {
+    let (host, ..) = host(json!({}));
+    assert_eq!(lookup(&host, "exec=sleep 600").await.unwrap_err(), "timed out after 30s");
+}

@@ -1,4 +1,4 @@
-//! Cloud auto-join queries: `provider=NAME key=value …` in place of an address.
+//! Auto-join queries: `provider=NAME key=value …` or `exec=COMMAND` in place of an address.
 //!
 //! A query may hold credentials, and in a malformed one any word may be part of one. Errors therefore never quote a value, and
 //! only [`redact`] may show an entry.
@@ -22,6 +22,17 @@ pub enum Query {
     Gce(Gce),
     /// `provider=k8s`
     Kubernetes(Kubernetes),
+    /// `exec=`
+    Exec(Exec),
+}
+
+/// A command that prints addresses.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Exec {
+    /// A path, or a name on `PATH`.
+    pub program: String,
+    /// Any of them may be a credential.
+    pub arguments: Vec<SecretToken>,
 }
 
 /// EC2 instances or ECS tasks with a tag.
@@ -133,6 +144,13 @@ pub fn redact(entry: &str) -> String {
     if !is_query(entry) {
         return entry.to_owned();
     }
+    if let Some(line) = command_line(entry) {
+        return match exec(line) {
+            Ok(Exec { program, arguments }) if arguments.is_empty() => format!("exec={program}"),
+            Ok(Exec { program, .. }) => format!("exec={program} hidden"),
+            Err(_) => "exec=hidden".to_owned(),
+        };
+    }
     let Some(pairs) = Pairs::parse(entry).ok().filter(|pairs| pairs.get("provider").is_some_and(is_name))
     else {
         return "hidden".to_owned();
@@ -219,7 +237,7 @@ pub fn problems(config: &RuntimeConfig) -> Vec<Problem> {
 }
 
 fn is_consul_only(entry: &str) -> bool {
-    let Ok(pairs) = Pairs::parse(entry) else { return false };
+    let (Ok(pairs), None) = (Pairs::parse(entry), command_line(entry)) else { return false };
     pairs.get("provider").is_some_and(|name| CONSUL_ONLY.contains(&name.to_ascii_lowercase().as_str()))
 }
 
@@ -246,16 +264,34 @@ impl Query {
 
     /// The query, and a warning for each mistake that Consul tolerates.
     fn read(entry: &str) -> Result<(Self, Vec<String>), String> {
+        if let Some(line) = command_line(entry) {
+            return Ok((Self::Exec(exec(line).map_err(|e| format!("exec: {e}"))?), Vec::new()));
+        }
         let pairs = Pairs::parse(entry).map_err(|e| format!("invalid auto-join query: {e}"))?;
         let provider = pairs.get("provider").ok_or("invalid auto-join query: provider is missing")?;
         let read = reader(provider).ok_or_else(|| {
             let name = if is_name(provider) { format!(" {provider:?}") } else { String::new() };
-            format!("the auto-join provider{name} is not supported: use aws, azure, gce or k8s")
+            format!("the auto-join provider{name} is not supported: use aws, azure, gce or k8s, or a command with exec=")
         })?;
         let (mut warnings, named) = (Vec::new(), |text: String| format!("provider={provider}: {text}"));
         let query = read(&pairs, &mut warnings).map_err(named)?;
         Ok((query, warnings.into_iter().map(named).collect()))
     }
+}
+
+/// What follows `exec=`.
+fn command_line(entry: &str) -> Option<&str> {
+    let (key, line) = entry.split_once('=')?;
+    key.trim().eq_ignore_ascii_case("exec").then_some(line)
+}
+
+fn exec(line: &str) -> Result<Exec, &'static str> {
+    let mut words = shlex::split(line.trim()).ok_or("a quote or escape is not closed")?.into_iter();
+    let program = words.next().filter(|word| !word.is_empty()).ok_or("the command is missing")?;
+    if program.contains('=') {
+        return Err("the command runs without a shell; set variables with `env NAME=value COMMAND`");
+    }
+    Ok(Exec { program, arguments: words.map(SecretToken::new).collect() })
 }
 
 fn aws(pairs: &Pairs, warnings: &mut Vec<String>) -> Result<Query, String> {
