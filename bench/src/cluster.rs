@@ -203,3 +203,8 @@ pub fn servers(program: &Path, n: u32, multiplier: u32) -> Result<Vec<Agent>> {
     }
     Ok(out)
 }
+
+/// Processor time of all agents together.
+pub fn cpu_of(agents: &[Agent]) -> Result<Duration> {
+    agents.iter().map(|a| cpu::cpu_time(a.pid())).sum()
+}

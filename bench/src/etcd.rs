@@ -1,14 +1,14 @@
 //! The KV scenarios against etcd, over its gRPC API: the same keys, values, connections and cores as for the agents.
 
 use crate::{
+    changes,
     cluster::ports,
     cpu,
     figure::Figure,
-    load::{self, Measured},
+    load::{self, Measured, figures},
     options::Options,
-    targets::figures,
 };
-use ::http::Request;
+use ::http::{Request, Response};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use prost::Message;
@@ -32,6 +32,8 @@ pub struct Scenario {
     members: usize,
     connections: u32,
     writes: bool,
+    /// The number of keys under a prefix that is watched.
+    watched: Option<u32>,
 }
 
 /// The scenario that corresponds to a target, if there is one. Reads are linearizable, etcd's default.
@@ -41,9 +43,17 @@ pub fn scenario(target: &str) -> Option<Scenario> {
         ("T2", "default" | "consistent") => (3, 64, false),
         ("T3", connections) => (1, connections.parse().ok()?, true),
         ("T4", connections) => (3, connections.parse().ok()?, true),
+        ("CHANGE", keys) => {
+            return Some(Scenario {
+                members: 1,
+                connections: 1,
+                writes: true,
+                watched: Some(keys.parse().ok()?),
+            });
+        }
         _ => return None,
     };
-    Some(Scenario { members, connections, writes })
+    Some(Scenario { members, connections, writes, watched: None })
 }
 
 /// `PutRequest`, and without a value `RangeRequest`.
@@ -53,6 +63,20 @@ struct KeyValue {
     key: String,
     #[prost(string, tag = "2")]
     value: String,
+}
+
+#[derive(Message)]
+struct WatchRequest {
+    #[prost(message, optional, tag = "1")]
+    create_request: Option<KeyRange>,
+}
+
+#[derive(Message)]
+struct KeyRange {
+    #[prost(string, tag = "1")]
+    key: String,
+    #[prost(string, tag = "2")]
+    range_end: String,
 }
 
 #[derive(Message)]
@@ -125,7 +149,7 @@ impl Client {
         Ok(Self { sender, _connection: JoinSet::from_iter([connection]) })
     }
 
-    async fn call<R: Message + Default>(&self, method: &str, message: &impl Message) -> Result<R> {
+    async fn send(&self, method: &str, message: &impl Message) -> Result<Response<h2::RecvStream>> {
         let mut frame = vec![0];
         frame.extend(u32::try_from(message.encoded_len())?.to_be_bytes());
         message.encode(&mut frame)?;
@@ -134,7 +158,11 @@ impl Client {
         let (response, mut out) =
             self.sender.clone().ready().await?.send_request(request.body(())?, false)?;
         out.send_data(frame.into(), true)?;
-        let (head, mut body) = response.await?.into_parts();
+        Ok(response.await?)
+    }
+
+    async fn call<R: Message + Default>(&self, method: &str, message: &impl Message) -> Result<R> {
+        let (head, mut body) = self.send(method, message).await?.into_parts();
         let mut received = Vec::new();
         while let Some(data) = body.data().await {
             let data = data?;
@@ -176,12 +204,12 @@ async fn leader(members: &[Member]) -> Result<SocketAddr> {
     bail!("etcd elected no leader: {}", std::fs::read_to_string(members[0].dir.path().join("log"))?)
 }
 
-async fn fill(leader: SocketAddr) -> Result<()> {
+async fn fill(leader: SocketAddr, keys: u32) -> Result<()> {
     const WRITERS: usize = 64;
     let writers: JoinSet<Result<()>> = (0..WRITERS)
         .map(|first| async move {
             let client = Client::connect(leader).await?;
-            for key in (0..KEYS).skip(first).step_by(WRITERS) {
+            for key in (0..keys).skip(first).step_by(WRITERS) {
                 client.put(key, 0).await?;
             }
             Ok(())
@@ -214,17 +242,41 @@ async fn drive(leader: SocketAddr, scenario: Scenario, length: Duration) -> Resu
     Ok(load::measured(latencies.concat(), 0, begin.elapsed()))
 }
 
+/// The operation of [`changes::run`], with a watch stream. Each of its messages is small enough for one frame.
+async fn watch(leader: SocketAddr, keys: u32, length: Duration) -> Result<Measured> {
+    let (watcher, writer) = (Client::connect(leader).await?, Client::connect(leader).await?);
+    let create_request = Some(KeyRange { key: "bench/".into(), range_end: "bench0".into() });
+    let mut events = watcher.send("Watch/Watch", &WatchRequest { create_request }).await?.into_body();
+    let mut next = async || -> Result<u64> {
+        let size = events.data().await.context("the watch has ended")??.len();
+        events.flow_control().release_capacity(size)?;
+        Ok(size as u64)
+    };
+    let _created = next().await?;
+    let (mut latencies, mut bytes, begin) = (Vec::new(), 0, Instant::now());
+    for n in (1..u64::MAX).take_while(|_| begin.elapsed() < length) {
+        let sent = Instant::now();
+        writer.put(u32::try_from(n * changes::STRIDE % u64::from(keys))?, n).await?;
+        bytes += next().await?;
+        latencies.push(u32::try_from(sent.elapsed().as_micros())?);
+    }
+    Ok(load::measured(latencies, bytes, begin.elapsed()))
+}
+
 /// Measures etcd. The figures have the names of those of the corresponding target.
 pub fn run(program: &Path, scenario: Scenario, options: &Options) -> Result<Vec<Figure>> {
     let members = start(program, scenario.members)?;
     let cpu = || members.iter().map(|member| cpu::cpu_time(member.child.id())).sum::<Result<Duration>>();
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let leader = leader(&members).await?;
-        if !scenario.writes {
-            fill(leader).await?;
+        if let Some(keys) = scenario.watched.or((!scenario.writes).then_some(KEYS)) {
+            fill(leader, keys).await?;
         }
-        let before = cpu()?;
-        let measured = drive(leader, scenario, Duration::from_secs(options.seconds)).await?;
+        let (before, length) = (cpu()?, Duration::from_secs(options.seconds));
+        if let Some(keys) = scenario.watched {
+            return Ok(changes::figures(&watch(leader, keys, length).await?, cpu()? - before));
+        }
+        let measured = drive(leader, scenario, length).await?;
         Ok(figures(&measured, cpu()? - before))
     })
 }

@@ -108,11 +108,19 @@ pub fn send_bytes(to: SocketAddr, request: &[u8]) -> Result<TcpStream> {
 
 /// Reads the status and body of the response to [`send`].
 pub fn receive(mut stream: TcpStream) -> Result<(u16, Vec<u8>)> {
+    let (status, head, body) = response(&mut stream)?;
+    Ok((status, plain(&head, &body)))
+}
+
+/// Reads the status, head and encoded body of one response.
+pub fn response(stream: &mut TcpStream) -> Result<(u16, Vec<u8>, Vec<u8>)> {
     let mut buf = vec![];
     let mut chunk = [0; 64 << 10];
     loop {
         match parse(&buf) {
-            Parsed::Whole(status, start, end) => return Ok((status, plain(&buf[..start], &buf[start..end]))),
+            Parsed::Whole(status, start, end) => {
+                return Ok((status, buf[..start].to_vec(), buf[start..end].to_vec()));
+            }
             Parsed::Bad => bail!("not an HTTP answer"),
             Parsed::Partial => {}
         }
@@ -135,18 +143,7 @@ pub fn json(to: SocketAddr, path: &str) -> Result<serde_json::Value> {
 
 /// The index that an answer carries.
 pub fn index(to: SocketAddr, path: &str) -> Result<u64> {
-    let mut stream = TcpStream::connect_timeout(&to, Duration::from_secs(2))?;
-    stream.set_read_timeout(Some(Duration::from_secs(10)))?;
-    stream.write_all(&request("GET", path, b""))?;
-    let (mut buf, mut chunk) = (vec![], [0; 64 << 10]);
-    while let Parsed::Partial = parse(&buf) {
-        let n = stream.read(&mut chunk)?;
-        if n == 0 {
-            bail!("connection closed");
-        }
-        buf.extend_from_slice(&chunk[..n]);
-    }
-    index_in(&buf)
+    index_in(&response(&mut send(to, "GET", path, b"")?)?.1)
 }
 
 /// The index in the head of a response.

@@ -1,6 +1,7 @@
 //! A closed-loop load: every connection has one request in flight; one thread, one epoll.
 
 use crate::{
+    figure::{Figure, less, more},
     http::{Parsed, parse},
     turns::Clock,
 };
@@ -68,6 +69,16 @@ pub fn measured(mut latencies_us: Vec<u32>, bytes: u64, took: Duration) -> Measu
         count: latencies_us.len() as u64,
         failed: 0,
     }
+}
+
+/// Rate, processor time and latencies of a load.
+pub fn figures(m: &Measured, cpu: Duration) -> Vec<Figure> {
+    vec![
+        more("per s", m.rate),
+        less("CPU us per op", cpu.as_micros() as f64 / m.count.max(1) as f64),
+        less("p50 us", m.p50_us),
+        less("p99 us", m.p99_us),
+    ]
 }
 
 /// How a load runs.

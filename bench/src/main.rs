@@ -12,6 +12,7 @@
 #![allow(clippy::disallowed_methods, reason = "measures real time")]
 
 mod access;
+mod changes;
 mod cluster;
 mod counts;
 mod cpu;

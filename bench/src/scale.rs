@@ -1,13 +1,13 @@
 //! What is measured with much of something: watchers, keys, bytes, nodes.
 
 use crate::{
-    cluster::{Agent, Plan, servers},
+    cluster::{Agent, Plan, cpu_of, servers},
     counts, cpu, disk,
     figure::{Figure, less, more},
     http,
-    load::{self, Measured, Shape},
+    load::{self, Measured, Shape, figures},
     options::Options,
-    targets::{cpu_of, figures, leader, timed},
+    targets::{leader, timed},
     watchers::Watchers,
 };
 use anyhow::{Result, ensure};

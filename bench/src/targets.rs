@@ -2,11 +2,11 @@
 
 use crate::{
     access::{self, Read},
-    cluster::{Agent, Plan, servers},
+    cluster::{Agent, Plan, cpu_of, servers},
     counts, cpu, disk, dns,
     figure::{Figure, less, more},
     http,
-    load::{self, Measured},
+    load::{self, Measured, figures},
     mesh,
     options::Options,
     peering, reads, scale, turns, wake,
@@ -130,6 +130,12 @@ pub const ALL: &[Target] = &[
         run: |p, o| kv_put(p, o, 3, 256),
     },
     Target {
+        id: "T4 4096",
+        what: "KV PUT, 4,096 connections, 3 servers",
+        first: "–",
+        run: |p, o| turns::exclusive(|| kv_put(p, o, 3, 4096)),
+    },
+    Target {
         id: "T5 1",
         what: "catalog register, 64 connections, 1 server",
         first: "10x",
@@ -250,6 +256,18 @@ pub const ALL: &[Target] = &[
         run: |p, o| scale::beside(p, o, 10_000),
     },
     Target {
+        id: "CHANGE 1000",
+        what: "one of 1,000 keys changes under a watched prefix",
+        first: "–",
+        run: |p, o| crate::changes::run(p, o, 1_000),
+    },
+    Target {
+        id: "CHANGE 100000",
+        what: "one of 100,000 keys changes under a watched prefix",
+        first: "<= 2x the cost with 1,000",
+        run: |p, o| crate::changes::run(p, o, 100_000),
+    },
+    Target {
         id: "TXN set1",
         what: "transactions of 64 writes, 16 connections, 1 server",
         first: "–",
@@ -348,16 +366,6 @@ pub const ALL: &[Target] = &[
     },
 ];
 
-/// Rate, processor time and latencies of a load.
-pub fn figures(m: &Measured, cpu: Duration) -> Vec<Figure> {
-    vec![
-        more("per s", m.rate),
-        less("CPU us per op", cpu.as_micros() as f64 / m.count.max(1) as f64),
-        less("p50 us", m.p50_us),
-        less("p99 us", m.p99_us),
-    ]
-}
-
 /// Runs `load` for the length of a measurement, and again for the counts. Returns the first run and all figures.
 pub fn measure(
     agents: &[Agent],
@@ -376,11 +384,6 @@ pub fn timed<T>(agents: &[Agent], load: impl FnOnce() -> Result<T>) -> Result<(T
         let before = cpu_of(agents)?;
         Ok((load()?, cpu_of(agents)? - before))
     })
-}
-
-/// Processor time of all agents together.
-pub fn cpu_of(agents: &[Agent]) -> Result<Duration> {
-    agents.iter().map(|a| cpu::cpu_time(a.pid())).sum()
 }
 
 /// The agent that leads.
