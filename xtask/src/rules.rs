@@ -104,6 +104,7 @@ const SHELLS: &[(&str, &[&str])] = &[
     (
         "http-api",
         &[
+            "grpc",
             "http-heads",
             "types",
             "acl",

@@ -152,7 +152,8 @@ impl Received {
         let (acl, tls) = (&self.acl, &self.tls);
         let text = |text: &str| Value::Text(Str::new(text));
         // Anything but an address could run a program: a query, or a template that expands to one.
-        let servers = self.gossip.servers.iter().filter(|server| server.parse::<std::net::SocketAddr>().is_ok());
+        let servers =
+            self.gossip.servers.iter().filter(|server| server.parse::<std::net::SocketAddr>().is_ok());
         let mut all = vec![
             ("primary_datacenter", text(&self.primary_datacenter)),
             ("acl.enabled", Value::Bool(acl.enabled)),

@@ -31,6 +31,7 @@ mod golden_config;
 mod golden_dns;
 mod golden_http;
 mod host;
+mod http2;
 mod identity;
 mod ids;
 mod interrupted_restore;

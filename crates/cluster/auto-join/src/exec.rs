@@ -15,7 +15,10 @@ const OUTPUT_MAX: usize = 1 << 20;
 /// Dropping the future kills the command and its children.
 pub(crate) async fn lookup(query: &Exec, found: &mut Found) -> Result<(), String> {
     let mut command = process::command(&query.program);
-    command.args(query.arguments.iter().map(types::SecretToken::expose)).stdin(Stdio::null()).stderr(Stdio::null());
+    command
+        .args(query.arguments.iter().map(types::SecretToken::expose))
+        .stdin(Stdio::null())
+        .stderr(Stdio::null());
     let failed = |e| format!("cannot run the command: {e}");
     let (mut group, stdout) = Group::spawn_piped(command).await.map_err(failed)?;
     let mut output = Vec::new();

@@ -31,7 +31,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
 /// Spawns tasks that end with the connection. The reference is weak because those tasks hold a spawner themselves.
 #[derive(Clone)]
-pub(crate) struct Spawner(pub Weak<Mutex<JoinSet<()>>>);
+pub struct Spawner(pub Weak<Mutex<JoinSet<()>>>);
 
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Spawner {
     fn execute(&self, task: F) {

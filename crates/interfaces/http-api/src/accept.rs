@@ -1,6 +1,7 @@
 //! Accepting connections and driving them.
 
 use crate::{conn, dispatch::Dispatcher, shared::Shared};
+use http::Version;
 use runtime::{BoxFuture, Shutdown};
 use std::{io, net::IpAddr, sync::Arc, time::Duration};
 use tls::{Accepted, Refused, Tls};
@@ -134,8 +135,13 @@ fn admit(
             None => conn::drive(dispatcher, io, peer, shutdown).await,
             Some(tls) => {
                 // A handshake is large, and over soon.
-                if let Some(io) = Box::pin(secure(&dispatcher.shared, &tls, io, peer)).await {
-                    conn::drive(dispatcher, io, peer, shutdown).await;
+                let session = Box::pin(secure(&dispatcher.shared, &tls, io, peer)).await;
+                match session {
+                    Some((io, Version::HTTP_2)) => {
+                        Box::pin(conn::http2::drive(dispatcher, io, peer, shutdown)).await;
+                    }
+                    Some((io, _)) => conn::drive(dispatcher, io, peer, shutdown).await,
+                    None => {}
                 }
             }
         }
@@ -144,10 +150,18 @@ fn admit(
 }
 
 /// The handshake of an HTTPS client; `None` when there is no session, and it was said why.
-async fn secure(shared: &Shared, tls: &Tls, io: Box<dyn Io>, peer: Option<IpAddr>) -> Option<Box<dyn Io>> {
+async fn secure(
+    shared: &Shared,
+    tls: &Tls,
+    io: Box<dyn Io>,
+    peer: Option<IpAddr>,
+) -> Option<(Box<dyn Io>, Version)> {
     let limit = shared.config.load().https_handshake_timeout;
     match tokio::time::timeout(limit, tls.accept_https(io)).await {
-        Ok(Ok(Accepted::Session(session))) => return Some(session),
+        Ok(Ok(Accepted::Session(session))) => {
+            let is_http2 = session.get_ref().1.alpn_protocol() == Some(b"h2");
+            return Some((session, if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 }));
+        }
         Ok(Ok(Accepted::Plain(mut io))) => turn_away(io.as_mut(), NOT_HTTPS).await,
         Ok(Err(Refused::Tls(why))) => {
             // Once for each reason: anyone who can connect could fill the log.

@@ -1,5 +1,6 @@
 //! One connection.
 
+pub(crate) mod http2;
 mod latch;
 mod parking;
 mod transport;

@@ -183,15 +183,15 @@ impl Material {
                 not_after: o.facts.not_after,
             }));
         }
-        let speaking = |config: Option<Arc<ServerConfig>>, protocol: &[u8]| {
+        let speaking = |config: Option<Arc<ServerConfig>>, protocols: &[&[u8]]| {
             config.map(|config| {
                 let mut config = ServerConfig::clone(&config);
-                config.alpn_protocols = vec![protocol.to_vec()];
+                config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
                 Arc::new(config)
             })
         };
-        let https = speaking(https.server(&settings.https, clock)?, b"http/1.1");
-        let grpc = speaking(grpc.server(&settings.grpc, clock)?, b"h2");
+        let https = speaking(https.server(&settings.https, clock)?, &[b"h2", b"http/1.1"]);
+        let grpc = speaking(grpc.server(&settings.grpc, clock)?, &[b"h2"]);
         let tunnel = Part { verify_incoming: true, verify_outgoing: true, ..settings.internal_rpc.clone() };
         let (rpc_tunnel, tunnel_clients) = match (&rpc.own, &rpc.roots) {
             (Some(_), Some(_)) => (rpc.server(&tunnel, clock)?, rpc.client(&tunnel, true, clock)?),

@@ -148,9 +148,14 @@ proptest! {
 fn a_command_is_split_into_words_and_its_arguments_are_hidden() {
     let entry = " EXEC= '/opt/my tools/find' provider=linode \"token=a b\" $HOME\r\n";
     let arguments = ["provider=linode", "token=a b", "$HOME"].map(SecretToken::new).into();
-    assert_eq!(Query::parse(entry), Ok(Query::Exec(Exec { program: "/opt/my tools/find".into(), arguments })));
+    assert_eq!(
+        Query::parse(entry),
+        Ok(Query::Exec(Exec { program: "/opt/my tools/find".into(), arguments }))
+    );
     assert_eq!(redact(entry), "exec=/opt/my tools/find hidden");
-    for (entry, cause) in [("exec=", "missing"), ("exec=find 'xyzzy", "quote"), ("exec=TOKEN=xyzzy find", "shell")] {
+    for (entry, cause) in
+        [("exec=", "missing"), ("exec=find 'xyzzy", "quote"), ("exec=TOKEN=xyzzy find", "shell")]
+    {
         let error = Query::parse(entry).unwrap_err();
         assert!(error.contains(cause) && !error.contains("xyzzy"), "{error}");
         assert_eq!(redact(entry), "exec=hidden");

@@ -1,0 +1,46 @@
+//! HTTP/2 on the HTTPS port, judged by h2spec and by Consul's Go client.
+
+use crate::secured::{MANAGEMENT, configure, start};
+use anyhow::{Result, ensure};
+use harness::{
+    cluster::Cluster,
+    process::{downloading_command, free_ports},
+    tools::client,
+};
+use std::{path::Path, process::Command};
+
+fn server(settings: &str) -> Result<(Cluster, u16)> {
+    let port = free_ports(1)?[0];
+    Ok((start(0, |node| configure(node, &format!("ports {{ https = {port} }} {settings}")))?, port))
+}
+
+fn passes(command: &mut Command) -> Result<()> {
+    let out = command.output()?;
+    ensure!(out.status.success(), "{}", String::from_utf8_lossy(&[out.stdout, out.stderr].concat()));
+    Ok(())
+}
+
+#[test]
+fn h2spec_passes() -> Result<()> {
+    let Some(tools) = client("h2spec") else { return Ok(()) };
+    let (_cluster, port) = server("tls { https { verify_incoming = false } }")?;
+    let flags =
+        format!("--tls --insecure --host 127.0.0.1 --port {port} --path /v1/status/leader --timeout 10");
+    passes(Command::new(tools.join("h2spec")).args(flags.split(' ')))
+}
+
+#[test]
+fn the_go_client_multiplexes_within_its_limit() -> Result<()> {
+    let Some(_) = client("go") else { return Ok(()) };
+    let (cluster, port) = server("limits { http_max_conns_per_client = 20 }")?;
+    passes(
+        downloading_command(Path::new("go"))
+            .args(["test", "-count=1", "-timeout=2m", "./http2"])
+            .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance"))
+            .env("CONSUL_HTTP_ADDR", format!("https://127.0.0.1:{port}"))
+            .env("CONSUL_HTTP_TOKEN", MANAGEMENT)
+            .env("CONSUL_CACERT", cluster.dir().join("consul-agent-ca.pem"))
+            .env("CONSUL_CLIENT_CERT", cluster.dir().join("dc1-server-consul-0.pem"))
+            .env("CONSUL_CLIENT_KEY", cluster.dir().join("dc1-server-consul-0-key.pem")),
+    )
+}
