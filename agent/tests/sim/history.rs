@@ -105,7 +105,7 @@ pub async fn of_faults(seed: u64) -> History {
         heal(&world).await;
         healing::converge(&world).await;
         deadlines_pass(&world).await;
-        crate::load::external::results_expire(&world).await;
+        load::external::results_expire(&world).await;
     }
     // The situations take the hosts after the first three for clients, which added servers are not.
     if is_sound() && world.servers(PRIMARY) == [0, 1, 2] && world.shape.secondary_servers == 0 {
