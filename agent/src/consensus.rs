@@ -139,6 +139,9 @@ impl RaftConsensus {
     fn refuse(&self, format: u8) -> Option<Str> {
         let members = self.raft.membership();
         let others = members.servers.iter().filter(|s| s.id.0 != self.own_id);
+        // After a restart, a lost server must not stop features that are already in use.
+        let is_written = || self.raft.stored_format().is_ok_and(|stored| stored >= format);
+        let others = others.filter(|s| self.addresses.formats.knows(s.id.0) || !is_written());
         self.addresses.formats.refuse(format, others.map(|s| (s.id.0, s.peer.name.clone())))
     }
 

@@ -35,6 +35,13 @@ struct Seen {
     alive: bool,
 }
 
+impl Seen {
+    /// A server that has already stopped at a newer entry loses nothing by another one.
+    fn holds_back(&self, format: u8) -> bool {
+        self.format < format && !self.stopped
+    }
+}
+
 /// What the servers of this datacenter said last; those that are down count as they were.
 #[derive(Default)]
 pub struct Formats(Mutex<HashMap<u128, Seen>>, watch::Sender<bool>);
@@ -69,10 +76,9 @@ impl Formats {
     /// Why something that needs `format` may not be written, if one of the servers `ids` could not apply it. One that was never
     /// heard of is taken for the oldest.
     pub fn refuse(&self, format: u8, mut ids: impl Iterator<Item = (u128, Str)>) -> Option<Str> {
-        let seen = self.0.lock();
-        ids.find_map(|(id, name)| match seen.get(&id) {
-            Some(server) if server.format >= format => None,
-            Some(server) => Some(behind(server, format)),
+        // Not locked while `ids` advances, which may call `knows`.
+        ids.find_map(|(id, name)| match self.0.lock().get(&id) {
+            Some(server) => server.holds_back(format).then(|| behind(server, format)),
             None => Some(Str::from(format!(
                 "this needs servers that understand format {format}, and server {name:?} was not heard of yet: start it, or remove it from the datacenter; nothing was changed"
             ))),
@@ -82,7 +88,12 @@ impl Formats {
     /// The same for living servers, whether they take part or not: any of them may have to pass the write on.
     pub fn refuse_now(&self, format: u8) -> Option<Str> {
         let seen = self.0.lock();
-        seen.values().filter(|s| s.alive && s.format < format).map(|s| behind(s, format)).min()
+        seen.values().filter(|s| s.alive && s.holds_back(format)).map(|s| behind(s, format)).min()
+    }
+
+    /// Whether gossip has listed a server since this agent started.
+    pub fn knows(&self, id: u128) -> bool {
+        self.0.lock().contains_key(&id)
     }
 
     /// Whether a server said that it applies nothing any more.
@@ -182,6 +193,14 @@ mod tests {
         assert_eq!(formats.refuse_now(2), None);
         formats.hear(&[server(3, None, MemberStatus::Alive)], "dc2");
         assert_eq!(formats.refuse_now(2), None, "another datacenter has its own servers");
+    }
+
+    #[test]
+    fn a_server_that_has_stopped_holds_back_no_write() {
+        let (formats, mut old) = (Formats::default(), server(1, Some("4"), MemberStatus::Alive));
+        old.tags.insert(STOPPED_TAG.into(), "1".into());
+        formats.hear(&[old], "dc1");
+        assert_eq!((formats.refuse(5, [(1, "s1".into())].into_iter()), formats.refuse_now(5)), (None, None));
     }
 
     #[test]
