@@ -72,7 +72,7 @@ pub(crate) fn plan(candidates: &[Candidate], leader: ServerId, size: usize) -> (
     let replaced = votes_of(old.iter());
     // Two of three servers that are upgraded in place must not demote the third.
     if available < replaced.max(size) || (available < TOLERANT && available != replaced) {
-        return (UpgradeStatus::AwaitNewVoters, hold_back(candidates, leader, size, target));
+        return (UpgradeStatus::AwaitNewVoters, hold_back(candidates, leader, size));
     }
     let mut plan = zones::plan(&new, leader);
     let mut old_voters: Vec<_> = old.iter().filter(|c| c.voter).collect();
@@ -97,7 +97,7 @@ pub(crate) fn plan(candidates: &[Candidate], leader: ServerId, size: usize) -> (
 
 /// Keeps the vote from servers whose version most voters do not have, unless the datacenter lacks a voter. So servers that leave
 /// and return one by one do not shrink the quorum.
-fn hold_back(candidates: &[Candidate], leader: ServerId, size: usize, target: Version) -> Plan {
+fn hold_back(candidates: &[Candidate], leader: ServerId, size: usize) -> Plan {
     let mut plan = zones::plan(candidates, leader);
     // A zone gets a voter only if it lacks one.
     if candidates.iter().any(|c| c.zone.is_some()) {
@@ -105,14 +105,15 @@ fn hold_back(candidates: &[Candidate], leader: ServerId, size: usize, target: Ve
     }
     let voters = || candidates.iter().filter(|c| c.voter && c.alive);
     let mut count = voters().count();
-    let is_mostly_new = 2 * voters().filter(|c| is_new(c, target)).count() > count;
-    let mut ready: Vec<_> =
-        candidates.iter().filter(|c| c.ready).map(|c| (is_new(c, target) == is_mostly_new, c.id)).collect();
-    ready.sort_by_key(|(is_usual, id)| (Reverse(*is_usual), *id));
+    let frequency =
+        |version: &Version| (voters().filter(|c| c.version == Some(*version)).count(), Reverse(*version));
+    let usual = voters().filter_map(|c| c.version).max_by_key(frequency);
+    let mut ready: Vec<_> = candidates.iter().filter(|c| c.ready).collect();
+    ready.sort_by_key(|c| (c.version != usual, Reverse(c.version), c.id));
     plan.promote.clear();
-    for (is_usual, id) in ready {
-        if is_usual || count < size.max(TOLERANT) || count.is_multiple_of(2) {
-            plan.promote.push(id);
+    for server in ready {
+        if server.version == usual || count < size.max(TOLERANT) || count.is_multiple_of(2) {
+            plan.promote.push(server.id);
             count += 1;
         }
     }

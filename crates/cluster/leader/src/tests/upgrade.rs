@@ -62,3 +62,12 @@ fn the_release_counts_without_a_tag_unless_upgrades_are_disabled() {
         assert_eq!(settled(&mut w, 1), expected.into_iter().collect());
     }
 }
+
+#[test]
+fn no_mix_of_other_versions_joins_a_complete_set_of_voters() {
+    const OTHERS: [&str; 4] = ["1", "2", "4", "5"];
+    for n in 0..OTHERS.len().pow(2) {
+        let versions = ["3", "3", "3", "1", OTHERS[n % 4], OTHERS[n / 4]];
+        assert_eq!(settled(&mut mixed("......", &versions, 3), 1), [1, 2, 3].into(), "{versions:?}");
+    }
+}
