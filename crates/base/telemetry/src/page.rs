@@ -72,7 +72,7 @@ fn what_is_listed_is_emitted_somewhere() {
     sources(&root.join("../../discovery/checks/src"), &mut all);
     sources(&root.join("../../cluster/membership/src"), &mut all);
     sources(&root.join("../../cluster/peering-driver/src"), &mut all);
-    sources(&root.join("../../cluster/rpc/src/limits"), &mut all);
+    sources(&root.join("../../cluster/rpc/src"), &mut all);
     // Their names are put together.
     let composed = |name: &str| name.starts_with("leader.replication.");
     let missing: Vec<_> =
