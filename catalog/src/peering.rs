@@ -175,6 +175,7 @@ impl Store {
         let done = self.begin(ctx, changes).purge(&nodes, limit);
         self.drop_empty_tables(ctx.index, &nodes);
         if done && peering.state == PeeringState::Deleting {
+            self.catalog.journal.forget(&nodes);
             self.peerings.remove(ctx.index, id, changes);
         }
         Ok(done)

@@ -87,6 +87,13 @@ impl Journal {
         }
     }
 
+    /// Forgets a purged peer. Its dropped tables make clients list again, so this leaves no gap.
+    pub fn forget(&mut self, nodes: &Scope) {
+        self.changes =
+            self.changes.iter().filter(|change| change.group.scope.of_nodes() != *nodes).cloned().collect();
+        self.bytes = self.changes.iter().map(|change| change.bytes()).sum();
+    }
+
     fn pop_oldest(&mut self) {
         if let Some(oldest) = self.changes.pop_front() {
             self.bytes -= oldest.bytes();
