@@ -73,3 +73,21 @@ fn versions_name_their_writer_survive_a_restart_and_expire() -> Result<()> {
     ensure!(wait_for("the expiry", expired)?.0[0]["MaxVersions"] == 50);
     Ok(())
 }
+
+#[test]
+fn a_server_that_is_lost_in_a_restart_does_not_prevent_a_purge() -> Result<()> {
+    let mut cluster = harness::cluster::Cluster::new(3, 0)?;
+    cluster.start()?;
+    cluster.wait_formed(3)?;
+    for (path, body) in [("/v1/kv-history/prefix/", ""), ("/v1/kv/ab", "1"), ("/v1/kv/ab", "2")] {
+        ask(&cluster.nodes[0], "PUT", path, body, "")?;
+    }
+    cluster.nodes.iter_mut().for_each(harness::cluster::Node::kill);
+    cluster.nodes[..2].iter_mut().try_for_each(harness::cluster::Node::start)?;
+    wait_for("a leader", || cluster.nodes[0].get("/v1/kv/ab"))?;
+    for (recurse, purged) in [(false, 0), (true, 1)] {
+        let path = format!("/v1/kv-history/versions/a?recurse={recurse}");
+        ensure!(ask(&cluster.nodes[0], "DELETE", &path, "", "")?["Purged"] == purged);
+    }
+    Ok(())
+}

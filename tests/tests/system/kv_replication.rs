@@ -82,7 +82,7 @@ fn a_replica_is_read_only_and_outlasts_the_primary_and_a_lost_permission() -> Re
         ("DELETE", "/v1/kv/?recurse&ns=team", ""),
         ("PUT", "/v1/txn", &txn),
     ] {
-        refused(secondary, request, MANAGEMENT, 500, "read-only replica")?;
+        refused(secondary, request, MANAGEMENT, 400, "read-only replica")?;
     }
     put(secondary, "/v1/kv/shared/in-another-namespace", &json!(1))?;
     delete(primary, "/v1/kv/shared/large/?recurse&ns=team")?;

@@ -220,7 +220,10 @@ struct Probes {
 
 impl Probes {
     async fn probe(&self, kind: ProbeKind, definition: &CheckDefinition) -> Observation {
-        let probe = self.prober.probe(kind, definition, CHECK_OUTPUT_MAX_SIZE_DEFAULT);
+        let output_max = usize::try_from(definition.output_max_size)
+            .ok()
+            .filter(|size| (1..CHECK_OUTPUT_MAX_SIZE_DEFAULT).contains(size));
+        let probe = self.prober.probe(kind, definition, output_max.unwrap_or(CHECK_OUTPUT_MAX_SIZE_DEFAULT));
         let seen = match timeout(QUEUE_TIMEOUT + definition.timeout, probe).await {
             Ok(outcome) => Observation {
                 status: outcome.status,

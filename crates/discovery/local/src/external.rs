@@ -36,6 +36,7 @@ pub fn probe_of(check: &HealthCheck) -> Option<(ProbeKind, CheckDefinition)> {
         grpc_use_tls: row.grpc_use_tls,
         tls_server_name: row.tls_server_name,
         tls_skip_verify: row.tls_skip_verify,
+        output_max_size: row.output_max_size.cast_signed(),
         interval: if row.interval.is_zero() { INTERVAL_DEFAULT } else { row.interval.max(INTERVAL_MIN) },
         timeout: if row.timeout.is_zero() { TIMEOUT_DEFAULT } else { row.timeout.min(TIMEOUT_MAX) },
         ..CheckDefinition::default()

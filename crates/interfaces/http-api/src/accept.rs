@@ -119,6 +119,10 @@ fn admit(
     let slot = match peer.map(|ip| (ip, dispatcher.shared.clients.take(ip, max))) {
         Some((ip, None)) => {
             dispatcher.shared.agent.connection_refused(ip);
+            let why = "it has reached limits.http_max_conns_per_client";
+            if tls.is_some() && dispatcher.shared.refusals.is_news(peer, why) {
+                tracing::warn!("refused an HTTPS connection from {ip}: {why}");
+            }
             return Box::pin(async move {
                 // A client that expects a handshake could not read it.
                 if tls.is_none() {

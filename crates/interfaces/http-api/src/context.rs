@@ -200,6 +200,15 @@ impl Ctx<'_> {
     pub(crate) fn bool_param(&self, name: &str) -> Option<bool> {
         parse_bool(self.params.get(name))
     }
+
+    /// A flag that, unlike Consul's, is off with the value `false`.
+    pub(crate) fn flag(&self, name: &str) -> Result<bool, HttpError> {
+        match self.params.get(name) {
+            "" => Ok(self.params.has(name)),
+            value => parse_bool(value)
+                .ok_or_else(|| HttpError::bad_request(format!("Invalid {name}: expected true or false"))),
+        }
+    }
 }
 
 /// The spellings of a boolean.

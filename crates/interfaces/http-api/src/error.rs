@@ -106,6 +106,9 @@ pub(crate) fn status_of(denial: Denial) -> StatusCode {
 
 impl From<RequestError> for HttpError {
     fn from(e: RequestError) -> Self {
+        if matches!(&e, RequestError::Refused(text) if text.ends_with(rpc::READ_ONLY_REPLICA)) {
+            return Self::bad_request(e.to_string());
+        }
         let denial = Denial::of(&e);
         Self {
             status: denial.map_or(StatusCode::INTERNAL_SERVER_ERROR, status_of),

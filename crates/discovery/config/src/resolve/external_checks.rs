@@ -18,11 +18,17 @@ pub(super) fn read(r: &Reader<'_>) -> ExternalCheckSettings {
     if r.is_set("external_checks") && !r.is_set("external_checks.enabled") {
         r.warn("external_checks has no effect without external_checks.enabled = true");
     }
+    let threshold = |key| {
+        if r.int(key, 0) < 0 {
+            r.error(format!("{key} must not be negative"));
+        }
+        r.u32(key, 0)
+    };
     ExternalCheckSettings {
         enabled,
         allowed_networks,
-        passing_threshold: r.u32("external_checks.passing_threshold", 0),
-        critical_threshold: r.u32("external_checks.critical_threshold", 0),
+        passing_threshold: threshold("external_checks.passing_threshold"),
+        critical_threshold: threshold("external_checks.critical_threshold"),
         token: SecretToken::new(r.text("external_checks.token")),
     }
 }

@@ -41,7 +41,7 @@ fn changes_of(ctx: &Ctx<'_>, Read { query: listing, options, .. }: Read) -> Resu
         "" => None,
         text => Some(u64::from_str_radix(text, 16).map_err(invalid)?),
     };
-    let query = ChangesQuery { listing, since: options.min_index, epoch, relist: ctx.params.has("relist") };
+    let query = ChangesQuery { listing, since: options.min_index, epoch, relist: ctx.flag("relist")? };
     Ok(Read::plain(Query::Changes(Box::new(query)), options))
 }
 

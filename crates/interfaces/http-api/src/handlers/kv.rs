@@ -102,7 +102,9 @@ pub(super) async fn write(ctx: &Ctx<'_>, op: KvOp) -> Result<Reply, HttpError> {
     let (_index, answer) =
         ctx.server.submit.submit(ctx.datacenter().as_deref(), &ctx.token(), command).await.map_err(|e| {
             match e {
-                RequestError::Refused(text) => HttpError::internal(format!("raft apply failed: {text}")),
+                RequestError::Refused(text) if !text.ends_with(rpc::READ_ONLY_REPLICA) => {
+                    HttpError::internal(format!("raft apply failed: {text}"))
+                }
                 other => other.into(),
             }
         })?;

@@ -31,15 +31,7 @@ pub(crate) fn prefixes<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Resu
 }
 
 pub(crate) fn enable<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
-    Box::pin(async move {
-        let overwrite = match ctx.params.get("overwrite") {
-            "" => ctx.params.has("overwrite"),
-            _ => ctx
-                .bool_param("overwrite")
-                .ok_or_else(|| HttpError::bad_request("Invalid overwrite: expected true or false"))?,
-        };
-        write(ctx, ReplicaOp::Enable { overwrite }).await
-    })
+    Box::pin(async move { write(ctx, ReplicaOp::Enable { overwrite: ctx.flag("overwrite")? }).await })
 }
 
 pub(crate) fn disable<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
