@@ -7,7 +7,7 @@ import textwrap
 from dataclasses import dataclass
 
 FENCE = re.compile(r"^( *)```(.*)\n((?:.*\n)*?)\1```$", re.MULTILINE)
-NOT_COMMANDS = {"hcl", "json", "sh skip"}
+NOT_COMMANDS = {"hcl", "hcl policy", "json", "sh skip"}
 
 
 class PageError(Exception):
