@@ -33,7 +33,7 @@ fn reserve(port: u16, socket: Option<OwnedFd>) -> bool {
     RESERVED.lock().map(|mut reserved| reserved.extend(socket.into_iter().chain([claim.into()]))).is_ok()
 }
 
-/// `n` ports of 127.0.0.1 that are free for TCP and UDP, and stay free until a test listens there.
+/// `n` ports that are free for TCP on every address and for UDP on 127.0.0.1, and stay free until a test listens there.
 ///
 /// Each is kept by a socket that is bound and never listens. The system gives such a port to no outgoing connection and
 /// to nobody who asks for any port; a server that names it may listen, since servers set `SO_REUSEADDR`.
@@ -46,7 +46,7 @@ pub fn free_ports(n: usize) -> Result<Vec<u16>> {
     while out.len() < n {
         let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, Some(TCP))?;
         sockopt::set_socket_reuseaddr(&socket, true)?;
-        bind(&socket, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0))?;
+        bind(&socket, &SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0))?;
         let port = SocketAddr::try_from(getsockname(&socket)?)?.port();
         // Kept until all are found, or the system would offer them again.
         let udp = UdpSocket::bind(("127.0.0.1", port));
@@ -66,6 +66,14 @@ mod tests {
     #[test]
     fn a_port_is_claimed_once() {
         assert_eq!([claim(1), claim(1)], [true, false]);
+    }
+
+    #[test]
+    fn a_port_is_reserved_on_the_addresses_of_other_nodes() -> Result<()> {
+        let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, Some(TCP))?;
+        let address = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 3), free_ports(1)?[0]);
+        anyhow::ensure!(bind(&socket, &address) == Err(rustix::io::Errno::ADDRINUSE));
+        Ok(TcpListener::bind(address).map(drop)?)
     }
 
     #[test]
