@@ -3,7 +3,7 @@
 use crate::{
     AdminError, DiskProblem, Peer, ServerId,
     shared::Shared,
-    type_config::{C, index},
+    type_config::{C, index, term},
 };
 use openraft::{
     ChangeMembers, ServerState,
@@ -24,8 +24,18 @@ const CHANGE_LIMIT: Duration = Duration::from_secs(30);
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(600);
 /// Time between two requests for it.
 const SNAPSHOT_RETRY: Duration = Duration::from_millis(100);
+/// Each attempt to transfer leadership delays writes by an election.
+const TRANSFER_ATTEMPTS: usize = 3;
 
 type Change = ChangeMembers<ServerId, Peer>;
+
+/// The outcome of one attempt to transfer leadership.
+enum Transfer {
+    /// Another server leads.
+    Done,
+    /// This server leads again, and the target has caught up since.
+    Reelected,
+}
 
 fn admin_error(e: RaftError<C, ClientWriteError<C>>) -> AdminError {
     match e {
@@ -150,24 +160,39 @@ impl Shared {
                 }
             }
         };
-        self.raft.trigger().transfer_leader(target).await.map_err(|e| AdminError::Stopped(e.to_string()))?;
-        let mut metrics = self.server_metrics.clone();
-        let led = async {
-            loop {
-                if metrics.borrow_watched().current_leader.is_some_and(|l| l != self.id) {
-                    return true;
-                }
-                if metrics.changed().await.is_err() {
-                    return false;
-                }
-            }
-        };
         // The election takes two syncs, each of which may wait for another.
         let syncs = self.log.gauge().read().sync.map_or(Duration::ZERO, |(mean, _)| mean * 4);
-        match timeout(self.lease * 4 + syncs, led).await {
-            Ok(true) => Ok(()),
-            Ok(false) => Err(AdminError::Stopped("while leadership was handed over".into())),
-            Err(_) => Err(AdminError::Unknown("no other server has taken over yet".into())),
+        let limit = self.lease * 4 + syncs;
+        for _ in 0..TRANSFER_ATTEMPTS {
+            match timeout(limit, self.attempt_transfer(target)).await {
+                Ok(Ok(Transfer::Done)) => return Ok(()),
+                Ok(Ok(Transfer::Reelected)) => {}
+                Ok(Err(error)) => return Err(error),
+                Err(_elapsed) => break,
+            }
+        }
+        Err(AdminError::Unknown("no other server has taken over yet".into()))
+    }
+
+    /// openraft gives `target` one election timeout, which a slow sync can exceed. This server then campaigns itself.
+    async fn attempt_transfer(&self, target: ServerId) -> Result<Transfer, AdminError> {
+        let mut metrics = self.raft.metrics();
+        let first_term = metrics.borrow_watched().current_term;
+        self.raft.trigger().transfer_leader(target).await.map_err(|e| AdminError::Stopped(e.to_string()))?;
+        loop {
+            {
+                let metrics = metrics.borrow_watched();
+                if metrics.current_leader.is_some_and(|leader| leader != self.id) {
+                    return Ok(Transfer::Done);
+                }
+                let matched = metrics.replication.as_ref().and_then(|all| *all.get(&target)?);
+                if matched.is_some_and(|entry| term(&entry) > first_term) {
+                    return Ok(Transfer::Reelected);
+                }
+            }
+            if metrics.changed().await.is_err() {
+                return Err(AdminError::Stopped("while leadership was handed over".into()));
+            }
         }
     }
 

@@ -151,6 +151,26 @@ async fn a_leader_with_a_hung_disk_hands_over_and_follows() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_transfer_outlasts_a_slow_sync_of_its_target() {
+    for (size, stall_ms) in
+        [2, 3].into_iter().flat_map(|size| (100..=900).step_by(100).map(move |ms| (size, ms)))
+    {
+        let (servers, files) = cluster(&Net::default(), size).await;
+        let from = leader(&servers).unwrap();
+        let target = (from + 1) % servers.len();
+        files[target].change(|disk| disk.latency = Duration::from_millis(stall_ms));
+        let _ = timeout(Duration::from_millis(10), servers[from].propose(set("unsynced"))).await;
+        let recover = async {
+            tokio::time::sleep(Duration::from_millis(stall_ms)).await;
+            files[target].change(|disk| disk.latency = Duration::ZERO);
+        };
+        let (outcome, ()) = tokio::join!(servers[from].transfer_leader(Some(servers[target].id())), recover);
+        assert!(outcome.is_ok(), "{size} servers, {stall_ms} ms: {outcome:?}");
+        assert!(!servers[from].status_now().is_leader());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn two_of_three_servers_elect_a_leader_with_syncs_of_two_seconds() {
     let net = Net::default();
     let (mut servers, files) = cluster(&net, 3).await;
