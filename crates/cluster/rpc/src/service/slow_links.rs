@@ -202,7 +202,7 @@ async fn the_transfers_of_others_do_not_prolong_a_request_that_gets_no_response(
 async fn a_line_is_filled_whatever_its_latency_and_after_it_changes() {
     let world = world_with(24).await;
     let (line, agent) = (world.throttle(world.dc1(0), MBIT, false), world.client([0, 1, 2]));
-    for (mbit, latency_ms) in [(1000, 1), (4, 1), (20, 150), (50, 40), (8, 5)] {
+    for (mbit, latency_ms) in [(1000, 1), (4, 1), (20, 150), (50, 40), (8, 5), (1, 150), (5, 300)] {
         line.rate.send_replace(mbit * MBIT);
         *line.latency.lock() = Duration::from_millis(latency_ms);
         let (begun, rtt) = (Instant::now(), Duration::from_millis(2 * latency_ms));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// The queueing delay that fragments may cause.
+/// The queueing delay that fragments may cause on a link with low latency.
 const DELAY_TARGET: Duration = Duration::from_millis(50);
 /// The smallest window: 65 ms at 1 Mbit/s.
 const MIN: usize = 8 << 10;
@@ -56,7 +56,8 @@ impl Window {
     pub(super) fn update(&mut self, sample: &Sample) {
         // A delay that remains at the smallest window comes from other traffic or a longer route, and yielding to it would starve us.
         self.base_rtt = if sample.window == MIN { sample.rtt } else { self.base_rtt.min(sample.rtt) };
-        let allowed = self.base_rtt + DELAY_TARGET;
+        // A window that doubles queues up to half a round trip before it fills the link.
+        let allowed = self.base_rtt + DELAY_TARGET.max(self.base_rtt / 2);
         if sample.rtt > allowed {
             let drained = sample.window as f64 * allowed.div_duration_f64(sample.rtt);
             self.size = self.size.min(drained as usize).max(MIN);
