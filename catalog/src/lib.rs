@@ -23,6 +23,7 @@ mod applier;
 mod apply;
 mod catalog;
 mod changes;
+mod cow;
 mod directory;
 mod draft;
 mod export_resources;

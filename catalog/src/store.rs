@@ -20,7 +20,7 @@ pub(crate) mod staging;
 pub(crate) mod tenancies;
 pub(crate) mod vips;
 
-use crate::{prefix_map::PrefixMap, scope::Scoped};
+use crate::{cow::CopyOnWrite, prefix_map::PrefixMap, scope::Scoped};
 use acl::AclTable;
 use authority::Authority;
 use autopilot::Autopilot;
@@ -49,24 +49,24 @@ use vips::Vips;
 #[derive(Clone, Default, PartialEq, Debug)]
 pub struct Store {
     index: u64,
-    pub(crate) catalog: Catalog,
+    pub(crate) catalog: CopyOnWrite<Catalog>,
     /// The index of each checker's last report, by partition. A partition stays when it loses its checkers.
     pub(crate) checkers: OrdMap<Str, OrdMap<Str, u64>>,
     pub(crate) kv: Scoped<KvTable>,
     pub(crate) histories: PrefixMap<Arc<History>>,
     pub(crate) replicas: PrefixMap<ReplicaPrefix>,
-    pub(crate) entries: Scoped<EntryTable>,
+    pub(crate) entries: CopyOnWrite<Scoped<EntryTable>>,
     pub(crate) export_resources: ExportTable,
-    pub(crate) acl: AclTable,
+    pub(crate) acl: CopyOnWrite<AclTable>,
     pub(crate) authority: Authority,
     pub(crate) autopilot: Autopilot,
     pub(crate) federation: FederationTable,
-    pub(crate) peerings: PeeringTable,
-    pub(crate) queries: QueryTable,
-    pub(crate) sessions: Scoped<SessionTable>,
-    pub(crate) tenancies: TenancyTable,
+    pub(crate) peerings: CopyOnWrite<PeeringTable>,
+    pub(crate) queries: CopyOnWrite<QueryTable>,
+    pub(crate) sessions: CopyOnWrite<Scoped<SessionTable>>,
+    pub(crate) tenancies: CopyOnWrite<TenancyTable>,
     pub(crate) lineage: Lineage,
-    pub(crate) vips: Vips,
+    pub(crate) vips: CopyOnWrite<Vips>,
     pub(crate) coordinates: CoordinateTable,
     pub(crate) staging: Option<Staging>,
 }

@@ -14,6 +14,7 @@
 mod admin;
 mod admission;
 mod agreement;
+mod async_runtime;
 mod batching;
 mod caller;
 mod candidacy;

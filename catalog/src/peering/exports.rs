@@ -103,7 +103,7 @@ impl Store {
     /// Replaces sameness groups by their members. A group that does not exist has none.
     fn expand<'a>(&self, home: &Tenancy, listed: impl Iterator<Item = &'a ExportConsumer>) -> Consumers {
         let mut all = Consumers::default();
-        let view = View::new(&self.entries, home);
+        let view = View::new(&*self.entries, home);
         for member in listed.flat_map(|consumer| view.expand(consumer)) {
             match member {
                 Member::Peer(name) => all.peers.insert(name),

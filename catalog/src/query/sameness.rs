@@ -48,7 +48,7 @@ impl Store {
 
     /// One query per member, in order.
     fn member_queries(&self, lookup: &GroupLookup) -> Vec<Query> {
-        let (tenancy, view) = (&lookup.tenancy, View::new(&self.entries, &lookup.tenancy));
+        let (tenancy, view) = (&lookup.tenancy, View::new(&*self.entries, &lookup.tenancy));
         let members = |group: Option<&ConfigEntry>| group.map(|g| self.members(tenancy, g, &lookup.service));
         let members = if lookup.group.is_empty() {
             let local = (tenancy.clone(), PeerName::default());

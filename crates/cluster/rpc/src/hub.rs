@@ -138,7 +138,11 @@ impl ViewHub {
         }
         let index = store.index();
         self.current.store(store);
-        self.applied.send_replace(index);
+        // Notifying is costly even without receivers. A later one reads the value first.
+        self.applied.send_if_modified(|applied| {
+            *applied = index;
+            self.applied.receiver_count() > 0
+        });
         let watchers = self.watchers.lock();
         if watchers.count == 0 {
             return;

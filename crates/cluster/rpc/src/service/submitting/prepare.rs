@@ -116,12 +116,13 @@ pub(super) async fn for_log(
         command = command.renewed();
     }
 
-    let Revision { command: revised, failures } = server.hub.load().revise(&command);
+    let store = server.hub.load();
+    let Revision { command: revised, failures } = store.revise(&command);
     if let Some(revised) = revised.filter(|revised| is_understood(revised.format())) {
         command = revised;
     }
 
-    if server.hub.load().records_writer_of(&command) && is_understood(types::kv_history::FORMAT) {
+    if store.records_writer_of(&command) && is_understood(types::kv_history::FORMAT) {
         let token = caller.filter(|caller| !caller.rights.allows_everything());
         let stamp = Stamp {
             time_ms: server.clock.unix_ms(),

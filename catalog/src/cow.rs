@@ -1,0 +1,24 @@
+//! A table that versions of the state share until one of them changes it.
+
+use std::{
+    ops::{Deref, DerefMut},
+    sync::Arc,
+};
+
+/// Each commit clones the state. This makes an unchanged table cost one reference count, instead of one for each of its maps.
+#[derive(Clone, Default, PartialEq, Debug)]
+pub(crate) struct CopyOnWrite<T>(Arc<T>);
+
+impl<T> Deref for CopyOnWrite<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.0
+    }
+}
+
+impl<T: Clone> DerefMut for CopyOnWrite<T> {
+    fn deref_mut(&mut self) -> &mut T {
+        Arc::make_mut(&mut self.0)
+    }
+}
