@@ -11,9 +11,6 @@ use types::{
     kv_replica::{ReplicaCommand, ReplicaOp, ReplicaPrefix, ReplicaWrite},
 };
 
-/// How the refusal of a write to a replicated prefix ends.
-pub const READ_ONLY_REPLICA: &str = "is a read-only replica: write to the primary datacenter";
-
 impl Store {
     /// Refuses a client's write that could change a replicated key.
     pub(crate) fn check_writable(&self, command: &Command) -> Result<(), Str> {
@@ -21,7 +18,7 @@ impl Store {
             return Ok(());
         }
         match command.key_writes().iter().find_map(|keys| self.replicas.overlapping(keys).next()) {
-            Some(((_, prefix), _)) => Err(format!("prefix {prefix:?} {READ_ONLY_REPLICA}").into()),
+            Some(((_, prefix), _)) => Err(types::error::text::read_only_replica(prefix).into()),
             None => Ok(()),
         }
     }

@@ -54,7 +54,6 @@ pub use changes::{ApplyCtx, ChangeSet};
 pub use directory::topics::{topics_of, wake_topics};
 pub use draft::Draft;
 pub use export_resources::writes_exports;
-pub use kv_replica::READ_ONLY_REPLICA;
 pub use query::{
     all_namespaces::spans_namespaces, difference::InstanceChanges, lists_service_names, run_query,
     run_services_filtered, sort_near,

@@ -124,6 +124,8 @@ pub enum Denial {
     BootstrapClosed,
     /// The ACL object to delete does not exist.
     NothingToDelete,
+    /// The key is replicated from the primary datacenter.
+    ReadOnlyReplica,
     /// The CA is at its signing limit; retry later.
     CaBusy,
     /// An agent is at a request limit; retry later or against another server.
@@ -182,6 +184,7 @@ impl Denial {
             text::CLIENT_RATE_LIMITED | text::OVERLOADED => Self::RateLimited,
             text::WRITE_RATE_LIMITED => Self::WriteRateLimited,
             _ if text::is_bootstrap_closed(message) => Self::BootstrapClosed,
+            _ if text::is_read_only_replica(message) => Self::ReadOnlyReplica,
             _ => return None,
         })
     }
@@ -209,6 +212,7 @@ mod tests {
             (Refused("Rate limit reached, try again later".into()), Denial::CaBusy),
             (RateLimited("RPC rate limit exceeded".into()), Denial::RateLimited),
             (RateLimited(text::WRITE_RATE_LIMITED.into()), Denial::WriteRateLimited),
+            (Refused(text::read_only_replica("app/").into()), Denial::ReadOnlyReplica),
             (Overloaded, Denial::RateLimited),
         ] {
             assert_eq!(Denial::of(&error), Some(reason), "{error}");

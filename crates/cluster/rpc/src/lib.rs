@@ -45,7 +45,7 @@ pub mod tunnel;
 
 pub use access::{AccessConfig, AccessMeter, DownPolicy};
 pub use calls::CallError;
-pub use catalog::{READ_ONLY_REPLICA, snapshot::Verifier as SnapshotVerifier};
+pub use catalog::snapshot::Verifier as SnapshotVerifier;
 pub use changes_meter::ChangesMeter;
 pub use consensus::{Consensus, Leadership};
 pub use datacenters::Datacenters;

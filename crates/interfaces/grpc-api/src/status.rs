@@ -10,6 +10,7 @@ pub fn status(error: RequestError) -> Status {
         Some(Denial::MissingPermission | Denial::RightsChanged | Denial::BootstrapClosed) => {
             Code::PermissionDenied
         }
+        Some(Denial::ReadOnlyReplica) => Code::FailedPrecondition,
         Some(Denial::NothingToDelete) => Code::NotFound,
         Some(Denial::CaBusy | Denial::RateLimited) => Code::ResourceExhausted,
         // Another server would not help, so the client must not switch.

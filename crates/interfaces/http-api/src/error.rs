@@ -98,6 +98,7 @@ pub(crate) fn status_of(denial: Denial) -> StatusCode {
         | Denial::MissingPermission
         | Denial::RightsChanged
         | Denial::BootstrapClosed => StatusCode::FORBIDDEN,
+        Denial::ReadOnlyReplica => StatusCode::BAD_REQUEST,
         Denial::NothingToDelete => StatusCode::NOT_FOUND,
         Denial::CaBusy | Denial::RateLimited => StatusCode::TOO_MANY_REQUESTS,
         Denial::WriteRateLimited => StatusCode::SERVICE_UNAVAILABLE,
@@ -106,9 +107,6 @@ pub(crate) fn status_of(denial: Denial) -> StatusCode {
 
 impl From<RequestError> for HttpError {
     fn from(e: RequestError) -> Self {
-        if matches!(&e, RequestError::Refused(text) if text.ends_with(rpc::READ_ONLY_REPLICA)) {
-            return Self::bad_request(e.to_string());
-        }
         let denial = Denial::of(&e);
         Self {
             status: denial.map_or(StatusCode::INTERNAL_SERVER_ERROR, status_of),

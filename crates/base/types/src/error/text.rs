@@ -52,6 +52,18 @@ pub(super) fn is_bootstrap_closed(message: &str) -> bool {
     index.is_some_and(|index| index.parse::<u64>().is_ok())
 }
 
+const READ_ONLY_REPLICA: &str = "is a read-only replica: write to the primary datacenter";
+
+/// The message for a write to a replicated KV prefix.
+pub fn read_only_replica(prefix: &str) -> String {
+    format!("prefix {prefix:?} {READ_ONLY_REPLICA}")
+}
+
+/// Whether `message` came from [`read_only_replica`].
+pub(super) fn is_read_only_replica(message: &str) -> bool {
+    message.starts_with("prefix \"") && message.ends_with(READ_ONLY_REPLICA)
+}
+
 const RETRY_IN: &str = ", retry in ";
 
 /// The message for a client above its own rate; `limit` is "token" or "address". Older agents answer 429 to it because it

@@ -13,7 +13,7 @@ use http::StatusCode;
 use runtime::BoxFuture;
 use std::sync::Arc;
 use types::{
-    RequestError, Str,
+    Denial, RequestError, Str,
     command::{Command, CommandResponse, KvOp},
     names::fold_id,
     query::{Query, QueryOptions, QueryResponse, QueryResult},
@@ -102,7 +102,7 @@ pub(super) async fn write(ctx: &Ctx<'_>, op: KvOp) -> Result<Reply, HttpError> {
     let (_index, answer) =
         ctx.server.submit.submit(ctx.datacenter().as_deref(), &ctx.token(), command).await.map_err(|e| {
             match e {
-                RequestError::Refused(text) if !text.ends_with(rpc::READ_ONLY_REPLICA) => {
+                RequestError::Refused(text) if Denial::of(&e) != Some(Denial::ReadOnlyReplica) => {
                     HttpError::internal(format!("raft apply failed: {text}"))
                 }
                 other => other.into(),
