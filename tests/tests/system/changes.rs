@@ -81,6 +81,7 @@ fn keys_are_followed_across_a_restart_until_permissions_change_or_a_restore() ->
     status(&format!("{KEYS}&index={}&stale", u64::MAX), MANAGEMENT, 410, "ahead")?;
     status(&format!("{KEYS}&epoch=x"), MANAGEMENT, 400, "Invalid epoch")?;
     status("/v1/changes/service/web?near=_agent", MANAGEMENT, 400, "near")?;
+    status("/v1/changes/kv/app/?ns=*", MANAGEMENT, 400, "wildcard namespace")?;
     status("/v1/changes/kv/blocked/", MANAGEMENT, 403, "blocked")?;
 
     let before_restore = get(client, KEYS)?;

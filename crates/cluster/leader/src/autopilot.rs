@@ -278,7 +278,17 @@ pub fn mistakes(view: &MembershipView<'_>) -> BTreeSet<String> {
             )
         })
         .chain(invalid_versions(view))
+        .chain(unused_version_tag(view))
         .collect()
+}
+
+fn unused_version_tag(view: &MembershipView<'_>) -> Option<String> {
+    let tag = &view.config.upgrade_version_tag;
+    // The metadata of a server is empty until its first sync.
+    let is_unused = view.metadata.values().all(|meta| !meta.is_empty() && !meta.contains_key(tag));
+    (!tag.is_empty() && is_unused).then(|| {
+        format!("upgrade_version_tag is {tag:?}, but no server has that key in node_meta: all count as version 0.0.0")
+    })
 }
 
 fn invalid_versions(view: &MembershipView<'_>) -> impl Iterator<Item = String> {

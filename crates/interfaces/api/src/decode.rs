@@ -51,6 +51,9 @@ pub enum DecodeError {
     /// A value that does not read as what it should be (a duration, base64, …).
     #[error("{0}")]
     Value(String),
+    /// An invalid duration. It becomes a [`Self::Value`] that names its field.
+    #[error("{0}")]
+    Duration(String),
     /// The `Ports` of a service break a rule.
     #[error("{0}")]
     Ports(types::validate::Violation),
@@ -81,6 +84,7 @@ impl DecodeError {
             Self::Field { path, found, wanted } => {
                 Self::Field { path: format!("{field}.{path}"), found, wanted }
             }
+            Self::Duration(problem) => Self::Value(format!("{field} {problem}")),
             other => other,
         }
     }

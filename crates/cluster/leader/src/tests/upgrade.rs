@@ -71,3 +71,13 @@ fn no_mix_of_other_versions_joins_a_complete_set_of_voters() {
         assert_eq!(settled(&mut mixed("......", &versions, 3), 1), [1, 2, 3].into(), "{versions:?}");
     }
 }
+
+#[test]
+fn a_tag_that_no_server_has_is_reported() {
+    let mut w = mixed("...", &["1", "1", "1"], 3);
+    for (tag, expected) in [("build", 0), ("", 0), ("release", 1)] {
+        w.config.upgrade_version_tag = tag.into();
+        let mistakes = w.with_view(&[].into(), |view, _| crate::autopilot::mistakes(view));
+        assert_eq!(mistakes.len(), expected, "{mistakes:?}");
+    }
+}

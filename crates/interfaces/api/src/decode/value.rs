@@ -132,7 +132,7 @@ impl Json {
     /// A duration: Go's notation or nanoseconds.
     ///
     /// # Errors
-    /// [`DecodeError::Type`], [`DecodeError::Value`].
+    /// [`DecodeError::Type`], [`DecodeError::Duration`].
     pub fn set_duration(&self, to: &mut Duration) -> Result<bool, DecodeError> {
         if *self != Self::Null {
             *to = crate::duration::from_ns(duration_value(self)?);
@@ -144,11 +144,11 @@ impl Json {
 /// Signed nanoseconds of a duration given as text or as a number.
 ///
 /// # Errors
-/// [`DecodeError::Type`], [`DecodeError::Value`].
+/// [`DecodeError::Type`], [`DecodeError::Duration`].
 pub fn duration_value(v: &Json) -> Result<i64, DecodeError> {
     match v {
         Json::String(s) => crate::duration::parse_ns(s)
-            .map_err(|e| DecodeError::Value(format!("{}: {}", super::quote(s), e.explain()))),
+            .map_err(|e| DecodeError::Duration(format!("{}: {}", super::quote(s), e.explain()))),
         Json::Number(Number::Unsigned(n)) => Ok(i64::try_from(*n).unwrap_or(i64::MAX)),
         Json::Number(Number::Signed(n)) => Ok(*n),
         // Saturating, as the cast is.

@@ -52,7 +52,7 @@ fn refusals_in_the_words_clients_know() {
         ),
         (
             r#"{"Check":{"TTL":"bogus"}}"#,
-            "\"bogus\": invalid duration; write a duration such as 200ms, 30s, 5m or 24h",
+            "TTL \"bogus\": invalid duration; write a duration such as 200ms, 30s, 5m or 24h",
         ),
     ] {
         assert_eq!(service_error(body), text, "{body}");
@@ -114,7 +114,7 @@ fn durations_of_a_check_have_two_names() {
     );
     assert_eq!(
         check(r#"{"IntervalDuration":"soon"}"#).unwrap_err().to_string(),
-        "\"soon\": invalid duration; write a duration such as 200ms, 30s, 5m or 24h"
+        "IntervalDuration \"soon\": invalid duration; write a duration such as 200ms, 30s, 5m or 24h"
     );
 }
 

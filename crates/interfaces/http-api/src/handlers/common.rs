@@ -72,7 +72,7 @@ pub(super) async fn read_once(
     match ctx.server.query.query(query, options.clone()).await {
         Ok(response) => Ok((response, options)),
         Err(RequestError::Malformed(_)) => {
-            Err(HttpError::internal("This request needs servers of version 0.3.0 or later"))
+            Err(HttpError::bad_request("This request needs servers of version 0.3.0 or later"))
         }
         Err(error) => Err(error.into()),
     }

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{context::Ctx, error::HttpError, read::missing, reply::Reply};
 use api::{
-    decode::{DecodeError, quote},
+    decode::quote,
     encode::{self, Object},
 };
 use bytes::Bytes;
@@ -50,10 +50,8 @@ pub(crate) fn enable<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Handled<'a> {
         };
         // Resetting the other bounds to their defaults could discard versions.
         let stored = rows.iter().find(|row| row.prefix == prefix).map(|row| row.retention);
-        let retention = api::request::history_retention(&body, stored.unwrap_or_default()).map_err(|e| {
-            let field = if matches!(e, DecodeError::Value(_)) { "MaxAge: " } else { "" };
-            HttpError::bad_request(format!("Request decode failed: {field}{e}"))
-        })?;
+        let retention = api::request::history_retention(&body, stored.unwrap_or_default())
+            .map_err(|e| HttpError::bad_request(format!("Request decode failed: {e}")))?;
         write(ctx, HistoryCommand::Enable { tenancy, prefix, retention }).await
     })
 }

@@ -176,7 +176,13 @@ pub(crate) async fn must_exist(ctx: &Ctx<'_>, tenancy: &Tenancy) -> Result<(), H
     let found = lookup(ctx, Query::Partitions { name: Some(partition) }).await?;
     let there = found.meta.filtered_by_acls
         || !matches!(found.result, QueryResult::Partitions(rows) if rows.is_empty());
-    Err(HttpError::bad_request(tenancy.missing(there)))
+    // `migrate` matches the text before the hint.
+    let hint = if there && tenancy.namespace() == "*" {
+        "; this request does not support the wildcard namespace"
+    } else {
+        ""
+    };
+    Err(HttpError::bad_request(format!("{}{hint}", tenancy.missing(there))))
 }
 
 pub(crate) fn show_rows(read: &Read, response: &QueryResponse) -> Reply {
