@@ -12,7 +12,14 @@ use rpc::{
     message::{RaftConfiguration, RaftServer},
 };
 use runtime::{BoxFuture, Tasks};
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicU8, Ordering},
+    },
+    time::Duration,
+};
 use tokio::{sync::watch, time::Instant};
 use types::{
     RequestError, Str,
@@ -79,6 +86,8 @@ pub struct RaftConsensus {
     addresses: Arc<Addresses>,
     meter: LogMeter,
     promise: Mutex<Option<(Vec<u128>, Instant)>>,
+    /// Cached, because finding it scans the log's index.
+    highest_stored_format: AtomicU8,
 }
 
 impl RaftConsensus {
@@ -100,6 +109,7 @@ impl RaftConsensus {
             addresses: addresses.clone(),
             meter,
             promise: Mutex::new(None),
+            highest_stored_format: AtomicU8::new(FIRST),
         });
         let follow = this.clone();
         let shutdown = tasks.shutdown().clone();
@@ -137,12 +147,24 @@ impl RaftConsensus {
 
     /// Why a command that needs `format` may not be proposed: a server that takes part could not apply it.
     fn refuse(&self, format: u8) -> Option<Str> {
+        // An older server cannot load this state anyway.
+        if self.raft.state().format_in_use() >= format {
+            return None;
+        }
         let members = self.raft.membership();
         let others = members.servers.iter().filter(|s| s.id.0 != self.own_id);
         // After a restart, a lost server must not stop features that are already in use.
-        let is_written = || self.raft.stored_format().is_ok_and(|stored| stored >= format);
-        let others = others.filter(|s| self.addresses.formats.knows(s.id.0) || !is_written());
+        let others = others.filter(|s| self.addresses.formats.knows(s.id.0) || !self.was_stored(format));
         self.addresses.formats.refuse(format, others.map(|s| (s.id.0, s.peer.name.clone())))
+    }
+
+    fn was_stored(&self, format: u8) -> bool {
+        if self.highest_stored_format.load(Ordering::Relaxed) < format
+            && let Ok(stored) = self.raft.stored_format()
+        {
+            self.highest_stored_format.fetch_max(stored, Ordering::Relaxed);
+        }
+        self.highest_stored_format.load(Ordering::Relaxed) >= format
     }
 
     /// `Some(term)` while this server leads. It notifies again after a snapshot restore, so that the duties start over.

@@ -138,6 +138,13 @@ impl ServerTasks for AgentServerTasks {
     }
 
     fn format_refusal(&self, format: u8) -> Option<Str> {
+        if self
+            .server
+            .as_ref()
+            .is_some_and(|server| server.consensus.raft().state().format_in_use() >= format)
+        {
+            return None;
+        }
         self.addresses.formats.refuse_now(format)
     }
 

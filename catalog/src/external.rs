@@ -19,11 +19,16 @@ use types::{
         RESULTS_MAX,
     },
     hash::{fnv1, fnv1a},
-    record::{HealthCheck, status::CRITICAL},
+    record::{
+        HealthCheck,
+        status::{CRITICAL, PASSING, WARNING},
+    },
     validate::limits,
 };
 
 const CHECKERS_MAX: usize = 64;
+/// Checkers truncate an output to half of this.
+const OUTPUT_BYTES_MAX: usize = 16 << 10;
 /// Checks that one [`ExternalOp::FailUnchecked`] changes. Part of format 5.
 const FAILED_AT_ONCE: usize = 4096;
 const NO_CHECKER: &str = "No agent runs external checks in this partition, so the result is unknown";
@@ -126,10 +131,25 @@ impl Store {
         let checkers = self.checkers.get(partition);
         match op {
             ExternalOp::Report { checker, results } => {
+                if let Some(result) = results
+                    .iter()
+                    .find(|result| ![PASSING, WARNING, CRITICAL].contains(&result.status.as_str()))
+                {
+                    return Err(format!(
+                        "the result of check {:?} has an invalid status",
+                        result.check_id.as_str()
+                    )
+                    .into());
+                }
                 let others = checkers.map_or(0, |all| all.len() - usize::from(all.contains_key(checker)));
                 limits::count("checkers", others + 1, CHECKERS_MAX)
                     .and_then(|()| limits::count("results", results.len(), RESULTS_MAX))
                     .and_then(|()| limits::name("Node name", checker))
+                    .and_then(|()| {
+                        results
+                            .iter()
+                            .try_for_each(|result| limits::length("Output", &result.output, OUTPUT_BYTES_MAX))
+                    })
                     .map_err(|violation| violation.to_string().into())
             }
             ExternalOp::Release if checkers.is_none() => {
@@ -176,6 +196,13 @@ impl Store {
             ExternalOp::Release => drop(self.checkers.remove(partition)),
         }
         Ok(())
+    }
+
+    /// Drops the checkers of a partition that no longer exists.
+    pub(crate) fn prune_checkers(&mut self, partition: &Str) {
+        if self.owner_exists(&Tenancy::new(partition, "")).is_err() {
+            self.checkers.remove(partition);
+        }
     }
 
     fn apply_result(

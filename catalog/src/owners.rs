@@ -137,6 +137,7 @@ impl Store {
             // A default namespace has only a row of settings; its contents belong to the partition.
             if key.1 == DEFAULT || self.may_delete_tenancy(&key.0, &key.1).is_ok() {
                 self.tenancies.remove_replica(ctx.index, &key, changes);
+                self.prune_checkers(&key.0);
             }
         }
         Ok(())

@@ -125,7 +125,9 @@ impl Store {
             }
             Command::PartitionDelete { name } => {
                 let held = self.held_by(|t| t.partition() == name.as_str());
-                answer(self.tenancies.delete_partition(index, name, held, changes))
+                let outcome = self.tenancies.delete_partition(index, name, held, changes);
+                self.prune_checkers(name);
+                answer(outcome)
             }
             Command::NamespaceSet(row) => answer(self.tenancies.set_namespace(index, row, changes)),
             Command::NamespaceDelete { partition, name } => {

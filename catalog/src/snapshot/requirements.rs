@@ -8,6 +8,16 @@ use crate::store::Store;
 use types::format::{FIRST, Requirement, of_snapshot};
 
 impl Store {
+    /// A lower bound of the state's format, in constant time. It covers the features that write to the log on their own.
+    pub fn format_in_use(&self) -> u8 {
+        let features = [
+            (self.histories.0.len(), types::kv_history::FORMAT),
+            (self.replicas.0.len(), types::kv_replica::FORMAT),
+            (self.checkers.len(), types::external::FORMAT),
+        ];
+        features.into_iter().filter(|(rows, _)| *rows > 0).map(|(_, format)| format).fold(FIRST, u8::max)
+    }
+
     /// The objects that require more than format 1, the highest format first. It visits every row except keys and coordinates, whose
     /// records cannot gain fields.
     pub fn requirements(&self) -> Vec<Requirement> {

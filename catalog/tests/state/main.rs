@@ -5,6 +5,7 @@ mod changes;
 mod coordinates;
 mod entries;
 mod export_resources;
+mod external;
 mod history;
 mod indexes;
 mod intentions;

@@ -19,7 +19,9 @@ impl Service {
         command: Command,
     ) -> Result<(u64, CommandResponse), RequestError> {
         let needs = command.facts().format;
+        // A checker's heartbeat must not wait for an older server that joins. The leader decides, and no older one can decode it.
         if self.is_own(datacenter.as_deref())
+            && !matches!(command, Command::External(_))
             && let Some(why) = self.server_tasks.get().and_then(|tasks| tasks.format_refusal(needs))
         {
             return Err(RequestError::Refused(why));
