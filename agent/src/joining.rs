@@ -110,7 +110,7 @@ fn keep_joining(base: &Base, gossip: &GossipPools, plan: Plan, entries: &[Str], 
         gossip: gossip.clone(),
         pool,
         targets: Targets::new(entries),
-        host: Host::new(base.world.clock.clone()),
+        host: Host::new(base.world.clock.clone()).with_metrics(&base.metrics),
         signals,
     };
     let shutdown = base.tasks.shutdown().clone();

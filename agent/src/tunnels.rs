@@ -73,7 +73,8 @@ pub(crate) fn discover_gateways(base: &Base, dialer: Arc<Dialer>) {
     }
     // `federate` has refused invalid ones.
     let fixed = fixed_gateways(&targets).unwrap_or_default();
-    let (host, shutdown) = (Host::new(base.world.clock.clone()), base.tasks.shutdown().clone());
+    let host = Host::new(base.world.clock.clone()).with_metrics(&base.metrics);
+    let shutdown = base.tasks.shutdown().clone();
     base.tasks.spawn("primary gateway discovery", async move {
         let publish = || {
             dialer.update(|gateways| {

@@ -64,6 +64,7 @@ const SHELLS: &[(&str, &[&str])] = &[
             "outbound",
             "pattern",
             "runtime",
+            "telemetry",
             "tls",
         ],
     ),
@@ -104,7 +105,6 @@ const SHELLS: &[(&str, &[&str])] = &[
     (
         "http-api",
         &[
-            "grpc",
             "http-heads",
             "types",
             "acl",
@@ -125,7 +125,7 @@ const SHELLS: &[(&str, &[&str])] = &[
         ],
     ),
     ("dns-server", &["types", "dns", "rpc", "runtime", "telemetry"]),
-    ("outbound", &["types", "tls"]),
+    ("outbound", &["types", "runtime", "tls"]),
     ("checks", &["types", "api", "disk", "local", "outbound", "rpc", "runtime", "telemetry", "tls"]),
     ("federation", &["types", "faults", "rpc", "runtime", "tls"]),
     ("leader", &["types", "connect-ca", "rpc", "runtime", "telemetry", "api"]),

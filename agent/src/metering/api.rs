@@ -28,6 +28,8 @@ pub struct ApiMeter {
     series: ArcSwap<Vec<(Endpoint, Series)>>,
     /// Requests of clients that came too fast.
     refused: Counter,
+    pub(crate) client_limit_exceeded: Counter,
+    pub(crate) http2_requests: Counter,
 }
 
 impl ApiMeter {
@@ -39,6 +41,8 @@ impl ApiMeter {
             server,
             series: ArcSwap::default(),
             refused: metrics.counter(refused, &[]),
+            client_limit_exceeded: metrics.counter("api.client_limit.exceeded", &[]),
+            http2_requests: metrics.counter("api.http2.requests", &[]),
         }
     }
 

@@ -68,6 +68,14 @@ impl TelemetryPort for Agent {
         self.api_meter.record(path, load, method, took);
     }
 
+    fn client_limit_exceeded(&self) {
+        self.api_meter.client_limit_exceeded.incr();
+    }
+
+    fn http2_request(&self) {
+        self.api_meter.http2_requests.incr();
+    }
+
     fn audits(&self) -> bool {
         self.base.world.audit.is_some()
     }

@@ -166,8 +166,14 @@ fn a_command_finds_the_server() -> Result<()> {
     let mut other = harness::cluster::Cluster::new(0, 1)?;
     let client = &mut other.nodes[0];
     client.args.push(format!("-retry-join=exec=env TOKEN={SECRET} echo {}", cluster.nodes[0].gossip()));
+    client.args.push("-retry-join=exec=false".into());
+    crate::secured::configure(client, crate::secured::PROMETHEUS);
     client.start()?;
     cluster.wait_formed(2).with_context(|| client.log())?;
+    let counted = |name| crate::secured::metric(client, name);
+    harness::cluster::wait_for("the metrics of both commands", || {
+        (counted("auto_join_lookups")? >= 2.0 && counted("auto_join_failures")? >= 1.0).then_some(())
+    })?;
 
     let ran = cluster.dir().join("ran");
     let join = client.call("PUT", &format!("/v1/agent/join/exec=touch%20{}", ran.display()), "");

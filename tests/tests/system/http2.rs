@@ -1,9 +1,9 @@
 //! HTTP/2 on the HTTPS port, judged by h2spec and by Consul's Go client.
 
-use crate::secured::{MANAGEMENT, configure, start};
+use crate::secured::{MANAGEMENT, PROMETHEUS, configure, metric, start};
 use anyhow::{Result, ensure};
 use harness::{
-    cluster::Cluster,
+    cluster::{Cluster, wait_for},
     process::{downloading_command, free_ports},
     tools::client,
 };
@@ -11,7 +11,10 @@ use std::{path::Path, process::Command};
 
 fn server(settings: &str) -> Result<(Cluster, u16)> {
     let port = free_ports(1)?[0];
-    Ok((start(0, |node| configure(node, &format!("ports {{ https = {port} }} {settings}")))?, port))
+    Ok((
+        start(0, |node| configure(node, &format!("ports {{ https = {port} }} {settings} {PROMETHEUS}")))?,
+        port,
+    ))
 }
 
 fn passes(command: &mut Command) -> Result<()> {
@@ -42,5 +45,10 @@ fn the_go_client_multiplexes_within_its_limit() -> Result<()> {
             .env("CONSUL_CACERT", cluster.dir().join("consul-agent-ca.pem"))
             .env("CONSUL_CLIENT_CERT", cluster.dir().join("dc1-server-consul-0.pem"))
             .env("CONSUL_CLIENT_KEY", cluster.dir().join("dc1-server-consul-0-key.pem")),
-    )
+    )?;
+    // The client's streams count against the limit until the server sees its connection close.
+    wait_for("the metrics", || {
+        let refused = metric(&cluster.nodes[0], "api_client_limit_exceeded")?;
+        (refused > 0.0 && metric(&cluster.nodes[0], "api_http2_requests")? > 20.0).then_some(())
+    })
 }

@@ -11,6 +11,7 @@ mod log_throttle;
 mod net;
 mod rng;
 mod service_manager;
+mod spawner;
 mod tasks;
 pub mod wildcard;
 
@@ -20,6 +21,7 @@ pub use log_throttle::LogThrottle;
 pub use net::{Datagram, Listener, Net, Stream, TokioNet};
 pub use rng::RngSeed;
 pub use service_manager::{ServiceManager, ServiceState};
+pub use spawner::Spawner;
 pub use tasks::{Shutdown, Tasks, beside};
 
 /// A boxed future, the return type of object-safe asynchronous traits.

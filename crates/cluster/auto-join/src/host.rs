@@ -5,6 +5,7 @@ use runtime::WallClock;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::{sync::Arc, time::Duration};
+use telemetry::{Counter, Metrics};
 use url::Url;
 
 /// Largest page of a provider's response, in bytes.
@@ -14,7 +15,7 @@ pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Variables = dyn Fn(&str) -> Option<String> + Send + Sync;
 
-/// The environment, HTTP clients and clock of lookups.
+/// The environment, HTTP clients, clock and counters of lookups.
 #[derive(Clone)]
 pub struct Host {
     pub(crate) variables: Arc<Variables>,
@@ -23,6 +24,8 @@ pub struct Host {
     /// Uses no proxy.
     pub(crate) metadata: Arc<dyn Fetch>,
     pub(crate) clock: Arc<dyn WallClock>,
+    pub(crate) lookups: Counter,
+    pub(crate) failures: Counter,
 }
 
 impl Host {
@@ -35,6 +38,18 @@ impl Host {
             web: Arc::new(web.with_limits(PAGE_BYTES_MAX, LOOKUP_TIMEOUT)),
             metadata: Arc::new(HttpFetch::for_metadata()),
             clock,
+            lookups: Counter::noop(),
+            failures: Counter::noop(),
+        }
+    }
+
+    /// Counts lookups in `metrics`.
+    #[must_use]
+    pub fn with_metrics(self, metrics: &Metrics) -> Self {
+        Self {
+            lookups: metrics.counter("auto_join.lookups", &[]),
+            failures: metrics.counter("auto_join.failures", &[]),
+            ..self
         }
     }
 

@@ -68,6 +68,7 @@ impl Source {
     /// Runs the query and logs the outcome. A failure keeps the previous addresses. Cancel safe.
     pub async fn refresh(&self, host: &Host) {
         let query = self.redacted.as_str();
+        host.lookups.incr();
         match self.lookup(host).await {
             Ok(addresses) => {
                 let servers = addresses.iter().map(Address::to_string).collect::<Vec<_>>().join(" ");
@@ -77,7 +78,10 @@ impl Source {
                 }
                 *self.addresses.lock() = addresses;
             }
-            Err(error) => tracing::error!(query, error, "Cannot discover address"),
+            Err(error) => {
+                host.failures.incr();
+                tracing::error!(query, error, "Cannot discover address");
+            }
         }
     }
 

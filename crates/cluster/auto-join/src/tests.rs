@@ -60,6 +60,8 @@ fn host(variables: Value) -> (Host, Arc<Script>, Arc<Script>) {
         web: web.clone(),
         metadata: metadata.clone(),
         clock: Arc::new(TestClock::at(0)),
+        lookups: telemetry::Counter::noop(),
+        failures: telemetry::Counter::noop(),
     };
     (host, web, metadata)
 }

@@ -1,13 +1,14 @@
 //! A client on an established connection. It speaks HTTP/2 whatever ALPN selected.
 
 use crate::{
-    connection::{Keepalive, Spawner},
+    connection::Keepalive,
     receiver::{ReceiveError, Receiver, check_status},
 };
 use http::{HeaderMap, Request, StatusCode, header};
 use hyper::{client::conn::http2, rt::Executor as _};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
+use runtime::Spawner;
 use std::{error::Error, sync::Arc};
 use tokio::{
     io::{AsyncRead, AsyncWrite},

@@ -1,20 +1,11 @@
 //! One HTTP/2 connection and the tasks of its calls.
 
 use crate::{empty_authority::AcceptEmptyAuthority, router::Router, streaming};
-use hyper::{rt::Executor, server::conn::http2, service::service_fn};
+use hyper::{rt::Executor as _, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use parking_lot::Mutex;
-use runtime::Shutdown;
-use std::{
-    convert::Infallible,
-    pin::pin,
-    sync::{Arc, Weak},
-    time::Duration,
-};
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    task::JoinSet,
-};
+use runtime::{Shutdown, Spawner};
+use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
+use tokio::io::{AsyncRead, AsyncWrite};
 
 /// HTTP/2 pings that detect dead clients.
 #[derive(Clone, Copy, Debug)]
@@ -28,19 +19,6 @@ pub struct Keepalive {
 /// A TCP, Unix or TLS stream.
 pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
-
-/// Spawns tasks that end with the connection. The reference is weak because those tasks hold a spawner themselves.
-#[derive(Clone)]
-pub struct Spawner(pub Weak<Mutex<JoinSet<()>>>);
-
-impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Spawner {
-    fn execute(&self, task: F) {
-        let Some(tasks) = self.0.upgrade() else { return };
-        let mut tasks = tasks.lock();
-        while tasks.try_join_next().is_some() {}
-        tasks.spawn(task);
-    }
-}
 
 /// Serves calls until the connection closes. On shutdown it refuses new calls and lets running ones finish.
 pub(crate) async fn run(io: Box<dyn Io>, router: Router, keepalive: Keepalive, shutdown: Shutdown) {

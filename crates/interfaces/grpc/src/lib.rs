@@ -26,7 +26,7 @@ mod tests;
 
 pub use client::Client;
 pub use codec::{Codec, MESSAGE_MAX};
-pub use connection::{Keepalive, Spawner};
+pub use connection::Keepalive;
 pub use health::health;
 pub use listener::{GrpcListener, serve};
 pub use receiver::{ReceiveError, Receiver};

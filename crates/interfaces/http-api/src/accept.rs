@@ -118,7 +118,7 @@ fn admit(
     let max = dispatcher.shared.config.load().max_conns_per_client;
     let slot = match peer.map(|ip| (ip, dispatcher.shared.clients.take(ip, max))) {
         Some((ip, None)) => {
-            dispatcher.shared.agent.connection_refused(ip);
+            dispatcher.shared.agent.client_limit_exceeded();
             let why = "it has reached limits.http_max_conns_per_client";
             if tls.is_some() && dispatcher.shared.refusals.is_news(peer, why) {
                 tracing::warn!("refused an HTTPS connection from {ip}: {why}");

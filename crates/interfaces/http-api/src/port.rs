@@ -7,7 +7,7 @@ use bytes::Bytes;
 pub use rpc::message::{KeyringOp, KeyringPool};
 use runtime::BoxFuture;
 use serde_json::Value;
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{sync::mpsc, time::Instant};
 use types::{
     RequestError, SecretToken, Str, Tenancy,
@@ -351,10 +351,10 @@ pub trait TelemetryPort: Send + Sync + 'static {
     fn client_limits(&self) -> Option<&rpc::limits::ClientLimits> {
         None
     }
-    /// A connection of `client` was refused because of the limit per client.
-    fn connection_refused(&self, client: IpAddr) {
-        let _ = client;
-    }
+    /// Counts a connection or an HTTP/2 stream that the limit per client refused.
+    fn client_limit_exceeded(&self) {}
+    /// Counts a request that arrived over HTTP/2.
+    fn http2_request(&self) {}
 }
 
 /// Where the registration of a built-in proxy comes from.

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use std::{
     io,
     pin::Pin,
-    sync::{Arc, Weak},
+    sync::Arc,
     task::{Context, Poll, Waker},
 };
 use tokio::{
@@ -40,18 +40,6 @@ impl Tasks {
     fn drive(&self, connection: impl Future<Output = hyper::Result<()>> + Send + 'static) {
         // Connection errors surface through the response.
         self.0.lock().spawn(async move { drop(connection.await) });
-    }
-}
-
-/// Spawns hyper's background tasks. The reference is weak because those tasks hold the executor.
-#[derive(Clone)]
-struct ConnectionTasks(Weak<Mutex<JoinSet<()>>>);
-
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for ConnectionTasks {
-    fn execute(&self, task: F) {
-        if let Some(tasks) = self.0.upgrade() {
-            tasks.lock().spawn(task);
-        }
     }
 }
 
@@ -86,7 +74,7 @@ where
     B: Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + Unpin + 'static,
 {
     let tasks = Tasks::default();
-    let executor = ConnectionTasks(Arc::downgrade(&tasks.0));
+    let executor = runtime::Spawner(Arc::downgrade(&tasks.0));
     let (mut sender, connection) = http2::Builder::new(executor).handshake(TokioIo::new(stream)).await?;
     tasks.drive(connection);
     let mut response = sender.send_request(request).await?;

@@ -11,7 +11,6 @@ use crate::{
     reply::ReplyBody,
 };
 use bytes::Bytes;
-use grpc::Spawner;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_heads::HEADERS_MAX;
 use hyper::{
@@ -21,7 +20,7 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
-use runtime::Shutdown;
+use runtime::{Shutdown, Spawner};
 use std::{
     io,
     net::IpAddr,
@@ -131,6 +130,7 @@ impl Connection {
         if let Some(Ok(host)) = parts.uri.authority().map(|host| HeaderValue::from_str(host.as_str())) {
             parts.headers.insert(header::HOST, host);
         }
+        self.dispatcher.shared.agent.http2_request();
         let slot = self.take_slot();
         let mut response = match slot {
             Err(text) => closing(StatusCode::TOO_MANY_REQUESTS, text),
@@ -156,7 +156,7 @@ impl Connection {
         let shared = &self.dispatcher.shared;
         let client = self.peer.map(|ip| {
             shared.clients.take(ip, shared.config.load().max_conns_per_client).ok_or_else(|| {
-                shared.agent.connection_refused(ip);
+                shared.agent.client_limit_exceeded();
                 TOO_MANY
             })
         });
