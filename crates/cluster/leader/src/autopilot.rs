@@ -24,6 +24,8 @@ use types::{
 const FAILED_GRACE: Duration = Duration::from_secs(20);
 /// A server that gossip does not list at all counts as dead after this long; right after a restart the list is incomplete.
 const ABSENT_GRACE: Duration = Duration::from_secs(60);
+/// Time for the servers of a new cluster to sync their node metadata.
+const METADATA_GRACE: Duration = Duration::from_secs(30);
 
 /// The gossip tag in which a server names a problem of its disk. A healthy one has none.
 pub const DISK_TAG: &str = "disk";
@@ -227,12 +229,16 @@ pub(crate) fn votes(
             ready,
             healthy_since: stability.healthy_since(id),
             version: seen.map(|s| s.version),
+            was_nonvoter: seen.is_some_and(|s| stability.was_nonvoter(id, s.version)),
         });
     }
     let (status, mut plan) = if view.config.disable_upgrade_migration {
         (UpgradeStatus::Disabled, zones::plan(&candidates, view.own_id))
     } else {
-        upgrade::plan(&candidates, view.own_id, view.bootstrap_expect.max(view.config.min_quorum) as usize)
+        let configured = view.bootstrap_expect.max(view.config.min_quorum) as usize;
+        // While one of three servers is away for its upgrade, the other two are not a server and its replacement.
+        let observed = if gossip.len() >= upgrade::TOLERANT { upgrade::TOLERANT } else { 0 };
+        upgrade::plan(&candidates, view.own_id, configured.max(observed))
     };
     plan.surplus.splice(0..0, replicas);
     Votes { plan, status, target: upgrade::target(&candidates) }
@@ -278,14 +284,18 @@ pub fn mistakes(view: &MembershipView<'_>) -> BTreeSet<String> {
             )
         })
         .chain(invalid_versions(view))
-        .chain(unused_version_tag(view))
         .collect()
 }
 
-fn unused_version_tag(view: &MembershipView<'_>) -> Option<String> {
+/// Reports a version tag that no server has.
+pub(crate) fn unused_version_tag(
+    view: &MembershipView<'_>,
+    stability: &Stability,
+    now_ms: u64,
+) -> Option<String> {
     let tag = &view.config.upgrade_version_tag;
-    // The metadata of a server is empty until its first sync.
-    let is_unused = view.metadata.values().all(|meta| !meta.is_empty() && !meta.contains_key(tag));
+    stability.healthy_for(view.own_id, now_ms).filter(|led| *led >= METADATA_GRACE)?;
+    let is_unused = view.metadata.values().all(|meta| !meta.contains_key(tag));
     (!tag.is_empty() && is_unused).then(|| {
         format!("upgrade_version_tag is {tag:?}, but no server has that key in node_meta: all count as version 0.0.0")
     })

@@ -3,6 +3,7 @@
 use crate::{
     autopilot::{MembershipView, Seen},
     membership::ServerId,
+    upgrade::Version,
 };
 use parking_lot::Mutex;
 use std::{
@@ -29,6 +30,8 @@ pub struct Stability {
     failed_since: BTreeMap<ServerId, u64>,
     absent_since: BTreeMap<ServerId, u64>,
     removed_at: BTreeMap<ServerId, u64>,
+    /// The version of each server when it was last seen without a vote.
+    nonvoter_versions: BTreeMap<ServerId, Version>,
 }
 
 /// Whether a server of the configuration is alive and keeps up with the log.
@@ -57,6 +60,10 @@ impl Stability {
         self.absent_since.retain(|id, _| configured.contains(id) && !gossip.contains_key(id));
         let has_failed = |id: &ServerId| gossip.get(id).is_some_and(|g| g.status == MemberStatus::Failed);
         self.failed_since.retain(|id, _| configured.contains(id) && has_failed(id));
+        self.nonvoter_versions.retain(|id, _| configured.contains(id));
+        let nonvoters = view.servers.iter().filter(|server| !server.voter);
+        self.nonvoter_versions
+            .extend(nonvoters.filter_map(|server| Some((server.id, gossip.get(&server.id)?.version))));
         for &id in &configured {
             let now = Standing { healthy: is_healthy(view, gossip, id), since: now_ms };
             let known = self.standings.entry(id).or_insert(now);
@@ -70,6 +77,10 @@ impl Stability {
                 self.failed_since.entry(id).or_insert(now_ms);
             }
         }
+    }
+
+    pub(crate) fn was_nonvoter(&self, id: ServerId, version: Version) -> bool {
+        self.nonvoter_versions.get(&id) == Some(&version)
     }
 
     pub(crate) fn was_just_removed(&self, id: ServerId) -> bool {

@@ -1,6 +1,6 @@
 //! Automated upgrades: a complete set of servers with a newer version replaces the voters.
 //!
-//! The plan is a function of the current servers, so any leader continues it. It also reverses if the new servers fail.
+//! The plan stores nothing, so any leader continues it. It also reverses if the new servers fail.
 
 use crate::{
     membership::ServerId,
@@ -13,7 +13,7 @@ use types::member::Member;
 /// The gossip tag with a server's own version.
 pub const RELEASE_TAG: &str = "release";
 /// The fewest voters that tolerate a failure.
-const TOLERANT: usize = 3;
+pub(crate) const TOLERANT: usize = 3;
 
 /// Major, minor and patch. An unknown version is the lowest.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -70,8 +70,12 @@ pub(crate) fn plan(candidates: &[Candidate], leader: ServerId, size: usize) -> (
     let available = votes_of(new.iter().filter(|c| c.alive && (c.voter || c.ready)));
     // Demoted servers count, so that the requirement does not fall during the upgrade.
     let replaced = votes_of(old.iter());
-    // Two of three servers that are upgraded in place must not demote the third.
-    if available < replaced.max(size) || (available < TOLERANT && available != replaced) {
+    // Three of five servers that are upgraded in place must not demote the others. A new leader has not seen any promotion, but
+    // two equal sets make an even number.
+    let is_in_place = old.iter().all(|c| c.voter)
+        && !new.iter().any(|c| c.was_nonvoter)
+        && !(available + replaced).is_multiple_of(2);
+    if available < replaced.max(size) || (available < TOLERANT && available != replaced) || is_in_place {
         return (UpgradeStatus::AwaitNewVoters, hold_back(candidates, leader, size));
     }
     let mut plan = zones::plan(&new, leader);

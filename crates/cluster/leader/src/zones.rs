@@ -21,6 +21,8 @@ pub(crate) struct Candidate {
     pub healthy_since: Option<u64>,
     /// `None` if gossip does not list it.
     pub version: Option<Version>,
+    /// Whether this leader has seen it with that version and without a vote.
+    pub was_nonvoter: bool,
 }
 
 /// Who should vote and who should not.

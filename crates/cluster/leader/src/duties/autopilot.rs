@@ -2,7 +2,7 @@
 
 use super::{Duties, Halt};
 use crate::{
-    autopilot::{Action, MembershipView, mistakes, plan_membership, server_id},
+    autopilot::{Action, MembershipView, mistakes, plan_membership, server_id, unused_version_tag},
     claims::without_clones,
     membership::MembershipError,
 };
@@ -46,7 +46,8 @@ impl<R> Duties<'_, R> {
             bootstrap_expect: self.config.bootstrap_expect,
             metadata: &metadata,
         };
-        let mistakes = mistakes(&view);
+        let mut mistakes = mistakes(&view);
+        mistakes.extend(self.memory.with(|stability, now_ms| unused_version_tag(&view, stability, now_ms)));
         for text in mistakes.difference(&self.mistakes) {
             tracing::error!("{text}");
         }

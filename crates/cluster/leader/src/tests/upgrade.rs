@@ -22,11 +22,12 @@ fn settled(w: &mut World, from_minute: u64) -> BTreeSet<u8> {
 
 #[test]
 fn only_a_complete_set_takes_the_votes() {
-    let cases: [(&str, &[&str], u8, &[u8]); 9] = [
+    let cases: [(&str, &[&str], u8, &[u8]); 10] = [
         (".....", &["1", "1", "1", "2", "2"], 3, &[1, 2, 3]),
         ("......", &["1.9", "1.9", "1.9", "1.10", "v1.10.0", "1.10"], 3, &[4, 5, 6]),
         ("......", &["", "", "latest", "1", "1", "1"], 3, &[4, 5, 6]),
         ("..", &["1", "2"], 1, &[2]),
+        (".....", &["1", "1", "2", "2", "2"], 2, &[3, 4, 5]),
         // An upgrade in place, and one in which a server has left and returned.
         ("...", &["1", "2", "2"], 3, &[1, 2, 3]),
         (".....", &["1", "1", "1", "1", "2"], 4, &[1, 2, 3, 4, 5]),
@@ -75,9 +76,30 @@ fn no_mix_of_other_versions_joins_a_complete_set_of_voters() {
 #[test]
 fn a_tag_that_no_server_has_is_reported() {
     let mut w = mixed("...", &["1", "1", "1"], 3);
-    for (tag, expected) in [("build", 0), ("", 0), ("release", 1)] {
+    w.at(0);
+    for (tag, now_ms, expected) in
+        [("build", 60_000, false), ("", 60_000, false), ("release", 1000, false), ("release", 60_000, true)]
+    {
         w.config.upgrade_version_tag = tag.into();
-        let mistakes = w.with_view(&[].into(), |view, _| crate::autopilot::mistakes(view));
-        assert_eq!(mistakes.len(), expected, "{mistakes:?}");
+        let report = w.with_view(&[].into(), |view, stability| {
+            crate::autopilot::unused_version_tag(view, stability, now_ms)
+        });
+        assert_eq!(report.is_some(), expected, "{tag} at {now_ms}");
     }
+}
+
+#[test]
+fn no_stage_of_an_upgrade_in_place_demotes_a_server() {
+    for size in [3, 5, 7] {
+        for upgraded in 0..=size {
+            let versions: Vec<_> = (0..size).map(|n| if n < size - upgraded { "1" } else { "2" }).collect();
+            for zones in [".......", "abcdefg"] {
+                let mut w = mixed(&zones[..size.into()], &versions, size);
+                assert_eq!(settled(&mut w, 1), (1..=size).collect(), "{zones} {versions:?}");
+            }
+        }
+    }
+    let mut w = mixed("...", &["1", "1", "2"], 3);
+    w.set(2, Left);
+    assert_eq!(settled(&mut w, 1), [1, 3].into());
 }
