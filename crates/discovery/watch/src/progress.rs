@@ -115,6 +115,8 @@ impl Progress {
     fn apply_changes(&mut self, mut replica: Replica, body: Option<&str>) -> serde_json::Result<Step> {
         let Some(body) = body else {
             self.changes_path = None;
+            // If the token was refused instead, the listing reports that at once.
+            self.position = Position::Start;
             return Ok(Step::Quiet);
         };
         let modified = replica.apply(&self.plan.target, body)?;
@@ -133,7 +135,9 @@ impl Progress {
     /// Counts a failure; how long to wait before asking again.
     pub fn failed(&mut self) -> Duration {
         // The cluster may have been recovered, or the agent upgraded.
-        self.replica = None;
+        if self.replica.take().is_some() {
+            self.position = Position::Start;
+        }
         self.changes_path = changes_path(&self.plan.target);
         self.failures = self.failures.saturating_add(1);
         RETRY.saturating_mul(self.failures.saturating_mul(self.failures)).min(RETRY_MAX)
@@ -207,6 +211,21 @@ mod tests {
             assert!(!fires(w.answered(index, None, None)));
             assert_eq!(w.request().path, "/v1/kv/app/");
         }
+    }
+
+    #[test]
+    fn an_error_of_a_change_query_lists_again_without_blocking() {
+        let mut w = watch(json!({"type": "keyprefix", "prefix": "app/"}));
+        let first = w.request().query;
+        assert!(fires(w.answered(5, None, None)));
+        w.failed();
+        assert_eq!(w.request().query, first);
+        // A recovered cluster may reuse the index.
+        assert!(fires(w.answered(
+            5,
+            None,
+            Some(r#"[{"Key":"app/a","CreateIndex":5,"ModifyIndex":5,"LockIndex":0,"Flags":0}]"#)
+        )));
     }
 
     #[test]

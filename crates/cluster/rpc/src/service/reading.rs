@@ -205,8 +205,12 @@ impl Service {
         if consistency != Consistency::Stale && !server.is_current() {
             Box::pin(self.catch_up(server, hold)).await?;
         }
-        if let (Consistency::Stale, Query::Changes(query)) = (consistency, query) {
-            Box::pin(await_index(server, query.since)).await;
+        if let (Consistency::Stale, Query::Changes(query)) = (consistency, query)
+            && !Box::pin(await_index(server, query.since)).await
+            && query.relist
+        {
+            // An older listing would bring back failed instances. Without a leader, it is still the best response.
+            let _ = Box::pin(self.catch_up(server, hold)).await;
         }
         // A query that waits needs no leader of its own: whoever leads, this server applies only what is committed.
         let confirm = move || -> BoxFuture<'_, Result<(), RequestError>> {
@@ -242,13 +246,13 @@ impl Service {
     }
 }
 
-/// Waits until results of this server report at least `index`. After a timeout, the query reports the gap.
-async fn await_index(server: &ServerSide, index: u64) {
+/// Waits until results of this server report at least `index`. Returns false after a timeout.
+async fn await_index(server: &ServerSide, index: u64) -> bool {
     let entry = {
         let store = server.hub.load();
         store.index().saturating_add(index.saturating_sub(store.row_index()))
     };
-    let _ = tokio::time::timeout(LAG_TIMEOUT, server.hub.wait_applied(entry)).await;
+    tokio::time::timeout(LAG_TIMEOUT, server.hub.wait_applied(entry)).await.is_ok()
 }
 
 /// Describes a response of this server, and counts it.

@@ -6,6 +6,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 use types::{
     RequestError, SecretToken, Tenancy,
+    changes::ChangesQuery,
     query::{Consistency, Query, QueryOptions, QueryResult},
 };
 
@@ -135,4 +136,24 @@ async fn reads_of_the_local_state_share_their_rows() {
     let (a, b) = (a.unwrap(), b.unwrap());
     assert!(Arc::ptr_eq(&a.found, &b.found));
     assert_eq!(a.into_owned(), server.query(key("k"), of_dc1()).await.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lagging_follower_catches_up_before_it_lists_again() {
+    let world = World::start().await;
+    let follower = &world.dc1(1).service;
+    let hub = &follower.server.as_ref().unwrap().hub;
+    let before = Arc::clone(&hub.load());
+    let (since, _) = follower.submit(None, &SecretToken::default(), put("k", 1)).await.unwrap();
+    let after = Arc::clone(&hub.load());
+    hub.replace(before);
+    let catch_up = async {
+        sleep(Duration::from_secs(4)).await;
+        hub.replace(after);
+    };
+    let listing = Query::KvList { tenancy: Tenancy::default(), prefix: "k".into() };
+    let query = Query::Changes(Box::new(ChangesQuery { since, ..ChangesQuery::new(listing) }));
+    let stale = QueryOptions { consistency: Consistency::Stale, ..QueryOptions::default() };
+    let (response, ()) = tokio::join!(follower.query(query, stale), catch_up);
+    assert_eq!(response.unwrap().meta.index, since);
 }
