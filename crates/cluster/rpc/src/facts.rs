@@ -14,8 +14,10 @@ use std::time::Duration;
 use types::{
     ca::CaRequest,
     command::{Command, Writer},
+    external::ExternalQuery,
     login::LoginRequest,
     peering::PeeringOp,
+    query::Query,
 };
 
 /// Who may send a request, from the least trusted to the most. What a server of this datacenter is, its certificate says; without
@@ -182,15 +184,18 @@ impl Body {
             Self::Submit { command, hops, .. } => Facts {
                 // Only servers pass a write on, and have counted it then.
                 sender: if *hops > 0 { Sender::Server } else { writer(command) },
-                load: (*hops == 0).then_some(Load::Write),
+                // A refused heartbeat would turn healthy external services critical.
+                load: (*hops == 0 && !matches!(command, Command::External(_))).then_some(Load::Write),
                 wait: Wait::Commit,
                 self_routing: true,
                 ..once(of(Sender::Agent, Leader, Needs::Command))
             },
-            Self::Query { options, .. } => Facts {
+            Self::Query { query, options, .. } => Facts {
+                load: (!matches!(query, Query::External(ExternalQuery::Assigned { .. })))
+                    .then_some(Load::Read),
                 self_routing: true,
                 wait: if options.min_index > 0 { Wait::Change(options.max_wait) } else { Wait::Hold },
-                ..counted(Load::Read, of(Sender::Agent, Any, Needs::Rows))
+                ..of(Sender::Agent, Any, Needs::Rows)
             },
             Self::ReadPoint | Self::PromiseBootstrap { .. } => of(Sender::Server, This, Needs::Open),
             Self::Status | Self::Datacenters => of(Sender::Agent, Any, Needs::Open),

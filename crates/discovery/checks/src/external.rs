@@ -8,7 +8,7 @@ use local::{
     ProbeKind,
     external::{ExternalCheck, FlapThresholds, Observation, probe_of},
 };
-use outbound::{AllowList, NOT_ALLOWED};
+use outbound::{AllowList, NOT_ALLOWED, dial::LOCAL_FAILURE};
 use parking_lot::Mutex;
 use rand::Rng as _;
 use rand_chacha::ChaCha8Rng;
@@ -227,7 +227,9 @@ impl Probes {
         let seen = match timeout(QUEUE_TIMEOUT + definition.timeout, probe).await {
             Ok(outcome) => Observation {
                 status: outcome.status,
-                is_conclusive: !outcome.output.ends_with(NOT_ALLOWED),
+                is_conclusive: ![NOT_ALLOWED, LOCAL_FAILURE]
+                    .iter()
+                    .any(|cause| outcome.output.ends_with(cause)),
                 // The output quotes the target, whose length the catalog does not limit.
                 output: local::truncate_ttl_output(&outcome.output, 2 * CHECK_OUTPUT_MAX_SIZE_DEFAULT).into(),
             },

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use http::{Method, Request, StatusCode, Uri, header};
 use http_body_util::Full;
 use hyper_util::rt::TokioIo;
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
     net::{TcpStream, lookup_host},
     task::JoinSet,
@@ -23,6 +23,9 @@ use tokio::{
 pub(crate) const HTTP: &[&[u8]] = &[b"h2", b"http/1.1"];
 /// ALPN protocols for HTTP/2 only.
 pub const HTTP2: &[&[u8]] = &[b"h2"];
+
+/// Ends the error of a [confined](Dialer::confined) dialer that could not try its target.
+pub const LOCAL_FAILURE: &str = "the checker's resolver or sockets failed";
 
 /// Delay before the next address of a host is tried in parallel (RFC 8305).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(300);
@@ -58,14 +61,21 @@ impl Dialer {
 
     /// Every connection starts here. A name is resolved once, so the addresses that were checked are those that are used.
     pub(crate) async fn tcp(&self, host: &str, port: u16) -> Result<Stream, String> {
-        let mut addresses = resolve(host, port).await?;
+        let describe = |error: DialError| {
+            if error.is_local && self.allowed.is_some() {
+                format!("{}: {LOCAL_FAILURE}", error.text)
+            } else {
+                error.text
+            }
+        };
+        let mut addresses = resolve(host, port).await.map_err(describe)?;
         if let (Some(allowed), Some(&first)) = (&self.allowed, addresses.first()) {
             addresses.retain(|address| allowed.allows(address.ip()));
             if addresses.is_empty() {
                 return Err(format!("dial tcp {first}: {NOT_ALLOWED}"));
             }
         }
-        connect_any(host, addresses).await
+        connect_any(host, addresses).await.map_err(describe)
     }
 
     /// Connects directly to `host:port`, with TLS if ALPN `protocols` are given.
@@ -164,15 +174,36 @@ pub fn host_port<'a>(network: &str, target: &'a str) -> Result<(&'a str, u16), S
 /// # Errors
 /// The name does not resolve, or no address accepts the connection.
 pub async fn tcp(host: &str, port: u16) -> Result<Stream, String> {
-    connect_any(host, resolve(host, port).await?).await
+    let addresses = resolve(host, port).await.map_err(|error| error.text)?;
+    connect_any(host, addresses).await.map_err(|error| error.text)
 }
 
-async fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
+struct DialError {
+    text: String,
+    is_local: bool,
+}
+
+impl DialError {
+    fn lookup(host: &str, cause: &io::Error) -> Self {
+        Self { text: format!("dial tcp: lookup {host}: no such host"), is_local: is_local(cause) }
+    }
+}
+
+/// Whether an error says nothing about the target.
+fn is_local(error: &io::Error) -> bool {
+    // The standard library keeps only the message of `EAI_AGAIN`. The second is musl's.
+    let message = error.to_string().to_lowercase();
+    ["temporary", "try again"].iter().any(|text| message.contains(text))
+        || matches!(error.kind(), io::ErrorKind::AddrNotAvailable | io::ErrorKind::OutOfMemory)
+        || platform::process::is_out_of_descriptors(error)
+}
+
+async fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>, DialError> {
     let found = lookup_host((host, port)).await;
-    found.map(Iterator::collect).map_err(|_e| format!("dial tcp: lookup {host}: no such host"))
+    found.map(Iterator::collect).map_err(|e| DialError::lookup(host, &e))
 }
 
-async fn connect_any(host: &str, addresses: Vec<SocketAddr>) -> Result<Stream, String> {
+async fn connect_any(host: &str, addresses: Vec<SocketAddr>) -> Result<Stream, DialError> {
     // An address that drops packets must not use up the whole timeout.
     let mut waiting = addresses.into_iter();
     let mut open = JoinSet::new();
@@ -181,7 +212,9 @@ async fn connect_any(host: &str, addresses: Vec<SocketAddr>) -> Result<Stream, S
         match waiting.next() {
             Some(address) => drop(open.spawn(connect(address))),
             None if open.is_empty() => {
-                return Err(failure.unwrap_or_else(|| format!("dial tcp: lookup {host}: no such host")));
+                return Err(
+                    failure.unwrap_or_else(|| DialError::lookup(host, &io::ErrorKind::NotFound.into()))
+                );
             }
             None => {}
         }
@@ -189,19 +222,33 @@ async fn connect_any(host: &str, addresses: Vec<SocketAddr>) -> Result<Stream, S
             Some(ended) = open.join_next() => match ended {
                 Ok(Ok(stream)) => return Ok(Box::pin(stream)),
                 // Report the first failure, which is usually that of the preferred address.
-                Ok(Err(text)) => failure = failure.or(Some(text)),
-                Err(e) => failure = failure.or(Some(format!("dial tcp: {e}"))),
+                Ok(Err(error)) => failure = failure.or(Some(error)),
+                Err(e) => failure = failure.or(Some(DialError { text: format!("dial tcp: {e}"), is_local: true })),
             },
             () = sleep(ATTEMPT_DELAY), if waiting.len() > 0 => {}
         }
     }
 }
 
-async fn connect(address: SocketAddr) -> Result<TcpStream, String> {
-    let stream = TcpStream::connect(address)
-        .await
-        .map_err(|e| format!("dial tcp {address}: connect: {}", io_text(&e)))?;
+async fn connect(address: SocketAddr) -> Result<TcpStream, DialError> {
+    let stream = TcpStream::connect(address).await.map_err(|e| DialError {
+        text: format!("dial tcp {address}: connect: {}", io_text(&e)),
+        is_local: is_local(&e),
+    })?;
     // Only a hint to the kernel.
     let _ = stream.set_nodelay(true);
     Ok(stream)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failing_resolver_is_not_an_unknown_name() {
+        let lookup =
+            |text| is_local(&io::Error::other(format!("failed to lookup address information: {text}")));
+        assert!(lookup("Temporary failure in name resolution") && lookup("Try again"));
+        assert!(!lookup("Name or service not known") && !is_local(&io::ErrorKind::ConnectionRefused.into()));
+    }
 }

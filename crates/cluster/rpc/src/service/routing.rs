@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use types::{
     DatacenterName, RequestError, SecretToken, Str,
     ca::{CaAnswer, CaRequest},
-    query::{QueryOptions, QueryResult},
+    query::{Query, QueryOptions, QueryResult},
 };
 
 /// Smallest pause between attempts while there is no leader; the real wake-up is the change of leadership.
@@ -90,6 +90,10 @@ impl Service {
     /// Asks servers in turn until one answers with something that is not transient.
     pub(super) async fn ask_any_server(&self, envelope: Envelope) -> Answer {
         let facts = envelope.body.facts();
+        let lacks_fallback = matches!(
+            envelope.body,
+            Body::Query { query: Query::External(_) | Query::KvHistory(_) | Query::KvReplicas(_), .. }
+        );
         let mut request = Forwarded::new(self, envelope, &facts, facts.patience_with_server(&self.config));
         let mut deadline = Instant::now() + self.config.hold;
         let mut failures = 0;
@@ -123,6 +127,12 @@ impl Service {
                     if is_final || Instant::now() + RETRY_PAUSE >= deadline {
                         return Err(if e == RequestError::NotLeader { RequestError::NoLeader } else { e });
                     }
+                }
+                // An older server cannot decode the query.
+                Err(RequestError::Malformed(_))
+                    if lacks_fallback && failures + 1 < self.servers.all().len() =>
+                {
+                    self.servers.failed(server);
                 }
                 other => return other,
             }

@@ -154,6 +154,8 @@ pub(super) struct Mock {
     pub empty: watch::Sender<bool>,
     /// Its disk keeps it from following.
     pub is_stalled: Mutex<bool>,
+    /// The error of its next linearizable read, if it leads.
+    pub read_error: Mutex<Option<RequestError>>,
 }
 
 impl Mock {
@@ -192,6 +194,9 @@ impl Consensus for Mock {
     }
     fn read_point(&self) -> BoxFuture<'_, Result<u64, RequestError>> {
         Box::pin(async move {
+            if let Some(error) = self.read_error.lock().take() {
+                return Err(error);
+            }
             self.heard().await.map(|()| self.log.store.lock().index() + *self.log.trailing.lock())
         })
     }
@@ -375,6 +380,7 @@ impl World {
             cut_off: Mutex::default(),
             empty: watch::Sender::default(),
             is_stalled: Mutex::default(),
+            read_error: Mutex::default(),
         });
         let (seed, tasks, clock) =
             (RngSeed::fixed(1), Tasks::new(Shutdown::new()), Arc::new(TestClock::at(0)));

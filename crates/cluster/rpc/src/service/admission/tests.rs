@@ -11,6 +11,7 @@ use types::{
     command::Command,
     entry::{ConfigEntry, Decimal, EntryBody, EntryKind, RequestLimit, RequestRates},
     error::text::{OVERLOADED, retry_seconds},
+    external::{ExternalCommand, ExternalOp, ExternalQuery},
     query::{Query, QueryOptions, QueryResult},
 };
 
@@ -101,5 +102,19 @@ async fn older_agents_are_not_sent_a_kind_that_they_cannot_decode() {
         for asker in [&world.client([1, 2, 0]), &world.dc2(0).service] {
             assert_eq!(count(asker.query(query.clone(), options.clone()).await.unwrap().result), 1);
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_checker_of_external_nodes_is_never_limited() {
+    let world = World::start().await;
+    let client = world.client([0, 1, 2]);
+    limit(&client, "enforcing").await;
+    for _ in 0..3 {
+        let share = ExternalQuery::Assigned { partition: "default".into(), checker: "c".into(), known: None };
+        client.query(Query::External(share), QueryOptions::default()).await.unwrap();
+        let op = ExternalOp::Report { checker: "c".into(), results: Vec::new() };
+        let report = Command::External(Box::new(ExternalCommand { partition: "default".into(), op }));
+        client.submit(None, &SecretToken::default(), report).await.unwrap();
     }
 }

@@ -115,3 +115,12 @@ async fn a_server_lists_its_raft_peers_without_a_leader_if_the_read_is_stale() {
     assert_eq!(service.raft_configuration(None, &token).await, Err(RequestError::NoLeader));
     assert_eq!(service.stale_raft_configuration(None, &token).await.unwrap().index, 9);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_query_without_a_fallback_skips_a_server_that_cannot_decode_it() {
+    let world = World::start().await;
+    let client = world.client([0, 1, 2]);
+    *world.dc1(0).consensus.read_error.lock() = Some(RequestError::Malformed("unknown variant".into()));
+    crate::Reader::query(&*client, Query::KvReplicas(None), QueryOptions::default()).await.unwrap();
+    assert_eq!(client.servers.pick(), Some(world.dc1(1).at));
+}
