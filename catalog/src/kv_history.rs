@@ -13,7 +13,7 @@ use types::{
 };
 
 impl Store {
-    /// Whether the leader wraps a client's command in [`Command::Stamped`].
+    /// Whether the leader wraps a command in [`Command::Stamped`].
     pub fn records_writer_of(&self, command: &Command) -> bool {
         if self.histories.0.is_empty() {
             return false;
@@ -21,7 +21,19 @@ impl Store {
         if let Command::SessionDestroy { tenancy, .. } = command {
             return self.histories.of(Some(tenancy)).next().is_some();
         }
-        command.key_writes().iter().any(|keys| self.histories.overlapping(keys).next().is_some())
+        // These change keys through a TTL, a session's checks or replication. The time of the log may lag behind the wall clock.
+        let is_indirect = matches!(
+            command.unwrapped(),
+            Command::ExpireKeys { .. }
+                | Command::KvReplica(_)
+                | Command::Register(_)
+                | Command::Deregister(_)
+                | Command::External(_)
+                | Command::Batch(_)
+                | Command::Txn { .. }
+        );
+        is_indirect
+            || command.key_writes().iter().any(|keys| self.histories.overlapping(keys).next().is_some())
     }
 
     fn entry(&self, tenancy: &Tenancy, key: &str) -> Option<&Arc<KvEntry>> {

@@ -74,7 +74,9 @@ proptest! {
         let (mut states, mut keys) = (Vec::new(), BTreeSet::<Str>::new());
         for command in commands {
             w.now_ms = w.index + 1;
+            let is_stamped = w.store.records_writer_of(&command);
             w.apply(command);
+            prop_assert!(is_stamped || w.index < start || !w.changes.kv_keys().iter().any(|(tenancy, _)| tenancy.is_default()));
             keys.extend(w.changes.kv_keys().iter().map(|(_, key)| key.clone()));
             states.push(w.store.clone());
         }
