@@ -222,7 +222,10 @@ impl Edit<'_> {
         service: &NodeService,
         f: impl FnOnce(&mut Instance),
     ) {
-        self.journal(scope, key, service);
+        // The checks of a registration follow its service.
+        if !self.catalog.journal.ends_with(self.index, scope, key) {
+            self.journal(scope, key, service);
+        }
         let (index, changes) = (self.index, &mut *self.changes);
         let table = self.catalog.services.get_mut(scope);
         let name = service.service.folded();

@@ -80,6 +80,13 @@ impl Journal {
         }
     }
 
+    /// Whether the last change is that of this instance in this log entry.
+    pub fn ends_with(&self, index: u64, scope: &Scope, key: &InstanceKey) -> bool {
+        self.changes
+            .back()
+            .is_some_and(|last| last.index == index && last.key == *key && last.group.scope == *scope)
+    }
+
     /// Forgets the changes up to an index.
     pub fn reap(&mut self, up_to: u64) {
         while self.changes.front().is_some_and(|change| change.index <= up_to) {

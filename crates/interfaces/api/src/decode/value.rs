@@ -46,7 +46,17 @@ fn walk(
     match v {
         Json::Null => Ok(()),
         Json::Object(o) => {
-            o.iter().try_for_each(|(k, v)| f(k, &k.to_lowercase(), v).map_err(|e| e.within(k)))
+            let mut lower = String::with_capacity(32);
+            o.iter().try_for_each(|(k, v)| {
+                if k.is_ascii() {
+                    lower.clear();
+                    lower.push_str(k);
+                    lower.make_ascii_lowercase();
+                } else {
+                    lower = k.to_lowercase();
+                }
+                f(k, &lower, v).map_err(|e| e.within(k))
+            })
         }
         other => wrong(other, wanted),
     }
