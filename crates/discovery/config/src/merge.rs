@@ -28,7 +28,7 @@ pub enum Value {
 
 /// The keys of one stanza, or of a whole source.
 #[derive(Clone, Default)]
-pub struct Settings(pub BTreeMap<Str, Value>, pub(crate) Origins);
+pub struct Settings(pub BTreeMap<Str, Value>, pub(crate) Box<Origins>);
 
 /// A setting that moves to another line or file has not changed.
 impl PartialEq for Settings {

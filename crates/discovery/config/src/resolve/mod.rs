@@ -96,8 +96,9 @@ pub fn build_over(
         // There both ports are open: the plain one comes from the mode, not from an old file.
         lenient::grpc_over_tls(&mut merged, &mut warnings);
     }
+    let merged = std::sync::Arc::new(merged);
     let r = Reader::new(&merged);
-    let config = parts::config(&r, env, sources.flags.dev)?;
+    let config = parts::config(&r, merged.clone(), env, sources.flags.dev)?;
     warnings.extend(r.take_warnings());
     warnings.extend(auto_join::warnings(&config));
     Ok(Built { config, warnings })

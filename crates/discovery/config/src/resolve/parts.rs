@@ -5,9 +5,14 @@ use super::{
     names, rules, services, slips, tls, tolerated, ui,
 };
 use crate::settings::{AutoEncryptSettings, RuntimeConfig};
-use std::path::PathBuf;
+use std::{path::PathBuf, sync::Arc};
 
-pub(super) fn config(r: &Reader<'_>, env: &Env<'_>, dev: bool) -> Result<RuntimeConfig, ConfigError> {
+pub(super) fn config(
+    r: &Reader<'_>,
+    written: Arc<crate::merge::Settings>,
+    env: &Env<'_>,
+    dev: bool,
+) -> Result<RuntimeConfig, ConfigError> {
     let server = r.bool("server", false);
     let net = addresses::net(r, env, server)?;
     let x = addresses::Expander::new(r, env);
@@ -53,7 +58,7 @@ pub(super) fn config(r: &Reader<'_>, env: &Env<'_>, dev: bool) -> Result<Runtime
         watches: services::watches(r),
         config_entries,
         experiments: r.texts("experiments"),
-        written: r.settings().clone(),
+        written,
     };
     rules::validate(r, env, &config, bootstrap_expect)?;
     let errors = r.take_errors();

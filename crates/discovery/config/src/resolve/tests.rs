@@ -235,7 +235,7 @@ fn every_key_is_read_or_said_to_have_no_effect() {
     let text = format!("{BASE}server = true\n");
     let merged = merge_sources(&sources(&[&text], &[]), &mut Vec::new()).unwrap();
     let r = Reader::new(&merged);
-    parts::config(&r, &machine(), false).unwrap();
+    parts::config(&r, r.settings().clone().into(), &machine(), false).unwrap();
     let read = r.paths_read();
     let rewritten = |p: &str| deprecated::is_old(p) || p.starts_with("service.") || p.starts_with("check.");
     let silent = |p: &str| schema::NO_EFFECT_YET.iter().any(|n| p == *n || p.starts_with(&format!("{n}.")));

@@ -102,5 +102,5 @@ pub struct RuntimeConfig {
     /// `experiments`.
     pub experiments: Vec<Str>,
     /// The merged settings as written, from which [`crate::diff()`] names what changed.
-    pub written: crate::merge::Settings,
+    pub written: std::sync::Arc<crate::merge::Settings>,
 }
