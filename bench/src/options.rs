@@ -46,7 +46,7 @@ pub fn options(mut args: impl Iterator<Item = String>) -> Result<Options> {
         etcd: None,
         only: vec![],
         seconds: 6,
-        rounds: 2,
+        rounds: 3,
     };
     while let Some(flag) = args.next() {
         let mut value = || args.next().with_context(|| format!("{flag} needs a value"));

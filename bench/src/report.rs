@@ -51,14 +51,14 @@ impl Rounds {
         Ok(())
     }
 
-    /// The median of a figure, and its cell: `–` if the program has no such figure, `n/a` if it could not be taken.
-    fn summary(&self, name: &str) -> (f64, String) {
+    /// The cell with a figure's median and range: `–` if the program has no such figure, `n/a` if it could not be taken.
+    fn summary(&self, name: &str) -> String {
         match spread(self.values(name).flatten()) {
-            None => (f64::NAN, if self.values(name).flatten().next().is_some() { "n/a" } else { "–" }.into()),
+            None => if self.values(name).flatten().next().is_some() { "n/a" } else { "–" }.into(),
             Some([least, median, most]) if least < most => {
-                (median, format!("{} ({} to {})", show(median), show(least), show(most)))
+                format!("{} ({} to {})", show(median), show(least), show(most))
             }
-            Some([only, ..]) => (only, show(only)),
+            Some([only, ..]) => show(only),
         }
     }
 
@@ -140,16 +140,10 @@ pub fn run(target: &Target, options: &Options) -> Result<()> {
         return Ok(());
     };
     for figure in first {
-        let (own, cell) = ours.summary(figure.name);
-        let [consul, etcd] = [&consul, &etcd].map(|rounds| {
-            let (other, cell) = rounds.summary(figure.name);
-            format!(
-                "{cell} | {}",
-                ratio(figure, own, other).map_or("–".into(), |ratio| format!("{ratio:.2}x"))
-            )
-        });
-        let others =
-            [consul, etcd, baseline.summary(figure.name).1, ours.paired_ratio(&baseline, figure)].join(" | ");
+        let cell = ours.summary(figure.name);
+        let others = [&consul, &etcd, &baseline]
+            .map(|other| format!("{} | {}", other.summary(figure.name), ours.paired_ratio(other, figure)))
+            .join(" | ");
         println!(
             "| {} | {} | {} | {cell} | {others} | {} |",
             target.id, target.what, figure.name, target.first
@@ -167,7 +161,7 @@ mod tests {
     fn a_cell_has_the_median_and_range_of_the_rounds_that_have_a_value() {
         let rounds = [40.0, f64::NAN, 10.0, 90.0, 20.0].map(|a| vec![less("a", a), less("b", f64::NAN)]);
         let rounds = Rounds(rounds.into());
-        assert_eq!(["a", "b", "c"].map(|name| rounds.summary(name).1), ["30.0 (10.0 to 90.0)", "n/a", "–"]);
+        assert_eq!(["a", "b", "c"].map(|name| rounds.summary(name)), ["30.0 (10.0 to 90.0)", "n/a", "–"]);
     }
 
     #[test]
