@@ -51,4 +51,5 @@ fn the_go_client_multiplexes_within_its_limit() -> Result<()> {
         let refused = metric(&cluster.nodes[0], "api_client_limit_exceeded")?;
         (refused > 0.0 && metric(&cluster.nodes[0], "api_http2_requests")? > 20.0).then_some(())
     })
+    .map(drop)
 }

@@ -70,6 +70,7 @@ fn what_is_listed_is_emitted_somewhere() {
     sources(&root.join("src/metrics"), &mut all);
     sources(&root.join("../../../agent/src"), &mut all);
     sources(&root.join("../../discovery/checks/src"), &mut all);
+    sources(&root.join("../../cluster/auto-join/src"), &mut all);
     sources(&root.join("../../cluster/membership/src"), &mut all);
     sources(&root.join("../../cluster/peering-driver/src"), &mut all);
     sources(&root.join("../../cluster/rpc/src"), &mut all);
