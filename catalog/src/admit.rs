@@ -48,6 +48,18 @@ pub fn prepare(command: Command) -> Result<Command, Str> {
     }
 }
 
+/// The leader may wrap a write twice more, and no server could decode a log entry with more than four levels.
+const NESTING_MAX: usize = 2;
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "no other command holds commands")]
+fn nesting(command: &Command) -> usize {
+    match command {
+        Command::Batch(commands) => 1 + commands.iter().map(nesting).max().unwrap_or(0),
+        Command::Revised(command) | Command::Stamped { command, .. } => 1 + nesting(command),
+        _ => 0,
+    }
+}
+
 impl Store {
     /// Replaces the `ModifyIndex` that a client read from an API gateway or route with the stored one, which a check-and-set compares.
     ///
@@ -93,6 +105,9 @@ impl Store {
     /// # Errors
     /// The message for the client.
     pub fn admit(&self, command: &Command) -> Result<(), Str> {
+        if nesting(command) > NESTING_MAX {
+            return Err("the commands are nested too deeply".into());
+        }
         // Nobody has validated such a field, and the release that declares its tag would trust it.
         if let Some(record) = codec::needs(command).unknown
             && command.facts().writer == Writer::Agent

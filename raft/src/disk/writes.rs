@@ -86,7 +86,7 @@ pub(super) fn adds_data(command: &Command, state: &Store) -> bool {
 pub(super) fn is_login(command: &Command) -> bool {
     match command {
         Command::Batch(commands) => commands.iter().any(is_login),
-        Command::Revised(command) => is_login(command),
+        Command::Revised(command) | Command::Stamped { command, .. } => is_login(command),
         Command::Acl(acl) => {
             matches!(&**acl, AclCommand::TokenSet(write) if write.purpose == TokenPurpose::Login)
         }

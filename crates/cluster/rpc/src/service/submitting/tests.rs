@@ -72,3 +72,28 @@ async fn a_write_whose_leader_ends_is_unknown_and_not_repeated() {
         assert_eq!(proposals(&world, "dc1"), [1, 0, 0]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_rewrite_makes_a_nested_write_undecodable() {
+    use types::{
+        codec,
+        kv_history::{HistoryCommand, Retention},
+    };
+    let world = World::start().await;
+    let client = world.client([0, 1, 2]);
+    let token = SecretToken::default();
+    let enable = HistoryCommand::Enable {
+        tenancy: types::Tenancy::default(),
+        prefix: "k".into(),
+        retention: Retention::default(),
+    };
+    client.submit(None, &token, Command::KvHistory(Box::new(enable))).await.unwrap();
+    let mut command = put("k", 1);
+    for depth in 1..=4 {
+        command = Command::Batch(vec![command]);
+        assert_eq!(client.submit(None, &token, command.clone()).await.is_ok(), depth <= 2);
+    }
+    for proposed in world.dc1(0).consensus.proposed.lock().iter() {
+        codec::decode::<Command>(&codec::encode(proposed).unwrap()).unwrap();
+    }
+}
