@@ -18,11 +18,14 @@ HEADLINES = [
     ("T4 1", "per s", "KV writes, 3 servers, 1 connection", "/s"),
     ("T4 64", "per s", "KV writes, 3 servers", "/s"),
     ("T4 256", "per s", "KV writes, 3 servers, 256 connections", "/s"),
+    ("T4 4096", "per s", "KV writes, 3 servers, 4,096 connections", "/s"),
     ("TXN set3", "operations per s", "KV writes in transactions of 64, 3 servers", "/s"),
     ("T5 3", "per s", "Catalog registrations, 3 servers", "/s"),
     ("T6 10", "per s", "Health queries, 10 instances", "/s"),
     ("T6 1000", "per s", "Health queries, 1,000 instances", "/s"),
     ("T9 A3", "per s", "DNS A queries, 3 instances", "/s"),
+    ("CHANGE 1000", "p50 us", "One change to a watcher of 1,000 keys", " µs"),
+    ("CHANGE 100000", "p50 us", "One change to a watcher of 100,000 keys", " µs"),
     ("T7 10000", "ms to the last", "Waking 10,000 blocking queries on a key", " ms"),
     ("T8 10000", "ms to the last", "Waking 10,000 blocking queries on a service", " ms"),
     ("T7 10000", "RSS KiB per watcher", "Memory per blocking query", " KiB"),
@@ -53,6 +56,7 @@ SUMMARY = {
 
 # The column of the benchmark's output with each program's figure. The ratio follows it.
 COLUMNS = {"Consul": 4, "etcd": 6}
+BASELINE_RATIO = 9
 
 
 class Row(NamedTuple):
@@ -62,6 +66,7 @@ class Row(NamedTuple):
     praetor: str
     other: str
     ratio: float
+    spread: str
 
 
 def rounded(value: str | float) -> str:
@@ -69,18 +74,24 @@ def rounded(value: str | float) -> str:
     return f"{float(f'{float(value):.3g}'):,.10g}"
 
 
+def with_ratio(results: str, column: int) -> dict[tuple[str, str], list[str]]:
+    """The cells of the rows that have a ratio in `column`, by scenario and figure."""
+    table = [line.strip("| ").split(" | ") for line in results.splitlines() if line.startswith("| ")]
+    return {(cells[0], cells[2]): cells for cells in table if len(cells) > column and re.match(r"[\d.]+x", cells[column])}
+
+
 def headlines(results: str, program: str) -> list[Row]:
     """Selects the headline rows that compare Praetor with `program`. Consul must have all of them."""
-    table = [line.strip("| ").split(" | ") for line in results.splitlines() if line.startswith("| ")]
     column = COLUMNS[program]
-    measured = {(cells[0], cells[2]): cells for cells in table if len(cells) > column + 1 and cells[column + 1].endswith("x")}
+    measured = with_ratio(results, column + 1)
     rows = []
     for scenario, figure, label, unit in HEADLINES:
         if cells := measured.get((scenario, figure)):
             # A median may be followed by its range.
             ours, theirs = (rounded(cells[i].split()[0]) + unit for i in (3, column))
-            ratio = float(cells[column + 1][:-1])
-            rows.append(Row(label, ours, theirs, round(ratio, 1)))
+            ratio, *bounds = (round(float(number), 1) for number in re.findall(r"[\d.]+", cells[column + 1]))
+            spread = " to ".join(map(rounded, bounds)) if len(set(bounds)) > 1 else ""
+            rows.append(Row(label, ours, theirs, ratio, spread))
         elif program == "Consul":
             raise SystemExit(f"the results have no comparison with Consul for {scenario}, {figure}")
     return rows
@@ -115,6 +126,17 @@ def summary(rows: list[Row]) -> str:
     return "".join(lines)
 
 
+def releases() -> str:
+    """The rows that compare this release with the last one, and with itself."""
+    last, same = (with_ratio((ROOT / f"bench/results/{name}.md").read_text(), BASELINE_RATIO) for name in ("baseline", "noise"))
+    lines = []
+    for scenario, figure, label, _ in HEADLINES:
+        if cells := last.get((scenario, figure)):
+            noise = same.get((scenario, figure))
+            lines.append(f"| {label} | {cells[BASELINE_RATIO]} | {noise[BASELINE_RATIO] if noise else ''} |\n")
+    return "".join(lines)
+
+
 def replace_table(page: Path, header: str, body: str) -> None:
     """Replaces the rows below a table's header."""
     text, found = re.subn(re.escape(header) + r"(\|.*\n)*", header + body, page.read_text())
@@ -125,10 +147,12 @@ def replace_table(page: Path, header: str, body: str) -> None:
 
 def main() -> None:
     results = (ROOT / "bench/results/agent.md").read_text()
+    page = ROOT / "docs/reference/benchmarks.md"
     for program in COLUMNS:
         rows = headlines(results, program)
-        body = "".join(f"| {row.label} | {row.praetor} | {row.other} | {rounded(row.ratio)}x |\n" for row in rows)
-        replace_table(ROOT / "docs/reference/benchmarks.md", f"| Scenario | Praetor | {program} | Ratio |\n|---|--:|--:|--:|\n", body)
+        body = "".join(f"| {row.label} | {row.praetor} | {row.other} | {rounded(row.ratio)}x | {row.spread} |\n" for row in rows)
+        replace_table(page, f"| Scenario | Praetor | {program} | Ratio | Range |\n|---|--:|--:|--:|--:|\n", body)
+    replace_table(page, "| Scenario | Against 0.2.0 | Against itself |\n|---|--:|--:|\n", releases())
     replace_table(ROOT / "README.md", "| Scenario | Praetor is |\n|---|---|\n", summary(headlines(results, "Consul")))
     draw(headlines(results, "Consul"), ROOT / "docs/images/benchmarks.svg")
 
