@@ -18,7 +18,7 @@ const RULES: &str =
     r#"node_prefix "" { policy = "write" } namespace_prefix "" { service_prefix "" { policy = "read" } }"#;
 const NODES: usize = 20;
 
-/// An HTTP server on the allowed address. `/redirect` leads to `elsewhere`, and other paths have `status`.
+/// An HTTP server on the allowed address. `/redirect` leads to `elsewhere`, `/imitate` fails in the words of a checker, and other paths have `status`.
 fn application(status: Arc<AtomicU16>, elsewhere: SocketAddr) -> Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.2:0")?;
     let address = listener.local_addr()?;
@@ -29,6 +29,13 @@ fn application(status: Arc<AtomicU16>, elsewhere: SocketAddr) -> Result<SocketAd
                 .map_while(Result::ok)
                 .take_while(|line| !line.is_empty())
                 .collect();
+            if head.contains("/imitate") {
+                let _ = write!(
+                    stream,
+                    "HTTP/1.0 500 X\r\n\r\nthe address is not in external_checks.allowed_networks"
+                );
+                continue;
+            }
             let status = if head.contains("/redirect") { 302 } else { status.load(Relaxed) };
             let _ = write!(
                 stream,
@@ -90,6 +97,9 @@ fn checkers_share_the_nodes_stay_in_their_networks_and_leave_no_stale_result() -
     register(server, "db0", "ignored", true, json!({ "ScriptArgs": ["touch", marker] }))?;
     register(server, "plain", "ignored", false, json!({ "TCP": app }))?;
     register(server, "db0", "dying", true, json!({ "GRPC": app, "DeregisterCriticalServiceAfter": "2s" }))?;
+    let imitation =
+        json!({ "HTTP": format!("http://{app}/imitate"), "DeregisterCriticalServiceAfter": "2s" });
+    register(server, "db1", "dying", true, imitation)?;
     let outside = [
         ("TCP", elsewhere.to_string()),
         ("GRPC", elsewhere.to_string()),

@@ -3,19 +3,22 @@
 //! Every second it asks the servers for its share, and reports the results that differ from the catalog. A report is also the
 //! heartbeat, so a checker that cannot read its share or write results loses it.
 
-use crate::{CHECK_OUTPUT_MAX_SIZE_DEFAULT, Ports, probe::Prober};
+use crate::{CHECK_OUTPUT_MAX_SIZE_DEFAULT, Ports, probe::probe_confined};
 use local::{
     ProbeKind,
     external::{ExternalCheck, FlapThresholds, Observation, probe_of},
 };
-use outbound::{AllowList, NOT_ALLOWED, dial::LOCAL_FAILURE};
+use outbound::{AllowList, Environment};
 use parking_lot::Mutex;
 use rand::Rng as _;
 use rand_chacha::ChaCha8Rng;
 use runtime::Shutdown;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use telemetry::{Counter, Gauge, Metrics};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep, timeout},
+};
 use types::{
     CheckId, NodeName, RequestError, SecretToken, Str, Tenancy,
     command::Command,
@@ -53,11 +56,9 @@ pub struct Settings {
 /// Starts the checker. It ends with the tasks of `ports`.
 pub fn start(settings: Settings, ports: Ports, metrics: &Metrics) {
     let probes = Probes {
-        prober: Prober::confined(
-            ports.environment.clone(),
-            AllowList(settings.allowed_networks.clone()),
-            RUNNING_MAX,
-        ),
+        environment: ports.environment.clone(),
+        allowed: AllowList(settings.allowed_networks.clone()),
+        running: Semaphore::new(RUNNING_MAX),
         thresholds: FlapThresholds {
             passing: settings.passing_threshold,
             critical: settings.critical_threshold,
@@ -211,7 +212,9 @@ impl Checker {
 
 /// What the tasks of all checks share.
 struct Probes {
-    prober: Prober,
+    environment: Environment,
+    allowed: AllowList,
+    running: Semaphore,
     thresholds: FlapThresholds,
     started: Instant,
     completed: Counter,
@@ -223,16 +226,19 @@ impl Probes {
         let output_max = usize::try_from(definition.output_max_size)
             .ok()
             .filter(|size| (1..CHECK_OUTPUT_MAX_SIZE_DEFAULT).contains(size));
-        let probe = self.prober.probe(kind, definition, output_max.unwrap_or(CHECK_OUTPUT_MAX_SIZE_DEFAULT));
-        let seen = match timeout(QUEUE_TIMEOUT + definition.timeout, probe).await {
-            Ok(outcome) => Observation {
-                status: outcome.status,
-                is_conclusive: ![NOT_ALLOWED, LOCAL_FAILURE]
-                    .iter()
-                    .any(|cause| outcome.output.ends_with(cause)),
-                // The output quotes the target, whose length the catalog does not limit.
-                output: local::truncate_ttl_output(&outcome.output, 2 * CHECK_OUTPUT_MAX_SIZE_DEFAULT).into(),
-            },
+        let limit = output_max.unwrap_or(CHECK_OUTPUT_MAX_SIZE_DEFAULT);
+        let seen = match timeout(QUEUE_TIMEOUT, self.running.acquire()).await {
+            Ok(_permit) => {
+                let result = probe_confined(&self.environment, &self.allowed, kind, definition, limit).await;
+                let (Ok(outcome) | Err(outcome)) = &result;
+                Observation {
+                    status: outcome.status,
+                    is_conclusive: result.is_ok(),
+                    // The output quotes the target, whose length the catalog does not limit.
+                    output: local::truncate_ttl_output(&outcome.output, 2 * CHECK_OUTPUT_MAX_SIZE_DEFAULT)
+                        .into(),
+                }
+            }
             Err(_elapsed) => Observation {
                 status: CRITICAL,
                 output: "The agent that runs this check is overloaded".into(),

@@ -47,15 +47,6 @@ impl Prober {
         }
     }
 
-    /// A prober for targets that the catalog names, with a budget of its own.
-    pub(crate) fn confined(environment: Environment, allowed: AllowList, running_max: usize) -> Self {
-        let shared = Shared {
-            client: Dialer::confined(&environment, allowed).into(),
-            docker: docker::Engine::new(environment.docker_host()),
-        };
-        Self { shared: ArcSwap::from_pointee(shared), environment, running: Semaphore::new(running_max) }
-    }
-
     /// A reload: authorities that the host has learned to trust since then count from now on.
     pub(crate) fn reconfigure(&self, config: &LocalConfig) {
         let environment = self.environment.with_reloaded_cas();
@@ -66,18 +57,39 @@ impl Prober {
     pub(crate) async fn probe(&self, kind: ProbeKind, c: &CheckDefinition, limit: usize) -> Outcome {
         // The semaphore is never closed.
         let _turn = self.running.acquire().await;
-        let shared = self.shared.load_full();
+        self.shared.load_full().probe(kind, c, limit).await
+    }
+}
+
+/// Probes a target that the catalog names. Returns `Err` if the outcome says nothing about the target.
+pub(crate) async fn probe_confined(
+    environment: &Environment,
+    allowed: &AllowList,
+    kind: ProbeKind,
+    definition: &CheckDefinition,
+    limit: usize,
+) -> Result<Outcome, Outcome> {
+    let shared = Shared {
+        client: Dialer::confined(environment, allowed.clone()).into(),
+        docker: docker::Engine::new(environment.docker_host()),
+    };
+    let outcome = shared.probe(kind, definition, limit).await;
+    if shared.client.dialer().is_obstructed() { Err(outcome) } else { Ok(outcome) }
+}
+
+impl Shared {
+    async fn probe(&self, kind: ProbeKind, c: &CheckDefinition, limit: usize) -> Outcome {
         let patience = |usual| if c.timeout.is_zero() { usual } else { c.timeout };
         let network = patience(TIMEOUT);
         let found = async {
             match kind {
-                ProbeKind::Http => http::probe(c, &shared.client, limit, network).await,
-                ProbeKind::Tcp => tcp::probe(c, shared.client.dialer()).await,
-                ProbeKind::Grpc => grpc::probe(c, shared.client.dialer()).await,
-                ProbeKind::H2Ping => h2ping::probe(c, shared.client.dialer()).await,
+                ProbeKind::Http => http::probe(c, &self.client, limit, network).await,
+                ProbeKind::Tcp => tcp::probe(c, self.client.dialer()).await,
+                ProbeKind::Grpc => grpc::probe(c, self.client.dialer()).await,
+                ProbeKind::H2Ping => h2ping::probe(c, self.client.dialer()).await,
                 ProbeKind::Udp => udp::probe(c, network).await,
                 ProbeKind::Script => return script::probe(c, patience(SCRIPT_TIMEOUT), limit).await,
-                ProbeKind::Docker => return shared.docker.probe(c, limit).await,
+                ProbeKind::Docker => return self.docker.probe(c, limit).await,
                 ProbeKind::OsService => os_service::probe(&c.os_service).await,
                 ProbeKind::Ttl | ProbeKind::Alias => Outcome::critical("not implemented"),
             }
@@ -95,9 +107,7 @@ impl Prober {
             }
         }
     }
-}
 
-impl Shared {
     fn new(config: &LocalConfig, environment: &Environment) -> Self {
         Self {
             client: Dialer::new(environment, config.probe_tls.clone()).into(),

@@ -12,7 +12,15 @@ use bytes::Bytes;
 use http::{Method, Request, StatusCode, Uri, header};
 use http_body_util::Full;
 use hyper_util::rt::TokioIo;
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 use tokio::{
     net::{TcpStream, lookup_host},
     task::JoinSet,
@@ -25,7 +33,7 @@ pub(crate) const HTTP: &[&[u8]] = &[b"h2", b"http/1.1"];
 pub const HTTP2: &[&[u8]] = &[b"h2"];
 
 /// Ends the error of a [confined](Dialer::confined) dialer that could not try its target.
-pub const LOCAL_FAILURE: &str = "the checker's resolver or sockets failed";
+const LOCAL_FAILURE: &str = "the checker's resolver or sockets failed";
 
 /// Delay before the next address of a host is tried in parallel (RFC 8305).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(300);
@@ -42,6 +50,7 @@ pub struct Dialer {
     tls: TlsSettings,
     pub(crate) proxies: Proxies,
     allowed: Option<AllowList>,
+    is_obstructed: AtomicBool,
 }
 
 impl Dialer {
@@ -51,6 +60,7 @@ impl Dialer {
             tls: TlsSettings::new(agent_tls, environment.authorities.clone()),
             proxies: environment.proxies.clone(),
             allowed: None,
+            is_obstructed: AtomicBool::new(false),
         }
     }
 
@@ -59,23 +69,40 @@ impl Dialer {
         Self { proxies: Proxies::default(), allowed: Some(allowed), ..Self::new(environment, None) }
     }
 
+    /// Whether the last connection attempt says nothing about its target: it failed on this host, was not allowed, or was
+    /// cancelled while the resolver was silent. Attempts must not overlap.
+    pub fn is_obstructed(&self) -> bool {
+        self.is_obstructed.load(Relaxed)
+    }
+
     /// Every connection starts here. A name is resolved once, so the addresses that were checked are those that are used.
     pub(crate) async fn tcp(&self, host: &str, port: u16) -> Result<Stream, String> {
-        let describe = |error: DialError| {
+        self.connect_resolved(host, resolve(host, port)).await
+    }
+
+    async fn connect_resolved(
+        &self,
+        host: &str,
+        lookup: impl Future<Output = Result<Vec<SocketAddr>, DialError>>,
+    ) -> Result<Stream, String> {
+        let fail = |error: DialError| {
+            self.is_obstructed.store(error.is_local, Relaxed);
             if error.is_local && self.allowed.is_some() {
                 format!("{}: {LOCAL_FAILURE}", error.text)
             } else {
                 error.text
             }
         };
-        let mut addresses = resolve(host, port).await.map_err(describe)?;
+        self.is_obstructed.store(true, Relaxed);
+        let mut addresses = lookup.await.map_err(fail)?;
         if let (Some(allowed), Some(&first)) = (&self.allowed, addresses.first()) {
             addresses.retain(|address| allowed.allows(address.ip()));
             if addresses.is_empty() {
                 return Err(format!("dial tcp {first}: {NOT_ALLOWED}"));
             }
         }
-        connect_any(host, addresses).await.map_err(describe)
+        self.is_obstructed.store(false, Relaxed);
+        connect_any(host, addresses).await.map_err(fail)
     }
 
     /// Connects directly to `host:port`, with TLS if ALPN `protocols` are given.
@@ -243,6 +270,26 @@ async fn connect(address: SocketAddr) -> Result<TcpStream, DialError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn only_an_answer_about_the_target_clears_the_obstruction() {
+        let allowed = AllowList(types::net::Cidr::parse("127.0.0.1/32").into_iter().collect());
+        let dialer = Dialer::confined(&Environment::default(), allowed);
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let open = listener.local_addr().unwrap();
+        let failure = |text| Err(DialError::lookup("db", &io::Error::other(text)));
+        for (lookup, expected) in [
+            (failure("Temporary failure in name resolution"), true),
+            (failure("Name or service not known"), false),
+            (Ok(vec![([127, 0, 0, 2], open.port()).into()]), true),
+            (Ok(vec![open]), false),
+        ] {
+            let error = dialer.connect_resolved("db", async { lookup }).await.err();
+            assert_eq!(dialer.is_obstructed(), expected, "{error:?}");
+        }
+        let silent = dialer.connect_resolved("db", std::future::pending());
+        assert!(tokio::time::timeout(Duration::ZERO, silent).await.is_err() && dialer.is_obstructed());
+    }
 
     #[test]
     fn a_failing_resolver_is_not_an_unknown_name() {

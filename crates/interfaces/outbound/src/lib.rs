@@ -18,7 +18,7 @@ mod tls;
 pub mod wire;
 
 pub use address::redact_url;
-pub use allow_list::{AllowList, NOT_ALLOWED};
+pub use allow_list::AllowList;
 pub use client::{Client, Response, ResponseTail};
 pub use environment::{Environment, NoCertificate};
 pub use request::{Request, TlsOptions, USER_AGENT};
