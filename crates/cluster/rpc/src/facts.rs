@@ -14,7 +14,7 @@ use std::time::Duration;
 use types::{
     ca::CaRequest,
     command::{Command, Writer},
-    external::ExternalQuery,
+    external::{ExternalOp, ExternalQuery},
     login::LoginRequest,
     peering::PeeringOp,
     query::Query,
@@ -185,7 +185,7 @@ impl Body {
                 // Only servers pass a write on, and have counted it then.
                 sender: if *hops > 0 { Sender::Server } else { writer(command) },
                 // A refused heartbeat would turn healthy external services critical.
-                load: (*hops == 0 && !matches!(command, Command::External(_))).then_some(Load::Write),
+                load: (*hops == 0 && !is_checker_report(command)).then_some(Load::Write),
                 wait: Wait::Commit,
                 self_routing: true,
                 ..once(of(Sender::Agent, Leader, Needs::Command))
@@ -275,6 +275,11 @@ impl Body {
             },
         }
     }
+}
+
+/// Whether a command is the heartbeat of an agent that runs external checks.
+pub(crate) fn is_checker_report(command: &Command) -> bool {
+    matches!(command, Command::External(command) if matches!(command.op, ExternalOp::Report { .. }))
 }
 
 fn writer(command: &Command) -> Sender {

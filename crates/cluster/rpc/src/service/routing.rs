@@ -7,7 +7,7 @@ use crate::{
     Reader as _,
     calls::{CallError, IdleTimeout},
     envelope::{Body, Envelope, lists_all_kinds},
-    facts::{Answerer, Load, Needs, WRITE_LIMIT, Wait},
+    facts::{Answerer, Load, Needs, WRITE_LIMIT, Wait, is_checker_report},
     message::{Answer, Enrolled, Request, Response, StatusAnswer},
     ports,
 };
@@ -93,7 +93,7 @@ impl Service {
         let lacks_fallback = matches!(
             envelope.body,
             Body::Query { query: Query::External(_) | Query::KvHistory(_) | Query::KvReplicas(_), .. }
-        );
+        ) || matches!(&envelope.body, Body::Submit { command, .. } if is_checker_report(command));
         let mut request = Forwarded::new(self, envelope, &facts, facts.patience_with_server(&self.config));
         let mut deadline = Instant::now() + self.config.hold;
         let mut failures = 0;
@@ -128,7 +128,7 @@ impl Service {
                         return Err(if e == RequestError::NotLeader { RequestError::NoLeader } else { e });
                     }
                 }
-                // An older server cannot decode the query.
+                // An older server cannot decode the request. Other new writes need every server to be upgraded.
                 Err(RequestError::Malformed(_))
                     if lacks_fallback && failures + 1 < self.servers.all().len() =>
                 {

@@ -156,6 +156,8 @@ pub(super) struct Mock {
     pub is_stalled: Mutex<bool>,
     /// The error of its next linearizable read, if it leads.
     pub read_error: Mutex<Option<RequestError>>,
+    /// The error of its next proposal.
+    pub write_error: Mutex<Option<RequestError>>,
 }
 
 impl Mock {
@@ -180,6 +182,7 @@ impl Consensus for Mock {
         self.proposed.lock().push(command.clone());
         Box::pin(async move {
             self.heard().await?;
+            self.write_error.lock().take().map_or(Ok(()), Err)?;
             let mut store = self.log.store.lock();
             let index = store.index() + 1;
             let mut changes = ChangeSet::default();
@@ -381,6 +384,7 @@ impl World {
             empty: watch::Sender::default(),
             is_stalled: Mutex::default(),
             read_error: Mutex::default(),
+            write_error: Mutex::default(),
         });
         let (seed, tasks, clock) =
             (RngSeed::fixed(1), Tasks::new(Shutdown::new()), Arc::new(TestClock::at(0)));

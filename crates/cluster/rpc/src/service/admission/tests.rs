@@ -117,4 +117,9 @@ async fn a_checker_of_external_nodes_is_never_limited() {
         let report = Command::External(Box::new(ExternalCommand { partition: "default".into(), op }));
         client.submit(None, &SecretToken::default(), report).await.unwrap();
     }
+    let token = SecretToken::default();
+    client.submit(None, &token, put("k", 1)).await.unwrap();
+    let release = ExternalCommand { partition: "default".into(), op: ExternalOp::Release };
+    let limited = client.submit(None, &token, Command::External(Box::new(release))).await;
+    assert!(matches!(limited, Err(RequestError::RateLimited(_))), "{limited:?}");
 }

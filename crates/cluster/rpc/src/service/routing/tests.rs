@@ -7,6 +7,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use types::{
     Outcome, RequestError, SecretToken, Tenancy,
+    command::Command,
+    external::{ExternalCommand, ExternalOp},
     query::{Query, QueryOptions},
 };
 
@@ -122,5 +124,16 @@ async fn a_query_without_a_fallback_skips_a_server_that_cannot_decode_it() {
     let client = world.client([0, 1, 2]);
     *world.dc1(0).consensus.read_error.lock() = Some(RequestError::Malformed("unknown variant".into()));
     crate::Reader::query(&*client, Query::KvReplicas(None), QueryOptions::default()).await.unwrap();
+    assert_eq!(client.servers.pick(), Some(world.dc1(1).at));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_checker_report_skips_a_server_that_cannot_decode_it() {
+    let world = World::start().await;
+    let client = world.client([0, 1, 2]);
+    *world.dc1(0).consensus.write_error.lock() = Some(RequestError::Malformed("unknown variant".into()));
+    let op = ExternalOp::Report { checker: "c".into(), results: Vec::new() };
+    let report = Command::External(Box::new(ExternalCommand { partition: "default".into(), op }));
+    crate::Writer::submit(&*client, None, &SecretToken::default(), report).await.unwrap();
     assert_eq!(client.servers.pick(), Some(world.dc1(1).at));
 }
