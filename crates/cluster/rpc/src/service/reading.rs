@@ -13,6 +13,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use types::{
     RequestError,
+    changes::ChangesQuery,
     query::{Consistency, Query, QueryMeta, QueryOptions, QueryResponse, QueryResult},
 };
 
@@ -205,12 +206,9 @@ impl Service {
         if consistency != Consistency::Stale && !server.is_current() {
             Box::pin(self.catch_up(server, hold)).await?;
         }
-        if let (Consistency::Stale, Query::Changes(query)) = (consistency, query)
-            && !Box::pin(await_index(server, query.since)).await
-            && query.relist
-        {
-            // An older listing would bring back failed instances. Without a leader, it is still the best response.
-            let _ = Box::pin(self.catch_up(server, hold)).await;
+        if let (Consistency::Stale, Query::Changes(query)) = (consistency, query) {
+            let until = if options.max_stale.is_some() { hold } else { hold.max(deadline) };
+            Box::pin(self.await_index(server, query, until)).await;
         }
         // A query that waits needs no leader of its own: whoever leads, this server applies only what is committed.
         let confirm = move || -> BoxFuture<'_, Result<(), RequestError>> {
@@ -229,6 +227,26 @@ impl Service {
         Ok(SharedResponse { meta: meta(server, &found, consistency), found })
     }
 
+    /// Lets a lagging server reach the index of a stale change query. If it does not, the query reports the gap.
+    async fn await_index(&self, server: &ServerSide, query: &ChangesQuery, until: Instant) {
+        let entry = {
+            let store = server.hub.load();
+            store.index().saturating_add(query.since.saturating_sub(store.row_index()))
+        };
+        let give_up = async {
+            tokio::time::sleep(LAG_TIMEOUT).await;
+            // An older listing would bring back failed instances. It is sent only if a leader confirms it, or the wait ends.
+            if query.relist {
+                let _ = self.catch_up(server, until).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = server.hub.wait_applied(entry) => {}
+            () = give_up => {}
+        }
+    }
+
     /// The local state, if it is fresh enough for these options without waiting.
     pub(super) fn readable_now(&self, options: &QueryOptions) -> Option<&ServerSide> {
         let server = self.server.as_ref()?;
@@ -244,15 +262,6 @@ impl Service {
             Consistency::Default | Consistency::Consistent => server.is_current().then_some(server),
         }
     }
-}
-
-/// Waits until results of this server report at least `index`. Returns false after a timeout.
-async fn await_index(server: &ServerSide, index: u64) -> bool {
-    let entry = {
-        let store = server.hub.load();
-        store.index().saturating_add(index.saturating_sub(store.row_index()))
-    };
-    tokio::time::timeout(LAG_TIMEOUT, server.hub.wait_applied(entry)).await.is_ok()
 }
 
 /// Describes a response of this server, and counts it.

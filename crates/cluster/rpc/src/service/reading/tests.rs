@@ -140,6 +140,11 @@ async fn reads_of_the_local_state_share_their_rows() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lagging_follower_catches_up_before_it_lists_again() {
+    list_again(Some(0), Duration::from_secs(4)).await;
+    list_again(None, Duration::from_secs(60)).await;
+}
+
+async fn list_again(leader: Option<usize>, lag: Duration) {
     let world = World::start().await;
     let follower = &world.dc1(1).service;
     let hub = &follower.server.as_ref().unwrap().hub;
@@ -147,13 +152,14 @@ async fn a_lagging_follower_catches_up_before_it_lists_again() {
     let (since, _) = follower.submit(None, &SecretToken::default(), put("k", 1)).await.unwrap();
     let after = Arc::clone(&hub.load());
     hub.replace(before);
+    world.elect("dc1", leader);
     let catch_up = async {
-        sleep(Duration::from_secs(4)).await;
+        sleep(lag).await;
         hub.replace(after);
     };
     let listing = Query::KvList { tenancy: Tenancy::default(), prefix: "k".into() };
     let query = Query::Changes(Box::new(ChangesQuery { since, ..ChangesQuery::new(listing) }));
-    let stale = QueryOptions { consistency: Consistency::Stale, ..QueryOptions::default() };
+    let stale = QueryOptions { consistency: Consistency::Stale, min_index: since, ..QueryOptions::default() };
     let (response, ()) = tokio::join!(follower.query(query, stale), catch_up);
     assert_eq!(response.unwrap().meta.index, since);
 }
