@@ -210,6 +210,8 @@ fn admin(e: AdminError) -> RequestError {
         other @ (AdminError::UnknownServer(_)
         | AdminError::LastVoter
         | AdminError::NoTarget
+        | AdminError::OtherLeader(_)
+        | AdminError::TransferTimeout
         | AdminError::NotAdded(_)
         | AdminError::Refused(_)) => RequestError::Refused(Str::from(other.to_string())),
     }
@@ -335,7 +337,7 @@ impl Consensus for RaftConsensus {
 
 fn membership_error(e: AdminError) -> MembershipError {
     match e {
-        AdminError::NotLeader => MembershipError::NotLeader,
+        AdminError::NotLeader | AdminError::OtherLeader(_) => MembershipError::NotLeader,
         AdminError::InProgress => MembershipError::Busy,
         AdminError::NotAdded(why) => MembershipError::NotAdded(why),
         other => MembershipError::Failed(other.to_string()),

@@ -32,7 +32,7 @@ type Change = ChangeMembers<ServerId, Peer>;
 /// The outcome of one attempt to transfer leadership.
 enum Transfer {
     /// Another server leads.
-    Done,
+    Done(ServerId),
     /// This server leads again, and the target has caught up since.
     Reelected,
 }
@@ -165,13 +165,14 @@ impl Shared {
         let limit = self.lease * 4 + syncs;
         for _ in 0..TRANSFER_ATTEMPTS {
             match timeout(limit, self.attempt_transfer(target)).await {
-                Ok(Ok(Transfer::Done)) => return Ok(()),
+                Ok(Ok(Transfer::Done(leader))) if to.is_none_or(|id| id == leader) => return Ok(()),
+                Ok(Ok(Transfer::Done(leader))) => return Err(AdminError::OtherLeader(leader)),
                 Ok(Ok(Transfer::Reelected)) => {}
                 Ok(Err(error)) => return Err(error),
                 Err(_elapsed) => break,
             }
         }
-        Err(AdminError::Unknown("no other server has taken over yet".into()))
+        Err(AdminError::TransferTimeout)
     }
 
     /// openraft gives `target` one election timeout, which a slow sync can exceed. This server then campaigns itself.
@@ -182,8 +183,8 @@ impl Shared {
         loop {
             {
                 let metrics = metrics.borrow_watched();
-                if metrics.current_leader.is_some_and(|leader| leader != self.id) {
-                    return Ok(Transfer::Done);
+                if let Some(leader) = metrics.current_leader.filter(|leader| *leader != self.id) {
+                    return Ok(Transfer::Done(leader));
                 }
                 let matched = metrics.replication.as_ref().and_then(|all| *all.get(&target)?);
                 if matched.is_some_and(|entry| term(&entry) > first_term) {

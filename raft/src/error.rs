@@ -133,6 +133,12 @@ pub enum AdminError {
     /// No voter can take over. Nothing was changed.
     #[error("cannot find peer")]
     NoTarget,
+    /// A leadership transfer ended with a leader other than the named server.
+    #[error("server {0} won the election instead")]
+    OtherLeader(ServerId),
+    /// The target of a leadership transfer may still win its election.
+    #[error("leadership transfer timeout: no other server has taken over yet")]
+    TransferTimeout,
     /// Leadership was lost or time ran out on the way: it may have happened.
     #[error("outcome unknown: {0}")]
     Unknown(String),
