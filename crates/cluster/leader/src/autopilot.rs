@@ -238,7 +238,8 @@ pub(crate) fn votes(
         let configured = view.bootstrap_expect.max(view.config.min_quorum) as usize;
         // While one of three servers is away for its upgrade, the other two are not a server and its replacement.
         let observed = if gossip.len() >= upgrade::TOLERANT { upgrade::TOLERANT } else { 0 };
-        upgrade::plan(&candidates, view.own_id, configured.max(observed))
+        let has_vacancy = gossip.values().any(|seen| seen.status == MemberStatus::Left);
+        upgrade::plan(&candidates, view.own_id, configured.max(observed), has_vacancy)
     };
     plan.surplus.splice(0..0, replicas);
     Votes { plan, status, target: upgrade::target(&candidates) }

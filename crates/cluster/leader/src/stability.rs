@@ -32,6 +32,8 @@ pub struct Stability {
     removed_at: BTreeMap<ServerId, u64>,
     /// The version of each server when it was last seen without a vote.
     nonvoter_versions: BTreeMap<ServerId, Version>,
+    /// For each server without a vote, whether it lost that by leaving. If it rejoins, it replaces nobody.
+    left_as_voter: BTreeMap<ServerId, bool>,
 }
 
 /// Whether a server of the configuration is alive and keeps up with the log.
@@ -61,9 +63,7 @@ impl Stability {
         let has_failed = |id: &ServerId| gossip.get(id).is_some_and(|g| g.status == MemberStatus::Failed);
         self.failed_since.retain(|id, _| configured.contains(id) && has_failed(id));
         self.nonvoter_versions.retain(|id, _| configured.contains(id));
-        let nonvoters = view.servers.iter().filter(|server| !server.voter);
-        self.nonvoter_versions
-            .extend(nonvoters.filter_map(|server| Some((server.id, gossip.get(&server.id)?.version))));
+        self.observe_nonvoters(view, gossip);
         for &id in &configured {
             let now = Standing { healthy: is_healthy(view, gossip, id), since: now_ms };
             let known = self.standings.entry(id).or_insert(now);
@@ -75,6 +75,26 @@ impl Stability {
             }
             if has_failed(&id) {
                 self.failed_since.entry(id).or_insert(now_ms);
+            }
+        }
+    }
+
+    fn observe_nonvoters(&mut self, view: &MembershipView<'_>, gossip: &BTreeMap<ServerId, Seen>) {
+        self.left_as_voter.retain(|id, _| gossip.contains_key(id));
+        for (&id, seen) in gossip {
+            match view.servers.iter().find(|server| server.id == id) {
+                // A new leader does not know its role, and assumes the one that demotes nobody.
+                _ if seen.status == MemberStatus::Left => {
+                    self.left_as_voter.entry(id).or_insert(true);
+                }
+                Some(server) if server.voter => {
+                    self.left_as_voter.remove(&id);
+                }
+                Some(_) if self.left_as_voter.get(&id) != Some(&true) => {
+                    self.left_as_voter.insert(id, false);
+                    self.nonvoter_versions.insert(id, seen.version);
+                }
+                _ => {}
             }
         }
     }

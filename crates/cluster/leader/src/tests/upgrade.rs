@@ -103,3 +103,34 @@ fn no_stage_of_an_upgrade_in_place_demotes_a_server() {
     w.set(2, Left);
     assert_eq!(settled(&mut w, 1), [1, 3].into());
 }
+
+#[test]
+fn servers_that_leave_and_rejoin_demote_no_other() {
+    for size in [3, 5, 7] {
+        // The leader changes while this server is away.
+        for successor_at in 1..=size {
+            let mut w = mixed(&"......."[..size.into()], &vec!["1"; size.into()], size);
+            for n in 2..=size {
+                let minute = u64::from(n) * 10;
+                w.set(n, Left);
+                if n == successor_at {
+                    w.stability = Stability::default();
+                }
+                let others = (1..=size).filter(|other| *other != n).collect();
+                assert_eq!(settled(&mut w, minute), others, "{n} of {size} has left");
+                w.set(n, Alive);
+                w.metadata.entry(format!("n{n}").into()).or_default().insert("build".into(), "2".into());
+                assert_eq!(settled(&mut w, minute + 5), (1..=size).collect(), "{n} of {size} is back");
+            }
+        }
+    }
+}
+
+#[test]
+fn new_servers_may_leave_and_rejoin_before_they_vote() {
+    let mut w = mixed("........", &["1", "1", "1", "2", "2", "2", "2", "2"], 3);
+    (4..=8).for_each(|n| w.set(n, Left));
+    assert_eq!(settled(&mut w, 1), [1, 2, 3].into());
+    (4..=8).for_each(|n| w.set(n, Alive));
+    assert_eq!(settled(&mut w, 10), (4..=8).collect());
+}
