@@ -67,7 +67,7 @@ impl Settings {
     }
     /// Where the value under a dotted path was written. A list that several sources add to has no origin.
     pub fn origin(&self, path: &str) -> Option<&Origin> {
-        let Some((head, rest)) = path.split_once('.') else { return self.1.keys.get(path) };
+        let Some((head, rest)) = path.split_once('.') else { return self.1.of_key(path) };
         let Value::Map(inner) = self.0.get(head)? else { return None };
         inner.origin(rest)
     }
@@ -119,8 +119,8 @@ impl Settings {
 fn merge_stanza(into: &mut Settings, later: Settings, fields: &[schema::Field]) {
     let Settings(into, origins) = into;
     let Settings(later, mut later_origins) = later;
-    later_origins.keys.retain(|key, _| !matches!(into.get(*key), Some(Value::List(_))));
-    origins.keys.retain(|key, _| !later.contains_key(*key));
+    later_origins.keys.retain(|(key, _)| !matches!(into.get(*key), Some(Value::List(_))));
+    origins.keys.retain(|(key, _)| !later.contains_key(*key));
     origins.keys.extend(later_origins.keys);
     for (key, new) in later {
         let Some(field) = schema::field(fields, &key) else { continue };

@@ -1,6 +1,6 @@
 //! Where a setting was written.
 
-use std::{collections::BTreeMap, fmt};
+use std::fmt;
 use types::Str;
 
 /// A line of a file.
@@ -20,7 +20,15 @@ impl fmt::Display for Origin {
 #[derive(Clone, Default)]
 pub(crate) struct Origins {
     pub(crate) block: Option<Origin>,
-    pub(crate) keys: BTreeMap<&'static str, Origin>,
+    /// Not a map, whose smallest node takes 500 bytes: an agent may keep thousands of blocks with a few keys each.
+    pub(crate) keys: Vec<(&'static str, Origin)>,
+}
+
+impl Origins {
+    /// The last occurrence of a repeated key counts.
+    pub(crate) fn of_key(&self, key: &str) -> Option<&Origin> {
+        self.keys.iter().rfind(|(name, _)| *name == key).map(|(_, origin)| origin)
+    }
 }
 
 /// `message`, followed by its origin if that is known.

@@ -88,6 +88,7 @@ impl Decoder {
         let members = self.object(node, path)?;
         let mut out = Settings::default();
         out.1.block = Some(self.origin(unwrap_single(node).line));
+        out.1.keys.reserve_exact(members.len());
         for m in members {
             let Some(field) = schema::field_any_case(fields, &m.key) else {
                 self.unknown_key(m, path, fields);
@@ -100,7 +101,7 @@ impl Decoder {
             let at = path.key(field.name);
             if let Some(v) = self.value(&m.value, &at, field.kind) {
                 out.0.insert(Str::new_static(field.name), v);
-                out.1.keys.insert(field.name, self.origin(m.line));
+                out.1.keys.push((field.name, self.origin(m.line)));
             }
         }
         Some(out)
