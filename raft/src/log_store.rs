@@ -52,6 +52,8 @@ struct Slot {
     is_chunk: bool,
     len: u32,
     stamp: u64,
+    /// The running total of `len`, including this slot.
+    total_len: u64,
     /// In memory. Certainly there until `place` is known.
     data: Option<Bytes>,
     place: Option<Place>,
@@ -147,6 +149,7 @@ impl Index {
                 is_chunk,
                 len,
                 stamp: 0,
+                total_len: index.total_len() + u64::from(len),
                 data,
                 place,
             });
@@ -173,6 +176,15 @@ impl Index {
         }
     }
 
+    fn total_len(&self) -> u64 {
+        self.slots.back().map_or(0, |slot| slot.total_len)
+    }
+
+    fn bytes_after(&self, after: u64) -> u64 {
+        let next = self.slot(after.saturating_add(1).max(self.first));
+        next.map_or(0, |slot| self.total_len() - slot.total_len + u64::from(slot.len))
+    }
+
     fn slot(&self, index: u64) -> Option<&Slot> {
         self.slots.get(index.checked_sub(self.first)? as usize)
     }
@@ -191,6 +203,7 @@ impl Index {
             is_chunk: kind == NORMAL && Proposal::is_restore_chunk(&data),
             len: data.len() as u32,
             stamp: self.stamp,
+            total_len: self.total_len() + data.len() as u64,
             data: Some(data.clone()),
             place: None,
         });
@@ -317,9 +330,7 @@ impl LogStore {
 
     /// The bytes of the entries after the index `after`.
     pub fn bytes_after(&self, after: u64) -> u64 {
-        let index = self.index.read();
-        let skipped = after.saturating_add(1).saturating_sub(index.first) as usize;
-        index.slots.iter().skip(skipped).map(|slot| u64::from(slot.len)).sum()
+        self.index.read().bytes_after(after)
     }
 
     /// The highest format of the entries after `covered`, applied or not.
@@ -561,5 +572,29 @@ impl RaftLogStorage<C> for LogStore {
 impl From<u64> for ServerId {
     fn from(n: u64) -> Self {
         Self(u128::from(n))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn the_running_total_equals_the_sum_of_the_entries(steps: Vec<(u8, u8)>) {
+            let mut log = Index::default();
+            for (step, size) in steps {
+                let next = log.last().map_or(1, |id| id.index + 1);
+                match step % 8 {
+                    0 => log.truncate(next.saturating_sub(2)),
+                    1 => log.purge(log_id(Position { term: 1, index: log.first })),
+                    _ => drop(log.push(Position { term: 1, index: next }, BLANK, vec![0; size.into()].into())),
+                }
+                for after in 0..=next {
+                    let sum: u64 = (after + 1..=next).filter_map(|at| log.slot(at)).map(|slot| u64::from(slot.len)).sum();
+                    assert_eq!(log.bytes_after(after), sum);
+                }
+            }
+        }
     }
 }
