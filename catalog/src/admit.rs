@@ -48,11 +48,11 @@ pub fn prepare(command: Command) -> Result<Command, Str> {
     }
 }
 
-/// The leader may wrap a write twice more, and no server could decode a log entry with more than four levels.
-const NESTING_MAX: usize = 2;
+/// The leader may wrap a write twice more, and every server must be able to decode the result.
+const NESTING_MAX: u32 = codec::NESTED_MAX - 2;
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "no other command holds commands")]
-fn nesting(command: &Command) -> usize {
+fn nesting(command: &Command) -> u32 {
     match command {
         Command::Batch(commands) => 1 + commands.iter().map(nesting).max().unwrap_or(0),
         Command::Revised(command) | Command::Stamped { command, .. } => 1 + nesting(command),
@@ -64,40 +64,34 @@ impl Store {
     /// Replaces the `ModifyIndex` that a client read from an API gateway or route with the stored one, which a check-and-set compares.
     ///
     /// This is safe on outdated state: if the entry has been rewritten, the comparison fails when the command is applied.
-    #[must_use]
     #[expect(clippy::wildcard_enum_match_arm, reason = "clients write entries with these two commands")]
-    pub fn with_stored_cas(&self, mut command: Command) -> Command {
-        let (owner, key, cas) = match &mut command {
+    pub fn use_stored_cas(&self, command: &mut Command) {
+        let (owner, key, cas) = match command {
             Command::ConfigEntrySet { entry, cas: Some(cas) } => (&entry.tenancy, entry.key(), cas),
             Command::ConfigEntryDelete { tenancy, kind, name, cas: Some(cas) } => {
                 (&*tenancy, EntryKey::new(*kind, name), cas)
             }
-            _ => return command,
+            _ => return,
         };
         *cas = self.entries.stored_index(owner, &key, *cas).unwrap_or(*cas);
-        command
     }
 
     /// Spells the accessor ID of a token write as it is stored, because applying compares it exactly.
-    #[must_use]
-    pub fn with_stored_accessor(&self, mut command: Command) -> Command {
-        if let Command::Acl(change) = &mut command {
+    pub fn use_stored_accessor(&self, command: &mut Command) {
+        if let Command::Acl(change) = command {
             if let AclCommand::TokenDelete { accessor } = &mut **change {
                 *accessor = self.acl.stored_accessor(accessor);
             } else if let AclCommand::TokenSet(write) = &mut **change {
                 write.token.accessor = self.acl.stored_accessor(&write.token.accessor);
             }
         }
-        command
     }
 
     /// Spells the names of the policies and roles that a token or role links as they are stored.
-    #[must_use]
-    pub fn with_stored_link_names(&self, mut command: Command) -> Command {
-        if let Command::Acl(change) = &mut command {
+    pub fn use_stored_link_names(&self, command: &mut Command) {
+        if let Command::Acl(change) = command {
             self.acl.respell_links(change);
         }
-        command
     }
 
     /// Checks a new write against the limits.

@@ -27,7 +27,7 @@ fn fail<T>(text: String) -> Result<T, Str> {
 }
 
 fn collect(ops: &[TxnOp], mut run: impl FnMut(&TxnOp) -> Outcome) -> TxnAnswer {
-    let mut answer = TxnAnswer::default();
+    let mut answer = TxnAnswer { results: Vec::with_capacity(ops.len()), ..TxnAnswer::default() };
     for (at, op) in (0u32..).zip(ops) {
         match run(op) {
             Ok(results) => answer.results.extend(results),
@@ -204,11 +204,11 @@ impl Store {
             return Ok(Vec::new());
         }
         let table: &mut KvTable = self.kv.get_mut(&Scope::local(tenancy));
-        let current = table.get(key).map(|e| e.index.modify);
+        let current = || table.get(key).map(|e| e.index.modify);
         let name = key.as_str();
         let put = Put { tenancy, key, value, flags: *flags };
         match verb {
-            KvVerb::Cas if current.unwrap_or(0) != *index => {
+            KvVerb::Cas if current().unwrap_or(0) != *index => {
                 return fail(format!("failed to set key {name:?}, index is stale"));
             }
             KvVerb::Set | KvVerb::Cas => table.set(ctx, put, changes),
@@ -226,7 +226,7 @@ impl Store {
                     ));
                 }
             }
-            KvVerb::DeleteCas if current.is_some_and(|c| c != *index) => {
+            KvVerb::DeleteCas if current().is_some_and(|c| c != *index) => {
                 return fail(format!("failed to delete key {name:?}, index is stale"));
             }
             KvVerb::Delete | KvVerb::DeleteCas => {

@@ -28,38 +28,53 @@ impl Edit<'_> {
                 check.service_tags = Vec::new();
             }
         }
-        self.store_check(nodes, node, &key, check);
+        let old = row.checks.get(&key).cloned();
+        self.replace_check(nodes, node, &key, old.as_ref(), check);
     }
 
     /// Stores a complete check row.
-    pub fn store_check(&mut self, nodes: &Scope, node: &Str, key: &RowKey, mut check: HealthCheck) {
-        let index = self.index;
+    pub fn store_check(&mut self, nodes: &Scope, node: &Str, key: &RowKey, check: HealthCheck) {
         let Some(row) = self.row(nodes, node) else { return };
         let old = row.checks.get(key).cloned();
-        check.index = old.as_ref().map_or(RaftIndex { create: index, modify: index }, |o| o.index);
-        if old.as_deref() == Some(&check) {
+        self.replace_check(nodes, node, key, old.as_ref(), check);
+    }
+
+    fn replace_check(
+        &mut self,
+        nodes: &Scope,
+        node: &Str,
+        key: &RowKey,
+        old: Option<&Arc<HealthCheck>>,
+        mut check: HealthCheck,
+    ) {
+        let index = self.index;
+        check.index = old.map_or(RaftIndex { create: index, modify: index }, |o| o.index);
+        if old.is_some_and(|old| **old == check) {
             return;
         }
         check.index.modify = index;
         let check = Arc::new(check);
-        if let Some(old) = &old
+        if let Some(old) = old
             && !same_service(old, &check)
         {
             self.detach(nodes, node, key, old);
         }
         if let Some(row) = self.row_mut(nodes, node) {
             row.checks.insert(key.clone(), check.clone());
+            row.checks_index = index;
             list_node_check(row, key, Some(&check));
         }
-        self.touch_check(nodes, node, key, old.as_ref(), Some(&check));
+        self.touch_check(nodes, node, key, old, Some(&check));
         self.attach(nodes, node, key, &check);
     }
 
     /// Removes a check; nothing happens when there is none.
     pub(super) fn remove_check(&mut self, nodes: &Scope, node: &Str, key: &RowKey) {
         let Some(old) = self.row(nodes, node).and_then(|r| r.checks.get(key)).cloned() else { return };
+        let index = self.index;
         if let Some(row) = self.row_mut(nodes, node) {
             row.checks.remove(key);
+            row.checks_index = index;
             list_node_check(row, key, None);
         }
         self.touch_check(nodes, node, key, Some(&old), None);

@@ -2,6 +2,7 @@
 
 use crate::{
     changes::ChangeSet,
+    cow::CopyOnWrite,
     scope::Scope,
     store::{
         coordinates::CoordinateTable,
@@ -24,7 +25,8 @@ use types::{
 /// One entry of the log being applied to the catalog.
 pub(crate) struct Edit<'a> {
     pub catalog: &'a mut Catalog,
-    pub vips: &'a mut Vips,
+    /// Stays shared with readers unless an instance is in the mesh.
+    pub vips: &'a mut CopyOnWrite<Vips>,
     pub coordinates: &'a mut CoordinateTable,
     pub index: u64,
     /// Wall time of the proposer, Unix milliseconds.
@@ -64,10 +66,11 @@ impl Edit<'_> {
         self.changes.touch(Topic::Addresses);
     }
 
-    /// A service row of a node was written or removed.
-    pub fn touch_service(&mut self, nodes: &Scope, node: &Str) {
+    /// Writes or removes a service row of a node.
+    pub fn edit_services(&mut self, nodes: &Scope, node: &Str, edit: impl FnOnce(&mut NodeRow)) {
         let index = self.index;
         if let Some(row) = self.row_mut(nodes, node) {
+            edit(row);
             row.services_index = index;
         }
         self.catalog.rows_index = index;
@@ -75,7 +78,7 @@ impl Edit<'_> {
         self.changes.touch(Topic::Addresses);
     }
 
-    /// A check of a node was written or removed.
+    /// A check was written or removed. If its node remains, the caller has raised its `checks_index`.
     pub fn touch_check(
         &mut self,
         nodes: &Scope,
@@ -85,9 +88,6 @@ impl Edit<'_> {
         new: Option<&Arc<HealthCheck>>,
     ) {
         let index = self.index;
-        if let Some(row) = self.row_mut(nodes, node) {
-            row.checks_index = index;
-        }
         self.changes.touch(Topic::NodeChecks(nodes.clone(), node.clone()));
         let scope = &row_scope(nodes, key);
         if new.is_none_or(|c| c.status.as_str() == status::CRITICAL) {
@@ -106,8 +106,8 @@ impl Edit<'_> {
         }
     }
 
-    /// Records what the groups of `service` hold at `key`, before that changes.
-    fn journal(&mut self, scope: &Scope, key: &InstanceKey, service: &NodeService) {
+    /// Records what the groups of `service` hold at `key`, before that changes. They hold nothing for a new instance.
+    fn journal(&mut self, scope: &Scope, key: &InstanceKey, service: &NodeService, is_new: bool) {
         let Catalog { services, journal, .. } = &mut *self.catalog;
         let names = [
             (ServiceLookup::Plain, Some(service.service.folded())),
@@ -116,7 +116,7 @@ impl Edit<'_> {
         for (lookup, name) in names {
             let Some(name) = name else { continue };
             let (group, previous) = services.get(scope).map_or((None, 0), |table| table.group(lookup, &name));
-            let before = group.and_then(|group| group.instances.get(key));
+            let before = group.filter(|_| !is_new).and_then(|group| group.instances.get(key));
             // A second reference would make each check of a registration copy the list of all the others.
             if before.is_none_or(|instance| instance.journaled != self.index) {
                 let group = GroupId { name, lookup, scope: scope.clone() };
@@ -143,7 +143,7 @@ impl Edit<'_> {
         for (key, service) in
             old.into_iter().chain(new.as_ref().map(|(key, instance)| (*key, &*instance.service)))
         {
-            self.journal(scope, key, service);
+            self.journal(scope, key, service, old.is_none());
         }
         let (index, changes) = (self.index, &mut *self.changes);
         let table = self.catalog.services.get_mut(scope);
@@ -224,7 +224,7 @@ impl Edit<'_> {
     ) {
         // The checks of a registration follow its service.
         if !self.catalog.journal.ends_with(self.index, scope, key) {
-            self.journal(scope, key, service);
+            self.journal(scope, key, service, false);
         }
         let (index, changes) = (self.index, &mut *self.changes);
         let table = self.catalog.services.get_mut(scope);

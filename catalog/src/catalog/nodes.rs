@@ -56,15 +56,14 @@ impl Edit<'_> {
         rules: Rules,
     ) -> Result<NodePlan, Str> {
         let key = node.name.folded();
-        let holder = self.row(nodes, &key);
-        if skip_update && holder.is_some() {
+        if skip_update && self.row(nodes, &key).is_some() {
             return Ok(NodePlan::Keep);
         }
         if node.id.is_empty() {
             return Ok(NodePlan::Write(Box::new(node)));
         }
         let from = self.catalog.nodes.get(nodes).and_then(|t| t.by_id.get(&fold(&node.id)));
-        let clash = holder.filter(|h| !h.node.id.eq_ignore_ascii_case(&node.id));
+        let clash = self.row(nodes, &key).filter(|h| !h.node.id.eq_ignore_ascii_case(&node.id));
         match from {
             Some(from) if *from != key => {
                 if let Some(holder) = clash {
@@ -127,15 +126,11 @@ impl Edit<'_> {
         if nodes.peer.is_local() {
             table.addresses.add(&node.address, &key, None);
         }
-        match table.rows.get_mut(&key) {
-            Some(row) => {
-                let row = Arc::make_mut(row);
-                row.node = node.clone();
-                row.services_index = index;
-            }
-            None => {
-                table.rows.insert(key.clone(), Arc::new(NodeRow::new(node.clone(), index)));
-            }
+        if old.is_none() {
+            table.rows.insert(key.clone(), Arc::new(NodeRow::new(node.clone(), index)));
+        } else if let Some(row) = table.rows.get_mut(&key).map(Arc::make_mut) {
+            row.node = node.clone();
+            row.services_index = index;
         }
         self.touch_node(nodes, &key);
         if let Some(old) = old {

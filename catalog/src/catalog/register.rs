@@ -44,11 +44,11 @@ pub(crate) fn register(edit: &mut Edit<'_>, request: &Register, rules: Rules) ->
     };
     let key = node.name.folded();
     let plan = edit.plan_node(&nodes, node, request.skip_node_update, rules)?;
-    let row = edit.row(&nodes, plan.rows_from(&key));
+    let row = || edit.row(&nodes, plan.rows_from(&key));
     let new_service = service.as_ref().map(|s| RowKey::new(&s.tenancy, &s.id));
     for check in checks.iter().filter(|c| !c.service_id.is_empty()) {
         let wanted = RowKey::new(&check.tenancy, &check.service_id);
-        if new_service.as_ref() != Some(&wanted) && row.is_none_or(|r| !r.services.contains_key(&wanted)) {
+        if new_service.as_ref() != Some(&wanted) && row().is_none_or(|r| !r.services.contains_key(&wanted)) {
             return Err(Str::from(format!(
                 "Unknown service ID '{}' for check ID '{}'",
                 check.service_id, check.check_id

@@ -52,10 +52,7 @@ impl Edit<'_> {
         if nodes.peer.is_local() {
             table.addresses.add(&service.address, node, Some(&key));
         }
-        if let Some(row) = self.row_mut(nodes, node) {
-            row.services.insert(key.clone(), service.clone());
-        }
-        self.touch_service(nodes, node);
+        self.edit_services(nodes, node, |row| drop(row.services.insert(key.clone(), service.clone())));
 
         let instance_key = InstanceKey { node: node.clone(), id: key.id.clone() };
         let before = old.and_then(|old| self.instance(&scope, old, &instance_key));
@@ -91,10 +88,7 @@ impl Edit<'_> {
         let checks =
             self.instance(&scope, service, &instance_key).map(|i| i.checks.clone()).unwrap_or_default();
         self.nodes(nodes).addresses.remove(&service.address, node, Some(key));
-        if let Some(row) = self.row_mut(nodes, node) {
-            row.services.remove(key);
-        }
-        self.touch_service(nodes, node);
+        self.edit_services(nodes, node, |row| drop(row.services.remove(key)));
         self.replace_instance(&scope, Some((&instance_key, service)), None);
         for check in checks.iter().filter(|c| !c.service_id.is_empty()) {
             self.remove_check(nodes, node, &RowKey::new(&check.tenancy, &check.check_id));

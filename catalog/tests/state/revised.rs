@@ -79,15 +79,18 @@ fn namespace_defaults_keep_their_order_without_revised_rules() {
 fn names_ignore_case_unless_an_earlier_release_stored_several_spellings() {
     let mut w = World::default();
     w.all([policy("1", "ops")]);
-    let respelled = w.store.with_stored_link_names(role(&["OPS"]));
+    let mut respelled = role(&["OPS"]);
+    w.store.use_stored_link_names(&mut respelled);
     assert_eq!(links_after(&mut w, respelled), ["1"]);
     assert!(w.store.admit(&policy("2", "Ops")).unwrap_err().contains("already exists"));
 
     w.all([policy("2", "Ops")]);
     assert_eq!(w.store.admit(&policy("2", "Ops")), Ok(()), "a stored policy can still be updated");
-    let exact = w.store.with_stored_link_names(role(&["Ops"]));
+    let mut exact = role(&["Ops"]);
+    w.store.use_stored_link_names(&mut exact);
     assert_eq!(links_after(&mut w, exact), ["2"]);
-    let ambiguous = w.store.with_stored_link_names(role(&["OPS"]));
+    let mut ambiguous = role(&["OPS"]);
+    w.store.use_stored_link_names(&mut ambiguous);
     assert!(matches!(w.apply(ambiguous), CommandResponse::Refused(_)));
 }
 

@@ -180,8 +180,8 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     reading(version, || read(rest), CodecError::Decode)
 }
 
-/// How deep messages may hold messages of their own kind. Ours hold one.
-const NESTED_MAX: u32 = 4;
+/// The deepest nesting of a recursive type that [`nested`] decodes.
+pub const NESTED_MAX: u32 = 4;
 
 thread_local! {
     static NESTED: std::cell::Cell<u32> = const { std::cell::Cell::new(0) };

@@ -60,7 +60,7 @@ impl Service {
         let Some(server) = &self.server else {
             return submit_answer(Box::pin(self.ask_any_server(write.into())).await?);
         };
-        write.command = prepare::before_routing(self, server, write.command).await?;
+        prepare::before_routing(self, server, &mut write.command).await?;
         match self.route(server, &mut write)? {
             Route::Local => {}
             Route::Remote(remote) => {
@@ -103,7 +103,7 @@ impl Service {
         write: &Write,
     ) -> Result<(u64, CommandResponse), RequestError> {
         let mut write = write.clone();
-        write.command = prepare::before_forwarding(server, write.command);
+        prepare::before_forwarding(server, &mut write.command);
         write.hops += 1;
         submit_answer(self.call_within(leader, &self.wire(write.into()), Instant::now() + WRITE_LIMIT).await?)
     }

@@ -55,6 +55,9 @@ struct Owner {
 
 impl Owner {
     fn or(&self, tenancy: &Tenancy) -> Tenancy {
+        if self.partition.is_empty() && self.namespace.is_empty() {
+            return tenancy.clone();
+        }
         let pick = |own: &Str, given: &str| if own.is_empty() { Str::new(given) } else { own.clone() };
         Tenancy::new(&pick(&self.partition, tenancy.partition()), &pick(&self.namespace, tenancy.namespace()))
     }
@@ -85,8 +88,11 @@ fn kv(v: &Json, tenancy: &Tenancy) -> Result<TxnOp, DecodeError> {
 
 /// Base64 text; what is wrong with it is said as Go does.
 fn bytes_of(v: &Json, to: &mut Bytes) -> Result<bool, DecodeError> {
-    let mut text = Str::default();
-    v.set_str(&mut text)?;
+    let Json::String(text) = v else {
+        *to = Bytes::new();
+        // Accepts only `null`.
+        return v.set_str(&mut Str::default());
+    };
     let bad = |at: usize| DecodeError::Value(format!("illegal base64 data at input byte {at}"));
     let decoded = STANDARD.decode(text.as_str()).map_err(|e| match e {
         base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => bad(at),

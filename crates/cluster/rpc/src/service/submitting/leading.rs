@@ -42,7 +42,7 @@ impl Service {
 /// Returns the log index and the response of the client's own command.
 async fn propose(server: &ServerSide, prepared: Prepared) -> Result<(u64, CommandResponse), RequestError> {
     if let Some(prerequisite) = prepared.prerequisite {
-        server.consensus.propose(prerequisite).await?;
+        server.consensus.propose(*prerequisite).await?;
     }
     let (index, mut response) = server.consensus.propose(prepared.command).await?;
     prepared.failures.correct(&mut response);

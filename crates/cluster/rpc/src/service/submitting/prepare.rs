@@ -31,7 +31,7 @@ const RENEWED_FORMAT: u8 = 2;
 /// What the leader proposes for one write.
 pub(super) struct Prepared {
     /// A log entry of its own that precedes the write.
-    pub prerequisite: Option<Command>,
+    pub prerequisite: Option<Box<Command>>,
     pub command: Command,
     /// Whether `command` is a batch whose last element is the client's write.
     pub is_wrapped: bool,
@@ -61,24 +61,27 @@ impl Service {
 pub(super) async fn before_routing(
     service: &Service,
     server: &ServerSide,
-    command: Command,
-) -> Result<Command, RequestError> {
-    if service.access.secondary && matches!(command, Command::Acl(_)) {
-        service.await_state(server).await?;
+    command: &mut Command,
+) -> Result<(), RequestError> {
+    if matches!(command, Command::Acl(_)) {
+        if service.access.secondary {
+            service.await_state(server).await?;
+        }
+        server.hub.load().use_stored_accessor(command);
     }
-    Ok(server.hub.load().with_stored_accessor(command))
+    Ok(())
 }
 
 /// On a follower. The leader may run an earlier release, which knows only stored indexes.
-pub(super) fn before_forwarding(server: &ServerSide, command: Command) -> Command {
-    server.hub.load().with_stored_cas(command)
+pub(super) fn before_forwarding(server: &ServerSide, command: &mut Command) {
+    server.hub.load().use_stored_cas(command);
 }
 
 /// On the leader, for an authorized write. A rewrite that needs a newer format applies only once every server has it.
 pub(super) async fn for_log(
     service: &Service,
     server: &ServerSide,
-    command: Command,
+    mut command: Command,
     caller: Option<&Caller>,
     deadline: Instant,
 ) -> Result<Prepared, RequestError> {
@@ -94,12 +97,13 @@ pub(super) async fn for_log(
         // A new leader may not have applied the prefix yet.
         Box::pin(service.reach_read_point(server, deadline)).await?;
     }
-    let command = {
+    {
         let store = server.hub.load();
         store.admit(&command).map_err(RequestError::Refused)?;
-        store.with_stored_link_names(store.with_stored_cas(command))
-    };
-    let mut command = catalog::prepare(command).map_err(RequestError::Refused)?;
+        store.use_stored_cas(&mut command);
+        store.use_stored_link_names(&mut command);
+    }
+    command = catalog::prepare(command).map_err(RequestError::Refused)?;
 
     let mut is_wrapped = false;
     if catalog::writes_exports(&command) {
@@ -134,6 +138,6 @@ pub(super) async fn for_log(
     // A write that is refused for its format must not change anything.
     let enables_vips = command.writes_terminating_gateway()
         && is_understood(Command::EnableGatewayVips.format().max(command.format()));
-    let prerequisite = enables_vips.then_some(Command::EnableGatewayVips);
+    let prerequisite = enables_vips.then(|| Box::new(Command::EnableGatewayVips));
     Ok(Prepared { prerequisite, command, is_wrapped, failures })
 }
