@@ -10,6 +10,18 @@ pub fn pin_self(core: usize) -> Result<()> {
     rustix::thread::sched_setaffinity(None, &set).context("cannot pin the load generator")
 }
 
+/// Moves every thread of a process to one core. Threads may end meanwhile, so errors are ignored.
+pub fn migrate(pid: u32, core: usize) {
+    let mut set = rustix::thread::CpuSet::new();
+    set.set(core);
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    for id in
+        threads.filter_map(|thread| rustix::thread::Pid::from_raw(thread.file_name().to_str()?.parse().ok()?))
+    {
+        let _ = rustix::thread::sched_setaffinity(Some(id), &set);
+    }
+}
+
 /// A command whose process will be pinned to one core (through `taskset`).
 pub fn pinned(core: usize, program: &std::path::Path) -> Command {
     let mut c = Command::new("taskset");

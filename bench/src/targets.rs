@@ -169,25 +169,25 @@ pub const ALL: &[Target] = &[
         id: "T7 1000",
         what: "one key changes, 1,000 watchers",
         first: "4x; <= 8 KiB",
-        run: |p, _| wake::woken(p, 1_000, false),
+        run: |p, o| wake::woken(p, o, 1_000, false),
     },
     Target {
         id: "T7 10000",
         what: "one key changes, 10,000 watchers",
         first: "4x; <= 8 KiB",
-        run: |p, _| wake::woken(p, 10_000, false),
+        run: |p, o| turns::exclusive(|| wake::woken(p, o, 10_000, false)),
     },
     Target {
         id: "T8 1000",
         what: "health of a service changes, 1,000 watchers",
         first: "6x",
-        run: |p, _| wake::woken(p, 1_000, true),
+        run: |p, o| wake::woken(p, o, 1_000, true),
     },
     Target {
         id: "T8 10000",
         what: "health of a service changes, 10,000 watchers",
         first: "6x",
-        run: |p, _| wake::woken(p, 10_000, true),
+        run: |p, o| turns::exclusive(|| wake::woken(p, o, 10_000, true)),
     },
     Target {
         id: "T9 A3",
@@ -380,7 +380,7 @@ pub fn measure(
 
 /// Runs `load` in [`turns`] with the other build, if any. Returns its result and the CPU time of the agents.
 pub fn timed<T>(agents: &[Agent], load: impl FnOnce() -> Result<T>) -> Result<(T, Duration)> {
-    turns::timed(|| {
+    turns::timed(agents.iter().map(Agent::pid).collect(), || {
         let before = cpu_of(agents)?;
         Ok((load()?, cpu_of(agents)? - before))
     })

@@ -2,6 +2,7 @@
 //!
 //! Each scenario has a thread, and one thread runs at a time. A scenario that never calls [`timed`] runs without interruption.
 
+use crate::cpu;
 use std::{
     cell::{Cell, RefCell},
     sync::mpsc::{Receiver, SyncSender, sync_channel},
@@ -20,6 +21,7 @@ struct Partner {
 thread_local! {
     static PARTNER: RefCell<Option<Partner>> = const { RefCell::new(None) };
     static IS_TIMED: Cell<bool> = const { Cell::new(false) };
+    static SERVERS: RefCell<Vec<u32>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Runs `scenario` for both inputs, starting with the first.
@@ -41,12 +43,23 @@ pub fn alternate<T: Send>([first, second]: [T; 2], scenario: impl Fn(T) + Sync) 
 /// Lets the other scenario run until it passes or ends. Returns whether it is still running.
 fn pass() -> bool {
     PARTNER.with_borrow(|partner| {
-        partner.as_ref().is_some_and(|other| other.resume.send(()).is_ok() && other.paused.recv().is_ok())
+        let Some(other) = partner else { return false };
+        // Three idle servers take up to 6 % of a core, which would count against the build that idles more cheaply.
+        migrate_servers(1);
+        let is_running = other.resume.send(()).is_ok() && other.paused.recv().is_ok();
+        migrate_servers(0);
+        is_running
     })
 }
 
-/// Waits until the other scenario has set up too, then interleaves the loads in `work` with its loads.
-pub fn timed<T>(work: impl FnOnce() -> T) -> T {
+fn migrate_servers(core: usize) {
+    SERVERS.with_borrow(|servers| servers.iter().for_each(|pid| cpu::migrate(*pid, core)));
+}
+
+/// Waits until the other scenario has set up too, then interleaves the loads in `work` with its loads. While this one is paused, the
+/// processes `servers` run on the load generator's core.
+pub fn timed<T>(servers: Vec<u32>, work: impl FnOnce() -> T) -> T {
+    SERVERS.set(servers);
     IS_TIMED.set(pass());
     let result = work();
     IS_TIMED.set(false);
@@ -114,7 +127,7 @@ mod tests {
         alternate([('a', first_turns), ('b', second_turns)], |(name, turns)| {
             note(name.to_ascii_uppercase());
             if turns > 0 {
-                timed(|| {
+                timed(Vec::new(), || {
                     for _ in 0..turns {
                         note(name);
                         Clock::start().pass();
@@ -142,7 +155,7 @@ mod tests {
         alternate(['a', 'b'], |name| {
             exclusive(|| {
                 note(name.to_ascii_uppercase());
-                timed(|| note(name));
+                timed(Vec::new(), || note(name));
             });
         });
         assert_eq!(*order.lock().unwrap(), "AaBb");
@@ -152,7 +165,7 @@ mod tests {
     fn the_clock_stops_during_the_other_turn() {
         let (began, total) = (Instant::now(), Mutex::new(Duration::ZERO));
         alternate([(); 2], |()| {
-            timed(|| {
+            timed(Vec::new(), || {
                 let mut clock = Clock::start();
                 while !clock.is_turn_over() {
                     std::thread::yield_now();

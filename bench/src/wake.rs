@@ -3,9 +3,11 @@
 use crate::{
     cluster::servers,
     counts, cpu,
-    figure::{Figure, less},
+    figure::{Figure, less, more},
     http, load,
-    targets::registration,
+    options::Options,
+    targets::{registration, timed},
+    turns::Clock,
     watchers::{Watchers, settle},
 };
 use anyhow::{Result, ensure};
@@ -19,7 +21,8 @@ const LIMIT: Duration = Duration::from_secs(120);
 
 /// Wakes the watchers of a key or of a service's health. The first time, they only read the response. After that, each sends its next
 /// query as soon as it has the response, as real clients do; an operation is one such response and query.
-pub fn woken(program: &Path, watchers: usize, service: bool) -> Result<Vec<Figure>> {
+/// One change is too brief to compare two builds, so the rate is that of consecutive changes for the length of a measurement.
+pub fn woken(program: &Path, options: &Options, watchers: usize, service: bool) -> Result<Vec<Figure>> {
     let agents = servers(program, 1, 1)?;
     let agent = &agents[0];
     let mut port = 8080;
@@ -56,11 +59,11 @@ pub fn woken(program: &Path, watchers: usize, service: bool) -> Result<Vec<Figur
         ensure!(answered == watchers, "only {answered} of {watchers} were answered");
         let took = begin.elapsed();
         accepted(write)?;
-        settle(agent)?;
         Ok(took.as_secs_f64() * 1e3)
     };
     let busy = cpu::Stopwatch::start(agent.pid())?;
     let first = wake(&mut open)?;
+    settle(agent)?;
     let first_cpu = busy.elapsed()?;
 
     open.send(&query(http::index(agent.http, path)?))?;
@@ -68,6 +71,7 @@ pub fn woken(program: &Path, watchers: usize, service: bool) -> Result<Vec<Figur
     settle(agent)?;
     let busy = cpu::Stopwatch::start(agent.pid())?;
     let repeated = wake(&mut open)?;
+    settle(agent)?;
     let each = |cpu: Duration| cpu.as_secs_f64() * 1e6 / watchers as f64;
     let mut out = vec![
         less("ms to the last", first),
@@ -77,6 +81,22 @@ pub fn woken(program: &Path, watchers: usize, service: bool) -> Result<Vec<Figur
         less("RSS KiB per watcher, clients ask again", grown()?),
         less("CPU us per op", each(busy.elapsed()?)),
     ];
-    out.extend(counts::per_operation(&agents, |_| wake(&mut open).map(|_| watchers as u64))?);
+    let (rate, _cpu) = timed(&agents, || {
+        let mut clock = Clock::start();
+        let mut responses = 0;
+        while clock.elapsed().as_secs() < options.seconds {
+            wake(&mut open)?;
+            responses += watchers;
+            if clock.is_turn_over() {
+                clock.pass();
+            }
+        }
+        Ok(responses as f64 / clock.elapsed().as_secs_f64())
+    })?;
+    out.push(more("responses per s", rate));
+    out.extend(counts::per_operation(&agents, |_| {
+        wake(&mut open)?;
+        settle(agent).map(|()| watchers as u64)
+    })?);
     Ok(out)
 }
