@@ -148,6 +148,8 @@ async fn list_again(leader: Option<usize>, lag: Duration) {
     let world = World::start().await;
     let follower = &world.dc1(1).service;
     let hub = &follower.server.as_ref().unwrap().hub;
+    // An empty state reports index 1, so the first write is never ahead of it.
+    follower.submit(None, &SecretToken::default(), put("first", 1)).await.unwrap();
     let before = Arc::clone(&hub.load());
     let (since, _) = follower.submit(None, &SecretToken::default(), put("k", 1)).await.unwrap();
     let after = Arc::clone(&hub.load());
