@@ -41,6 +41,12 @@ HEADLINES = [
     ("T11", "binary MiB", "Binary size", " MiB"),
 ]
 
+# Further rows of the comparison between releases. Those with 10,000 watchers are not interleaved.
+WATCHER_RATES = [
+    ("T7 1000", "responses per s", "Responses to 1,000 blocking queries on a key", "/s"),
+    ("T8 1000", "responses per s", "Responses to 1,000 blocking queries on a service", "/s"),
+]
+
 # The headlines of the README, each with its label there and the words for a ratio above and below 1.
 FASTER, SMALLER = ("faster", "slower"), ("smaller", "larger")
 SUMMARY = {
@@ -130,7 +136,7 @@ def releases() -> str:
     """The rows that compare this release with the last one, and with itself."""
     last, same = (with_ratio((ROOT / f"bench/results/{name}.md").read_text(), BASELINE_RATIO) for name in ("baseline", "noise"))
     lines = []
-    for scenario, figure, label, _ in HEADLINES:
+    for scenario, figure, label, _ in HEADLINES + WATCHER_RATES:
         if cells := last.get((scenario, figure)):
             noise = same.get((scenario, figure))
             lines.append(f"| {label} | {cells[BASELINE_RATIO]} | {noise[BASELINE_RATIO] if noise else ''} |\n")
