@@ -15,9 +15,12 @@ pub(crate) use outcome::Outcome;
 use crate::{Environment, LocalConfig};
 use arc_swap::ArcSwap;
 use local::ProbeKind;
-use outbound::{AllowList, Client, TlsOptions, dial::Dialer};
+use outbound::{AllowList, Client, DialTrace, TlsOptions, dial::Dialer};
 use std::{sync::Arc, time::Duration};
-use tokio::{sync::Semaphore, time::timeout};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, timeout},
+};
 use types::definition::CheckDefinition;
 
 /// Most probes at one time; others wait for their turn.
@@ -69,18 +72,27 @@ pub(crate) async fn probe_confined(
     definition: &CheckDefinition,
     limit: usize,
 ) -> Result<Outcome, Outcome> {
+    let trace = DialTrace::default();
     let shared = Shared {
-        client: Dialer::confined(environment, allowed.clone()).into(),
+        client: Dialer::confined(environment, allowed.clone(), trace.clone()).into(),
         docker: docker::Engine::new(environment.docker_host()),
     };
+    let started = Instant::now();
     let outcome = shared.probe(kind, definition, limit).await;
-    if shared.client.dialer().is_obstructed() { Err(outcome) } else { Ok(outcome) }
+    if trace.is_conclusive(started.elapsed(), timeout_or(definition, TIMEOUT)) {
+        Ok(outcome)
+    } else {
+        Err(outcome)
+    }
+}
+
+fn timeout_or(definition: &CheckDefinition, default: Duration) -> Duration {
+    if definition.timeout.is_zero() { default } else { definition.timeout }
 }
 
 impl Shared {
     async fn probe(&self, kind: ProbeKind, c: &CheckDefinition, limit: usize) -> Outcome {
-        let patience = |usual| if c.timeout.is_zero() { usual } else { c.timeout };
-        let network = patience(TIMEOUT);
+        let network = timeout_or(c, TIMEOUT);
         let found = async {
             match kind {
                 ProbeKind::Http => http::probe(c, &self.client, limit, network).await,
@@ -88,7 +100,7 @@ impl Shared {
                 ProbeKind::Grpc => grpc::probe(c, self.client.dialer()).await,
                 ProbeKind::H2Ping => h2ping::probe(c, self.client.dialer()).await,
                 ProbeKind::Udp => udp::probe(c, network).await,
-                ProbeKind::Script => return script::probe(c, patience(SCRIPT_TIMEOUT), limit).await,
+                ProbeKind::Script => return script::probe(c, timeout_or(c, SCRIPT_TIMEOUT), limit).await,
                 ProbeKind::Docker => return self.docker.probe(c, limit).await,
                 ProbeKind::OsService => os_service::probe(&c.os_service).await,
                 ProbeKind::Ttl | ProbeKind::Alias => Outcome::critical("not implemented"),
@@ -99,7 +111,7 @@ impl Shared {
             ProbeKind::Http | ProbeKind::Script | ProbeKind::Udp => found.await,
             _ => {
                 let wait = if matches!(kind, ProbeKind::Docker | ProbeKind::OsService) {
-                    patience(SCRIPT_TIMEOUT)
+                    timeout_or(c, SCRIPT_TIMEOUT)
                 } else {
                     network
                 };

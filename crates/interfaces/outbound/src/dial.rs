@@ -5,26 +5,20 @@ use crate::{
     environment::Environment,
     proxy::{Proxies, Proxy},
     request::TlsOptions,
+    resolver,
     tls::TlsSettings,
+    trace::DialTrace,
     wire::{Stream, io_text, send},
 };
 use bytes::Bytes;
 use http::{Method, Request, StatusCode, Uri, header};
 use http_body_util::Full;
 use hyper_util::rt::TokioIo;
-use std::{
-    io,
-    net::SocketAddr,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
-    net::{TcpStream, lookup_host},
+    net::TcpStream,
     task::JoinSet,
-    time::sleep,
+    time::{Instant, sleep},
 };
 
 /// ALPN protocols for any HTTP version.
@@ -49,8 +43,39 @@ fn split(target: &str) -> Option<(&str, u16)> {
 pub struct Dialer {
     tls: TlsSettings,
     pub(crate) proxies: Proxies,
-    allowed: Option<AllowList>,
-    is_obstructed: AtomicBool,
+    confinement: Option<Confinement>,
+}
+
+struct Confinement {
+    allowed: AllowList,
+    trace: DialTrace,
+}
+
+impl Confinement {
+    /// A name is resolved once, so the addresses that were checked are those that are used.
+    async fn connect(
+        &self,
+        host: &str,
+        lookup: impl Future<Output = io::Result<Vec<SocketAddr>>>,
+    ) -> Result<Stream, String> {
+        let progress = &self.trace.0;
+        let fail = |error: DialError| {
+            progress.lock().target_untried = error.is_local;
+            if error.is_local { format!("{}: {LOCAL_FAILURE}", error.text) } else { error.text }
+        };
+        progress.lock().target_untried = true;
+        let started = Instant::now();
+        let mut addresses = lookup.await.map_err(|cause| fail(DialError::lookup(host, &cause)))?;
+        progress.lock().lookup_time += started.elapsed();
+        if let Some(&first) = addresses.first() {
+            addresses.retain(|address| self.allowed.allows(address.ip()));
+            if addresses.is_empty() {
+                return Err(format!("dial tcp {first}: {NOT_ALLOWED}"));
+            }
+        }
+        progress.lock().target_untried = false;
+        connect_any(host, addresses).await.map_err(fail)
+    }
 }
 
 impl Dialer {
@@ -59,50 +84,23 @@ impl Dialer {
         Self {
             tls: TlsSettings::new(agent_tls, environment.authorities.clone()),
             proxies: environment.proxies.clone(),
-            allowed: None,
-            is_obstructed: AtomicBool::new(false),
+            confinement: None,
         }
     }
 
-    /// Connects only to allowed addresses. It shows no client certificate, and uses no proxy, which would resolve names itself.
-    pub fn confined(environment: &Environment, allowed: AllowList) -> Self {
-        Self { proxies: Proxies::default(), allowed: Some(allowed), ..Self::new(environment, None) }
+    /// A dialer for one request, which connects only to allowed addresses. It shows no client certificate, and uses no proxy, which
+    /// would resolve names itself.
+    pub fn confined(environment: &Environment, allowed: AllowList, trace: DialTrace) -> Self {
+        let confinement = Some(Confinement { allowed, trace });
+        Self { proxies: Proxies::default(), confinement, ..Self::new(environment, None) }
     }
 
-    /// Whether the last connection attempt says nothing about its target: it failed on this host, was not allowed, or was
-    /// cancelled while the resolver was silent. Attempts must not overlap.
-    pub fn is_obstructed(&self) -> bool {
-        self.is_obstructed.load(Relaxed)
-    }
-
-    /// Every connection starts here. A name is resolved once, so the addresses that were checked are those that are used.
+    /// Every connection starts here.
     pub(crate) async fn tcp(&self, host: &str, port: u16) -> Result<Stream, String> {
-        self.connect_resolved(host, resolve(host, port)).await
-    }
-
-    async fn connect_resolved(
-        &self,
-        host: &str,
-        lookup: impl Future<Output = Result<Vec<SocketAddr>, DialError>>,
-    ) -> Result<Stream, String> {
-        let fail = |error: DialError| {
-            self.is_obstructed.store(error.is_local, Relaxed);
-            if error.is_local && self.allowed.is_some() {
-                format!("{}: {LOCAL_FAILURE}", error.text)
-            } else {
-                error.text
-            }
-        };
-        self.is_obstructed.store(true, Relaxed);
-        let mut addresses = lookup.await.map_err(fail)?;
-        if let (Some(allowed), Some(&first)) = (&self.allowed, addresses.first()) {
-            addresses.retain(|address| allowed.allows(address.ip()));
-            if addresses.is_empty() {
-                return Err(format!("dial tcp {first}: {NOT_ALLOWED}"));
-            }
+        match &self.confinement {
+            Some(confinement) => confinement.connect(host, resolver::CONFINED.lookup(host, port)).await,
+            None => tcp(host, port).await,
         }
-        self.is_obstructed.store(false, Relaxed);
-        connect_any(host, addresses).await.map_err(fail)
     }
 
     /// Connects directly to `host:port`, with TLS if ALPN `protocols` are given.
@@ -201,7 +199,8 @@ pub fn host_port<'a>(network: &str, target: &'a str) -> Result<(&'a str, u16), S
 /// # Errors
 /// The name does not resolve, or no address accepts the connection.
 pub async fn tcp(host: &str, port: u16) -> Result<Stream, String> {
-    let addresses = resolve(host, port).await.map_err(|error| error.text)?;
+    let addresses =
+        resolver::lookup(host, port).await.map_err(|cause| DialError::lookup(host, &cause).text)?;
     connect_any(host, addresses).await.map_err(|error| error.text)
 }
 
@@ -223,11 +222,6 @@ fn is_local(error: &io::Error) -> bool {
     ["temporary", "try again"].iter().any(|text| message.contains(text))
         || matches!(error.kind(), io::ErrorKind::AddrNotAvailable | io::ErrorKind::OutOfMemory)
         || platform::process::is_out_of_descriptors(error)
-}
-
-async fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>, DialError> {
-    let found = lookup_host((host, port)).await;
-    found.map(Iterator::collect).map_err(|e| DialError::lookup(host, &e))
 }
 
 async fn connect_any(host: &str, addresses: Vec<SocketAddr>) -> Result<Stream, DialError> {
@@ -271,24 +265,46 @@ async fn connect(address: SocketAddr) -> Result<TcpStream, DialError> {
 mod tests {
     use super::*;
 
-    #[tokio::test]
-    async fn only_an_answer_about_the_target_clears_the_obstruction() {
+    const TIMEOUT: Duration = Duration::from_secs(10);
+
+    fn confined_to_loopback() -> Confinement {
         let allowed = AllowList(types::net::Cidr::parse("127.0.0.1/32").into_iter().collect());
-        let dialer = Dialer::confined(&Environment::default(), allowed);
+        Confinement { allowed, trace: DialTrace::default() }
+    }
+
+    #[tokio::test]
+    async fn only_a_response_about_the_target_is_conclusive() {
+        let dialer = confined_to_loopback();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let open = listener.local_addr().unwrap();
-        let failure = |text| Err(DialError::lookup("db", &io::Error::other(text)));
+        let failure = |text| Err(io::Error::other(text));
         for (lookup, expected) in [
-            (failure("Temporary failure in name resolution"), true),
-            (failure("Name or service not known"), false),
-            (Ok(vec![([127, 0, 0, 2], open.port()).into()]), true),
-            (Ok(vec![open]), false),
+            (failure("Temporary failure in name resolution"), false),
+            (failure("Name or service not known"), true),
+            (Ok(vec![([127, 0, 0, 2], open.port()).into()]), false),
+            (Ok(vec![open]), true),
         ] {
-            let error = dialer.connect_resolved("db", async { lookup }).await.err();
-            assert_eq!(dialer.is_obstructed(), expected, "{error:?}");
+            let error = dialer.connect("db", async { lookup }).await.err();
+            assert_eq!(dialer.trace.is_conclusive(Duration::ZERO, TIMEOUT), expected, "{error:?}");
         }
-        let silent = dialer.connect_resolved("db", std::future::pending());
-        assert!(tokio::time::timeout(Duration::ZERO, silent).await.is_err() && dialer.is_obstructed());
+        let silent = dialer.connect("db", std::future::pending());
+        assert!(tokio::time::timeout(Duration::ZERO, silent).await.is_err());
+        assert!(!dialer.trace.is_conclusive(TIMEOUT, TIMEOUT));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_timeout_after_a_slow_lookup_is_inconclusive() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        for (lookup_seconds, total_seconds, expected) in [(1, 10, true), (8, 9, true), (8, 10, false)] {
+            let dialer = confined_to_loopback();
+            let lookup = async {
+                sleep(Duration::from_secs(lookup_seconds)).await;
+                Ok(vec![listener.local_addr()?])
+            };
+            assert_eq!(dialer.connect("db", lookup).await.err(), None);
+            let is_conclusive = dialer.trace.is_conclusive(Duration::from_secs(total_seconds), TIMEOUT);
+            assert_eq!(is_conclusive, expected, "{lookup_seconds} of {total_seconds} s");
+        }
     }
 
     #[test]

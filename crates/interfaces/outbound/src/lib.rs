@@ -13,8 +13,10 @@ mod environment;
 mod hop;
 mod proxy;
 mod request;
+mod resolver;
 mod tail;
 mod tls;
+mod trace;
 pub mod wire;
 
 pub use address::redact_url;
@@ -22,4 +24,6 @@ pub use allow_list::AllowList;
 pub use client::{Client, Response, ResponseTail};
 pub use environment::{Environment, NoCertificate};
 pub use request::{Request, TlsOptions, USER_AGENT};
+pub use resolver::lookup;
 pub use tail::Tail;
+pub use trace::DialTrace;

@@ -3,10 +3,7 @@
 use super::outcome::Outcome;
 use outbound::{dial, wire::io_text};
 use std::{net::SocketAddr, time::Duration};
-use tokio::{
-    net::{UdpSocket, lookup_host},
-    time::timeout,
-};
+use tokio::{net::UdpSocket, time::timeout};
 use types::definition::CheckDefinition;
 
 /// Long enough for the refusal of a closed port to come back; silence afterwards is success.
@@ -22,7 +19,7 @@ pub(super) async fn probe(c: &CheckDefinition, patience: Duration) -> Outcome {
 
 async fn exchange(target: &str, patience: Duration) -> Result<(), String> {
     let (host, port) = dial::host_port("udp", target)?;
-    let found = timeout(patience, lookup_host((host, port)))
+    let found = timeout(patience, outbound::lookup(host, port))
         .await
         .map_err(|_elapsed| format!("dial udp {target}: i/o timeout"))?;
     let mut failure = None;
