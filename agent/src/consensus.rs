@@ -207,11 +207,12 @@ fn admin(e: AdminError) -> RequestError {
         AdminError::Unknown(_) => RequestError::Unknown,
         AdminError::Stopped(_) => RequestError::ShuttingDown,
         AdminError::InProgress => RequestError::Overloaded,
+        // No frozen variant with an unknown outcome keeps its text through a client agent. This one is never retried either.
+        timeout @ AdminError::TransferTimeout => RequestError::Refused(Str::from(timeout.to_string())),
         other @ (AdminError::UnknownServer(_)
         | AdminError::LastVoter
         | AdminError::NoTarget
         | AdminError::OtherLeader(_)
-        | AdminError::TransferTimeout
         | AdminError::NotAdded(_)
         | AdminError::Refused(_)) => RequestError::Refused(Str::from(other.to_string())),
     }

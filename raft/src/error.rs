@@ -134,10 +134,10 @@ pub enum AdminError {
     #[error("cannot find peer")]
     NoTarget,
     /// A leadership transfer ended with a leader other than the named server.
-    #[error("server {0} won the election instead")]
+    #[error("server {0} won the election instead; try the transfer again")]
     OtherLeader(ServerId),
     /// The target of a leadership transfer may still win its election.
-    #[error("leadership transfer timeout: no other server has taken over yet")]
+    #[error("leadership transfer timeout: it may still complete, so check the leader before you try again")]
     TransferTimeout,
     /// Leadership was lost or time ran out on the way: it may have happened.
     #[error("outcome unknown: {0}")]

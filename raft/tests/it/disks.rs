@@ -176,6 +176,26 @@ async fn a_transfer_outlasts_a_slow_sync_of_its_target() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_transfer_to_a_hung_disk_times_out() {
+    let (servers, files) = cluster(&Net::default(), 2).await;
+    let from = leader(&servers).unwrap();
+    files[1 - from].change(|disk| disk.latency = HUNG);
+    assert_eq!(servers[from].transfer_leader(None).await, Err(raft::AdminError::TransferTimeout));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transfer_fails_if_another_server_wins() {
+    let net = Net::default();
+    let (mut servers, _files) = cluster(&net, 3).await;
+    let from = servers.remove(leader(&servers).unwrap());
+    let [unreachable, winner] = [servers[0].id(), servers[1].id()];
+    net.unplug(unreachable);
+    from.propose(set("the winner has the whole log")).await.unwrap();
+    let outcomes = tokio::join!(from.transfer_leader(Some(unreachable)), from.transfer_leader(Some(winner)));
+    assert_eq!(outcomes, (Err(raft::AdminError::OtherLeader(winner)), Ok(())));
+}
+
+#[tokio::test(start_paused = true)]
 async fn two_of_three_servers_elect_a_leader_with_syncs_of_two_seconds() {
     let net = Net::default();
     let (mut servers, files) = cluster(&net, 3).await;
