@@ -1,7 +1,7 @@
 //! Requests that others may not understand yet, and answers of servers that do not understand the state any more.
 
 use super::{ServerSide, Service, routing::unexpected};
-use crate::{envelope::Envelope, message::Response};
+use crate::{envelope::Envelope, facts::is_checker_report, message::Response};
 use tokio::time::Instant;
 use types::{
     RequestError, SecretToken, Str,
@@ -21,7 +21,7 @@ impl Service {
         let needs = command.facts().format;
         // A checker's heartbeat must not wait for an older server that joins. The leader decides, and no older one can decode it.
         if self.is_own(datacenter.as_deref())
-            && !matches!(command, Command::External(_))
+            && !is_checker_report(&command)
             && let Some(why) = self.server_tasks.get().and_then(|tasks| tasks.format_refusal(needs))
         {
             return Err(RequestError::Refused(why));
