@@ -10,7 +10,7 @@ use crate::{
 use catalog::{Store, topics_of};
 use runtime::BoxFuture;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout_at};
 use types::{
     RequestError,
     changes::ChangesQuery,
@@ -19,6 +19,8 @@ use types::{
 
 /// How long a stale change query waits for this server to reach an index that another one reported.
 const LAG_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often it then asks a leader that has not changed. Thousands of queries may wait on a server that is cut off.
+const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
 
 impl ports::Reader for Service {
     fn query(
@@ -234,16 +236,28 @@ impl Service {
             store.index().saturating_add(query.since.saturating_sub(store.row_index()))
         };
         let give_up = async {
-            tokio::time::sleep(LAG_TIMEOUT).await;
+            sleep(LAG_TIMEOUT).await;
             // An older listing would bring back failed instances. It is sent only if a leader confirms it, or the wait ends.
             if query.relist {
-                let _ = self.catch_up(server, until).await;
+                let _ = timeout_at(until, self.await_confirmation(server, until)).await;
             }
         };
         tokio::select! {
             biased;
             _ = server.hub.wait_applied(entry) => {}
             () = give_up => {}
+        }
+    }
+
+    /// Waits until a leader confirms this server's state, or the server shuts down.
+    async fn await_confirmation(&self, server: &ServerSide, until: Instant) {
+        let mut leadership = server.consensus.leadership_changes();
+        while self.reach_read_point(server, until).await.is_err_and(|error| error.is_transient()) {
+            tokio::select! {
+                biased;
+                Ok(()) = leadership.changed() => {}
+                () = sleep(CONFIRM_INTERVAL) => {}
+            }
         }
     }
 

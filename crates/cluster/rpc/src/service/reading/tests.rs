@@ -165,3 +165,25 @@ async fn list_again(leader: Option<usize>, lag: Duration) {
     let (response, ()) = tokio::join!(follower.query(query, stale), catch_up);
     assert_eq!(response.unwrap().meta.index, since);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_change_query_ahead_of_the_log_sleeps_until_there_is_a_leader() {
+    const OUTAGE: Duration = Duration::from_secs(62);
+    let world = World::start().await;
+    world.elect("dc1", None);
+    let listing = Query::KvList { tenancy: Tenancy::default(), prefix: "k".into() };
+    let query = Query::Changes(Box::new(ChangesQuery { since: 1000, ..ChangesQuery::new(listing) }));
+    let stale = QueryOptions { consistency: Consistency::Stale, min_index: 1000, ..QueryOptions::default() };
+    let mut response = world.dc1(1).service.query(query, stale);
+    let mut wakeups = 0;
+    let counted = std::future::poll_fn(|context| {
+        wakeups += 1;
+        response.as_mut().poll(context)
+    });
+    assert!(tokio::time::timeout(OUTAGE, counted).await.is_err());
+    assert!(wakeups < OUTAGE.as_secs(), "{wakeups}");
+
+    world.elect("dc1", Some(0));
+    let listed = tokio::time::timeout(Duration::from_secs(1), response).await.unwrap().unwrap();
+    assert!(listed.meta.index < 1000);
+}
