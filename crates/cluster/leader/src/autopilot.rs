@@ -174,7 +174,10 @@ pub fn plan_membership(view: &MembershipView<'_>, stability: &mut Stability, now
             actions.push(Action::AddLearner(id, seen.addr));
         }
     }
-    let votes = votes(view, &gossip, stability, now_ms).plan;
+    let Votes { plan: votes, held_back, .. } = votes(view, &gossip, stability, now_ms);
+    for id in held_back {
+        stability.mark_held_back(id);
+    }
     actions.extend(votes.promote.iter().map(|id| Action::Promote(*id)));
     let last = removal(view, &gossip, stability, now_ms).or_else(|| {
         // Not in one pass with a new vote: what it replaces goes once it is there.
@@ -187,6 +190,8 @@ pub fn plan_membership(view: &MembershipView<'_>, stability: &mut Stability, now
 /// Who should vote, and how far an upgrade is.
 pub(crate) struct Votes {
     plan: zones::Plan,
+    /// Stable nonvoters that the plan does not promote, although every voter is alive.
+    held_back: Vec<ServerId>,
     pub status: UpgradeStatus,
     pub target: Version,
 }
@@ -238,11 +243,17 @@ pub(crate) fn votes(
         let configured = view.bootstrap_expect.max(view.config.min_quorum) as usize;
         // While one of three servers is away for its upgrade, the other two are not a server and its replacement.
         let observed = if gossip.len() >= upgrade::TOLERANT { upgrade::TOLERANT } else { 0 };
-        let has_vacancy = gossip.values().any(|seen| seen.status == MemberStatus::Left);
+        let has_vacancy = gossip.values().any(|seen| !is_alive(seen.status));
         upgrade::plan(&candidates, view.own_id, configured.max(observed), has_vacancy)
     };
     plan.surplus.splice(0..0, replicas);
-    Votes { plan, status, target: upgrade::target(&candidates) }
+    let are_voters_alive = candidates.iter().all(|c| c.alive || !c.voter);
+    let held_back = candidates
+        .iter()
+        .filter(|c| are_voters_alive && c.ready && !plan.promote.contains(&c.id))
+        .map(|c| c.id)
+        .collect();
+    Votes { plan, held_back, status, target: upgrade::target(&candidates) }
 }
 
 /// The first vote to take away, if enough living voters remain without it.

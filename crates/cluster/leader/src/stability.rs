@@ -3,7 +3,7 @@
 use crate::{
     autopilot::{MembershipView, Seen},
     membership::ServerId,
-    upgrade::Version,
+    upgrade::{TOLERANT, Version},
 };
 use parking_lot::Mutex;
 use std::{
@@ -32,8 +32,8 @@ pub struct Stability {
     removed_at: BTreeMap<ServerId, u64>,
     /// The version of each server when it was last seen without a vote.
     nonvoter_versions: BTreeMap<ServerId, Version>,
-    /// For each server without a vote, whether it lost that by leaving. If it rejoins, it replaces nobody.
-    left_as_voter: BTreeMap<ServerId, bool>,
+    /// For each server without a vote, whether it only fills a vacancy among the voters, usually its own. Then it replaces nobody.
+    fills_vacancy: BTreeMap<ServerId, bool>,
 }
 
 /// Whether a server of the configuration is alive and keeps up with the log.
@@ -80,23 +80,35 @@ impl Stability {
     }
 
     fn observe_nonvoters(&mut self, view: &MembershipView<'_>, gossip: &BTreeMap<ServerId, Seen>) {
-        self.left_as_voter.retain(|id, _| gossip.contains_key(id));
+        self.fills_vacancy.retain(|id, _| gossip.contains_key(id));
+        let voters: BTreeSet<_> = view.servers.iter().filter(|s| s.voter).map(|s| s.id).collect();
+        let waiting = gossip.iter().filter(|(id, seen)| {
+            seen.status == MemberStatus::Alive && !seen.read_replica && !voters.contains(id)
+        });
+        let lacks_one_voter =
+            voters.len() > TOLERANT && voters.len().is_multiple_of(2) && waiting.count() == 1;
         for (&id, seen) in gossip {
-            match view.servers.iter().find(|server| server.id == id) {
+            match (seen.status, view.servers.iter().find(|server| server.id == id)) {
                 // A new leader does not know its role, and assumes the one that demotes nobody.
-                _ if seen.status == MemberStatus::Left => {
-                    self.left_as_voter.entry(id).or_insert(true);
+                (MemberStatus::Left, _) | (MemberStatus::Failed, None) => {
+                    self.fills_vacancy.entry(id).or_insert(true);
                 }
-                Some(server) if server.voter => {
-                    self.left_as_voter.remove(&id);
+                (_, Some(server)) if server.voter => {
+                    self.fills_vacancy.remove(&id);
                 }
-                Some(_) if self.left_as_voter.get(&id) != Some(&true) => {
-                    self.left_as_voter.insert(id, false);
-                    self.nonvoter_versions.insert(id, seen.version);
+                (_, Some(_)) => {
+                    if !*self.fills_vacancy.entry(id).or_insert(lacks_one_voter) {
+                        self.nonvoter_versions.insert(id, seen.version);
+                    }
                 }
-                _ => {}
+                (_, None) => {}
             }
         }
+    }
+
+    /// Notes a stable server for which there is no vacancy, whatever its earlier role.
+    pub(crate) fn mark_held_back(&mut self, id: ServerId) {
+        self.fills_vacancy.insert(id, false);
     }
 
     pub(crate) fn was_nonvoter(&self, id: ServerId, version: Version) -> bool {

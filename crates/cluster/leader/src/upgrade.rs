@@ -58,7 +58,7 @@ fn votes_of<'a>(servers: impl Iterator<Item = &'a Candidate>) -> usize {
     servers.map(|c| c.zone.as_ref().ok_or(c.id)).collect::<BTreeSet<_>>().len()
 }
 
-/// Who should vote. `size` is the number of voters that the settings ask for at least. With `has_vacancy`, a server has left and may rejoin.
+/// Who should vote. `size` is the number of voters that the settings ask for at least. With `has_vacancy`, a server is down and may rejoin.
 pub(crate) fn plan(
     candidates: &[Candidate],
     leader: ServerId,
@@ -76,9 +76,10 @@ pub(crate) fn plan(
     // Demoted servers count, so that the requirement does not fall during the upgrade.
     let replaced = votes_of(old.iter());
     // Three of five servers that are upgraded in place must not demote the others. A new leader has not seen any promotion, so it
-    // recognizes a replacement by its two equal sets.
-    let has_equal_sets = votes_of(new.iter()) == replaced && !(has_vacancy && new.iter().all(|c| c.voter));
-    let is_in_place = old.iter().all(|c| c.voter) && !new.iter().any(|c| c.was_nonvoter) && !has_equal_sets;
+    // recognizes a replacement by the even total of two odd sets.
+    let has_two_sets =
+        (votes_of(new.iter()) + replaced).is_multiple_of(2) && !(has_vacancy && new.iter().all(|c| c.voter));
+    let is_in_place = old.iter().all(|c| c.voter) && !new.iter().any(|c| c.was_nonvoter) && !has_two_sets;
     if available < replaced.max(size) || (available < TOLERANT && available != replaced) || is_in_place {
         return (UpgradeStatus::AwaitNewVoters, hold_back(candidates, leader, size));
     }

@@ -22,11 +22,13 @@ fn settled(w: &mut World, from_minute: u64) -> BTreeSet<u8> {
 
 #[test]
 fn only_a_complete_set_takes_the_votes() {
-    let cases: [(&str, &[&str], u8, &[u8]); 10] = [
+    let cases: [(&str, &[&str], u8, &[u8]); 12] = [
         (".....", &["1", "1", "1", "2", "2"], 3, &[1, 2, 3]),
         ("......", &["1.9", "1.9", "1.9", "1.10", "v1.10.0", "1.10"], 3, &[4, 5, 6]),
         ("......", &["", "", "latest", "1", "1", "1"], 3, &[4, 5, 6]),
         ("..", &["1", "2"], 1, &[2]),
+        ("....", &["1", "2", "2", "2"], 1, &[2, 3, 4]),
+        ("......", &["1", "2", "2", "2", "2", "2"], 1, &[2, 3, 4, 5, 6]),
         (".....", &["1", "1", "2", "2", "2"], 2, &[3, 4, 5]),
         // An upgrade in place, and one in which a server has left and returned.
         ("...", &["1", "2", "2"], 3, &[1, 2, 3]),
@@ -107,30 +109,51 @@ fn no_stage_of_an_upgrade_in_place_demotes_a_server() {
 #[test]
 fn servers_that_leave_and_rejoin_demote_no_other() {
     for size in [3, 5, 7] {
-        // The leader changes while this server is away.
-        for successor_at in 1..=size {
-            let mut w = mixed(&"......."[..size.into()], &vec!["1"; size.into()], size);
-            for n in 2..=size {
-                let minute = u64::from(n) * 10;
-                w.set(n, Left);
-                if n == successor_at {
-                    w.stability = Stability::default();
-                }
-                let others = (1..=size).filter(|other| *other != n).collect();
-                assert_eq!(settled(&mut w, minute), others, "{n} of {size} has left");
-                w.set(n, Alive);
-                w.metadata.entry(format!("n{n}").into()).or_default().insert("build".into(), "2".into());
-                assert_eq!(settled(&mut w, minute + 5), (1..=size).collect(), "{n} of {size} is back");
-            }
+        for election_at in 0..=size * 3 + 2 {
+            upgrade_one_by_one(size, Left, election_at);
+            upgrade_one_by_one(size, Failed, election_at);
         }
     }
 }
 
+/// Each follower goes away, returns and waits for its vote, while the last one fails briefly. The leader changes in step `election_at`.
+fn upgrade_one_by_one(size: u8, while_away: MemberStatus, election_at: u8) {
+    let mut w = mixed(&"......."[..size.into()], &vec!["1"; size.into()], size);
+    let step = |w: &mut World, number| {
+        if number == election_at {
+            w.stability = Stability::default();
+        }
+    };
+    for n in 2..=size {
+        let case = format!("{n} of {size}, {while_away:?}, election at {election_at}");
+        let minute = u64::from(n) * 10;
+        w.set(n, while_away);
+        step(&mut w, n * 3);
+        assert_eq!(settled(&mut w, minute), (1..=size).filter(|other| *other != n).collect(), "{case}");
+        w.set(n, Alive);
+        w.metadata.entry(format!("n{n}").into()).or_default().insert("build".into(), "2".into());
+        step(&mut w, n * 3 + 1);
+        w.settle((minute + 4) * 60_000);
+        step(&mut w, n * 3 + 2);
+        if n < size {
+            w.set(size, Failed);
+            w.settle((minute + 4) * 60_000 + 30_000);
+            w.set(size, Alive);
+        }
+        assert_eq!(settled(&mut w, minute + 5), (1..=size).collect(), "{case}");
+    }
+}
+
 #[test]
-fn new_servers_may_leave_and_rejoin_before_they_vote() {
-    let mut w = mixed("........", &["1", "1", "1", "2", "2", "2", "2", "2"], 3);
-    (4..=8).for_each(|n| w.set(n, Left));
-    assert_eq!(settled(&mut w, 1), [1, 2, 3].into());
-    (4..=8).for_each(|n| w.set(n, Alive));
-    assert_eq!(settled(&mut w, 10), (4..=8).collect());
+fn new_servers_may_leave_and_rejoin() {
+    for has_election in [false, true] {
+        let mut w = mixed("........", &["1", "1", "1", "2", "2", "2", "2", "2"], 3);
+        (4..=8).for_each(|n| w.set(n, Left));
+        if has_election {
+            w.stability = Stability::default();
+        }
+        assert_eq!(settled(&mut w, 1), [1, 2, 3].into());
+        (4..=8).for_each(|n| w.set(n, Alive));
+        assert_eq!(settled(&mut w, 10), (4..=8).collect(), "election: {has_election}");
+    }
 }
