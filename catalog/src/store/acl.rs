@@ -15,7 +15,7 @@ use crate::{
 use digests::Digests;
 use imbl::OrdMap;
 use lookup::Lookup;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use types::{
     SecretToken, Str, Tenancy,
     acl::{
@@ -112,7 +112,14 @@ impl AclTable {
         }
     }
     pub fn policy(&self, id: &str) -> Option<Arc<AclPolicy>> {
-        self.policies.get(id).cloned().or_else(|| builtin::policy(id).map(Arc::new))
+        static BUILTIN: LazyLock<Vec<Arc<AclPolicy>>> = LazyLock::new(|| {
+            [GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY]
+                .into_iter()
+                .filter_map(builtin::policy)
+                .map(Arc::new)
+                .collect()
+        });
+        self.policies.get(id).or_else(|| BUILTIN.iter().find(|policy| policy.id == id)).cloned()
     }
     /// The policy with exactly this name.
     pub fn policy_named(&self, tenancy: &Tenancy, name: &str) -> Option<Arc<AclPolicy>> {
@@ -126,7 +133,7 @@ impl AclTable {
     ) -> impl Iterator<Item = Arc<AclPolicy>> {
         let stored = self.policy_names.holders(&(tenancy.clone(), fold(name))).map(Str::as_str);
         let found = stored.chain([GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY]).filter_map(|id| self.policy(id));
-        found.filter(move |p| p.tenancy == *tenancy && fold(&p.name) == fold(name))
+        found.filter(move |p| p.tenancy == *tenancy && (p.name == name || fold(&p.name) == fold(name)))
     }
     pub fn policies(&self, tenancy: &Tenancy) -> Vec<Arc<AclPolicy>> {
         let missing =

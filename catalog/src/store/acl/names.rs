@@ -77,10 +77,11 @@ impl AclTable {
     /// Whether sorting by ID would change the order of links that a user gave.
     pub fn has_unsorted_links(&self, command: &AclCommand) -> bool {
         let is_unsorted = |links: &[AclLink], id_of: &dyn Fn(&str) -> Option<Str>| {
-            !links
-                .iter()
-                .map(|link| if link.id.is_empty() { id_of(&link.name) } else { Some(link.id.clone()) })
-                .is_sorted()
+            links.len() > 1
+                && !links
+                    .iter()
+                    .map(|link| if link.id.is_empty() { id_of(&link.name) } else { Some(link.id.clone()) })
+                    .is_sorted()
         };
         let policies = |tenancy: &Tenancy, links: &[AclLink]| {
             is_unsorted(links, &|name| Some(self.policy_named(tenancy, name)?.id.clone()))
