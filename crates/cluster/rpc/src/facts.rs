@@ -199,9 +199,14 @@ impl Body {
             },
             Self::ReadPoint | Self::PromiseBootstrap { .. } => of(Sender::Server, This, Needs::Open),
             Self::Status | Self::Datacenters => of(Sender::Agent, Any, Needs::Open),
-            Self::RemoveServer { .. } | Self::TransferLeader { .. } => {
+            Self::RemoveServer { .. } => {
                 once(of(Sender::Agent, Leader, Needs::One(Resource::Operator, Level::Write)))
             }
+            Self::TransferLeader { .. } => Facts {
+                // Its elections may outlast the hold time.
+                wait: Wait::Commit,
+                ..once(of(Sender::Agent, Leader, Needs::One(Resource::Operator, Level::Write)))
+            },
             Self::RaftConfiguration | Self::Federation | Self::Autopilot => {
                 of(Sender::Agent, Leader, Needs::One(Resource::Operator, Level::Read))
             }

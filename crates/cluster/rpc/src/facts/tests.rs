@@ -215,7 +215,7 @@ ReadPoint                 Server     This     again  Hold    -      Open
 Status                    Agent      Any      again  Hold    -      Open
 Datacenters               Agent      Any      again  Hold    -      Open
 RemoveServer              Agent      Leader   once   Hold    -      operator:write
-TransferLeader            Agent      Leader   once   Hold    -      operator:write
+TransferLeader            Agent      Leader   once   Commit  -      operator:write
 RaftConfiguration         Agent      Leader   again  Hold    -      operator:read
 Federation                Agent      Leader   again  Hold    -      operator:read
 PromiseBootstrap          Server     This     again  Hold    -      Open
