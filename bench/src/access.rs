@@ -3,10 +3,11 @@
 use crate::{
     cluster::{Agent, Plan},
     counts, cpu, dns,
-    figure::{Figure, less, more},
+    figure::{Figure, less, median, more},
     http, load,
     options::Options,
-    targets::{registration, timed},
+    targets::{leader_with, registration, timed},
+    turns,
 };
 use anyhow::{Result, ensure};
 use serde_json::json;
@@ -19,6 +20,7 @@ use std::{
 pub const ROOT: &str = "e0000000-0000-4000-8000-00000000000e";
 /// Clients, each with a token and an identity of its own.
 const CLIENTS: u64 = 1000;
+const REVOCATIONS: usize = 201;
 const LIMIT: Duration = Duration::from_secs(300);
 const READER: &str = r#"key_prefix "bench/" { policy = "read" } service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }"#;
 
@@ -69,14 +71,13 @@ pub fn servers(program: &Path, n: u8, on: bool) -> Result<Vec<Agent>> {
 }
 
 /// Creates the tokens of the first `many` clients.
-pub fn give_tokens(agent: &Agent, many: u64) -> Result<()> {
+pub fn give_tokens(agent: &Agent, many: u64) -> Result<load::Measured> {
     load::run(agent.http, 64, LIMIT, many, |i| {
         let body = json!({
             "SecretID": secret(i), "Policies": [{"Name": "reader"}], "ServiceIdentities": [{"ServiceName": format!("client-{i}")}],
         });
         with("PUT", "/v1/acl/token", body.to_string().as_bytes(), ROOT)
-    })?;
-    Ok(())
+    })
 }
 
 /// What the load asks for.
@@ -149,9 +150,7 @@ pub fn tokens(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
     const MANY: u64 = 100_000;
     let agent = servers(program, 1, true)?.remove(0);
     let before = cpu::rss_mib(agent.pid())?;
-    let begin = Instant::now();
-    give_tokens(&agent, MANY)?;
-    let rate = MANY as f64 / begin.elapsed().as_secs_f64();
+    let rate = turns::timed(vec![agent.pid()], || give_tokens(&agent, MANY))?.rate;
     let grown = cpu::rss_mib(agent.pid())? - before;
     Ok(vec![less("KiB per token", grown * 1024.0 / MANY as f64), more("tokens made per s", rate)])
 }
@@ -165,16 +164,22 @@ pub fn change(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
         http::once(agent.http, "GET", &format!("/v1/kv/bench/x?stale&token={}", secret(0)), b"")
             .map(|(status, _)| status)
     };
-    let end = Instant::now() + Duration::from_secs(60);
-    while !agents.iter().all(|agent| matches!(ask(agent), Ok(200))) {
-        ensure!(Instant::now() < end, "the token does not work everywhere");
-    }
     let policy = http::json(agents[0].http, &format!("/v1/acl/policy/name/reader?token={ROOT}"))?;
     let id = policy["ID"].as_str().unwrap_or_default();
-    manage(&agents[0], &format!("/v1/acl/policy/{id}"), &json!({"ID": id, "Name": "reader", "Rules": ""}))?;
-    let begin = Instant::now();
-    while agents.iter().any(|agent| !matches!(ask(agent), Ok(403))) {
-        ensure!(Instant::now() < end, "the old rules hold on");
-    }
-    Ok(vec![less("ms", begin.elapsed().as_secs_f64() * 1e3)])
+    let leader = &agents[leader_with(&agents, ROOT)?];
+    let apply = |rules: &str, expected: u16| {
+        manage(
+            leader,
+            &format!("/v1/acl/policy/{id}"),
+            &json!({"ID": id, "Name": "reader", "Rules": rules}),
+        )?;
+        let begin = Instant::now();
+        while agents.iter().any(|agent| ask(agent).ok() != Some(expected)) {
+            ensure!(begin.elapsed() < LIMIT, "a server does not respond with {expected}");
+        }
+        Ok(begin.elapsed().as_secs_f64() * 1e3)
+    };
+    let revoke = |_| Ok(timed(&agents, || apply(READER, 200).and_then(|_| apply("", 403)))?.0);
+    let times: Vec<f64> = (0..REVOCATIONS).map(revoke).collect::<Result<_>>()?;
+    Ok(vec![less("ms", median(times.iter().copied()))])
 }

@@ -1,6 +1,7 @@
 //! Pinning, and CPU time and memory of processes from `/proc`.
 
 use anyhow::{Context, Result, ensure};
+use rustix::process::{Pid, Signal};
 use std::{collections::HashMap, ffi::OsString, fs, process::Command, time::Duration};
 
 /// Pins this process to one core.
@@ -10,16 +11,26 @@ pub fn pin_self(core: usize) -> Result<()> {
     rustix::thread::sched_setaffinity(None, &set).context("cannot pin the load generator")
 }
 
-/// Moves every thread of a process to one core. Threads may end meanwhile, so errors are ignored.
-pub fn migrate(pid: u32, core: usize) {
+/// Moves every thread of a process to one core.
+pub fn migrate(pid: u32, core: usize) -> Result<()> {
     let mut set = rustix::thread::CpuSet::new();
     set.set(core);
-    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-    for id in
-        threads.filter_map(|thread| rustix::thread::Pid::from_raw(thread.file_name().to_str()?.parse().ok()?))
-    {
-        let _ = rustix::thread::sched_setaffinity(Some(id), &set);
+    for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
+        let id = Pid::from_raw(thread?.file_name().to_string_lossy().parse()?).context("thread ID")?;
+        match rustix::thread::sched_setaffinity(Some(id), &set) {
+            // The thread may have ended.
+            Ok(()) | Err(rustix::io::Errno::SRCH) => {}
+            Err(error) => {
+                return Err(error).with_context(|| format!("cannot move process {pid} to core {core}"));
+            }
+        }
     }
+    Ok(())
+}
+
+/// Sends a signal to a process.
+pub fn signal(pid: u32, signal: Signal) -> Result<()> {
+    Ok(rustix::process::kill_process(Pid::from_raw(pid.try_into()?).context("process ID")?, signal)?)
 }
 
 /// A command whose process will be pinned to one core (through `taskset`).

@@ -67,7 +67,7 @@ pub fn run(to: SocketAddr, name: &str, qtype: u16, rcode: u8, length: Duration) 
             busy_until = now;
         } else if sent.iter().flatten().all(|at| now - *at > PATIENCE) {
             // The server was idle while this waited for lost questions.
-            clock.pass_at(busy_until);
+            clock.pass_at(busy_until)?;
             // Late answers would add to the outstanding questions.
             for s in &sockets {
                 while s.recv(&mut buf).is_ok() {}

@@ -6,16 +6,12 @@ use crate::{
     figure::{Figure, less},
     http,
     options::Options,
+    turns,
 };
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 use rand::{RngCore, SeedableRng, rngs::SmallRng};
 use rmp::encode;
-use std::{
-    fs::File,
-    io::{self, BufWriter, Seek},
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::{io, path::Path, sync::LazyLock, time::Duration};
 
 const STATE_BYTES: u64 = 1_000_000_000;
 const VALUE_BYTES: usize = 1024;
@@ -44,7 +40,7 @@ fn record(out: &mut Vec<u8>, n: u64, value: &[u8]) -> Result<()> {
 }
 
 /// An archive and its number of keys. Values are random hexadecimal digits, so it compresses to about half.
-fn generate() -> Result<(File, u64)> {
+fn generate() -> Result<(Vec<u8>, u64)> {
     let (mut encoded, mut value) = (Vec::new(), [0; VALUE_BYTES]);
     record(&mut encoded, 0, &value)?;
     let keys = STATE_BYTES / encoded.len() as u64;
@@ -54,7 +50,7 @@ fn generate() -> Result<(File, u64)> {
     encode::write_str(&mut header, "LastIndex")?;
     encode::write_uint(&mut header, keys)?;
     let meta = archive::Meta::new(keys, 1, header.len() as u64 + keys * encoded.len() as u64, 0);
-    let mut archive = archive::SnapshotWriter::begin(BufWriter::new(crate::disk::memory_file()?), &meta, 0)?;
+    let mut archive = archive::SnapshotWriter::begin(Vec::new(), &meta, 0)?;
     archive.put(&header)?;
     let mut rng = SmallRng::seed_from_u64(1);
     for n in 0..keys {
@@ -63,19 +59,25 @@ fn generate() -> Result<(File, u64)> {
         record(&mut encoded, n, &value)?;
         archive.put(&encoded)?;
     }
-    Ok((archive.finish()?.into_inner()?, keys))
+    Ok((archive.finish()?, keys))
 }
 
 /// The duration and peak memory of the restore.
 pub fn restore(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
-    let (mut archive, keys) = generate()?;
-    let bytes = archive.stream_position()?;
-    archive.rewind()?;
+    static ARCHIVE: LazyLock<Result<(Vec<u8>, u64)>> = LazyLock::new(generate);
+    let (archive, keys) = ARCHIVE.as_ref().map_err(|error| anyhow!("{error:#}"))?;
     let agent = Agent::spawn(program, &Plan::default())?;
     agent.ready(Duration::from_secs(60))?;
-    let begin = Instant::now();
-    http::stream(agent.http, "PUT", "/v1/snapshot", Some((&mut archive, bytes)), &mut io::sink())?;
-    let (took, peak) = (begin.elapsed(), cpu::peak_mib(agent.pid())?);
+    let (_, took) = turns::timed_call(agent.pid(), || {
+        http::stream(
+            agent.http,
+            "PUT",
+            "/v1/snapshot",
+            Some((&mut &archive[..], archive.len() as u64)),
+            &mut io::sink(),
+        )
+    })?;
+    let peak = cpu::peak_mib(agent.pid())?;
     let (status, value) = http::once(agent.http, "GET", &format!("/v1/kv/{}?raw", key(keys - 1)), b"")?;
     ensure!(status == 200 && value.len() == VALUE_BYTES, "the last key is missing after the restore");
     Ok(vec![

@@ -16,6 +16,8 @@ use std::{
 /// What a run measured.
 #[derive(Clone, Debug, Default)]
 pub struct Measured {
+    /// The duration of the load.
+    pub took: Duration,
     /// Answers a second.
     pub rate: f64,
     /// Median latency, microseconds.
@@ -59,6 +61,7 @@ pub fn measured(mut latencies_us: Vec<u32>, bytes: u64, took: Duration) -> Measu
     latencies_us.sort_unstable();
     let at = |q: f64| latencies_us.get(((latencies_us.len() as f64) * q) as usize).copied().unwrap_or(0);
     Measured {
+        took,
         rate: latencies_us.len() as f64 / took.as_secs_f64(),
         p50_us: f64::from(at(0.5)),
         p99_us: f64::from(at(0.99)),
@@ -150,7 +153,7 @@ fn drive(
     while clock.elapsed() < shape.length && done < shape.total && go_on() {
         let is_draining = clock.is_turn_over();
         if is_draining && done == number {
-            clock.pass();
+            clock.pass()?;
             continue;
         }
         let allowed =

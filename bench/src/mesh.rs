@@ -22,7 +22,7 @@ use std::{
         Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 use tokio::{net::TcpStream, sync::Semaphore, task::JoinSet};
 
@@ -205,15 +205,15 @@ pub fn put(agent: &Agent, path: &str, body: &Value) -> Result<()> {
 
 /// Waits until a count is there; answers how long that took, milliseconds.
 fn until(what: &str, count: &AtomicUsize, wanted: usize, failures: &mut JoinSet<Result<()>>) -> Result<f64> {
-    let begun = Instant::now();
+    let mut clock = turns::Clock::start();
     while count.load(Relaxed) < wanted {
         if let Some(ended) = failures.try_join_next() {
             ended??;
         }
-        ensure!(begun.elapsed() < LIMIT, "{what}: {} of {wanted}", count.load(Relaxed));
-        std::thread::sleep(Duration::from_millis(1));
+        ensure!(clock.elapsed() < LIMIT, "{what}: {} of {wanted}", count.load(Relaxed));
+        clock.idle()?;
     }
-    Ok(begun.elapsed().as_secs_f64() * 1e3)
+    Ok(clock.elapsed().as_secs_f64() * 1e3)
 }
 
 /// Connects the sidecar of `svc-0`, then makes each change and waits until the sidecar has received new routes.
@@ -236,13 +236,18 @@ pub fn many_streams(program: &Path, options: &Options) -> Result<Vec<Figure>> {
     if program != options.ours {
         return Ok(Vec::new());
     }
-    let connect = json!({ "enabled": true, "ca_config": { "csr_max_per_second": 0 } });
-    turns::exclusive(|| measure(program, 10_000, CONNECTING_MAX, &connect))
+    turns::exclusive(|| measure(program, 10_000, CONNECTING_MAX, &without_rate_limit()))
+}
+
+fn without_rate_limit() -> Value {
+    json!({ "enabled": true, "ca_config": { "csr_max_per_second": 0 } })
 }
 
 /// `n` proxies of as many services, all of which call the same one.
-pub fn streams(program: &Path, n: usize) -> Result<Vec<Figure>> {
-    measure(program, n, n, &json!({ "enabled": true }))
+pub fn streams(program: &Path, options: &Options, n: usize) -> Result<Vec<Figure>> {
+    // The CA's rate limit would refill during the other build's turns.
+    let connect = if options.is_interleaved() { without_rate_limit() } else { json!({ "enabled": true }) };
+    measure(program, n, n, &connect)
 }
 
 /// `connect` is that section of the agent's configuration.
@@ -281,10 +286,12 @@ fn measure(program: &Path, n: usize, connecting_max: usize, connect: &Value) -> 
     let (before, busy) = (cpu::rss_mib(agent.pid())?, cpu::cpu_time(agent.pid())?);
     let _inside = runtime.enter();
     let mut proxies = JoinSet::new();
-    for i in 0..n {
-        proxies.spawn(proxy(agent.grpc, i, heard.clone(), connecting.clone()));
-    }
-    let all = until("proxies with a configuration", &heard.ready, n, &mut proxies)?;
+    let all = turns::timed(vec![agent.pid()], || {
+        for i in 0..n {
+            proxies.spawn(proxy(agent.grpc, i, heard.clone(), connecting.clone()));
+        }
+        until("proxies with a configuration", &heard.ready, n, &mut proxies)
+    })?;
     settle_below(&agent, REST)?;
     let start = cpu::cpu_time(agent.pid())? - busy;
     let connected = cpu::rss_mib(agent.pid())?;

@@ -24,6 +24,13 @@ pub struct Options {
     pub rounds: usize,
 }
 
+impl Options {
+    /// Whether two builds take turns. That lowers their rates, which would distort the ratios to programs that run alone.
+    pub fn is_interleaved(&self) -> bool {
+        self.baseline.is_some() && self.consul.is_none() && self.etcd.is_none()
+    }
+}
+
 /// Parses the value of a numeric flag.
 pub fn positive<T>(flag: &str, value: &str) -> Result<T>
 where

@@ -4,7 +4,7 @@ use crate::{
     cluster::{Agent, Plan, ports},
     cpu,
     figure::{Figure, less},
-    http, load,
+    http, load, turns,
 };
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
@@ -93,13 +93,16 @@ pub fn sync(program: &Path, services: u64) -> Result<Vec<Figure>> {
     let mut latencies = Vec::new();
     for port in 9000..9000 + CHANGES {
         let index = http::index(importer.http, path)?;
-        let begin = Instant::now();
-        send(&exporter, "PUT", "/v1/catalog/register", &instance(0, services, port))?;
-        let changed = format!("{path}&index={index}&wait=8s");
-        wait(begin, || Ok(http::json(importer.http, &changed)?[0]["Service"]["Port"] == port))?;
-        latencies.push(begin.elapsed().as_secs_f64() * 1e3);
-        // Changes are apart, so that neither side's batching or rate limit is measured.
-        std::thread::sleep(Duration::from_millis(250));
+        // The servers keep their cores, and are idle during the other build's change.
+        latencies.push(turns::timed(Vec::new(), || {
+            // Changes are apart, so that neither side's batching or rate limit is measured.
+            std::thread::sleep(Duration::from_millis(250));
+            let begin = Instant::now();
+            send(&exporter, "PUT", "/v1/catalog/register", &instance(0, services, port))?;
+            let changed = format!("{path}&index={index}&wait=8s");
+            wait(begin, || Ok(http::json(importer.http, &changed)?[0]["Service"]["Port"] == port))?;
+            Ok(begin.elapsed().as_secs_f64() * 1e3)
+        })?);
     }
     latencies.sort_by(f64::total_cmp);
     Ok(vec![

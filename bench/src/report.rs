@@ -108,15 +108,14 @@ pub fn run(target: &Target, options: &Options) -> Result<()> {
                 (Program::Praetor, Some(program), ..) => {
                     let mut builds = [(&mut ours, &options.ours), (&mut baseline, program)];
                     builds.rotate_left(round % 2);
-                    // Interleaving lowers the rates, which would distort the ratios to programs that run alone.
-                    if options.consul.is_some() || options.etcd.is_some() {
-                        for (rounds, program) in builds {
-                            rounds.praetor(target, program, options);
-                        }
-                    } else {
+                    if options.is_interleaved() {
                         turns::alternate(builds, |(rounds, program)| {
                             rounds.praetor(target, program, options);
                         });
+                    } else {
+                        for (rounds, program) in builds {
+                            rounds.praetor(target, program, options);
+                        }
                     }
                 }
                 (Program::Consul, _, Some(program), _) => {

@@ -5,21 +5,17 @@ use crate::{
     counts, cpu, disk,
     figure::{Figure, less, more},
     http,
-    load::{self, Measured, Shape, figures},
+    load::{self, Shape, figures},
     options::Options,
     targets::{leader, timed},
+    turns,
     watchers::Watchers,
 };
 use anyhow::{Result, ensure};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use rand::{Rng, RngCore, SeedableRng, rngs::SmallRng};
 use serde_json::json;
-use std::{
-    path::Path,
-    sync::atomic::{AtomicBool, Ordering},
-    thread,
-    time::{Duration, Instant},
-};
+use std::{path::Path, thread, time::Duration};
 
 const LONG: Duration = Duration::from_secs(600);
 
@@ -159,57 +155,54 @@ fn save_and_restore(program: &Path, fill: fn(&mut SmallRng, &mut [u8])) -> Resul
     let agent = alone(program, json!({}))?;
     let mut rng = SmallRng::seed_from_u64(1);
     let mut value = vec![0; VALUE];
-    let filled = load::run(agent.http, 4, LONG, VALUES, |i| {
+    let large = |i| {
         fill(&mut rng, &mut value);
         http::request("PUT", &format!("/v1/kv/large/{i}"), &value)
-    })?;
+    };
+    let filled = turns::timed(vec![agent.pid()], || load::run(agent.http, 4, LONG, VALUES, large))?;
     let rss_before = cpu::rss_mib(agent.pid())?;
     let mut archive = disk::memory_file()?;
     let small = |i: u64| http::request("PUT", &format!("/v1/kv/small/{}", i % 1_000), b"0123456789");
     let shape = Shape { connections: 8, length: LONG, total: u64::MAX, rate: 500.0 };
     // What the same load sees while nothing else goes on.
-    let quiet = load::shaped(agent.http, Shape { length: Duration::from_secs(3), ..shape }, small, || true)?;
+    let brief = Shape { length: Duration::from_secs(3), ..shape };
+    let quiet = turns::timed(vec![agent.pid()], || load::shaped(agent.http, brief, small, || true))?;
 
-    // Both sides of a thing and the load beside it, until the thing is over; the most memory seen meanwhile.
-    let under_load =
-        |thing: &mut (dyn FnMut() -> Result<u64> + Send)| -> Result<(Duration, u64, Measured, f64)> {
-            let over = AtomicBool::new(false);
+    // Returns the bytes of the response, the load beside the transfer, and the peak memory.
+    let under_load = |transfer: &mut (dyn FnMut() -> Result<u64> + Send)| {
+        turns::timed(vec![agent.pid()], || {
             thread::scope(|scope| {
-                let worker = scope.spawn(|| {
-                    let begin = Instant::now();
-                    let out = thing();
-                    over.store(true, Ordering::Release);
-                    out.map(|n| (begin.elapsed(), n))
-                });
+                let worker = scope.spawn(transfer);
                 let mut peak = 0.0_f64;
                 // Consul fails writes while it restores.
                 let m = load::tolerant(agent.http, shape, small, || {
                     peak = peak.max(cpu::rss_mib(agent.pid()).unwrap_or(0.0));
-                    !over.load(Ordering::Acquire)
+                    !worker.is_finished()
                 });
-                let (took, bytes) =
-                    worker.join().map_err(|_panic| anyhow::anyhow!("the worker panicked"))??;
-                Ok((took, bytes, m?, peak))
+                let bytes = worker.join().map_err(|_panic| anyhow::anyhow!("the worker panicked"))??;
+                Ok((bytes, m?, peak))
             })
-        };
-    let (saved, bytes, during_save, save_peak) =
+        })
+    };
+    let (bytes, during_save, save_peak) =
         under_load(&mut || http::stream(agent.http, "GET", "/v1/snapshot", None, &mut archive))?;
     std::io::Seek::rewind(&mut archive)?;
-    let (restored, _, during_restore, restore_peak) = under_load(&mut || {
+    let (_, during_restore, restore_peak) = under_load(&mut || {
         http::stream(agent.http, "PUT", "/v1/snapshot", Some((&mut archive, bytes)), &mut std::io::sink())
     })?;
     // Covers the Raft snapshot and the purge that follow a restore.
     let settling = Shape { length: Duration::from_secs(12), ..shape };
-    let after_restore = load::tolerant(agent.http, settling, small, || true)?;
+    let after_restore =
+        turns::timed(vec![agent.pid()], || load::tolerant(agent.http, settling, small, || true))?;
     let (status, last) = http::once(agent.http, "GET", &format!("/v1/kv/large/{}?raw", VALUES - 1), b"")?;
     ensure!(status == 200 && last == value, "the last value differs after the restore");
     Ok(vec![
         more("MB/s written before", filled.rate * VALUE as f64 / 1e6),
         less("longest write ms without", quiet.max_us / 1e3),
-        less("save s", saved.as_secs_f64()),
+        less("save s", during_save.took.as_secs_f64()),
         less("longest write ms during the save", during_save.max_us / 1e3),
         less("archive MiB", bytes as f64 / f64::from(1 << 20)),
-        less("restore s", restored.as_secs_f64()),
+        less("restore s", during_restore.took.as_secs_f64()),
         less("longest write ms during the restore", during_restore.max_us / 1e3),
         less("longest write ms in the 12 s after the restore", after_restore.max_us / 1e3),
         less(
@@ -229,7 +222,7 @@ pub fn estate(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
     const NODES: u64 = 10_000;
     const INSTANCES: u64 = 172_000;
     let mut agent = alone(program, json!({}))?;
-    let m = load::run(agent.http, 64, LONG, INSTANCES, |i| {
+    let register = |i: u64| {
         let (node, nth) = (i % NODES, i / NODES);
         let service = format!("svc-{}", (node * 18 + nth) % 500);
         let body = json!({
@@ -240,19 +233,17 @@ pub fn estate(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
                 "ServiceID": format!("{service}-{nth}")},
         });
         http::request("PUT", "/v1/catalog/register", body.to_string().as_bytes())
-    })?;
+    };
+    let m = turns::timed(vec![agent.pid()], || load::run(agent.http, 64, LONG, INSTANCES, register))?;
     let rss = cpu::rss_mib(agent.pid())?;
-    let begin = Instant::now();
-    let bytes = http::stream(agent.http, "GET", "/v1/snapshot", None, &mut std::io::sink())?;
-    let saved = begin.elapsed();
-    let begin = Instant::now();
+    let save = || http::stream(agent.http, "GET", "/v1/snapshot", None, &mut std::io::sink());
+    let (bytes, saved) = turns::timed_call(agent.pid(), save)?;
     agent.restart()?;
-    agent.ready(Duration::from_secs(120))?;
-    let ready = begin.elapsed();
+    let ((), ready) = turns::timed_call(agent.pid(), || agent.ready(Duration::from_secs(120)))?;
     let nodes = http::json(agent.http, "/v1/catalog/nodes")?;
     ensure!(nodes.as_array().is_some_and(|n| n.len() as u64 > NODES), "nodes are missing after the restart");
     Ok(vec![
-        less("s to register all", m.count as f64 / m.rate),
+        less("s to register all", m.took.as_secs_f64()),
         less("RSS MiB", rss),
         less("snapshot s", saved.as_secs_f64()),
         less("snapshot MiB", bytes as f64 / f64::from(1 << 20)),

@@ -344,7 +344,7 @@ pub const ALL: &[Target] = &[
         id: "MESH",
         what: "2,000 proxies at one server",
         first: "–",
-        run: |p, _| mesh::streams(p, 2_000),
+        run: |p, o| mesh::streams(p, o, 2_000),
     },
     Target {
         id: "MESH10K",
@@ -388,8 +388,13 @@ pub fn timed<T>(agents: &[Agent], load: impl FnOnce() -> Result<T>) -> Result<(T
 
 /// The agent that leads.
 pub fn leader(agents: &[Agent]) -> Result<usize> {
+    leader_with(agents, "")
+}
+
+/// The same with an ACL token.
+pub fn leader_with(agents: &[Agent], token: &str) -> Result<usize> {
     for (i, a) in agents.iter().enumerate() {
-        let info = http::json(a.http, "/v1/agent/self")?;
+        let info = http::json(a.http, &format!("/v1/agent/self?token={token}"))?;
         if info["Stats"]["consul"]["leader"] == "true" {
             return Ok(i);
         }

@@ -3,6 +3,8 @@
 //! Each scenario has a thread, and one thread runs at a time. A scenario that never calls [`timed`] runs without interruption.
 
 use crate::cpu;
+use anyhow::{Result, anyhow};
+use rustix::process::Signal;
 use std::{
     cell::{Cell, RefCell},
     sync::mpsc::{Receiver, SyncSender, sync_channel},
@@ -12,15 +14,21 @@ use std::{
 /// Shorter than the changes in the speed of a shared VM, and long beside one request.
 const TURN: Duration = Duration::from_millis(100);
 
+#[derive(Clone, Copy, PartialEq)]
+enum Phase {
+    Untimed,
+    Timed,
+}
+
 /// The channels to the other thread, which close when its scenario ends.
 struct Partner {
-    resume: SyncSender<()>,
-    paused: Receiver<()>,
+    resume: SyncSender<Phase>,
+    paused: Receiver<Phase>,
 }
 
 thread_local! {
     static PARTNER: RefCell<Option<Partner>> = const { RefCell::new(None) };
-    static IS_TIMED: Cell<bool> = const { Cell::new(false) };
+    static PHASE: Cell<Phase> = const { Cell::new(Phase::Untimed) };
     static SERVERS: RefCell<Vec<u32>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -40,31 +48,51 @@ pub fn alternate<T: Send>([first, second]: [T; 2], scenario: impl Fn(T) + Sync) 
     });
 }
 
-/// Lets the other scenario run until it passes or ends. Returns whether it is still running.
-fn pass() -> bool {
+/// Lets the other scenario run until it passes or ends. Returns its phase, unless it has ended.
+fn pass() -> Result<Option<Phase>> {
     PARTNER.with_borrow(|partner| {
-        let Some(other) = partner else { return false };
-        // Three idle servers take up to 6 % of a core, which would count against the build that idles more cheaply.
-        migrate_servers(1);
-        let is_running = other.resume.send(()).is_ok() && other.paused.recv().is_ok();
-        migrate_servers(0);
-        is_running
+        let Some(other) = partner else { return Ok(None) };
+        set_paused(true)?;
+        let phase = other.resume.send(PHASE.get()).ok().and_then(|()| other.paused.recv().ok());
+        set_paused(false)?;
+        Ok(phase)
     })
 }
 
-fn migrate_servers(core: usize) {
-    SERVERS.with_borrow(|servers| servers.iter().for_each(|pid| cpu::migrate(*pid, core)));
+/// A single server stops, so that its background work counts in its own turns. A stopped cluster would hold elections, so it moves
+/// to the load generator's core.
+fn set_paused(is_paused: bool) -> Result<()> {
+    SERVERS.with_borrow(|servers| match servers[..] {
+        [only] => cpu::signal(only, if is_paused { Signal::STOP } else { Signal::CONT }),
+        _ => servers.iter().try_for_each(|pid| cpu::migrate(*pid, usize::from(is_paused))),
+    })
 }
 
-/// Waits until the other scenario has set up too, then interleaves the loads in `work` with its loads. While this one is paused, the
-/// processes `servers` run on the load generator's core.
-pub fn timed<T>(servers: Vec<u32>, work: impl FnOnce() -> T) -> T {
+/// Waits until the other scenario has set up too, interleaves the loads in `work` with its loads, and waits for their end.
+/// The processes `servers` pause during the other's turns.
+pub fn timed<T>(servers: Vec<u32>, work: impl FnOnce() -> Result<T>) -> Result<T> {
     SERVERS.set(servers);
-    IS_TIMED.set(pass());
+    if pass()?.is_some() {
+        PHASE.set(Phase::Timed);
+    }
     let result = work();
-    IS_TIMED.set(false);
-    pass();
+    PHASE.set(Phase::Untimed);
+    while pass()? == Some(Phase::Timed) {}
     result
+}
+
+/// Like [`timed`], for a call that blocks on one server. Also returns how long the server ran meanwhile.
+pub fn timed_call<T: Send>(server: u32, call: impl FnOnce() -> Result<T> + Send) -> Result<(T, Duration)> {
+    timed(vec![server], || {
+        std::thread::scope(|scope| {
+            let mut clock = Clock::start();
+            let caller = scope.spawn(call);
+            while !caller.is_finished() {
+                clock.idle()?;
+            }
+            Ok((caller.join().map_err(|_panic| anyhow!("the timed call panicked"))??, clock.elapsed()))
+        })
+    })
 }
 
 /// Runs `work` while the other scenario stays paused, for loads that do not fit the machine twice.
@@ -99,19 +127,29 @@ impl Clock {
 
     /// If so, the load waits for its outstanding responses and calls [`Self::pass`].
     pub fn is_turn_over(&self) -> bool {
-        IS_TIMED.get() && self.turn_began.elapsed() >= TURN
+        PHASE.get() == Phase::Timed && self.turn_began.elapsed() >= TURN
+    }
+
+    /// Waits for a millisecond, or for the next turn if this one is over.
+    pub fn idle(&mut self) -> Result<()> {
+        if self.is_turn_over() {
+            return self.pass();
+        }
+        std::thread::sleep(Duration::from_millis(1));
+        Ok(())
     }
 
     /// Waits for the next turn.
-    pub fn pass(&mut self) {
-        self.pass_at(self.elapsed());
+    pub fn pass(&mut self) -> Result<()> {
+        self.pass_at(self.elapsed())
     }
 
     /// The same, but discards the time after `elapsed`.
-    pub fn pass_at(&mut self, elapsed: Duration) {
+    pub fn pass_at(&mut self, elapsed: Duration) -> Result<()> {
         self.earlier_turns = elapsed;
-        pass();
+        pass()?;
         self.turn_began = Instant::now();
+        Ok(())
     }
 }
 
@@ -120,19 +158,19 @@ mod tests {
     use super::*;
     use std::sync::Mutex;
 
-    /// The order of setups (upper case) and turns. A scenario without turns has no timed load.
+    /// The order of setups (upper case), turns and teardowns (dots). A scenario without turns has no timed load.
     fn order(first_turns: usize, second_turns: usize) -> String {
         let order = Mutex::new(String::new());
         let note = |name| order.lock().unwrap().push(name);
         alternate([('a', first_turns), ('b', second_turns)], |(name, turns)| {
             note(name.to_ascii_uppercase());
             if turns > 0 {
-                timed(Vec::new(), || {
-                    for _ in 0..turns {
-                        note(name);
-                        Clock::start().pass();
-                    }
-                });
+                let turn = |_| {
+                    note(name);
+                    Clock::start().pass()
+                };
+                timed(Vec::new(), || (0..turns).try_for_each(turn)).unwrap();
+                note('.');
             }
         });
         order.into_inner().unwrap()
@@ -140,12 +178,15 @@ mod tests {
 
     #[test]
     fn loads_alternate_after_both_setups() {
-        assert_eq!(order(3, 3), "ABababab");
+        assert_eq!(order(3, 3), "ABababab..");
     }
 
     #[test]
-    fn a_scenario_continues_after_the_other_has_ended() {
-        assert_eq!([order(0, 0), order(0, 2), order(2, 0), order(1, 5)], ["AB", "ABbb", "ABaa", "ABabbbbb"]);
+    fn the_longer_load_continues_alone() {
+        assert_eq!(
+            [order(0, 0), order(0, 2), order(2, 0), order(1, 5)],
+            ["AB", "ABbb.", "ABaa.", "ABabbbbb.."]
+        );
     }
 
     #[test]
@@ -155,7 +196,8 @@ mod tests {
         alternate(['a', 'b'], |name| {
             exclusive(|| {
                 note(name.to_ascii_uppercase());
-                timed(Vec::new(), || note(name));
+                timed(Vec::new(), || Ok(())).unwrap();
+                note(name);
             });
         });
         assert_eq!(*order.lock().unwrap(), "AaBb");
@@ -170,9 +212,11 @@ mod tests {
                 while !clock.is_turn_over() {
                     std::thread::yield_now();
                 }
-                clock.pass();
+                clock.pass()?;
                 *total.lock().unwrap() += clock.elapsed();
-            });
+                Ok(())
+            })
+            .unwrap();
         });
         assert!((2 * TURN..=began.elapsed()).contains(&total.into_inner().unwrap()));
     }

@@ -48,6 +48,7 @@ pub fn woken(program: &Path, options: &Options, watchers: usize, service: bool) 
     let index = http::index(agent.http, path)?;
     settle(agent)?;
     let rss = cpu::rss_mib(agent.pid())?;
+    let anonymous = cpu::private_mib(agent.pid())?;
     let grown = || Ok::<_, anyhow::Error>((cpu::rss_mib(agent.pid())? - rss) * 1024.0 / watchers as f64);
     let mut open = Watchers::open(agent, watchers, |_| query(index))?;
     let memory = grown()?;
@@ -79,6 +80,10 @@ pub fn woken(program: &Path, options: &Options, watchers: usize, service: bool) 
         less("RSS KiB per watcher", memory),
         less("ms to the last, clients ask again", repeated),
         less("RSS KiB per watcher, clients ask again", grown()?),
+        less(
+            "anonymous KiB per watcher, clients ask again",
+            (cpu::private_mib(agent.pid())? - anonymous) * 1024.0 / watchers as f64,
+        ),
         less("CPU us per op", each(busy.elapsed()?)),
     ];
     let (rate, _cpu) = timed(&agents, || {
@@ -88,7 +93,7 @@ pub fn woken(program: &Path, options: &Options, watchers: usize, service: bool) 
             wake(&mut open)?;
             responses += watchers;
             if clock.is_turn_over() {
-                clock.pass();
+                clock.pass()?;
             }
         }
         Ok(responses as f64 / clock.elapsed().as_secs_f64())
