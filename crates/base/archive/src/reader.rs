@@ -1,7 +1,7 @@
 //! Reading and verifying a snapshot archive.
 
 use crate::{ArchiveError, META, Meta, STATE, SUMS, gzip::GzipReader, tar::TarReader, writer::hex};
-use sha2::{Digest, Sha256};
+use ring::digest::{Context, SHA256, digest};
 use std::io::{self, BufRead, BufReader, Read, Write};
 
 /// Most bytes of the facts; a thousand servers fit.
@@ -75,7 +75,7 @@ pub fn read_with<T>(
     let meta_json = meta.ok_or(ArchiveError::Missing(META))?;
     let ((state_sum, result), size) = state_sum.ok_or(ArchiveError::Missing(STATE))?;
     let sums = sums.ok_or(ArchiveError::Missing(SUMS))?;
-    verify(&sums, &[(META, hex(&Sha256::digest(&meta_json))), (STATE, state_sum)])?;
+    verify(&sums, &[(META, hex(digest(&SHA256, &meta_json).as_ref())), (STATE, state_sum)])?;
     let meta = Meta::decode(&meta_json)?;
     if meta.size != size {
         return Err(ArchiveError::Size { announced: meta.size, got: size });
@@ -132,7 +132,7 @@ fn whole(file: &mut impl Read) -> Result<Vec<u8>, ArchiveError> {
 /// Computes the checksum of what is read, and remembers why reading failed.
 struct Checksummed<R> {
     file: R,
-    sum: Sha256,
+    sum: Context,
     failure: Option<ArchiveError>,
 }
 
@@ -158,13 +158,13 @@ fn checksummed<T>(
     file: impl Read,
     consume: impl FnOnce(&mut dyn BufRead) -> io::Result<T>,
 ) -> Result<(String, T), ArchiveError> {
-    let file = Checksummed { file, sum: Sha256::new(), failure: None };
+    let file = Checksummed { file, sum: Context::new(&SHA256), failure: None };
     let mut file = BufReader::with_capacity(BUFFER_BYTES, file);
     let result = consume(&mut file).and_then(|result| io::copy(&mut file, &mut io::sink()).map(|_| result));
     let Checksummed { sum, failure, .. } = file.into_inner();
     match failure {
         Some(failure) => Err(failure),
-        None => Ok((hex(&sum.finalize()), result.map_err(ArchiveError::Io)?)),
+        None => Ok((hex(sum.finish().as_ref()), result.map_err(ArchiveError::Io)?)),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Writing a snapshot archive.
 
 use crate::{ArchiveError, META, Meta, STATE, SUMS, gzip::GzipWriter, tar::TarWriter};
-use sha2::{Digest, Sha256};
+use ring::digest::{Context, SHA256, digest};
 use std::{
     io::{Read, Write},
     num::NonZeroUsize,
@@ -16,7 +16,7 @@ pub struct SnapshotWriter<W: Write> {
     announced: u64,
     got: u64,
     meta_sum: String,
-    state: Sha256,
+    state: Context,
 }
 
 impl<W: Write> std::fmt::Debug for SnapshotWriter<W> {
@@ -48,8 +48,8 @@ impl<W: Write> SnapshotWriter<W> {
         let json = meta.encode()?;
         tar.file(META, &json).map_err(ArchiveError::Io)?;
         tar.begin(STATE, meta.size).map_err(ArchiveError::Io)?;
-        let meta_sum = hex(&Sha256::digest(&json));
-        Ok(Self { tar, announced: meta.size, got: 0, meta_sum, state: Sha256::new() })
+        let meta_sum = hex(digest(&SHA256, &json).as_ref());
+        Ok(Self { tar, announced: meta.size, got: 0, meta_sum, state: Context::new(&SHA256) })
     }
 
     /// Adds a piece of the state.
@@ -73,7 +73,7 @@ impl<W: Write> SnapshotWriter<W> {
         if self.got != self.announced {
             return Err(ArchiveError::Size { announced: self.announced, got: self.got });
         }
-        let sums = format!("{}  {META}\n{}  {STATE}\n", self.meta_sum, hex(&self.state.finalize()));
+        let sums = format!("{}  {META}\n{}  {STATE}\n", self.meta_sum, hex(self.state.finish().as_ref()));
         self.tar.file(SUMS, sums.as_bytes()).map_err(ArchiveError::Io)?;
         self.tar.finish().and_then(GzipWriter::finish).map_err(ArchiveError::Io)
     }
