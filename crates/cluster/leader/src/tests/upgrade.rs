@@ -157,3 +157,18 @@ fn new_servers_may_leave_and_rejoin() {
         assert_eq!(settled(&mut w, 10), (4..=8).collect(), "election: {has_election}");
     }
 }
+
+/// Three new voters and an old one look like the replacement of a single server. Three voters tolerate as many failures as four.
+#[test]
+fn the_last_of_four_voters_has_no_vote_until_it_is_upgraded() {
+    for size in [4, 5] {
+        let mut w = mixed(&"....."[..size.into()], &["1", "2", "2", "2", "2"][..size.into()], 4);
+        let pruned = w.members.split_off(4);
+        w.servers.truncate(4);
+        assert_eq!(settled(&mut w, 1), [2, 3, 4].into());
+        w.members.extend(pruned);
+        assert_eq!(settled(&mut w, 10), (2..=size).collect());
+        w.metadata.entry("n1".into()).or_default().insert("build".into(), "2".into());
+        assert_eq!(settled(&mut w, 20), (1..=size).collect());
+    }
+}

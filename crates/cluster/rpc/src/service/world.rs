@@ -158,6 +158,8 @@ pub(super) struct Mock {
     pub read_error: Mutex<Option<RequestError>>,
     /// The error of its next proposal.
     pub write_error: Mutex<Option<RequestError>>,
+    /// Why it expects the leader to refuse newer formats.
+    pub format_refusal: Mutex<Option<Str>>,
 }
 
 impl Mock {
@@ -300,7 +302,7 @@ impl ports::ServerTasks for Mock {
         None
     }
     fn format_refusal(&self, _format: u8) -> Option<Str> {
-        None
+        self.format_refusal.lock().clone()
     }
     fn take_reset_index(&self, _expected: u64) -> Option<u64> {
         None
@@ -385,6 +387,7 @@ impl World {
             is_stalled: Mutex::default(),
             read_error: Mutex::default(),
             write_error: Mutex::default(),
+            format_refusal: Mutex::default(),
         });
         let (seed, tasks, clock) =
             (RngSeed::fixed(1), Tasks::new(Shutdown::new()), Arc::new(TestClock::at(0)));

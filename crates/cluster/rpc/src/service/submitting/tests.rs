@@ -7,6 +7,7 @@ use tokio::time::sleep;
 use types::{
     Outcome, RequestError, SecretToken,
     command::{Command, CommandResponse},
+    external::{ExternalCommand, ExternalOp},
 };
 
 fn proposals(world: &World, datacenter: &str) -> Vec<usize> {
@@ -96,4 +97,20 @@ async fn no_rewrite_makes_a_nested_write_undecodable() {
     for proposed in world.dc1(0).consensus.proposed.lock().iter() {
         codec::decode::<Command>(&codec::encode(proposed).unwrap()).unwrap();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_checkers_report_passes_a_follower_that_sees_an_older_server() {
+    let (world, token) = (World::start().await, SecretToken::default());
+    let follower = world.dc1(1);
+    *follower.consensus.format_refusal.lock() = Some("s4 is older".into());
+    let submit = |op| {
+        let command = ExternalCommand { partition: Default::default(), op };
+        follower.service.submit(None, &token, Command::External(Box::new(command)))
+    };
+    assert_eq!(submit(ExternalOp::Release).await, Err(RequestError::Refused("s4 is older".into())));
+    assert_eq!(proposals(&world, "dc1"), [0, 0, 0]);
+
+    let report = submit(ExternalOp::Report { checker: "c1".into(), results: Vec::new() }).await;
+    assert_eq!(proposals(&world, "dc1"), [1, 0, 0], "{report:?}");
 }
