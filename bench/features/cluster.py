@@ -5,7 +5,7 @@ import json
 import subprocess
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -19,12 +19,15 @@ PORTS = {"http": 22500, "https": 22501, "dns": -1, "grpc_tls": -1, "server": 223
 def wait_until(what: str, condition: Callable[[], object]) -> float:
     """Polls through failed requests, and returns the seconds that it took."""
     start = time.monotonic()
+    last_error = None
     while time.monotonic() - start < 120:
-        with suppress(OSError):
+        try:
             if condition():
                 return time.monotonic() - start
+        except OSError as error:
+            last_error = error
         time.sleep(0.1)
-    raise TimeoutError(f"timed out waiting for {what}")
+    raise TimeoutError(f"timed out waiting for {what}") from last_error
 
 
 @dataclass

@@ -1,8 +1,11 @@
-"""Measures features at a usual size and at ten times that, and prints a table. Needs Linux and the package h2."""
+"""Measures features at a usual size and at ten times that, and prints a table. Needs Linux, iproute2 and the package h2."""
 
 import argparse
+import os
 import socket
 import ssl
+import subprocess
+import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -94,7 +97,7 @@ def external_checks(cluster: Cluster, scale: int) -> Figures:
         register(server, number, {"Definition": {"TCP": f"{TARGET}:{listener.getsockname()[1]}", "Interval": f"{interval}s"}})
 
     def all_are(status: str) -> bool:
-        return all(check["Status"] == status for check in server.get("health/checks/db"))
+        return sum(check["Status"] == status for check in server.get("health/checks/db")) == INSTANCES * scale
 
     wait_until("passing checks", lambda: all_are("passing"))
     before = [(agent, agent.cpu_seconds()) for agent in (server, survivor)]
@@ -179,7 +182,13 @@ def http2(cluster: Cluster, scale: int) -> Figures:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("praetor", type=Path, help="a release build")
-    program = parser.parse_args().praetor.resolve()
+    parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
+    arguments = parser.parse_args()
+    if not arguments.isolated:
+        # In its own network namespace, a join cannot reach another agent on this host.
+        os.execvp("unshare", ["unshare", "--map-root-user", "--net", sys.executable, *sys.argv, "--isolated"])
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    program = arguments.praetor.resolve()
     print("| Usual size and measurement | Result | At ten times |\n|---|--:|--:|")
     for scenario in (instance_changes, history, replication, external_checks, automated_upgrade, exec_join, http2):
         runs = []
