@@ -497,9 +497,7 @@ async fn recursor(text: &str) -> Result<SocketAddr, String> {
     } else {
         format!("{text}:53")
     };
-    let found = tokio::net::lookup_host(&target)
+    runtime::resolver::lookup_first(&target)
         .await
-        .map_err(|e| format!("Invalid recursor address: {text}: {e}"))?
-        .next();
-    found.ok_or_else(|| format!("Invalid recursor address: {text}: no address found"))
+        .map_err(|e| format!("Invalid recursor address: {text}: {e}"))
 }

@@ -86,10 +86,9 @@ pub async fn resolve(text: &str, default_port: u16) -> Result<Vec<SocketAddr>, R
     match parse(text, default_port).map_err(failed)? {
         Target::Addr(addr) => Ok(vec![addr]),
         Target::Name(host, port) => {
-            let found =
-                tokio::time::timeout(LOOKUP_LIMIT, tokio::net::lookup_host((host.as_str(), port))).await;
+            let found = tokio::time::timeout(LOOKUP_LIMIT, runtime::resolver::lookup(&host, port)).await;
             let mut addrs: Vec<SocketAddr> = match found {
-                Ok(Ok(addrs)) => addrs.collect(),
+                Ok(Ok(addrs)) => addrs,
                 Ok(Err(_)) => return Err(failed(TargetError::UnknownHost(host.clone()))),
                 Err(_) => return Err(failed(TargetError::Timeout(host.clone()))),
             };

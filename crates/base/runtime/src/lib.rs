@@ -9,6 +9,7 @@ mod clock;
 mod keepalive;
 mod log_throttle;
 mod net;
+pub mod resolver;
 mod rng;
 mod service_manager;
 mod spawner;

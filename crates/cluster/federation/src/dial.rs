@@ -246,17 +246,10 @@ impl Dialer {
     }
 
     async fn connect(&self, gateway: &Endpoint) -> io::Result<Box<dyn Stream>> {
-        let addresses: Vec<SocketAddr> = match gateway.host.parse::<IpAddr>() {
-            Ok(ip) => vec![SocketAddr::new(ip, gateway.port)],
-            Err(_name) => {
-                let lookup = tokio::net::lookup_host((gateway.host.as_str(), gateway.port));
-                match timeout(STEP_LIMIT, lookup).await {
-                    Ok(Ok(found)) => found.take(ADDRESSES_MAX).collect(),
-                    Ok(Err(_)) => return Err(io::Error::other("no such host")),
-                    Err(_elapsed) => return Err(io::Error::other("its name could not be looked up in time")),
-                }
-            }
-        };
+        let lookup = timeout(STEP_LIMIT, runtime::resolver::lookup(&gateway.host, gateway.port));
+        let mut addresses =
+            lookup.await.map_err(|_elapsed| io::Error::other("the DNS lookup timed out"))??;
+        addresses.truncate(ADDRESSES_MAX);
         let mut last = io::Error::other("no such host");
         for to in addresses {
             match self.net.connect(self.config.source, to, STEP_LIMIT).await {

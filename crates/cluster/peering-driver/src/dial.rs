@@ -13,11 +13,8 @@ use peering::{
     token::SECRET_LEN_MAX,
 };
 use prost::Message as _;
-use std::{io, net::SocketAddr, time::Duration};
-use tokio::{
-    net::lookup_host,
-    time::{Instant, sleep, timeout},
-};
+use std::{io, time::Duration};
+use tokio::time::{Instant, sleep, timeout};
 use types::{SecretToken, Str, peering::Peering};
 
 /// Time limit for a TCP connection.
@@ -37,10 +34,7 @@ async fn connect(context: &Context, peering: &Peering, address: &str) -> Result<
     let unreachable = |e: io::Error| Failure::Network(format!("cannot connect to {address}: {e}"));
     let (host, port) =
         addresses::split(address).ok_or_else(|| unreachable(io::ErrorKind::InvalidInput.into()))?;
-    let sockets: Vec<SocketAddr> = match host.parse() {
-        Ok(ip) => vec![SocketAddr::new(ip, port)],
-        Err(_name) => lookup_host((host, port)).await.map_err(unreachable)?.collect(),
-    };
+    let sockets = runtime::resolver::lookup(host, port).await.map_err(unreachable)?;
     let mut connected = Err(io::ErrorKind::NotFound.into());
     for socket in sockets {
         connected = context.deps.net.connect(None, socket, CONNECT_TIMEOUT).await;

@@ -47,9 +47,7 @@ pub async fn resolve_recursors<S: AsRef<str>>(list: &[S]) -> Result<Vec<SocketAd
         } else {
             format!("{text}:{DNS_PORT}")
         };
-        let mut found = tokio::net::lookup_host(&with_port).await.map_err(failed)?;
-        let none = || io::Error::new(io::ErrorKind::NotFound, "no address found");
-        out.push(found.next().ok_or_else(none).map_err(failed)?);
+        out.push(runtime::resolver::lookup_first(&with_port).await.map_err(failed)?);
     }
     Ok(out)
 }

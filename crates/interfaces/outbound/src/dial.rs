@@ -5,7 +5,6 @@ use crate::{
     environment::Environment,
     proxy::{Proxies, Proxy},
     request::TlsOptions,
-    resolver,
     tls::TlsSettings,
     trace::DialTrace,
     wire::{Stream, io_text, send},
@@ -14,6 +13,7 @@ use bytes::Bytes;
 use http::{Method, Request, StatusCode, Uri, header};
 use http_body_util::Full;
 use hyper_util::rt::TokioIo;
+use runtime::resolver::{self, Resolver};
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
     net::TcpStream,
@@ -31,6 +31,9 @@ const LOCAL_FAILURE: &str = "the checker's resolver or sockets failed";
 
 /// Delay before the next address of a host is tried in parallel (RFC 8305).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(300);
+
+/// For names from the catalog, which must not delay the agent's own.
+static CONFINED: Resolver = Resolver::system();
 
 /// Splits `host:port` and removes the brackets of an IPv6 address.
 fn split(target: &str) -> Option<(&str, u16)> {
@@ -98,7 +101,7 @@ impl Dialer {
     /// Every connection starts here.
     pub(crate) async fn tcp(&self, host: &str, port: u16) -> Result<Stream, String> {
         match &self.confinement {
-            Some(confinement) => confinement.connect(host, resolver::CONFINED.lookup(host, port)).await,
+            Some(confinement) => confinement.connect(host, CONFINED.lookup(host, port)).await,
             None => tcp(host, port).await,
         }
     }
@@ -211,8 +214,16 @@ struct DialError {
 
 impl DialError {
     fn lookup(host: &str, cause: &io::Error) -> Self {
-        Self { text: format!("dial tcp: lookup {host}: no such host"), is_local: is_local(cause) }
+        Self {
+            text: format!("dial tcp: lookup {host}: {}", lookup_failure(cause)),
+            is_local: is_local(cause),
+        }
     }
+}
+
+/// Describes a failed name lookup: Go's "no such host", unless the resolver itself failed.
+pub fn lookup_failure(cause: &io::Error) -> String {
+    if is_local(cause) { io_text(cause) } else { "no such host".to_owned() }
 }
 
 /// Whether an error says nothing about the target.
@@ -309,8 +320,10 @@ mod tests {
 
     #[test]
     fn a_failing_resolver_is_not_an_unknown_name() {
-        let lookup =
-            |text| is_local(&io::Error::other(format!("failed to lookup address information: {text}")));
+        let lookup = |text| {
+            lookup_failure(&io::Error::other(format!("failed to lookup address information: {text}")))
+                .contains(text)
+        };
         assert!(lookup("Temporary failure in name resolution") && lookup("Try again"));
         assert!(!lookup("Name or service not known") && !is_local(&io::ErrorKind::ConnectionRefused.into()));
     }

@@ -7,10 +7,7 @@ use k8s_core::install::Servers;
 use outbound::{Environment, TlsOptions, dial::Dialer, wire::Stream};
 use rand::seq::SliceRandom as _;
 use std::{net::SocketAddr, time::Duration};
-use tokio::{
-    net::{TcpStream, lookup_host},
-    time::timeout,
-};
+use tokio::{net::TcpStream, time::timeout};
 
 /// The timeout of connecting to one address, including the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -26,8 +23,8 @@ pub(super) async fn server(
     let dialer = dialer(servers)?;
     let mut failure = anyhow!("no server has an address");
     for host in shuffled(servers.hosts.iter()) {
-        let addresses = match lookup_host((host.as_str(), port)).await {
-            Ok(addresses) => shuffled(addresses),
+        let addresses = match runtime::resolver::lookup(host, port).await {
+            Ok(addresses) => shuffled(addresses.into_iter()),
             Err(error) => {
                 failure = anyhow!("resolving {host}: {error}");
                 continue;

@@ -143,8 +143,9 @@ impl Pool {
             if url.set_host(Some(&name)).is_err() || url.domain() != Some(&name) {
                 return Err(Error::Unusable(format!("TLSServerName: {name:?} is not a DNS name")));
             }
-            builder = builder.no_proxy().dns_resolver(Alias { name, real_host });
+            builder = builder.no_proxy();
         }
+        let builder = builder.dns_resolver(Alias { name: host.is_some().then_some(name), real_host });
         let http = builder.build().map_err(|e| Error::Unusable(cause(&e)))?;
         Ok(Self { http, base: url.as_str().trim_end_matches('/').to_owned(), host })
     }
@@ -162,17 +163,21 @@ fn redirects() -> Policy {
     })
 }
 
-/// Resolves `name` as `real_host`.
+/// Resolves `name` as `real_host`, and other names as themselves.
 struct Alias {
-    name: String,
+    name: Option<String>,
     real_host: String,
 }
 
 impl Resolve for Alias {
     fn resolve(&self, name: Name) -> Resolving {
-        let host = if name.as_str() == self.name { self.real_host.clone() } else { name.as_str().to_owned() };
+        let host = if Some(name.as_str()) == self.name.as_deref() {
+            self.real_host.clone()
+        } else {
+            name.as_str().to_owned()
+        };
         Box::pin(async move {
-            let found: Addrs = Box::new(tokio::net::lookup_host((host, 0)).await?);
+            let found: Addrs = Box::new(runtime::resolver::lookup(&host, 0).await?.into_iter());
             Ok(found)
         })
     }

@@ -18,7 +18,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 /// Connections that wait in the kernel for a listener.
 const BACKLOG: u32 = 4096;
@@ -33,7 +33,9 @@ pub trait Network: Send + Sync + 'static {
 
     /// The addresses of a host name.
     fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Vec<IpAddr>>> {
-        Box::pin(async move { Ok(lookup_host((name, 0)).await?.map(|at| at.ip()).collect()) })
+        Box::pin(
+            async move { Ok(runtime::resolver::lookup(name, 0).await?.iter().map(SocketAddr::ip).collect()) },
+        )
     }
 
     /// Takes the non-blocking socket on which a predecessor listens at `address`.
@@ -161,7 +163,7 @@ pub(crate) async fn connect(
         Address::Tcp(host, port) => (host.as_str(), *port),
     };
     let mut error = io::ErrorKind::NotFound.into();
-    for at in lookup_host((host, port)).await? {
+    for at in runtime::resolver::lookup(host, port).await? {
         let socket = common.context.network.socket(at)?;
         configure(&socket, &common.context)?;
         if let Some(Keepalive { time_seconds, interval_seconds, probes }) = keepalive {

@@ -18,8 +18,7 @@ pub(super) enum Link {
 }
 
 async fn look_up(addr: &str, limit: Duration) -> io::Result<SocketAddr> {
-    let mut found = timeout(limit, tokio::net::lookup_host(addr)).await??;
-    found.next().ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the name has no address"))
+    timeout(limit, runtime::resolver::lookup_first(addr)).await?
 }
 
 impl Link {

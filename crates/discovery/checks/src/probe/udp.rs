@@ -19,12 +19,13 @@ pub(super) async fn probe(c: &CheckDefinition, patience: Duration) -> Outcome {
 
 async fn exchange(target: &str, patience: Duration) -> Result<(), String> {
     let (host, port) = dial::host_port("udp", target)?;
-    let found = timeout(patience, outbound::lookup(host, port))
+    let found = timeout(patience, runtime::resolver::lookup(host, port))
         .await
-        .map_err(|_elapsed| format!("dial udp {target}: i/o timeout"))?;
+        .map_err(|_elapsed| format!("dial udp {target}: i/o timeout"))?
+        .map_err(|cause| format!("dial udp: lookup {host}: {}", dial::lookup_failure(&cause)))?;
     let mut failure = None;
     // `localhost` has two addresses, and most services listen at one of them.
-    for address in found.into_iter().flatten() {
+    for address in found {
         match ask(address, patience).await {
             Ok(()) => return Ok(()),
             Err(text) => failure = failure.or(Some(text)),
