@@ -60,8 +60,11 @@ async function silence(t) {
   let fails = true;
   await t.goto('services');
   await t.sees('0-steady');
+  const top = () => t.page.$eval('main', (main) => main.offsetTop);
+  const before = await top();
   await played(t, () => fails && 'never', async () => {
     await t.sees(/Agent unreachable for \d+ s; retrying\s+Last updated at/);
+    assert.equal(await top(), before, 'the banner moved the page');
     fails = false;
     await t.sees('live');
   });
