@@ -172,3 +172,13 @@ fn the_last_of_four_voters_has_no_vote_until_it_is_upgraded() {
         assert_eq!(settled(&mut w, 20), (1..=size).collect());
     }
 }
+
+#[test]
+fn the_last_of_four_voters_keeps_its_vote_if_four_are_configured() {
+    for (bootstrap_expect, min_quorum) in [(4, 0), (0, 4)] {
+        let mut w = mixed("....", &["1", "2", "2", "2"], 4);
+        w.expect = bootstrap_expect;
+        w.config.min_quorum = min_quorum;
+        assert_eq!(settled(&mut w, 1), (1..=4).collect());
+    }
+}
