@@ -427,10 +427,10 @@ pub fn rates(config: &RuntimeConfig) -> rpc::limits::Rates {
 /// `Invalid recursor address: …`.
 pub async fn dns(config: &RuntimeConfig) -> Result<DnsConfig, String> {
     let dns = &config.dns;
-    let mut recursors = Vec::with_capacity(dns.recursors.len());
     for text in &dns.recursors {
-        recursors.push(recursor(text).await?);
+        recursor_address(text)?;
     }
+    let recursors = dns_server::resolve_recursors(&dns.recursors).await.map_err(|error| error.to_string())?;
     Ok(DnsConfig {
         node: config.node.name.0.clone(),
         tenancy: config.node.tenancy.clone(),
@@ -486,18 +486,4 @@ pub(crate) fn recursor_address(text: &str) -> Result<Option<SocketAddr>, String>
         ));
     }
     Ok(None)
-}
-
-async fn recursor(text: &str) -> Result<SocketAddr, String> {
-    if let Some(addr) = recursor_address(text)? {
-        return Ok(addr);
-    }
-    let target = if text.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok()) {
-        text.to_owned()
-    } else {
-        format!("{text}:53")
-    };
-    runtime::resolver::lookup_first(&target)
-        .await
-        .map_err(|e| format!("Invalid recursor address: {text}: {e}"))
 }

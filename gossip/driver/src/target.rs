@@ -48,6 +48,9 @@ pub enum TargetError {
     /// This name does not resolve.
     #[error("lookup {0}: no such host")]
     UnknownHost(String),
+    /// The resolver failed, so this name may still exist.
+    #[error("lookup {0}: temporary failure in name resolution")]
+    ResolverFailure(String),
     /// The lookup of this name timed out.
     #[error("lookup {0}: i/o timeout")]
     Timeout(String),
@@ -89,6 +92,9 @@ pub async fn resolve(text: &str, default_port: u16) -> Result<Vec<SocketAddr>, R
             let found = tokio::time::timeout(LOOKUP_LIMIT, runtime::resolver::lookup(&host, port)).await;
             let mut addrs: Vec<SocketAddr> = match found {
                 Ok(Ok(addrs)) => addrs,
+                Ok(Err(cause)) if runtime::resolver::is_resolver_failure(&cause) => {
+                    return Err(failed(TargetError::ResolverFailure(host.clone())));
+                }
                 Ok(Err(_)) => return Err(failed(TargetError::UnknownHost(host.clone()))),
                 Err(_) => return Err(failed(TargetError::Timeout(host.clone()))),
             };

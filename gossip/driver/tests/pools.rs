@@ -422,8 +422,14 @@ async fn retry_join_waits_for_the_others_and_gives_up_when_told_to() {
         error.contains(&format!("Failed to join {addr}: dial tcp {addr}: connect: connection refused")),
         "{error}"
     );
+    // A host without a name server cannot tell that the name is unknown.
+    let cause = runtime::resolver::lookup("no.such.host.invalid", 0).await.unwrap_err();
+    let reason =
+        if runtime::resolver::is_resolver_failure(&cause) { "temporary failure" } else { "no such host" };
     assert!(
-        error.contains("Failed to resolve no.such.host.invalid: lookup no.such.host.invalid: no such host"),
+        error.contains(&format!(
+            "Failed to resolve no.such.host.invalid: lookup no.such.host.invalid: {reason}"
+        )),
         "{error}"
     );
     let waiting = late.handle.clone();

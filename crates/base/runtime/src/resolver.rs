@@ -5,7 +5,7 @@
 
 use parking_lot::Mutex;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     io,
     net::{IpAddr, SocketAddr, ToSocketAddrs},
     thread,
@@ -16,28 +16,42 @@ use tokio::{
     time::Instant,
 };
 
-/// Concurrent lookups of one resolver, including abandoned ones. Names that timed out have a separate pool of this size.
+/// Concurrent lookups in each pool of a resolver, including abandoned ones.
 const LOOKUPS_MAX: usize = 512;
-/// Names remembered as having timed out.
-const TIMED_OUT_MAX: usize = 65_536;
+/// Names remembered as slow or silent.
+const SLOW_NAMES_MAX: usize = 65_536;
 /// `getaddrinfo` has no error for a timeout, and its shortest timeout is one second.
 const TIMEOUT_MIN: Duration = Duration::from_millis(900);
 
-/// For names from the process's own configuration.
-static DEFAULT: Resolver = Resolver::system();
+/// For all names except the targets of health checks.
+pub static DEFAULT: Resolver = Resolver::system();
 
 type Addresses = io::Result<Vec<SocketAddr>>;
 type Pending = watch::Receiver<Option<Addresses>>;
+
+/// Names are assigned to thread pools by their recent lookups, so that a slow or silent zone does not starve other names.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Pool {
+    Fast,
+    /// The last lookup succeeded slowly, or was the first to time out.
+    Slow,
+    Silent,
+}
+
+impl Pool {
+    fn after_slow_lookup(self, succeeded: bool) -> Self {
+        if succeeded || self == Self::Fast { Self::Slow } else { Self::Silent }
+    }
+}
 
 /// Bounds concurrent lookups, and shares one lookup among the callers that need the same name. Results are not cached.
 pub struct Resolver {
     resolve: fn(&str) -> Addresses,
     timeout_min: Duration,
-    threads: Semaphore,
-    /// For names whose last lookup timed out, so that a silent zone does not starve other names.
-    retry_threads: Semaphore,
+    /// Indexed by [`Pool`].
+    threads: [Semaphore; 3],
     running: Mutex<BTreeMap<String, Pending>>,
-    timed_out: Mutex<BTreeSet<String>>,
+    slow_names: Mutex<BTreeMap<String, Pool>>,
 }
 
 impl Resolver {
@@ -50,17 +64,20 @@ impl Resolver {
         Self {
             resolve,
             timeout_min,
-            threads: Semaphore::const_new(threads),
-            retry_threads: Semaphore::const_new(threads),
+            threads: [
+                Semaphore::const_new(threads),
+                Semaphore::const_new(threads),
+                Semaphore::const_new(threads),
+            ],
             running: Mutex::new(BTreeMap::new()),
-            timed_out: Mutex::new(BTreeSet::new()),
+            slow_names: Mutex::new(BTreeMap::new()),
         }
     }
 
     /// Resolves a host name or IP address.
     ///
     /// # Errors
-    /// The name does not exist, or the resolver fails. The kind is `OutOfMemory` if no thread could be started.
+    /// The name does not exist, or the resolver fails: see [`is_resolver_failure`].
     pub async fn lookup(&'static self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         if let Ok(ip) = host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(ip, port)]);
@@ -78,15 +95,21 @@ impl Resolver {
         let mut pending = match running {
             Some(pending) => pending,
             None => {
-                let pool =
-                    if self.timed_out.lock().contains(host) { &self.retry_threads } else { &self.threads };
+                let pool = &self.threads[self.pool(host) as usize];
                 self.start(host, pool.acquire().await.map_err(io::Error::other)?)?
             }
         };
         match pending.wait_for(Option::is_some).await.as_deref() {
             Ok(Some(result)) => result.as_ref().cloned().map_err(duplicate),
-            _ => Err(io::Error::other("the resolver thread ended without a result")),
+            _ => {
+                self.running.lock().remove(host);
+                Err(io::Error::new(io::ErrorKind::Interrupted, "the resolver thread ended without a result"))
+            }
         }
+    }
+
+    fn pool(&self, host: &str) -> Pool {
+        self.slow_names.lock().get(host).copied().unwrap_or(Pool::Fast)
     }
 
     fn start(&'static self, host: &str, permit: SemaphorePermit<'static>) -> io::Result<Pending> {
@@ -112,15 +135,26 @@ impl Resolver {
     fn run(&self, host: String) -> Addresses {
         let started = Instant::now();
         let result = (self.resolve)(&host);
-        let mut timed_out = self.timed_out.lock();
+        let mut slow_names = self.slow_names.lock();
         self.running.lock().remove(&host);
-        if result.is_ok() || started.elapsed() < self.timeout_min {
-            timed_out.remove(&host);
-        } else if timed_out.insert(host) && timed_out.len() > TIMED_OUT_MAX {
-            timed_out.clear();
+        let pool = slow_names.remove(&host).unwrap_or(Pool::Fast);
+        if started.elapsed() >= self.timeout_min {
+            if slow_names.len() == SLOW_NAMES_MAX {
+                slow_names.clear();
+            }
+            slow_names.insert(host, pool.after_slow_lookup(result.is_ok()));
         }
         result
     }
+}
+
+/// Whether a lookup failed in the resolver or on this host, so that the name may still exist.
+pub fn is_resolver_failure(error: &io::Error) -> bool {
+    // The standard library keeps only the message of `EAI_AGAIN`. The second is musl's.
+    let message = error.to_string().to_lowercase();
+    ["temporary", "try again"].iter().any(|text| message.contains(text))
+        || matches!(error.kind(), io::ErrorKind::Interrupted | io::ErrorKind::OutOfMemory)
+        || platform::process::is_out_of_descriptors(error)
 }
 
 fn duplicate(error: &io::Error) -> io::Error {
@@ -183,7 +217,7 @@ mod tests {
         start(pin!(RESOLVER.lookup("db", 1)));
         let mut second = pin!(RESOLVER.lookup("db", 2));
         start(second.as_mut());
-        assert_eq!(RESOLVER.threads.available_permits(), 1);
+        assert_eq!(RESOLVER.threads[Pool::Fast as usize].available_permits(), 1);
 
         RESPONSE.wait();
         assert_eq!(second.await.unwrap(), loopback(2));
@@ -212,9 +246,31 @@ mod tests {
         assert_eq!(first.await.unwrap_err().raw_os_error(), Some(11));
 
         start(pin!(RESOLVER.lookup("silent", 80)));
-        assert_eq!(RESOLVER.threads.available_permits(), 1);
+        assert_eq!(RESOLVER.threads[Pool::Fast as usize].available_permits(), 1);
         assert_eq!(RESOLVER.lookup("healthy", 80).await.unwrap(), loopback(80));
         TIMEOUT.wait();
+    }
+
+    #[tokio::test]
+    async fn only_repeated_timeouts_mark_a_name_as_silent() {
+        static RESOLVER: Resolver = Resolver::new(
+            |host| if host == "slow" { Ok(loopback(0)) } else { Err(io::ErrorKind::TimedOut.into()) },
+            1,
+            Duration::ZERO,
+        );
+        for (host, pool) in
+            [("slow", Pool::Slow), ("slow", Pool::Slow), ("lost", Pool::Slow), ("lost", Pool::Silent)]
+        {
+            assert_eq!(RESOLVER.lookup(host, 80).await.is_ok(), host == "slow");
+            assert_eq!(RESOLVER.pool(host), pool, "{host}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_thread_that_ends_without_a_result_is_a_resolver_failure() {
+        static RESOLVER: Resolver = Resolver::new(|_| panic!("injected"), 1, TIMEOUT_MIN);
+        assert!(is_resolver_failure(&RESOLVER.lookup("db", 80).await.unwrap_err()));
+        assert!(RESOLVER.running.lock().is_empty());
     }
 
     #[tokio::test]

@@ -16,6 +16,7 @@ use crate::{Environment, LocalConfig};
 use arc_swap::ArcSwap;
 use local::ProbeKind;
 use outbound::{AllowList, Client, DialTrace, TlsOptions, dial::Dialer};
+use runtime::resolver::Resolver;
 use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::Semaphore,
@@ -27,6 +28,9 @@ use types::definition::CheckDefinition;
 const RUNNING_MAX: usize = 256;
 const TIMEOUT: Duration = Duration::from_secs(10);
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Silent check targets must not delay the agent's other lookups.
+static RESOLVER: Resolver = Resolver::system();
 
 /// What probes share.
 struct Shared {
@@ -122,7 +126,7 @@ impl Shared {
 
     fn new(config: &LocalConfig, environment: &Environment) -> Self {
         Self {
-            client: Dialer::new(environment, config.probe_tls.clone()).into(),
+            client: Dialer::new(environment, config.probe_tls.clone()).with_resolver(&RESOLVER).into(),
             docker: docker::Engine::new(environment.docker_host()),
         }
     }

@@ -62,7 +62,9 @@ impl Dialer {
                 Ok(Box::new(stream))
             }
             Target::Tcp { host, port } => {
-                let stream = within(TcpStream::connect((host.as_str(), *port))).await;
+                let connect =
+                    async { TcpStream::connect(&*runtime::resolver::lookup(host, *port).await?).await };
+                let stream = within(connect).await;
                 let stream = stream
                     .map_err(|e| self.unreachable(place, format!("dial tcp {}", place.authority()), &e))?;
                 // Requests are small and answers awaited; a failure only costs speed.

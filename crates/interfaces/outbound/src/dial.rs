@@ -47,6 +47,7 @@ pub struct Dialer {
     tls: TlsSettings,
     pub(crate) proxies: Proxies,
     confinement: Option<Confinement>,
+    resolver: &'static Resolver,
 }
 
 struct Confinement {
@@ -88,6 +89,7 @@ impl Dialer {
             tls: TlsSettings::new(agent_tls, environment.authorities.clone()),
             proxies: environment.proxies.clone(),
             confinement: None,
+            resolver: &resolver::DEFAULT,
         }
     }
 
@@ -95,14 +97,20 @@ impl Dialer {
     /// would resolve names itself.
     pub fn confined(environment: &Environment, allowed: AllowList, trace: DialTrace) -> Self {
         let confinement = Some(Confinement { allowed, trace });
-        Self { proxies: Proxies::default(), confinement, ..Self::new(environment, None) }
+        Self { proxies: Proxies::default(), confinement, resolver: &CONFINED, ..Self::new(environment, None) }
+    }
+
+    /// Resolves names within the limits of `resolver`.
+    #[must_use]
+    pub fn with_resolver(self, resolver: &'static Resolver) -> Self {
+        Self { resolver, ..self }
     }
 
     /// Every connection starts here.
     pub(crate) async fn tcp(&self, host: &str, port: u16) -> Result<Stream, String> {
         match &self.confinement {
-            Some(confinement) => confinement.connect(host, CONFINED.lookup(host, port)).await,
-            None => tcp(host, port).await,
+            Some(confinement) => confinement.connect(host, self.resolver.lookup(host, port)).await,
+            None => resolve_and_connect(self.resolver, host, port).await,
         }
     }
 
@@ -202,8 +210,12 @@ pub fn host_port<'a>(network: &str, target: &'a str) -> Result<(&'a str, u16), S
 /// # Errors
 /// The name does not resolve, or no address accepts the connection.
 pub async fn tcp(host: &str, port: u16) -> Result<Stream, String> {
+    resolve_and_connect(&resolver::DEFAULT, host, port).await
+}
+
+async fn resolve_and_connect(resolver: &'static Resolver, host: &str, port: u16) -> Result<Stream, String> {
     let addresses =
-        resolver::lookup(host, port).await.map_err(|cause| DialError::lookup(host, &cause).text)?;
+        resolver.lookup(host, port).await.map_err(|cause| DialError::lookup(host, &cause).text)?;
     connect_any(host, addresses).await.map_err(|error| error.text)
 }
 
@@ -228,11 +240,7 @@ pub fn lookup_failure(cause: &io::Error) -> String {
 
 /// Whether an error says nothing about the target.
 fn is_local(error: &io::Error) -> bool {
-    // The standard library keeps only the message of `EAI_AGAIN`. The second is musl's.
-    let message = error.to_string().to_lowercase();
-    ["temporary", "try again"].iter().any(|text| message.contains(text))
-        || matches!(error.kind(), io::ErrorKind::AddrNotAvailable | io::ErrorKind::OutOfMemory)
-        || platform::process::is_out_of_descriptors(error)
+    resolver::is_resolver_failure(error) || error.kind() == io::ErrorKind::AddrNotAvailable
 }
 
 async fn connect_any(host: &str, addresses: Vec<SocketAddr>) -> Result<Stream, DialError> {

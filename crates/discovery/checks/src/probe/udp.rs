@@ -19,7 +19,7 @@ pub(super) async fn probe(c: &CheckDefinition, patience: Duration) -> Outcome {
 
 async fn exchange(target: &str, patience: Duration) -> Result<(), String> {
     let (host, port) = dial::host_port("udp", target)?;
-    let found = timeout(patience, runtime::resolver::lookup(host, port))
+    let found = timeout(patience, super::RESOLVER.lookup(host, port))
         .await
         .map_err(|_elapsed| format!("dial udp {target}: i/o timeout"))?
         .map_err(|cause| format!("dial udp: lookup {host}: {}", dial::lookup_failure(&cause)))?;

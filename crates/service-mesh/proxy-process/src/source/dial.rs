@@ -28,7 +28,7 @@ pub(super) async fn connect(address: &Address, ca_pem: Option<&str>) -> io::Resu
     let stream: Box<dyn Stream> = match address {
         Address::Unix(path, _) => Box::new(UnixStream::connect(path.as_str()).await?),
         Address::Tcp(host, port) => {
-            let stream = TcpStream::connect((host.as_str(), *port)).await?;
+            let stream = TcpStream::connect(&*runtime::resolver::lookup(host, *port).await?).await?;
             stream.set_nodelay(true)?;
             Box::new(stream)
         }
