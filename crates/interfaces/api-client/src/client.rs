@@ -1,4 +1,4 @@
-//! Many requests at a time, for programs that run on: connections are kept and used again.
+//! The async client for long-running programs: concurrent requests over pooled connections.
 
 use crate::{
     ClientError, Path, Settings, SetupError, StreamError, TokenFileError,
@@ -18,21 +18,21 @@ use runtime::Tasks;
 use std::{fmt::Display, sync::Mutex, time::Duration};
 use types::SecretToken;
 
-/// Connections that are kept for the next request.
+/// Maximum number of idle connections in the pool.
 const IDLE_MAX: usize = 64;
-/// Most bytes of an answer.
-const ANSWER_BYTES: usize = 256 << 20;
+/// Maximum size of a response body.
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 type Sender = SendRequest<Full<Bytes>>;
 
-/// A client with connections that are kept. Must be used within a runtime.
+/// An API client with a connection pool. Must be used within a runtime.
 pub struct Client {
     dialer: Dialer,
     idle: Mutex<Vec<(Place, Sender)>>,
     tasks: Tasks,
 }
 
-/// An answer of any status.
+/// A buffered response with any status.
 #[derive(Debug)]
 pub struct Answer {
     /// HTTP status.
@@ -48,10 +48,10 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// The body of status 200.
+    /// Returns the body if the status is 200.
     ///
     /// # Errors
-    /// [`ClientError::Status`] for any other.
+    /// [`ClientError::Status`] for any other status.
     pub fn ok(self) -> Result<Bytes, ClientError> {
         match self.status {
             200 => Ok(self.body),
@@ -64,15 +64,15 @@ impl Answer {
 }
 
 impl Client {
-    /// Connections are driven by tasks of `tasks`; none is opened yet.
+    /// Creates a client. Connections are opened on demand and run on `tasks`.
     ///
     /// # Errors
-    /// Settings that cannot be used.
+    /// The settings are invalid.
     pub fn new(settings: Settings, tasks: Tasks) -> Result<Self, SetupError> {
         Ok(Self { dialer: Dialer::new(settings)?, idle: Mutex::default(), tasks })
     }
 
-    /// The agent's address as it was given.
+    /// The agent's address as configured, for messages.
     pub fn shown(&self) -> &str {
         &self.dialer.settings.shown
     }
@@ -90,13 +90,13 @@ impl Client {
         self.dialer.settings.token.reload()
     }
 
-    /// The namespace and partition that were given, as parameters.
+    /// The configured namespace and partition, as query parameters.
     pub fn tenancy(&self) -> Vec<(&'static str, String)> {
         let all = [("ns", &self.dialer.settings.namespace), ("partition", &self.dialer.settings.partition)];
         all.into_iter().filter(|(_, v)| !v.is_empty()).map(|(n, v)| (n, v.clone())).collect()
     }
 
-    /// Namespace, partition, datacenter and consistency as they were given, as parameters.
+    /// The configured namespace, partition, datacenter and consistency mode, as query parameters.
     pub fn scope(&self) -> Vec<(&'static str, String)> {
         let mut all = self.tenancy();
         if !self.dialer.settings.datacenter.is_empty() {
@@ -108,10 +108,10 @@ impl Client {
         all
     }
 
-    /// One request within `limit`. A connection that was kept and turns out dead is replaced once.
+    /// Sends a request with the timeout `limit`. Retries once if a pooled connection turns out to be closed.
     ///
     /// # Errors
-    /// [`ClientError::Network`]: whether a write was done is then unknown.
+    /// [`ClientError::Network`], in which case the outcome of a write is unknown.
     pub async fn call(
         &self,
         method: Method,
@@ -120,47 +120,47 @@ impl Client {
         body: impl Into<Bytes>,
         limit: Duration,
     ) -> Result<Answer, ClientError> {
-        let mut asked = self.asked(path, query);
+        let mut target = self.target(path, query);
         let body = body.into();
-        let asking = async {
+        let exchange = async {
             for _hop in 0..=HOPS_MAX {
-                let (next, answer) = self.once(&method, &asked, body.clone()).await?;
+                let (next, answer) = self.once(&method, &target, body.clone()).await?;
                 match next {
-                    Some(next) => asked = next,
+                    Some(next) => target = next,
                     None => return Ok(answer),
                 }
             }
-            Err(circle(&self.dialer.settings, &method, &asked))
+            Err(circle(&self.dialer.settings, &method, &target))
         };
-        let Ok(answer) = tokio::time::timeout(limit, asking).await else {
-            let late = format!("no answer within {limit:?}");
-            return Err(network(&self.dialer.settings, &method, &asked, late, None));
+        let Ok(answer) = tokio::time::timeout(limit, exchange).await else {
+            let late = format!("no response within {limit:?}");
+            return Err(network(&self.dialer.settings, &method, &target, late, None));
         };
         answer
     }
 
-    fn asked(&self, path: impl Into<Path>, query: &[(&'static str, String)]) -> Ask {
+    fn target(&self, path: impl Into<Path>, query: &[(&'static str, String)]) -> Ask {
         let pairs: Vec<String> = query.iter().map(|(n, v)| parameter(n, v)).collect();
         ask(&self.dialer.settings, &path.into(), &pairs.join("&"))
     }
 
-    /// An answer, and where it sends the request on to.
+    /// Sends one request, and returns the response and its redirect target, if any.
     async fn once(
         &self,
         method: &Method,
         ask: &Ask,
         body: Bytes,
     ) -> Result<(Option<Ask>, Answer), ClientError> {
-        if let Some(kept) = self.kept(&ask.place).await
-            && let Ok(answer) = self.whole(kept, method, ask, body.clone()).await
+        if let Some(pooled) = self.pooled(&ask.place).await
+            && let Ok(answer) = self.send_buffered(pooled, method, ask, body.clone()).await
         {
             return Ok(answer);
         }
         let fresh = self.open(method, ask).await?;
-        self.whole(fresh, method, ask, body).await
+        self.send_buffered(fresh, method, ask, body).await
     }
 
-    /// Gives what `path` streams within `time` to `take` as it comes, at most `bytes_max`.
+    /// Streams the response from `path` into `take` for `time`, up to `bytes_max` bytes.
     ///
     /// # Errors
     /// The stream ended before `time` had passed.
@@ -173,7 +173,7 @@ impl Client {
         mut take: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), StreamError<E>> {
         let reading = async {
-            let response = self.streamed(self.asked(path, query)).await.map_err(StreamError::Request)?;
+            let response = self.streamed(self.target(path, query)).await.map_err(StreamError::Request)?;
             let status = response.status().as_u16();
             let mut body = response.into_body();
             let (mut left, mut refusal) = (bytes_max, Vec::new());
@@ -208,31 +208,31 @@ impl Client {
         path: impl Into<Path>,
         query: &[(&'static str, String)],
     ) -> Result<Incoming, ClientError> {
-        let response = self.streamed(self.asked(path, query)).await?;
+        let response = self.streamed(self.target(path, query)).await?;
         let status = response.status().as_u16();
         if status == 200 {
             return Ok(response.into_body());
         }
-        let body = Limited::new(response.into_body(), ANSWER_BYTES).collect().await;
+        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
         let body = body.map(|body| body.to_bytes()).unwrap_or_default();
         Err(ClientError::Status { status, body: String::from_utf8_lossy(&body).trim().to_owned() })
     }
 
-    /// The response to a `GET` on a connection of its own, after redirects.
-    async fn streamed(&self, mut asked: Ask) -> Result<Response<Incoming>, ClientError> {
+    /// Sends a `GET` on a dedicated connection and follows redirects.
+    async fn streamed(&self, mut target: Ask) -> Result<Response<Incoming>, ClientError> {
         for _hop in 0..=HOPS_MAX {
-            let mut sender = self.open(&Method::GET, &asked).await?;
-            let response = self.send(&mut sender, &Method::GET, &asked, Bytes::new()).await?;
-            match sent_on(&self.dialer.settings, &Method::GET, &asked, &response)? {
-                Some(next) => asked = next,
+            let mut sender = self.open(&Method::GET, &target).await?;
+            let response = self.send(&mut sender, &Method::GET, &target, Bytes::new()).await?;
+            match sent_on(&self.dialer.settings, &Method::GET, &target, &response)? {
+                Some(next) => target = next,
                 None => return Ok(response),
             }
         }
-        Err(circle(&self.dialer.settings, &Method::GET, &asked))
+        Err(circle(&self.dialer.settings, &Method::GET, &target))
     }
 
-    /// A connection from before that still lives.
-    async fn kept(&self, place: &Place) -> Option<Sender> {
+    /// Takes a live idle connection from the pool.
+    async fn pooled(&self, place: &Place) -> Option<Sender> {
         loop {
             let mut sender = {
                 let mut idle = self.idle.lock().ok()?;
@@ -253,7 +253,7 @@ impl Client {
             handshake(TokioIo::new(stream)).await.map_err(|e| failed(e.to_string(), None))?;
         let shutdown = self.tasks.shutdown().clone();
         self.tasks.spawn("agent connection", async move {
-            // Its requests fail with it, and say why.
+            // A connection error is reported by the requests on that connection.
             tokio::select! {
                 () = shutdown.wait() => {}
                 _ = connection => {}
@@ -278,7 +278,7 @@ impl Client {
         sender.send_request(request).await.map_err(|e| failed(&e))
     }
 
-    async fn whole(
+    async fn send_buffered(
         &self,
         mut sender: Sender,
         method: &Method,
@@ -304,12 +304,12 @@ impl Client {
 
 /// Reads a body into one buffer. Collecting its frames first would need twice the memory, in pieces that fragment the heap.
 async fn read_body(body: Incoming) -> Result<Bytes, String> {
-    let mut body = Limited::new(body, ANSWER_BYTES);
-    let mut whole = Vec::with_capacity(usize::try_from(body.size_hint().lower()).unwrap_or(0));
+    let mut body = Limited::new(body, RESPONSE_BYTES_MAX);
+    let mut send_buffered = Vec::with_capacity(usize::try_from(body.size_hint().lower()).unwrap_or(0));
     while let Some(frame) = body.frame().await {
         if let Some(data) = frame.map_err(|e| e.to_string())?.data_ref() {
-            whole.extend_from_slice(data);
+            send_buffered.extend_from_slice(data);
         }
     }
-    Ok(whole.into())
+    Ok(send_buffered.into())
 }

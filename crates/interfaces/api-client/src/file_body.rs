@@ -1,4 +1,4 @@
-//! A file as the body of a request, read piece by piece.
+//! Streams a file as a request body.
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
@@ -11,17 +11,16 @@ use std::{
     task::{Context, Poll},
 };
 
-/// Any error of a body.
 pub(crate) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Bytes read at a time.
-const PIECE_BYTES: u64 = 64 << 10;
+const CHUNK_BYTES: u64 = 64 << 10;
 
-/// The first bytes of a file. A command has nothing else to do, so reading may block it.
+/// A body with the leading bytes of a file. Reads block, which is acceptable in a CLI command.
 #[derive(Clone)]
 pub(crate) struct FileBody {
     file: Arc<File>,
-    /// Not the file's own position: a body that is sent again begins anew while the one before may still be read.
+    /// Read offset. The file's cursor is not used, because a resent body starts over while the previous one may still be reading.
     at: u64,
     left: u64,
     progress: Arc<dyn Fn(u64) + Send + Sync>,
@@ -41,12 +40,12 @@ impl Body for FileBody {
         mut self: Pin<&mut Self>,
         _cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, io::Error>>> {
-        let want = self.left.min(PIECE_BYTES);
+        let want = self.left.min(CHUNK_BYTES);
         if want == 0 {
             return Poll::Ready(None);
         }
-        let mut piece = vec![0; want as usize];
-        Poll::Ready(Some(match self.file.read_at(&mut piece, self.at) {
+        let mut chunk = vec![0; want as usize];
+        Poll::Ready(Some(match self.file.read_at(&mut chunk, self.at) {
             Ok(0) => {
                 Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the file became shorter while it was read"))
             }
@@ -54,8 +53,8 @@ impl Body for FileBody {
                 self.at += n as u64;
                 self.left -= n as u64;
                 (self.progress)(self.at);
-                piece.truncate(n);
-                Ok(Frame::data(piece.into()))
+                chunk.truncate(n);
+                Ok(Frame::data(chunk.into()))
             }
             Err(e) => Err(e),
         }))

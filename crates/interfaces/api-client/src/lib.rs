@@ -1,10 +1,10 @@
 //! A client of the agent's HTTP API, over TCP, TLS or a Unix socket.
 //!
-//! [`Client`] is for programs that run on: many requests at a time over connections that are kept. [`blocking::Client`] is for a
-//! command that asks once. Both take their [`Settings`] from the flags and the environment variables that Consul's tools have,
-//! follow redirects without showing a token to strangers, and fail with a [`ClientError`] that says what to do.
+//! [`Client`] is for long-running programs: it sends concurrent requests over pooled connections. [`blocking::Client`] is for
+//! one-shot commands. Both take their [`Settings`] from the same flags and environment variables as Consul's tools, follow redirects
+//! without leaking the token to other hosts, and fail with a [`ClientError`] that suggests a remedy.
 //!
-//! Refuses to know what is asked and what answers mean.
+//! This crate knows nothing about individual endpoints or their payloads.
 
 mod address;
 pub mod blocking;

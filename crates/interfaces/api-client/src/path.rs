@@ -1,4 +1,4 @@
-//! Paths of requests, encoded.
+//! Percent-encoded request paths.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -6,15 +6,15 @@ const STEPS: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b':');
 const STEP: &AsciiSet = &STEPS.add(b'/');
 
-/// The path of a request. Made of text, its slashes divide it, as those of a key do.
+/// An encoded request path. When it is built from a string, slashes separate segments, as in a KV key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Path(String);
 
 impl Path {
-    /// `name` below `route`. A name is one step, whatever it is made of: ids are addresses and paths, too.
+    /// Appends `name` to `route` as a single segment, escaping slashes, because IDs can be URLs or paths.
     pub fn of(route: &str, name: &str) -> Self {
         let name = match name {
-            // Steps of their own meaning, unless they are escaped.
+            // Unescaped, these would be resolved as dot segments.
             "." | ".." => name.replace('.', "%2E"),
             _ => utf8_percent_encode(name, STEP).to_string(),
         };

@@ -1,7 +1,7 @@
-//! Where an answer sends a request on to, and what may go there.
+//! Redirect handling.
 //!
-//! A request that is sent on keeps its method and its body, whatever the status: a write that became a read would be taken for
-//! done. Token and password go to the host that they were given for, and to names below it.
+//! A redirected request keeps its method and body for every status, because a write that turned into a `GET` would appear to have
+//! succeeded. The token and password are sent only to the configured host and its subdomains.
 
 use crate::{
     address::{Address, Target},
@@ -9,17 +9,17 @@ use crate::{
 };
 use http::Method;
 
-/// More than this is a circle.
+/// More redirects than this count as a loop.
 pub(crate) const HOPS_MAX: usize = 10;
 
-/// Somebody who can be asked.
+/// A server address and whether it uses TLS.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Place {
     pub(crate) target: Target,
     pub(crate) tls: bool,
 }
 
-/// What is asked of whom.
+/// The server and path that a request is sent to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Ask {
     pub(crate) place: Place,
@@ -28,16 +28,16 @@ pub(crate) struct Ask {
 }
 
 impl Ask {
-    /// A request to the agent that the settings name.
+    /// Targets `path` on the configured agent.
     pub(crate) fn agent(settings: &Settings, path: String) -> Self {
         let place = Place { target: settings.address.target.clone(), tls: settings.tls };
         Self { place, path }
     }
 
-    /// Where the answer sends this request on to; `None` if it does not, or names no place.
+    /// Returns the redirect target, or `None` if the response is not a redirect or has no `Location`.
     ///
     /// # Errors
-    /// Why it cannot be sent there.
+    /// The location is invalid, or following it would leak the credentials.
     pub(crate) fn sent_on(
         &self,
         settings: &Settings,
@@ -49,9 +49,9 @@ impl Ask {
         let Some(location) = location.filter(|l| follow && !l.is_empty()) else { return Ok(None) };
         let location = location.split('#').next().unwrap_or_default();
         let next = self.resolve(settings, location)?;
-        if next.place != self.place && !settings.is_anonymous() && !trusted(&self.place, &next.place) {
+        if next.place != self.place && !settings.is_anonymous() && !may_forward_credentials(&self.place, &next.place) {
             return Err(format!(
-                "it is sent on to {}, and the token is not: it was given for another address",
+                "not following the redirect to {}: the token is for another address",
                 next.place.shown()
             ));
         }
@@ -73,11 +73,11 @@ impl Ask {
             let (authority, path) = rest.split_at(at);
             let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
             if matches!(self.place.target, Target::Unix(_)) {
-                // Whoever listens on the socket knows no name of its own.
+                // A server on a Unix socket has no host name, so only the path of the URL applies.
                 return Ok(here(path));
             }
             if !matches!(scheme.as_str(), "http" | "https") {
-                return Err(format!("it is sent on to {scheme}://, which is no HTTP"));
+                return Err(format!("redirected to the unsupported scheme {scheme}://"));
             }
             let host = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
             let address = Address::parse(&format!("{scheme}://{host}")).map_err(|e| e.to_string())?;
@@ -86,7 +86,7 @@ impl Ask {
         let prefix = &settings.address.prefix;
         Ok(here(
             if location.starts_with("/v1/") && !prefix.is_empty() && self.path.starts_with(prefix.as_str()) {
-                // The agent does not know that a proxy shows it below a path.
+                // The agent is unaware of the reverse proxy's path prefix, so add it back.
                 format!("{prefix}{location}")
             } else if location.starts_with('/') {
                 location.to_owned()
@@ -101,13 +101,13 @@ impl Ask {
 }
 
 impl Place {
-    /// As an address for people.
+    /// The URL, for messages.
     pub(crate) fn shown(&self) -> String {
         let scheme = if self.tls { "https" } else { "http" };
         format!("{scheme}://{}", self.authority())
     }
 
-    /// As the header `Host` has it.
+    /// The value of the `Host` header.
     pub(crate) fn authority(&self) -> String {
         match &self.target {
             Target::Tcp { host, port } if host.contains(':') => format!("[{host}]:{port}"),
@@ -117,8 +117,8 @@ impl Place {
     }
 }
 
-/// Whether what was given for one place may be shown to another: the same host or a name below it, and no less protected.
-fn trusted(from: &Place, to: &Place) -> bool {
+/// Whether credentials for `from` may be sent to `to`: the same host or a subdomain, with no downgrade from TLS.
+fn may_forward_credentials(from: &Place, to: &Place) -> bool {
     let (Target::Tcp { host: from_host, .. }, Target::Tcp { host: to_host, .. }) = (&from.target, &to.target)
     else {
         return false;
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn places_are_found() {
+    fn locations_are_resolved() {
         let s = settings("http://a:8500", "");
         for (location, place) in [
             ("/v1/kv/x?raw=", "http://a:8500/v1/kv/x?raw="),
@@ -163,8 +163,8 @@ mod tests {
         ] {
             assert_eq!(go(&s, "/v1/kv/k?raw=", location).as_deref(), Ok(place), "{location}");
         }
-        assert!(go(&s, "/v1/kv/k", "ftp://b/").unwrap_err().contains("no HTTP"));
-        // An agent behind a path of a proxy.
+        assert!(go(&s, "/v1/kv/k", "ftp://b/").unwrap_err().contains("unsupported scheme"));
+        // An agent behind a reverse proxy with a path prefix.
         let below = settings("http://a/consul", "");
         assert_eq!(
             go(&below, "/consul/v1/kv/a//b", "/v1/kv/a/b").as_deref(),
@@ -204,7 +204,7 @@ mod tests {
                     && follows(Method::DELETE, status)
             );
         }
-        // "See another place for what came of it" does not say that a write was done.
+        // A 303 See Other does not confirm that a write succeeded.
         assert!(follows(Method::GET, 303) && !follows(Method::PUT, 303));
         assert!(!follows(Method::GET, 200) && !follows(Method::GET, 304));
         assert_eq!(ask.sent_on(&s, &Method::GET, 307, None), Ok(None));

@@ -19,16 +19,16 @@ pub enum Rejection<'a> {
     TokenNotFound,
     /// The request's token lacks a permission.
     MissingPermission {
-        /// Such as `key:write`.
+        /// The permission, such as `key:write`.
         permission: &'a str,
         /// Name of the resource; empty if it has none.
         name: &'a str,
     },
     /// The rules of a policy are invalid.
     InvalidRules {
-        /// Where, from 1.
+        /// The 1-based line of the error.
         line: usize,
-        /// What is wrong, without the position and the text that exists for Consul's clients.
+        /// The error, without the position and the Consul-compatible wrapper text.
         reason: &'a str,
     },
     /// Any other 401 or 403.
@@ -70,7 +70,7 @@ impl<'a> Rejection<'a> {
 
 const TEMPLATES: &str = "`acl templated-policy list` shows the names, such as builtin/service.";
 
-/// Parts of messages that must stay as Consul words them, and the remedy that they lack.
+/// Fragments of Consul-compatible error messages, each with a remedy to show alongside.
 const REMEDIES: &[(&str, &str)] = &[
     ("ACL support disabled", "Set acl.enabled = true in the configuration of every agent, and restart them."),
     (

@@ -1,4 +1,4 @@
-//! What every request has: path, headers, the way to where an answer sends it on, and the words of its failure.
+//! Request helpers shared by both clients: paths, headers, redirects and errors.
 
 use crate::{
     ClientError, Path, Settings,
@@ -10,13 +10,13 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 const PART: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-/// A request to the agent.
+/// Builds the target of a request to the agent.
 pub(crate) fn ask(settings: &Settings, path: &Path, query: &str) -> Ask {
     let mark = if query.is_empty() { "" } else { "?" };
     Ask::agent(settings, format!("{}{}{mark}{query}", settings.address.prefix, path.as_str()))
 }
 
-/// Where `response` sends the request on to.
+/// Returns the redirect target of `response`, if any.
 pub(crate) fn sent_on<T>(
     settings: &Settings,
     method: &Method,
@@ -26,22 +26,22 @@ pub(crate) fn sent_on<T>(
     let location = response.headers().get(header::LOCATION);
     let location = location.and_then(|v| std::str::from_utf8(v.as_bytes()).ok());
     ask.sent_on(settings, method, response.status().as_u16(), location).map_err(|reason| {
-        let hint = "Name the address that answers with -http-addr or CONSUL_HTTP_ADDR, if you trust it.";
+        let hint = "Set the redirect target with -http-addr or CONSUL_HTTP_ADDR, if you trust it.";
         network(settings, method, ask, reason, Some(hint.to_owned()))
     })
 }
 
-/// The end of a request that is sent on and on.
+/// The error for too many redirects.
 pub(crate) fn circle(settings: &Settings, method: &Method, ask: &Ask) -> ClientError {
     network(settings, method, ask, format!("stopped after {HOPS_MAX} redirects"), None)
 }
 
-/// One parameter, encoded.
+/// Encodes one query parameter.
 pub(crate) fn parameter(name: &str, value: &str) -> String {
     format!("{name}={}", utf8_percent_encode(value, PART))
 }
 
-/// Host, token and password.
+/// Sets the `Host`, ACL token and basic authentication headers.
 pub(crate) fn authorize(
     s: &Settings,
     ask: &Ask,
@@ -68,7 +68,7 @@ pub(crate) fn authorize(
     Ok(())
 }
 
-/// A request without an answer.
+/// The error for a request that got no response.
 pub(crate) fn network(
     settings: &Settings,
     method: &Method,

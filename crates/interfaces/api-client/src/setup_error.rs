@@ -19,7 +19,7 @@ pub enum SetupError {
     TokenFile {
         /// The file.
         path: String,
-        /// Why.
+        /// The underlying error.
         error: TextError,
     },
     /// `-ca-file` cannot be used.
@@ -53,7 +53,7 @@ pub enum PemError {
     Open {
         /// The file or directory.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         error: io::Error,
     },
     /// Listing a directory failed midway.
@@ -67,7 +67,7 @@ pub enum PemError {
     Malformed {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         error: pem::Error,
     },
     /// rustls rejects a certificate or key.
@@ -78,7 +78,7 @@ pub enum PemError {
     RejectedFile {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         error: rustls::Error,
     },
 }

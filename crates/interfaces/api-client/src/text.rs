@@ -1,4 +1,4 @@
-//! Texts of files, and errors of the system in the words that scripts know.
+//! Reads text files, and formats OS errors in Go's wording, which scripts match.
 
 use std::{borrow::Cow, io};
 use types::text::NotText;
@@ -11,7 +11,7 @@ pub enum TextError {
     Open {
         /// The file or directory.
         path: String,
-        /// Why.
+        /// The underlying error.
         error: io::Error,
     },
     /// The encoding is not supported.
@@ -19,17 +19,17 @@ pub enum TextError {
     Encoding {
         /// The file, or another name for the input.
         origin: String,
-        /// Where and why.
+        /// The position and cause of the decoding error.
         error: NotText,
     },
 }
 
-/// An operating system error in the words that scripts know: `open x: no such file or directory`.
+/// Formats an OS error as Go does: `open x: no such file or directory`.
 pub fn os_error(action: &str, error: &io::Error) -> String {
     format!("{action}: {}", os_words(error))
 }
 
-/// The bare words, in lower case and without the number.
+/// Returns the message of an OS error, in lower case and without the error number.
 pub fn os_words(error: &io::Error) -> String {
     let text = error.to_string();
     let text = text.split(" (os error").next().unwrap_or(&text);
@@ -37,21 +37,21 @@ pub fn os_words(error: &io::Error) -> String {
     chars.next().map_or_else(String::new, |first| first.to_lowercase().chain(chars).collect())
 }
 
-/// The text of a file, however it was saved.
+/// Reads a text file in any supported encoding.
 ///
 /// # Errors
-/// The file, and why it cannot be read.
+/// The file cannot be read or decoded.
 pub fn text_file(path: &str) -> Result<String, TextError> {
     let bytes = std::fs::read(path).map_err(|error| TextError::Open { path: path.to_owned(), error })?;
     as_text(path, &bytes)
 }
 
-/// Text in any of the encodings that editors write; `shown` says where it is from.
+/// Decodes text in any encoding that editors commonly write. `origin` names the input in errors.
 ///
 /// # Errors
-/// It is in none of them.
-pub fn as_text(shown: &str, bytes: &[u8]) -> Result<String, TextError> {
+/// The encoding is not supported.
+pub fn as_text(origin: &str, bytes: &[u8]) -> Result<String, TextError> {
     types::text::decode(bytes)
         .map(Cow::into_owned)
-        .map_err(|error| TextError::Encoding { origin: shown.to_owned(), error })
+        .map_err(|error| TextError::Encoding { origin: origin.to_owned(), error })
 }

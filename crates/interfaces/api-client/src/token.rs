@@ -12,7 +12,7 @@ use types::SecretToken;
 /// Why a token file has no usable token.
 #[derive(Debug, Error)]
 pub enum TokenFileError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error(transparent)]
     Unreadable(#[from] TextError),
     /// The file at this path is empty.
@@ -48,7 +48,7 @@ impl Token {
         self.secret().clone()
     }
 
-    /// Whether it is empty and no reload can change that.
+    /// Whether the token is empty and has no file to be reloaded from.
     pub(crate) fn is_absent(&self) -> bool {
         self.file.is_none() && self.secret().is_empty()
     }

@@ -1,4 +1,4 @@
-//! Prints how fast a health answer of 1,000 instances is encoded: `cargo bench -p api --bench encode_speed`.
+//! Measures encoding a health response with 1,000 instances: `cargo bench -p api --bench encode_speed`.
 #![allow(clippy::print_stdout, clippy::disallowed_methods, reason = "a measuring tool")]
 
 use std::{sync::Arc, time::Instant};
@@ -52,13 +52,13 @@ fn rows(n: usize) -> Vec<CheckServiceNode> {
 }
 
 fn measure(what: &str, mut f: impl FnMut() -> usize) {
-    let begun = Instant::now();
+    let started = Instant::now();
     let (mut bytes, mut rounds) = (0, 0u32);
-    while begun.elapsed().as_secs() < 2 {
+    while started.elapsed().as_secs() < 2 {
         bytes += f();
         rounds += 1;
     }
-    let s = begun.elapsed().as_secs_f64();
+    let s = started.elapsed().as_secs_f64();
     println!("{what}: {:.0} MB/s, {:.0} us each", bytes as f64 / s / 1e6, s * 1e6 / f64::from(rounds));
 }
 

@@ -1,4 +1,4 @@
-//! Discovery chains, as `/v1/discovery-chain` shows them.
+//! Request and response bodies of `/v1/discovery-chain`.
 
 use crate::{decode, duration, entry::JsonSink};
 use serde_json::Value as Json;
@@ -9,18 +9,18 @@ use types::{
     query::VirtualAddresses,
 };
 
-/// Why the body of a request is refused.
+/// An invalid request body.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ChainError {
-    /// No JSON, or a value that cannot be what its field is.
+    /// Invalid JSON, or a field with an invalid value.
     #[error("Request decoding failed: {0}")]
     Body(String),
-    /// No mode of gateways.
+    /// An unknown mesh gateway mode.
     #[error("Invalid OverrideMeshGateway.Mode parameter")]
     Mode,
 }
 
-/// Reads what a caller wants otherwise than the entries. Keys that mean nothing are passed over.
+/// Parses the caller's overrides of the config entries. Unknown keys are ignored.
 ///
 /// # Errors
 /// [`ChainError`]
@@ -29,8 +29,8 @@ pub fn overrides(body: &[u8]) -> Result<Overrides, ChainError> {
         return Ok(Overrides::default());
     }
     let value = decode::first_value(body).map_err(|e| ChainError::Body(e.to_string()))?.to_value();
-    let field = |of: &Json, name: &str| {
-        let found = of.as_object()?.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
+    let field = |object: &Json, name: &str| {
+        let found = object.as_object()?.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
         found.map(|(_, value)| value.clone()).filter(|value| !value.is_null())
     };
     let text = |value: Option<Json>, name: &str| match value {
@@ -54,7 +54,7 @@ pub fn overrides(body: &[u8]) -> Result<Overrides, ChainError> {
     Ok(Overrides { protocol, connect_timeout_ns, mesh_gateway })
 }
 
-/// Appends a chain and the virtual addresses of its service.
+/// Encodes a chain and the virtual IPs of its service.
 pub fn encode(out: &mut Vec<u8>, chain: &Chain, addresses: Option<&VirtualAddresses>) {
     let mut json = JsonSink::new(out);
     let json = &mut json;

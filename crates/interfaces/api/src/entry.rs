@@ -1,7 +1,7 @@
-//! Configuration entries as JSON.
+//! JSON encoding and decoding of config entries.
 //!
-//! Reading is looser than that of other bodies: other spellings of keys, numbers as text, one thing for a list of one. What no
-//! key of the kind is called is an error, unless it is unset. Which values are allowed is not looked at here.
+//! Decoding is more lenient than for other bodies: it accepts alternative key spellings, numbers as strings, and a single value in
+//! place of a list. An unknown key is an error unless its value is unset. Values are validated elsewhere.
 
 pub mod older_clients;
 
@@ -14,30 +14,30 @@ use types::{
     validate::error_list,
 };
 
-/// Why something is not a configuration entry. `Display` is what follows `Request decoding failed: `.
+/// An error in decoding a config entry. `Display` gives the text after `Request decoding failed: `.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum EntryError {
     /// Not an object.
     #[error("'' expected a map, got '{0}'")]
     NotAnObject(&'static str),
-    /// It does not say what it is.
+    /// The `Kind` key is missing.
     #[error("Payload does not contain a kind/Kind key at the top level")]
     NoKind,
-    /// It says so in another way than by a word.
+    /// `Kind` is not a string.
     #[error("Kind value in payload is not a string")]
     KindType,
     /// There is no such kind.
     #[error("invalid config entry kind: {0}")]
     UnknownKind(String),
-    /// Values that cannot be what their fields are.
+    /// One message per field whose value has the wrong type.
     #[error("{} error(s) decoding:\n\n* {}", .0.len(), .0.join("\n* "))]
     Types(Vec<String>),
-    /// Keys that do not exist, as messages.
+    /// One message per unknown key.
     #[error("{}", error_list(.0.iter()))]
     Keys(Vec<String>),
 }
 
-/// Reads an entry.
+/// Decodes an entry.
 ///
 /// # Errors
 /// [`EntryError`]
@@ -45,7 +45,7 @@ pub fn decode(value: &Json) -> Result<ConfigEntry, EntryError> {
     decode_for(value, &Tenancy::default())
 }
 
-/// The same for a request about an owner, who is meant as far as the entry names none.
+/// Decodes an entry whose partition and namespace default to the request's.
 ///
 /// # Errors
 /// As [`decode`].
@@ -53,7 +53,7 @@ pub fn decode_for(value: &Json, request: &Tenancy) -> Result<ConfigEntry, EntryE
     let fields = match value {
         Json::Object(fields) => fields,
         Json::Null => return Err(EntryError::NoKind),
-        // Consul's recorded response has this word.
+        // Consul's error calls an array a "slice".
         Json::Array(_) => return Err(EntryError::NotAnObject("slice")),
         other => return Err(EntryError::NotAnObject(json_type(other))),
     };
@@ -64,7 +64,7 @@ pub fn decode_for(value: &Json, request: &Tenancy) -> Result<ConfigEntry, EntryE
     let mut owner = ServiceRef::default();
     for (key, v) in fields {
         if !common_field(&mut entry, key, v, &mut cx)
-            && !owner_field(&mut owner, key, v, &mut cx)
+            && !tenancy_field(&mut owner, key, v, &mut cx)
             && !entry.body.read_field(key, v, &mut cx)
         {
             cx.unknown_key(key, v);
@@ -83,11 +83,11 @@ pub fn decode_for(value: &Json, request: &Tenancy) -> Result<ConfigEntry, EntryE
     Ok(entry)
 }
 
-/// What kind an entry says it is of: only two spellings of the key count.
+/// Parses the entry's kind. Only the keys `Kind` and `kind` are recognised.
 fn kind(fields: &Map<String, Json>) -> Result<EntryKind, EntryError> {
-    let word = fields.get("Kind").or_else(|| fields.get("kind")).ok_or(EntryError::NoKind)?;
-    let word = word.as_str().ok_or(EntryError::KindType)?;
-    EntryKind::parse(word).ok_or_else(|| EntryError::UnknownKind(word.to_owned()))
+    let name = fields.get("Kind").or_else(|| fields.get("kind")).ok_or(EntryError::NoKind)?;
+    let name = name.as_str().ok_or(EntryError::KindType)?;
+    EntryKind::parse(name).ok_or_else(|| EntryError::UnknownKind(name.to_owned()))
 }
 
 /// Fields that all kinds have.
@@ -100,7 +100,7 @@ fn common_field(entry: &mut ConfigEntry, key: &str, v: &Json, cx: &mut Reading<'
         || is("create_index")
         || is("modify_index")
     {
-        // Whatever was read may be written back.
+        // Ignore read-only fields, so that a client can write back an entry that it read.
         return true;
     }
     if is("Name") && entry.kind().is_named() {
@@ -118,8 +118,8 @@ fn common_field(entry: &mut ConfigEntry, key: &str, v: &Json, cx: &mut Reading<'
     false
 }
 
-/// Who owns the entry, if it says so itself.
-fn owner_field(owner: &mut ServiceRef, key: &str, v: &Json, cx: &mut Reading<'_>) -> bool {
+/// Decodes `Namespace` or `Partition`. Returns `false` for any other key.
+fn tenancy_field(owner: &mut ServiceRef, key: &str, v: &Json, cx: &mut Reading<'_>) -> bool {
     let (name, field) = match key {
         _ if key.eq_ignore_ascii_case("Namespace") => ("Namespace", &mut owner.namespace),
         _ if key.eq_ignore_ascii_case("Partition") => ("Partition", &mut owner.partition),
@@ -211,7 +211,7 @@ fn content(json: &mut JsonSink<'_>, entry: &ConfigEntry) {
     }
 }
 
-/// A number that changes with the content of an entry: FNV-1a of its JSON. Entries that servers write have none.
+/// Returns the FNV-1a hash of an entry's JSON, or 0 for a server-generated entry.
 pub fn content_hash(entry: &ConfigEntry) -> u64 {
     if matches!(entry.body, EntryBody::BoundApiGateway(_)) {
         return 0;
@@ -227,7 +227,7 @@ pub fn content_hash(entry: &ConfigEntry) -> u64 {
 /// Writes compact JSON.
 pub(crate) struct JsonSink<'a> {
     out: &'a mut Vec<u8>,
-    /// Whether the next thing needs no comma before it.
+    /// Whether the next token needs no leading comma.
     first: bool,
     /// Whether to write the fields that Consul lacks.
     praetor_fields: bool,
@@ -293,7 +293,7 @@ impl Sink for JsonSink<'_> {
     }
     fn decimal(&mut self, v: i64, digits: u32) {
         self.comma();
-        // Without a fraction where there is none: 90, not 90.00.
+        // Trim trailing zeros: 90, not 90.00.
         let sign = if v < 0 { "-" } else { "" };
         let (scale, width) = (10_u64.pow(digits), digits as usize);
         let text = format!("{sign}{}.{:0width$}", v.unsigned_abs() / scale, v.unsigned_abs() % scale);
@@ -312,12 +312,12 @@ impl Sink for JsonSink<'_> {
     }
 }
 
-/// Name of an entry as clients know it before it is normal: entries of which there is one need none.
+/// Returns the client-visible name of an entry before normalization. Singleton kinds have a fixed name.
 pub fn shown_name(entry: &ConfigEntry) -> Str {
     use types::entry::{MESH_NAME, PROXY_DEFAULTS_NAME};
     match entry.kind() {
         EntryKind::Mesh => Str::new_static(MESH_NAME),
-        // Whatever it is called, as clients have it.
+        // Clients always report the fixed name, whatever name was submitted.
         EntryKind::ProxyDefaults => Str::new_static(PROXY_DEFAULTS_NAME),
         _ => entry.name.clone(),
     }

@@ -1,4 +1,4 @@
-//! Intentions one by one, as `/v1/connect/intentions` shows and takes them.
+//! JSON encoding and decoding of individual intentions, for `/v1/connect/intentions`.
 
 use crate::entry::{self, EntryError, JsonSink};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -9,18 +9,18 @@ use types::{
     record::Map,
 };
 
-/// An intention that somebody sent.
+/// An intention in a request body.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub struct IntentionBody {
-    /// Id of the older API.
+    /// The ID in the legacy API.
     pub id: Str,
-    /// Partition and namespace of the source, as far as they are named.
+    /// Partition and namespace of the source; each is empty if unspecified.
     pub from: (Str, Str),
     /// Name of the source.
     pub source: Str,
-    /// Peer that the source is of.
+    /// Peer of the source.
     pub peer: Str,
-    /// Partition and namespace of the destination, as far as they are named.
+    /// Partition and namespace of the destination; each is empty if unspecified.
     pub to: (Str, Str),
     /// Name of the destination.
     pub destination: Str,
@@ -28,8 +28,8 @@ pub struct IntentionBody {
     pub meta: Map,
     /// The JWT requirement, which belongs to the entry of the destination.
     pub jwt: Option<IntentionJwt>,
-    /// What it says.
-    pub says: IntentionSource,
+    /// The remaining fields, such as the action and L7 permissions.
+    pub details: IntentionSource,
 }
 
 /// Fields of an intention whose value is a string.
@@ -62,7 +62,7 @@ const OTHER_FIELDS: [&str; 14] = [
     "DefaultPort",
 ];
 
-/// Refuses what would otherwise be ignored: a misspelled `SourceNS` would allow another service.
+/// Rejects unknown fields. If ignored, a misspelled `SourceNS` would allow the wrong service.
 fn check_fields(fields: &Object<String, Json>) -> Result<(), EntryError> {
     for (key, value) in fields {
         let is = |name: &&str| name.eq_ignore_ascii_case(key);
@@ -77,7 +77,7 @@ fn check_fields(fields: &Object<String, Json>) -> Result<(), EntryError> {
     Ok(())
 }
 
-/// Reads an intention. Whatever the API returns can be written back.
+/// Decodes an intention. Any intention that the API returns is valid input.
 ///
 /// # Errors
 /// A field is unknown or has the wrong type.
@@ -115,7 +115,7 @@ pub fn decode(value: &Json) -> Result<IntentionBody, EntryError> {
         destination: text("DestinationName"),
         meta: read.meta,
         jwt: body.jwt.filter(|jwt| !jwt.providers.is_empty()),
-        says: body.sources.into_iter().next().unwrap_or_default(),
+        details: body.sources.into_iter().next().unwrap_or_default(),
     })
 }
 
@@ -179,7 +179,7 @@ pub fn encode(out: &mut Vec<u8>, entry: &ConfigEntry, source: &IntentionSource) 
     json.end_object();
 }
 
-/// 32 bytes in base64 that change with what an intention says.
+/// Returns a base64-encoded 32-byte hash of an intention's content.
 fn hash(entry: &ConfigEntry, source: &IntentionSource) -> String {
     let mut text = entry.name.as_bytes().to_vec();
     source.show(&mut JsonSink::new(&mut text));
@@ -195,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_shown_can_be_sent_back() {
+    fn encoded_intentions_round_trip() {
         let sent = json!({
             "SourceName": "web", "DestinationName": "db", "SourceType": "consul", "Description": "d", "Precedence": 9,
             "Permissions": [{"Action": "allow", "HTTP": {"PathPrefix": "/a"}}], "Meta": {"k": "v"},
@@ -204,7 +204,7 @@ mod tests {
         assert_eq!((body.source.as_str(), body.destination.as_str()), ("web", "db"));
         let mut entry = ConfigEntry::new(types::entry::EntryKind::ServiceIntentions, &body.destination);
         entry.meta = body.meta.clone();
-        let source = IntentionSource { name: body.source.clone(), precedence: 9, ..body.says.clone() };
+        let source = IntentionSource { name: body.source.clone(), precedence: 9, ..body.details.clone() };
         let mut out = Vec::new();
         encode(&mut out, &entry, &source);
         let shown: Json = serde_json::from_slice(&out).unwrap();

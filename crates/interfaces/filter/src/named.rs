@@ -1,4 +1,4 @@
-//! Records whose fields are known only at run time, such as what is known of somebody who logs in.
+//! Records whose fields are known only at run time, such as the identity attributes of a login.
 
 use crate::{
     Filter, FilterError,
@@ -9,7 +9,7 @@ use pattern::{Budget, Dialect};
 use std::collections::BTreeMap;
 use types::{Str, record::Map};
 
-/// Texts and lists by name. A name may have dots: expressions spell it as they spell a path.
+/// String and list fields by name. A name may contain dots, and expressions write it like a selector path.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Named {
     /// Single values.
@@ -18,7 +18,7 @@ pub struct Named {
     pub lists: BTreeMap<Str, Vec<Str>>,
 }
 
-/// What a name stands for.
+/// The type of a named field.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Shape {
     /// A single value.
@@ -28,7 +28,7 @@ pub enum Shape {
 }
 
 impl Named {
-    /// What a name stands for, `None` if there is nothing of this name.
+    /// Returns the type of the field `name`, or `None` if it does not exist.
     pub fn shape(&self, name: &str) -> Option<Shape> {
         if self.texts.contains_key(name) {
             Some(Shape::Text)
@@ -39,25 +39,25 @@ impl Named {
 }
 
 impl Record for Named {
-    fn field(&self, place: usize) -> View<'_> {
-        if place == 0 { View::Map(Some(&self.texts)) } else { View::Lists(&self.lists) }
+    fn field(&self, index: usize) -> View<'_> {
+        if index == 0 { View::Map(Some(&self.texts)) } else { View::Lists(&self.lists) }
     }
 }
 
 impl Filter<Named> {
-    /// Parses `expression`; `shape` says what the names in it stand for.
+    /// Compiles `expression`, using `shape` to look up the type of each selector.
     ///
     /// # Errors
     /// As [`Filter::compile`]; a name without a shape is an unknown selector.
     pub fn over_names(expression: &str, shape: impl Fn(&str) -> Option<Shape>) -> Result<Self, FilterError> {
         Self::resolved(expression, Dialect::Stored, &mut Budget::default(), &|path| {
             let name = path.join(".");
-            let (place, field) = match shape(&name) {
+            let (index, field) = match shape(&name) {
                 Some(Shape::Text) => (0, Type::Text),
                 Some(Shape::List) => (1, Type::List),
                 None => return Err(FilterError::Selector(name)),
             };
-            Ok((vec![Step::Field(place), Step::Key(Str::from(name))], field))
+            Ok((vec![Step::Field(index), Step::Key(Str::from(name))], field))
         })
     }
 }

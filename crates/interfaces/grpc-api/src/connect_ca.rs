@@ -59,7 +59,7 @@ impl ConnectCaService for Ca {
         request: Request<WatchRootsRequest>,
     ) -> Result<Response<Self::WatchRootsStream>, Status> {
         self.require_connect()?;
-        // Stale, so that the stream outlives an election.
+        // Use stale reads, so that the stream survives a leader election.
         let options = QueryOptions { consistency: Consistency::Stale, ..QueryOptions::default() };
         self.0
             .stream(

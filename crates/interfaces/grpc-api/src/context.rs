@@ -1,4 +1,4 @@
-//! What the server-only services share: their dependencies, rate limiting and authentication.
+//! Dependencies, rate limiting and authentication shared by the server-only services.
 
 use crate::status::status;
 use acl::Caller;
@@ -129,7 +129,7 @@ pub(crate) async fn admit_client<T: Sync>(
     writes: bool,
 ) -> Result<(), Status> {
     let Some(limits) = limits.filter(|limits| limits.is_active()) else { return Ok(()) };
-    // The listener puts the connection's remote address there.
+    // The listener stores the connection's remote address in the request extensions.
     let address = request.extensions().get::<IpAddr>().copied();
     let source = address.map_or(limits::Source::Local, limits::Source::Connection);
     let token = token(request).unwrap_or_default();

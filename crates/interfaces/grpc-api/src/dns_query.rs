@@ -35,7 +35,7 @@ impl DnsService for Dns {
         };
         match self.0.answer_relayed(query).await {
             Ok(msg) => Ok(Response::new(QueryResponse { msg })),
-            // The client's mistake, but this is the code that Consul returns.
+            // This is a client error, but Consul returns `INTERNAL`.
             Err(RelayError::NotAQuery) => Err(Status::internal("msg is not a DNS query")),
             Err(RelayError::Overloaded) => {
                 Err(Status::resource_exhausted("too many DNS queries in progress"))

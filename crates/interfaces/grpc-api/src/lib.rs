@@ -1,7 +1,7 @@
 //! Consul's public gRPC services, which `consul-dataplane` and the Kubernetes controllers use instead of a client agent.
 //!
 //! Each module implements one service of `proto/`. They translate messages and status codes; reads, writes and most access decisions
-//! are those of `rpc`, as for the HTTP API.
+//! are delegated to `rpc`, as for the HTTP API.
 
 mod connect_ca;
 mod context;

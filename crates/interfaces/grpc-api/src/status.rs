@@ -28,7 +28,7 @@ pub fn status(error: RequestError) -> Status {
     Status::new(code, error.to_string())
 }
 
-/// A server answered with another type of result than the request has.
+/// The status for a result whose type does not match the request.
 pub(crate) fn unexpected() -> Status {
     Status::internal("unexpected type of result")
 }

@@ -1,4 +1,4 @@
-//! A client on an established connection. It speaks HTTP/2 whatever ALPN selected.
+//! A gRPC client on an established connection. It uses HTTP/2 regardless of the ALPN result.
 
 use crate::{
     connection::Keepalive,
@@ -48,7 +48,7 @@ impl Client {
     /// Calls the method at `uri` with the messages of a [`channel`](crate::channel), and waits for the response headers.
     ///
     /// # Errors
-    /// The connection failed, or the server refused the call at once.
+    /// The connection failed, or the server rejected the call immediately.
     pub async fn call(&mut self, uri: &str, messages: Body) -> Result<Receiver, ReceiveError> {
         self.call_with(uri, HeaderMap::new(), messages).await
     }
@@ -56,14 +56,14 @@ impl Client {
     /// [`Self::call`] with request metadata.
     ///
     /// # Errors
-    /// The same.
+    /// The connection failed, or the server rejected the call immediately.
     pub async fn call_with(
         &mut self,
         uri: &str,
         metadata: HeaderMap,
         messages: Body,
     ) -> Result<Receiver, ReceiveError> {
-        // A peering acceptor takes a client with a user agent for Consul, and sends it smaller messages.
+        // Send no user agent: a peering acceptor treats a client that has one as Consul, and sends it smaller messages.
         let request =
             Request::post(uri).header(header::CONTENT_TYPE, GRPC_CONTENT_TYPE).header(header::TE, "trailers");
         let mut request = request.body(messages).map_err(transport)?;

@@ -19,7 +19,7 @@ const FLAGS_PADDED_OR_PRIORITY: u8 = 0x08 | 0x20;
 const EMPTY_AUTHORITY: u8 = 0x80 | 1;
 const EMPTY_ACCEPT: u8 = 0x80 | 19;
 
-/// What the next byte of a frame's payload is.
+/// The HPACK parser state at the next byte of a frame's payload.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Position {
     /// The start of a header field.
@@ -30,7 +30,7 @@ enum Position {
     Length,
     /// Part of a literal value with this many bytes left.
     Value(u8),
-    /// Irrelevant, like the rest of the frame.
+    /// The rest of the frame needs no inspection.
     Skip,
 }
 
@@ -153,16 +153,17 @@ mod tests {
                 PREFACE.to_vec(),
                 frame(SETTINGS, 0, 0, &[]),
                 frame(DATA, 0, 0x81, &[0x81; 0x181]),
-                // The same byte within a table size, a value and another header.
+                // The `:authority` index byte also occurs inside a table size, a value and another header, and must stay unchanged
+                // there.
                 frame(
                     HEADERS,
                     4,
                     1,
                     &[0x3f, 0x81, 1, 0x83, 0x45, 0x82, 0x81, 0x81, authority, 0x5f, 0x81, 0x81],
                 ),
-                // Within an index, and as a length.
+                // The byte 0x81 inside a multi-byte index, and as a value length.
                 frame(HEADERS, 4, 3, &[0xff, 0x81, 0, 0x05, 0x81, 0x81, authority]),
-                // Within a long length, a priority, and as the amount of padding.
+                // The byte 0x81 inside a multi-byte length and a priority field, and as the pad length.
                 frame(HEADERS, 4, 5, &[[0x45, 0x7f].as_slice(), &[0x81; 200]].concat()),
                 frame(HEADERS, 0x24, 7, &[0x81; 5]),
                 frame(HEADERS, 0x0c, 9, &[0x81]),

@@ -93,9 +93,9 @@ async fn handshake(tls: &Tls, io: Box<dyn Io>, router: Router) -> Option<(Box<dy
     let router = if is_peer { router.restricted_to_peers() } else { router };
     match accepted {
         Ok(Ok(Accepted::Session(session))) => return Some((session, router)),
-        Ok(Ok(Accepted::Plain(_))) => tracing::debug!("a client without TLS came to the gRPC port with TLS"),
+        Ok(Ok(Accepted::Plain(_))) => tracing::debug!("a plaintext client connected to the gRPC TLS port"),
         Ok(Err(Refused::Tls(why))) => tracing::warn!("refused a gRPC connection: {why}"),
-        Ok(Err(Refused::Io(e))) => tracing::trace!(error = %e, "gRPC client went away"),
+        Ok(Err(Refused::Io(e))) => tracing::trace!(error = %e, "gRPC client disconnected"),
         Err(_elapsed) => tracing::debug!("a gRPC client did not finish its handshake in time"),
     }
     None

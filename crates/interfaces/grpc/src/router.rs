@@ -15,7 +15,7 @@ type Services = BTreeMap<&'static str, Arc<Handler>>;
 #[derive(Clone, Default)]
 pub struct Router {
     services: Arc<Services>,
-    /// The subset that peered clusters may call.
+    /// The services that peered clusters may call.
     for_peers: Arc<Services>,
     /// The remote address of the connection, which services find in the extensions of a request.
     remote: Option<IpAddr>,

@@ -22,7 +22,7 @@ use tonic::{
     metadata::GRPC_CONTENT_TYPE,
 };
 
-/// Messages that may wait for a slow client.
+/// Maximum number of messages queued for a slow client.
 const QUEUE_MAX: usize = 4;
 /// How long the queue may stay full.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);

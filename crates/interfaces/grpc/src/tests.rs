@@ -1,4 +1,4 @@
-//! The server as HTTP/2 clients see it, over in-memory connections.
+//! Tests the server with HTTP/2 clients over in-memory connections.
 #![allow(clippy::unwrap_used, reason = "a failing test panics")]
 
 use crate::{Codec, Keepalive, MESSAGE_MAX, Router, connection, health, streaming};

@@ -1,4 +1,4 @@
-//! Counts a request against the limits: first those of its client, so that a flood does not use up the server's own.
+//! Rate limiting of requests. Per-client limits apply first, so that one client's flood cannot exhaust the server-wide limit.
 
 use crate::{
     body::RequestBody,
@@ -16,7 +16,7 @@ use types::{
     entry::{EntryKind, RequestArea},
 };
 
-/// The area of each route, by the first prefix that matches. Other routes count in `Internal`.
+/// Maps route prefixes to rate limit areas. The first match wins, and the default is `Internal`.
 const AREAS: [(&str, RequestArea); 17] = [
     ("/v1/kv/", RequestArea::Kv),
     ("/v1/health/", RequestArea::Health),
@@ -51,7 +51,8 @@ pub(crate) fn count(ctx: &Ctx<'_>, route: &Route, now: Instant) -> Result<(), Re
     limits.admit(call, Some(&ctx.token()), now)
 }
 
-/// The reply to a request that [`count`] refused; `None` lets it go on. An operator can always manage the limits.
+/// Builds the reply to a request that [`count`] rejected, or returns `None` to admit it anyway: operators can always manage the rate
+/// limits.
 pub(crate) async fn refuse(
     ctx: &Ctx<'_>,
     (route, handler): (&Route, Handler),
@@ -62,13 +63,13 @@ pub(crate) async fn refuse(
     if route.pattern == "/v1/config/" && ctx.tail.split('/').next() == Some(kind) && is_operator(ctx).await {
         return None;
     }
-    // Only the body says which kind is written.
+    // The entry kind of a write is only in the body.
     if route.pattern == "/v1/config"
         && let Handler::Wait(write, _) = handler
         && is_operator(ctx).await
         && let Ok(body) = body.read(ctx.config.max_body, ctx.config.body_read_timeout, None).await
         && let Ok(entry) = api::decode::first_value(&body).map(|entry| entry.to_value())
-        && entry.get("Kind").or_else(|| entry.get("kind")).is_some_and(|word| word == kind)
+        && entry.get("Kind").or_else(|| entry.get("kind")).is_some_and(|name| name == kind)
     {
         return Some(match ctx.agent().admit(true, Instant::now()) {
             Ok(()) => write(ctx, body).await.unwrap_or_else(Reply::from),

@@ -1,6 +1,6 @@
-//! What the audit log says of a request: who asked for what from where, and how it ended. Two records each, in the form of Consul's.
+//! Audit logging of HTTP requests in Consul's format: a start and a completion record with the caller, endpoint, source and status.
 //!
-//! No secret gets there: of the query only parameters that change what a request does, and nothing of bodies.
+//! Secrets are never logged: records contain only allowlisted query parameters, and no request bodies.
 
 use crate::{
     context::{ASIDE_MAX, Ctx},
@@ -12,10 +12,10 @@ use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 use types::acl::ANONYMOUS;
 
-/// Most characters of each text that a client sent.
+/// Client-supplied strings are truncated to this many characters.
 const TEXT_MAX: usize = 2048;
-/// Parameters that change what a request does. Any other may be a secret.
-const TOLD: &[&str] = &[
+/// Query parameters that are logged because they change a request's effect. Any other may contain a secret.
+const LOGGED_PARAMS: &[&str] = &[
     "acquire",
     "ap",
     "cas",
@@ -40,7 +40,7 @@ const TOLD: &[&str] = &[
     "wan",
 ];
 
-/// A request that is being answered.
+/// The audit state of an in-flight request.
 pub(crate) struct Audited {
     id: String,
     auth: Value,
@@ -48,46 +48,46 @@ pub(crate) struct Audited {
 }
 
 impl Audited {
-    /// Records that a request came. Nothing is written unless the agent has an audit log.
+    /// Writes the `OperationStart` record, if the agent has an audit log.
     pub(crate) async fn begin(ctx: &Ctx<'_>, path: &str) -> Self {
         let mut auth = json!({ "accessor_id": ANONYMOUS });
         if ctx.config.acl_enabled {
             let token = ctx.token();
             let caller = timeout(ASIDE_MAX, ctx.agent().caller(&token)).await;
-            // Whose token nobody knows is nobody; the answer says so.
+            // An unresolvable token is logged with an empty accessor ID. The response carries the error.
             auth = caller.ok().and_then(Result::ok).map_or(json!({ "accessor_id": "" }), |caller| {
                 json!({
                     "accessor_id": caller.accessor,
-                    "description": short(&caller.description),
+                    "description": truncate(&caller.description),
                     "create_time": time(caller.created_at_ms),
                 })
             });
         }
         let mut request = json!({
             "operation": ctx.method.as_str(),
-            "endpoint": short(path),
+            "endpoint": truncate(path),
             "remote_addr": ctx.peer.map_or_else(String::new, |ip| ip.to_string()),
-            "user_agent": short(ctx.header(header::USER_AGENT.as_str()).unwrap_or("")),
-            "host": short(ctx.header(header::HOST.as_str()).unwrap_or("")),
+            "user_agent": truncate(ctx.header(header::USER_AGENT.as_str()).unwrap_or("")),
+            "host": truncate(ctx.header(header::HOST.as_str()).unwrap_or("")),
         });
-        let told = TOLD.iter().filter(|name| ctx.params.has(name));
-        let told: Map<String, Value> =
-            told.map(|name| ((*name).to_owned(), short(ctx.params.get(name)).into())).collect();
-        if !told.is_empty() {
-            request["parameters"] = told.into();
+        let logged = LOGGED_PARAMS.iter().filter(|name| ctx.params.has(name));
+        let logged: Map<String, Value> =
+            logged.map(|name| ((*name).to_owned(), truncate(ctx.params.get(name)).into())).collect();
+        if !logged.is_empty() {
+            request["parameters"] = logged.into();
         }
         let this = Self { id: ctx.agent().fresh_id().to_string(), auth, request };
         this.write(ctx, "OperationStart", None);
         this
     }
 
-    /// Records how it ended.
+    /// Writes the `OperationComplete` record.
     pub(crate) fn end(&self, ctx: &Ctx<'_>, reply: &Reply) {
         let mut response = json!({ "status": reply.status.as_str() });
         if matches!(reply.status, StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED)
-            && let ReplyBody::Bytes(why) = &reply.body
+            && let ReplyBody::Bytes(message) = &reply.body
         {
-            response["error"] = short(&String::from_utf8_lossy(why)).into();
+            response["error"] = truncate(&String::from_utf8_lossy(message)).into();
         }
         self.write(ctx, "OperationComplete", Some(response));
     }
@@ -116,6 +116,6 @@ fn time(unix_ms: u64) -> String {
     rfc3339(i64::try_from(unix_ms).unwrap_or(i64::MAX))
 }
 
-fn short(text: &str) -> &str {
+fn truncate(text: &str) -> &str {
     text.char_indices().nth(TEXT_MAX).map_or(text, |(end, _)| &text[..end])
 }

@@ -1,4 +1,4 @@
-//! A web interface of the operator's own, served from a directory (`ui_config.dir`).
+//! Serves a custom web UI from a directory (`ui_config.dir`).
 
 use crate::{
     reply::{Content, Reply},
@@ -10,8 +10,8 @@ use std::path::{Component, Path, PathBuf};
 
 const INDEX: &str = "index.html";
 
-/// Where a file would be. A path never leads out of the directory.
-fn place(dir: &Path, path: &str) -> Option<PathBuf> {
+/// Maps a URL path to a file path. Returns `None` for a path that would escape `dir`.
+fn file_path(dir: &Path, path: &str) -> Option<PathBuf> {
     let path = Path::new(path);
     path.components().all(|part| matches!(part, Component::Normal(_))).then(|| dir.join(path))
 }
@@ -40,9 +40,9 @@ async fn file(path: PathBuf) -> Option<(PathBuf, Vec<u8>)> {
     Some((path, bytes))
 }
 
-/// Answers a path below that of the page. What is no file is a place within the page, which finds its way there itself.
+/// Serves a path under the UI's base path. A path that matches no file gets the index page, for client-side routing.
 pub(crate) async fn answer(dir: &Path, path: &str, gzip: bool) -> Reply {
-    let found = match place(dir, path) {
+    let found = match file_path(dir, path) {
         Some(wanted) if !path.is_empty() => file(wanted).await,
         _ => None,
     };
@@ -51,7 +51,7 @@ pub(crate) async fn answer(dir: &Path, path: &str, gzip: bool) -> Reply {
         None => file(dir.join(INDEX)).await,
     };
     let Some((name, bytes)) = found else {
-        let text = format!("There is no {INDEX} in the directory that ui_config.dir names\n");
+        let text = format!("There is no {INDEX} in ui_config.dir\n");
         return Reply::new(StatusCode::NOT_FOUND, Content::Text, text);
     };
     let (kind, shrinks) = kind(&name);

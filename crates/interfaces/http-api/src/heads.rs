@@ -3,7 +3,7 @@
 use http::request::Parts;
 use http_heads::is_odd;
 
-/// Most bytes of a head.
+/// Maximum size of a request line and headers.
 pub(crate) const HEAD_MAX: usize = 1 << 20;
 
 /// Path and query, encoded.
@@ -14,7 +14,7 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    /// Path and query of a request, whoever read them.
+    /// Returns a request's path and query, from the `Target` extension if present, otherwise from the URI.
     pub(crate) fn of(parts: &Parts) -> (&str, Option<&str>) {
         match parts.extensions.get::<Self>() {
             Some(own) => (&own.path, own.query.as_deref()),
@@ -31,7 +31,7 @@ impl Target {
                 text.push(char::from(*byte));
             }
         }
-        // Proxies are asked for whole addresses, and some hand them on.
+        // Accept absolute-form targets, which some proxies forward unchanged.
         let path = match text.split_once("://") {
             Some((scheme, rest)) if scheme.bytes().all(|b| b.is_ascii_alphanumeric()) => {
                 rest.find(['/', '?']).map_or("/", |at| &rest[at..])

@@ -1,4 +1,4 @@
-//! The API for parts of the agent itself, which use it as any local client would, without a socket.
+//! An in-process client of the HTTP API, which agent components use like a local client but without a socket.
 
 use crate::{conn::drive, server::HttpServer};
 use bytes::Bytes;
@@ -9,10 +9,10 @@ use runtime::Shutdown;
 use std::{fmt::Display, time::Duration};
 use types::SecretToken;
 
-/// Bytes on their way in each direction.
+/// Buffer size of the in-memory pipe, per direction.
 const PIPE_BYTES: usize = 64 << 10;
-/// Most bytes of an answer.
-const ANSWER_BYTES: usize = 256 << 20;
+/// Maximum size of a response body.
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// A client of this agent's own API.
 #[derive(Clone)]
@@ -21,7 +21,7 @@ pub struct Loopback {
     shutdown: Shutdown,
 }
 
-/// An answer of any status.
+/// A buffered response with any status.
 #[derive(Clone, Debug)]
 pub struct LoopbackAnswer {
     /// HTTP status.
@@ -35,15 +35,15 @@ pub struct LoopbackAnswer {
 }
 
 impl Loopback {
-    /// Requests end with `shutdown`.
+    /// Creates a client whose requests are cancelled by `shutdown`.
     pub fn new(http: HttpServer, shutdown: Shutdown) -> Self {
         Self { http, shutdown }
     }
 
-    /// One request. `path` and parameters are not encoded yet.
+    /// Sends one request. Pass `path` and the parameters unencoded.
     ///
     /// # Errors
-    /// No answer within `limit`, or a broken one.
+    /// The response is malformed, or does not arrive within `limit`.
     pub async fn call(
         &self,
         method: Method,
@@ -53,10 +53,10 @@ impl Loopback {
         body: Bytes,
         limit: Duration,
     ) -> Result<LoopbackAnswer, String> {
-        let asked = self.ask(method, uri(path, query), token, body);
-        match tokio::time::timeout(limit, asked).await {
+        let in_flight = self.ask(method, uri(path, query), token, body);
+        match tokio::time::timeout(limit, in_flight).await {
             Ok(answer) => answer,
-            Err(_elapsed) => Err(format!("no answer to {path} within {limit:?}")),
+            Err(_elapsed) => Err(format!("no response to {path} within {limit:?}")),
         }
     }
 
@@ -87,10 +87,11 @@ impl Loopback {
             let index = header("x-consul-index").and_then(|v| v.parse().ok()).unwrap_or(0);
             let hash = header("x-consul-contenthash").map(str::to_owned);
             let status = response.status().as_u16();
-            let body = Limited::new(response.into_body(), ANSWER_BYTES).collect().await.map_err(text)?;
+            let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await.map_err(text)?;
             Ok(LoopbackAnswer { status, index, hash, body: body.to_bytes() })
         };
-        // Both ends run here, so that nothing goes on when this is dropped. The connection ends only after the answer.
+        // Drive the client and server sides in this future, so that dropping it cancels both. The connection closes only after the
+        // response.
         let ends = async {
             let _ = tokio::join!(server, connection);
             std::future::pending::<Result<LoopbackAnswer, String>>().await
@@ -118,7 +119,7 @@ fn uri(path: &str, query: &[(&'static str, String)]) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn what_means_something_in_an_address_is_encoded() {
+    fn reserved_url_characters_are_encoded() {
         let query = [("index", "5".to_owned()), ("filter", "a == \"b&c\"".to_owned())];
         assert_eq!(
             super::uri("/v1/kv/a b/%/c", &query),

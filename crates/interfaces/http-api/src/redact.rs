@@ -3,9 +3,9 @@
 use crate::{error::elide, params::unescape};
 
 const HIDDEN: &str = "<hidden>";
-/// Bytes logged of a URL or an error message.
+/// Logged URLs and error messages are truncated to this size.
 const LOGGED_BYTES_MAX: usize = 512;
-/// Query parameters logged of one request.
+/// Maximum number of query parameters logged per request.
 const PARAMETERS_MAX: usize = 16;
 const UUID_BYTES: usize = 36;
 
@@ -40,7 +40,7 @@ const PUBLIC: &[&str] = &[
     "wait",
     "wan",
 ];
-/// Paths that continue with a secret: in the legacy ACL API by design, elsewhere in place of an accessor by mistake.
+/// Path prefixes that a secret may follow: by design in the legacy ACL API, or when a client mistakes it for the accessor ID.
 const SECRET_PATHS: [&str; 4] = ["/acl/token/", "/acl/info/", "/acl/clone/", "/acl/destroy/"];
 /// Text that precedes a secret, such as a token appended with the wrong separator.
 const SECRET_PREFIXES: [&str; 3] = ["token=", "token%3d", "value: '"];
@@ -86,14 +86,14 @@ fn secret_in(path: &str) -> Option<(&str, &str)> {
     (secret != "self").then_some((start, secret))
 }
 
-/// Hides whatever follows a secret's prefix, credentials in URLs, and UUIDs: the form of tokens, sessions and prepared queries.
+/// Redacts text after a secret's prefix, credentials in URLs, and UUIDs, which may be tokens, session IDs or prepared query IDs.
 fn scrub(text: &str) -> String {
     let lower = text.to_ascii_lowercase();
     let cut = SECRET_PREFIXES.iter().filter_map(|prefix| Some(lower.find(prefix)? + prefix.len())).min();
     let mut rest = &text[..cut.unwrap_or(text.len())];
     let mut out = String::new();
     while let Some(next) = rest.chars().next() {
-        // An accessor identifies the client, and a UUID after a dash is part of a name, as in Nomad's service IDs.
+        // Keep accessor IDs, which identify the client, and UUIDs after a dash, which are part of a name such as a Nomad service ID.
         let secret = if starts_with_uuid(rest) && !out.ends_with("AccessorID '") && !out.ends_with('-') {
             Some(UUID_BYTES)
         } else if out.ends_with("://") {

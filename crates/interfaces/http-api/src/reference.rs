@@ -53,30 +53,30 @@ fn config_entry_fields_have_the_manuals_descriptions() {
     );
 }
 
-/// Collects the places below `value` for which OpenAPI Generator writes a client that does not compile or cannot decode.
-fn generator_hazards(value: &Value, place: &str, found: &mut Vec<String>) {
+/// Collects the JSON paths under `value` for which OpenAPI Generator emits a client that fails to compile or to decode.
+fn generator_hazards(value: &Value, json_path: &str, found: &mut Vec<String>) {
     let has_type = |schema: &Value, kind: &str| {
         schema["type"] == kind || schema["type"].as_array().is_some_and(|kinds| kinds.contains(&kind.into()))
     };
     if has_type(value, "integer") && value["format"] != "int64" {
-        found.push(format!("{place}: an integer without the format int64 gets 32 bits"));
+        found.push(format!("{json_path}: an integer without the format int64 gets 32 bits"));
     }
     let alternatives = ["anyOf", "oneOf"].into_iter().filter_map(|key| value[key].as_array()).flatten();
     let alternatives: Vec<_> = alternatives.filter(|schema| schema["type"] != "null").collect();
     if alternatives.len() > 1
         && alternatives.iter().any(|one| has_type(one, "object") || has_type(one, "array"))
     {
-        found.push(format!("{place}: an alternative must be a scalar or a named object"));
+        found.push(format!("{json_path}: an alternative must be a scalar or a named object"));
     }
     let types = value["type"].as_array().into_iter().flatten().filter(|kind| *kind != "null");
     if types.count() > 1 || (alternatives.len() > 1 && value["anyOf"].is_array()) {
-        found.push(format!("{place}: a choice must be a oneOf"));
+        found.push(format!("{json_path}: a choice must be a oneOf"));
     }
     for (key, inner) in value.as_object().into_iter().flatten() {
-        generator_hazards(inner, &format!("{place} {key}"), found);
+        generator_hazards(inner, &format!("{json_path} {key}"), found);
     }
     for inner in value.as_array().into_iter().flatten() {
-        generator_hazards(inner, place, found);
+        generator_hazards(inner, json_path, found);
     }
 }
 

@@ -12,7 +12,7 @@ const FAILURE_WINDOW: Duration = Duration::from_secs(10);
 const FAILURES_MAX: usize = 200;
 /// Failed requests logged per period and client address, so that one client cannot hide the others.
 const FAILURES_PER_CLIENT_MAX: usize = 50;
-/// Bytes logged of a method, which is any word that the client sends.
+/// Logged HTTP methods are truncated to this size, because a client can send an arbitrary method.
 const METHOD_BYTES_MAX: usize = 16;
 
 /// The request log of one server.
@@ -23,12 +23,12 @@ pub(crate) struct RequestLog {
 }
 
 impl RequestLog {
-    /// Logs a finished request. `error` is the message of one that failed.
+    /// Logs a finished request. `error` is the error message if it failed.
     pub(crate) fn record(
         &self,
         request: &Parts,
         peer: Option<IpAddr>,
-        begun: Instant,
+        started: Instant,
         status: StatusCode,
         error: Option<&[u8]>,
     ) {
@@ -52,7 +52,7 @@ impl RequestLog {
             }
         }
         let status = status.as_u16();
-        tracing::debug!(method = %method(), url = url(), from = from(), status, latency = ?begun.elapsed(), "Request finished");
+        tracing::debug!(method = %method(), url = url(), from = from(), status, latency = ?started.elapsed(), "Request finished");
     }
 }
 
@@ -65,7 +65,7 @@ struct Limiter {
 }
 
 impl Limiter {
-    /// If a failure may be logged, the number suppressed since the last one that was.
+    /// Returns `None` to suppress this failure, or else the number of failures suppressed since the last logged one.
     fn admit(&mut self, peer: Option<IpAddr>, failure: u64, now: Instant) -> Option<u64> {
         if self.window_end.is_none_or(|end| now >= end) {
             self.window_end = Some(now + FAILURE_WINDOW);

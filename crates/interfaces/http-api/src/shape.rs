@@ -3,7 +3,7 @@
 /// The representation that a request selects.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Shape {
-    /// The only form of the result.
+    /// The default representation.
     Plain,
     /// `NodeServices` as `{"Node":…,"Services":[…]}`.
     NodeList,
@@ -26,9 +26,9 @@ pub(crate) enum Shape {
     OneWithTenancy,
     /// One config entry.
     Entry {
-        /// Whether it has `Partition` even if that is `default`.
+        /// Whether to include `Partition` even if it is `default`.
         partition: bool,
-        /// The same for `Namespace`.
+        /// Whether to include `Namespace` even if it is `default`.
         namespace: bool,
     },
 }

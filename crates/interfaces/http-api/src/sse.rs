@@ -1,12 +1,13 @@
-//! `?watch=sse`: a read that goes on, as server-sent events (HTML Living Standard, section 9.2).
+//! `?watch=sse`: streams the results of a blocking query as server-sent events (HTML Living Standard, section 9.2).
 //!
 //! ```text
 //! id: 42            index of the answer: send it back as `Last-Event-ID`, or as `index=`, to go on after it
 //! event: change
 //! data: [...]       the answer's body, on one line; `null` when there is nothing
 //! ```
-//! A line that begins with `:` says that the connection lives. A failure comes as `event: error` with a JSON object that has the
-//! text; the watch goes on after it, unless the token lacks a permission or is gone. Of `/v1/event/list` each user event is told by itself, as `event: fire` with its own id.
+//! A line that begins with `:` is a keep-alive. A failure is sent as `event: error` with the message in a JSON object, and the
+//! watch continues unless the token lacks a permission or was deleted. `/v1/event/list` sends each user event separately, as
+//! `event: fire` with the event's ID.
 
 use crate::{
     context::Ctx,
@@ -30,24 +31,24 @@ use types::{
     query::{Query, QueryResult},
 };
 
-/// Longest silence.
+/// Maximum interval between writes to an idle stream.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
-/// Pauses after failures.
-const RETRY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
-/// Events that wait for a slow reader. What it misses meanwhile is told by the next one.
-const AHEAD: usize = 1;
+/// Initial and maximum backoff after a failed query.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
+/// Number of events buffered for a slow client. The next event covers any changes that it missed.
+const EVENT_BUFFER: usize = 1;
 
-/// Begins a stream of the answers of a read.
+/// Starts an event stream with the results of a read.
 ///
 /// # Errors
-/// The read has no body that fits on a line, or its resume index is no number.
+/// The read's body does not fit on one line, or the resume index is not a number.
 pub(crate) fn stream(ctx: &Ctx<'_>, mut plan: Read) -> Result<Reply, HttpError> {
     if matches!(plan.shape, Shape::KvRaw | Shape::Pem) {
         return Err(HttpError::bad_request("watch=sse cannot show a raw value"));
     }
     if matches!(plan.query, Query::Execute(_)) {
         return Err(HttpError::bad_request(
-            "watch=sse cannot follow what is executed: watch the services instead",
+            "watch=sse does not support executing prepared queries: watch the services instead",
         ));
     }
     if let Some(id) = ctx.header("last-event-id") {
@@ -59,39 +60,38 @@ pub(crate) fn stream(ctx: &Ctx<'_>, mut plan: Read) -> Result<Reply, HttpError> 
             ChangesQuery { since: plan.options.min_index, relist: true, ..ChangesQuery::clone(query) };
         return Ok(open(
             ctx,
-            |server, events| async move { follow_changes(&server, plan, query, &events).await },
+            |server, events| async move { stream_changes(&server, plan, query, &events).await },
         ));
     }
-    Ok(open(ctx, |server, events| async move { follow(&server, plan, &events).await }))
+    Ok(open(ctx, |server, events| async move { stream_results(&server, plan, &events).await }))
 }
 
-/// Begins a stream of user events as they come, those first that came after the one with the id `after`; all that are kept
-/// when there is no such event.
+/// Starts a stream of user events. It first replays the retained events after the ID `after`, or all of them if that ID is unknown.
 pub(crate) fn user_events(ctx: &Ctx<'_>, name: Str, after: Str) -> Reply {
     let token = ctx.token();
-    open(ctx, |server, events| async move { follow_events(&server, &name, after, &token, &events).await })
+    open(ctx, |server, events| async move { stream_user_events(&server, &name, after, &token, &events).await })
 }
 
-/// What is said to any other form of a watch.
+/// The error for a `watch` value other than `sse`.
 pub(crate) fn unknown(watch: &str) -> HttpError {
     let watch = api::decode::quote(watch);
     HttpError::bad_request(format!("Invalid watch value {watch}: only \"sse\" is known"))
 }
 
-/// A reply whose body is what `tell` sends. It ends with the client, or the agent.
+/// Builds a reply that streams the events sent by `produce`, until the client disconnects or the agent shuts down.
 fn open<F: Future<Output = ()> + Send + 'static>(
     ctx: &Ctx<'_>,
-    tell: impl FnOnce(Arc<Shared>, mpsc::Sender<Bytes>) -> F,
+    produce: impl FnOnce(Arc<Shared>, mpsc::Sender<Bytes>) -> F,
 ) -> Reply {
-    let (events, body) = mpsc::channel(AHEAD);
+    let (events, body) = mpsc::channel(EVENT_BUFFER);
     let stop = ctx.server.tasks.shutdown().clone();
-    let gone = events.clone();
-    let telling = tell(ctx.server.clone(), events);
-    ctx.server.tasks.spawn("watch by events", async move {
+    let client = events.clone();
+    let producer = produce(ctx.server.clone(), events);
+    ctx.server.tasks.spawn("SSE watch", async move {
         tokio::select! {
             () = stop.wait() => {}
-            () = gone.closed() => {}
-            () = telling => {}
+            () = client.closed() => {}
+            () = producer => {}
         }
     });
     let mut reply = Reply::new(StatusCode::OK, Content::Other("text/event-stream"), Bytes::new());
@@ -99,7 +99,7 @@ fn open<F: Future<Output = ()> + Send + 'static>(
     reply.with("cache-control", "no-store").with("x-accel-buffering", "no")
 }
 
-async fn follow_events(
+async fn stream_user_events(
     server: &Shared,
     name: &str,
     mut after: Str,
@@ -107,27 +107,27 @@ async fn follow_events(
     events: &mpsc::Sender<Bytes>,
 ) {
     loop {
-        // Asked for before looking, so that no event between the two is missed.
+        // Subscribe before reading, so that no event in between is missed.
         let changed = server.agent.events_changed();
-        let kept = server.agent.events();
+        let retained = server.agent.events();
         let caller = match server.agent.caller(token).await {
             Ok(caller) => caller,
-            // The token is gone, and with it whom this was told.
+            // The token no longer resolves, so end the stream.
             Err(e) => {
-                let refused = HttpError::from(e);
-                let _ = events.send(error_event(refused.status, refused.text.as_bytes())).await;
+                let error = HttpError::from(e);
+                let _ = events.send(error_event(error.status, error.text.as_bytes())).await;
                 return;
             }
         };
         let scopes = [server.config.load().tenancy.clone(), Tenancy::default()];
-        let seen =
+        let is_readable =
             |name: &str| scopes.iter().any(|scope| caller.may(Resource::Event, Level::Read, scope, name));
-        let news = kept.iter().position(|e| e.id == after).map_or(0, |at| at + 1);
-        for event in &kept[news..] {
+        let first_new = retained.iter().position(|e| e.id == after).map_or(0, |at| at + 1);
+        for event in &retained[first_new..] {
             after = event.id.clone();
             if (name.is_empty() || event.name == name)
-                && seen(&event.name)
-                && events.send(fired(event)).await.is_err()
+                && is_readable(&event.name)
+                && events.send(fire_event(event)).await.is_err()
             {
                 return;
             }
@@ -140,7 +140,7 @@ async fn follow_events(
     }
 }
 
-fn fired(event: &UserEvent) -> Bytes {
+fn fire_event(event: &UserEvent) -> Bytes {
     let mut out = format!("id: {}\nevent: fire\ndata: ", event.id).into_bytes();
     api::encode::user_event(&mut out, event);
     out.extend_from_slice(b"\n\n");
@@ -151,13 +151,13 @@ fn fired(event: &UserEvent) -> Bytes {
 fn paced(plan: &mut Read) -> Poller {
     let wait = plan.options.max_wait.map_or(KEEP_ALIVE, |w| w.min(KEEP_ALIVE));
     plan.options.max_wait = Some(wait);
-    let pace = Pace { wait, pause: RETRY.0, pause_max: RETRY.1, gap: Duration::ZERO };
+    let pace = Pace { wait, pause: BACKOFF.0, pause_max: BACKOFF.1, gap: Duration::ZERO };
     let seed = ahash::RandomState::new().hash_one(plan.options.min_index);
     Poller::new(pace, seed).resume(plan.options.min_index)
 }
 
 /// Streams a change query. After an error it sends all rows again, because the servers may have been recovered in between.
-async fn follow_changes(
+async fn stream_changes(
     server: &Shared,
     mut plan: Read,
     mut query: ChangesQuery,
@@ -168,7 +168,7 @@ async fn follow_changes(
         query.since = poller.after();
         plan.options.min_index = query.since;
         plan.query = Query::Changes(Box::new(query.clone()));
-        let asked = Instant::now();
+        let started = Instant::now();
         let (event, pause) = match server.query.query(plan.query.clone(), plan.options.clone()).await {
             Ok(response) => {
                 let index = response.meta.index;
@@ -176,7 +176,7 @@ async fn follow_changes(
                     if let QueryResult::Changes(changes) = &response.result { Some(changes) } else { None };
                 query.epoch = changes.map(|changes| changes.epoch);
                 let event = if changes.is_some_and(|changes| changes.is_unchanged()) {
-                    // An ID without data is no event, but a client resumes from it.
+                    // An ID without data dispatches no event, but advances the client's resume position.
                     format!("id: {index}\n\n").into()
                 } else if let Reply { status: StatusCode::OK, body: ReplyBody::Bytes(body), .. } =
                     plan.show(&response)
@@ -185,7 +185,7 @@ async fn follow_changes(
                 } else {
                     return;
                 };
-                (event, Some(poller.answered(index, asked.elapsed()).pause))
+                (event, Some(poller.answered(index, started.elapsed()).pause))
             }
             Err(error) => {
                 let error = HttpError::from(error);
@@ -201,12 +201,12 @@ async fn follow_changes(
     }
 }
 
-async fn follow(server: &Arc<Shared>, mut plan: Read, events: &mpsc::Sender<Bytes>) {
-    let mut told = plan.options.min_index;
+async fn stream_results(server: &Arc<Shared>, mut plan: Read, events: &mpsc::Sender<Bytes>) {
+    let mut last_sent = plan.options.min_index;
     let mut poller = paced(&mut plan);
     loop {
         plan.options.min_index = poller.after();
-        let asked = Instant::now();
+        let started = Instant::now();
         let reply = match read::begin(server, &plan, false) {
             read::Begun::Done(reply) => reply,
             read::Begun::Ask(version) => read::ask(server, &plan, version, false).await,
@@ -215,18 +215,18 @@ async fn follow(server: &Arc<Shared>, mut plan: Read, events: &mpsc::Sender<Byte
         let failed = !(reply.status.is_success() || reply.status == StatusCode::NOT_FOUND);
         let event = match &reply.body {
             ReplyBody::Bytes(body) if failed => error_event(reply.status, body),
-            ReplyBody::Bytes(_) if index == told => Bytes::from_static(b":\n\n"),
+            ReplyBody::Bytes(_) if index == last_sent => Bytes::from_static(b":\n\n"),
             ReplyBody::Bytes(body) => change_event(index, reply.status, body),
             ReplyBody::Stream(_) | ReplyBody::Whole(_) => return,
         };
         let pause = if failed {
             poller.failed()
         } else {
-            // An index that went back belongs to another state, or to something that is gone: it was told anew.
-            told = index;
-            poller.answered(index, asked.elapsed()).pause
+            // Record a lower index too: it means that the state was replaced or the object deleted, and is sent as a change.
+            last_sent = index;
+            poller.answered(index, started.elapsed()).pause
         };
-        // Who may not see it, or not any more, is not told more by asking again.
+        // End the stream on an ACL denial, because retrying would not help.
         if events.send(event).await.is_err() || reply.status == StatusCode::FORBIDDEN {
             return;
         }
@@ -235,7 +235,7 @@ async fn follow(server: &Arc<Shared>, mut plan: Read, events: &mpsc::Sender<Byte
 }
 
 fn change_event(index: u64, status: StatusCode, body: &[u8]) -> Bytes {
-    // Compact JSON has no line ends; an absent thing has no body.
+    // Compact JSON fits on one `data` line. A missing object has no body and is sent as `null`.
     let body = if status == StatusCode::NOT_FOUND || body.is_empty() { b"null" } else { body };
     let mut out = format!("id: {index}\nevent: change\ndata: ").into_bytes();
     out.extend_from_slice(body);

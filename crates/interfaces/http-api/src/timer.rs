@@ -1,4 +1,4 @@
-//! Time limits of connections, which move with each request.
+//! A hyper timer for connection timeouts that are extended on every request.
 
 use hyper::rt::{Sleep, Timer};
 use parking_lot::Mutex;
@@ -10,30 +10,29 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// What the runtime wakes a connection by.
+/// The underlying Tokio timer.
 type Alarm = Pin<Box<tokio::time::Sleep>>;
 
-/// Makes the limits of one connection, which cost nothing to put off: one that moves is merely noted, and the runtime's timers,
-/// which all connections share, are asked again when the old time has come. Hyper makes a limit for each request; they use one
-/// alarm after the other.
+/// A per-connection timer whose deadlines are cheap to extend. An extension is only recorded, and the runtime's shared timer wheel is
+/// updated when the old deadline fires. Hyper creates a sleep for each request, and these reuse one Tokio timer.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct PatientTimer(Arc<Mutex<Option<Alarm>>>);
 
 impl PatientTimer {
-    /// Gives up the alarm, for a request that is answered much later: many of those wait at a time.
+    /// Releases the Tokio timer during a blocking query, because many such requests wait concurrently.
     pub(crate) fn rest(&self) {
         *self.0.lock() = None;
     }
 }
 
-struct Limit {
+struct LazySleep {
     until: Instant,
-    /// Ends at `until` or before; there until this is dropped.
+    /// Fires at or before `until`. Always `Some` until drop.
     alarm: Option<Alarm>,
-    of: PatientTimer,
+    owner: PatientTimer,
 }
 
-impl Limit {
+impl LazySleep {
     fn move_to(&mut self, until: Instant) {
         self.until = until;
         if let Some(alarm) = self.alarm.as_mut().filter(|alarm| alarm.deadline() > until.into()) {
@@ -42,13 +41,13 @@ impl Limit {
     }
 }
 
-impl Drop for Limit {
+impl Drop for LazySleep {
     fn drop(&mut self) {
-        *self.of.0.lock() = self.alarm.take();
+        *self.owner.0.lock() = self.alarm.take();
     }
 }
 
-impl Future for Limit {
+impl Future for LazySleep {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
@@ -64,7 +63,7 @@ impl Future for Limit {
     }
 }
 
-impl Sleep for Limit {}
+impl Sleep for LazySleep {}
 
 impl Timer for PatientTimer {
     fn now(&self) -> Instant {
@@ -76,15 +75,15 @@ impl Timer for PatientTimer {
     }
 
     fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn Sleep>> {
-        let kept = self.0.lock().take();
-        let alarm = kept.unwrap_or_else(|| Box::pin(tokio::time::sleep_until(deadline.into())));
-        let mut limit = Limit { until: deadline, alarm: Some(alarm), of: self.clone() };
+        let reused = self.0.lock().take();
+        let alarm = reused.unwrap_or_else(|| Box::pin(tokio::time::sleep_until(deadline.into())));
+        let mut limit = LazySleep { until: deadline, alarm: Some(alarm), owner: self.clone() };
         limit.move_to(deadline);
         Box::pin(limit)
     }
 
     fn reset(&self, sleep: &mut Pin<Box<dyn Sleep>>, new_deadline: Instant) {
-        match sleep.as_mut().downcast_mut_pin::<Limit>() {
+        match sleep.as_mut().downcast_mut_pin::<LazySleep>() {
             Some(limit) => limit.get_mut().move_to(new_deadline),
             None => *sleep = self.sleep_until(new_deadline),
         }
@@ -96,7 +95,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_limit_that_moves_ends_at_its_last_time() {
+    async fn a_reset_sleep_fires_at_its_latest_deadline() {
         let (start, second) = (tokio::time::Instant::now(), Duration::from_secs(1));
         let at = |n: u32| (start + second * n).into_std();
         let timer = PatientTimer::default();
@@ -112,14 +111,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_limit_ends_in_time_whatever_the_one_before_it_was() {
+    async fn a_sleep_fires_on_time_regardless_of_the_previous_one() {
         let (start, second) = (tokio::time::Instant::now(), Duration::from_secs(1));
         let at = |n: u32| (start + second * n).into_std();
         let timer = PatientTimer::default();
         let mut ended = Vec::new();
         for (until, then) in [(5, 5), (60, 60), (10, 60), (70, 70), (200, 200)] {
             let mut limit = timer.sleep_until(at(until));
-            // As after each request: another one, sometimes an earlier.
+            // As after each request, create a new sleep, sometimes with an earlier deadline.
             let asleep = futures_util::poll!(&mut limit).is_pending();
             drop(limit);
             timer.sleep_until(at(then)).await;

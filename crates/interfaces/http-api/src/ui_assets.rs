@@ -1,7 +1,7 @@
-//! The web page: its files, which the program brings along, and what goes with each.
+//! Serves the embedded web UI.
 //!
-//! All of them but the page itself stand below a name that changes with their content, so that browsers keep them for good. Addresses within
-//! the page are relative: it works behind a proxy that gives it another path.
+//! All assets except the index page are under a content-versioned path, so that browsers can cache them indefinitely. URLs in the UI
+//! are relative, so it works behind a reverse proxy with a different base path.
 
 use crate::{
     HttpConfig,
@@ -65,7 +65,7 @@ const FILES: &[(&str, &[u8])] = files![
 ];
 
 struct Files {
-    /// Changes with any of them.
+    /// A content hash over all files.
     version: String,
     /// Filled on first use, because most pages do not load the editor.
     compressed: BTreeMap<&'static str, OnceLock<Bytes>>,
@@ -79,7 +79,7 @@ static READY: LazyLock<Files> = LazyLock::new(|| {
     }
 });
 
-/// What a browser may do with the page: load what comes with it, talk to the agent, and nothing else.
+/// The Content Security Policy: the UI may only load its own assets and connect to the agent.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
                       font-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
@@ -92,10 +92,10 @@ fn kind(name: &str) -> Content {
     })
 }
 
-/// Scripts of the operator's own, which know where numbers of the mesh are. Consul's page has them under the same name.
+/// The bundle of the operator's custom metrics provider scripts. Consul's UI uses the same file name.
 const PROVIDERS: &str = "compiled-metrics-providers.js";
 
-/// Answers a path below that of the page; `path` is the rest of it.
+/// Serves `path`, which is relative to the UI's base path.
 pub(crate) async fn answer(config: &HttpConfig, path: &str, headers: &HeaderMap, gzip: bool) -> Reply {
     let reply = match path.strip_prefix(ASSETS) {
         Some(PROVIDERS) => providers(&config.ui_provider_files, gzip).await,
@@ -127,23 +127,23 @@ fn file(asset: &str, gzip: bool) -> Reply {
     };
     let compressed =
         READY.compressed.get(name).filter(|_| gzip).map(|cell| cell.get_or_init(|| compress(bytes)).clone());
-    // A page that was opened before an upgrade gets the new files, but must not keep them under the old name.
+    // A page opened before an upgrade gets the new files, but must not cache them under the old version.
     let keep = if version == READY.version { "public, max-age=31536000, immutable" } else { "no-cache" };
     body(kind(name), Bytes::from_static(bytes), compressed).with("cache-control", keep)
 }
 
-/// All scripts, one after the other, as they are now.
+/// Reads and concatenates the metrics provider scripts on each request.
 async fn providers(files: &[PathBuf], gzip: bool) -> Reply {
     let mut text = String::new();
     for path in files {
         let read = tokio::fs::read(path).await;
         match read.and_then(|bytes| Ok(types::text::decode(&bytes)?.into_owned())) {
-            // A last statement may lack its semicolon, and a last line its end.
+            // A script may lack its final semicolon or newline.
             Ok(script) => text.extend([script.as_str(), "\n;\n"]),
             Err(error) => {
                 tracing::warn!(path = %path.display(), %error, "failed to read a file of ui_config.metrics_provider_files");
                 let text =
-                    "the agent cannot read a file of ui_config.metrics_provider_files; its log says which\n";
+                    "the agent cannot read a file of ui_config.metrics_provider_files; see its log\n";
                 return Reply::new(StatusCode::INTERNAL_SERVER_ERROR, Content::Text, text);
             }
         }
@@ -156,7 +156,7 @@ async fn providers(files: &[PathBuf], gzip: bool) -> Reply {
 fn page(config: &HttpConfig, path: &str, headers: &HeaderMap, gzip: bool) -> Reply {
     let up = "../".repeat(path.matches('/').count());
     let assets = format!("{up}{ASSETS}{}/", READY.version);
-    // In a script element only `<` could end the data.
+    // Escape `<`, the only character that could close the enclosing script element.
     let settings = config.ui_settings.replace('<', "\\u003c");
     let text = PAGE.replace("{{assets}}", &assets).replace("{{settings}}", &settings);
     let tag = format!("\"{:016x}\"", ahash::RandomState::with_seeds(1, 2, 3, 4).hash_one(&text));
@@ -214,7 +214,7 @@ mod tests {
         assert!(text(&format!("assets/{version}/main.js")).await.starts_with("// @ts-check"));
     }
     #[tokio::test]
-    async fn scripts_of_ones_own_come_as_one() {
+    async fn provider_scripts_are_concatenated() {
         let dir = tempfile::tempdir().unwrap();
         let mut config = HttpConfig::default();
         for (name, bytes) in [("a.js", &b"\xef\xbb\xbfa()\r\n// end"[..]), ("b.js", b"b()")] {

@@ -1,4 +1,4 @@
-//! `translate_wan_addrs`: what another datacenter answers is shown with the addresses that reach it from here.
+//! `translate_wan_addrs`: replaces addresses in results from another datacenter with their WAN addresses.
 
 use std::{collections::BTreeMap, sync::Arc};
 use types::{
@@ -8,10 +8,10 @@ use types::{
     record::{Node, NodeService, ServiceAddress},
 };
 
-/// Tags of a service's address, the first that is there counts.
+/// The tagged addresses to use for a service, in order of preference.
 const SERVICE_TAGS: [&str; 3] = ["wan", "wan_ipv4", "wan_ipv6"];
 
-/// The same rows with their WAN addresses, where they have some.
+/// Replaces each row's address with its WAN address, if it has one.
 pub(crate) fn translate(mut result: QueryResult) -> QueryResult {
     translate_rows(&mut result);
     result

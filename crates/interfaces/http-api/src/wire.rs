@@ -1,7 +1,7 @@
-//! Responses to woken requests, encoded without hyper.
+//! Encodes responses to woken blocking queries without hyper.
 //!
-//! One change wakes thousands of requests. A hyper connection for each costs more than the write itself, and most get the same bytes.
-//! Only the plain case is encoded here, exactly as hyper would: HTTP/1.1, a body of known length, and a connection that stays open.
+//! One change can wake thousands of requests. Creating a hyper connection for each costs more than the write itself, and most get the
+//! same bytes. Only the common case is encoded here, exactly as hyper would: HTTP/1.1, a body of known length, and keep-alive.
 
 use crate::{
     HttpConfig,
@@ -21,10 +21,10 @@ use std::{
 };
 use tokio::io::AsyncWrite;
 
-/// Longest body that is copied behind its head, so that the response is one buffer.
+/// Bodies up to this size are copied into the same buffer as the response head.
 const JOINED_MAX: usize = 16 << 10;
-/// Longest body that is remembered for the next request.
-const REMEMBERED_MAX: usize = 4 << 20;
+/// Maximum body size that is cached for the next request.
+const CACHED_BODY_MAX: usize = 4 << 20;
 
 /// Headers that change what hyper writes. Operators can configure any header.
 static SPECIAL: [HeaderName; 5] =
@@ -37,7 +37,7 @@ pub(crate) struct Wire {
     source: Option<Source>,
 }
 
-/// Everything that the bytes depend on.
+/// The cache key: all inputs that determine the encoded bytes.
 struct Source {
     head: Head,
     body: Bytes,
@@ -54,15 +54,15 @@ struct Head {
     unix_seconds: u64,
 }
 
-/// Encodes responses, and remembers the last one for clients with gzip and for those without.
+/// Encodes responses, and caches the most recent one with gzip and without.
 #[derive(Default)]
 pub(crate) struct Encoder([ArcSwapOption<Wire>; 2]);
 
 impl Encoder {
-    /// The bytes of the response to an HTTP/1.1 GET that keeps its connection open.
+    /// Encodes the response to a keep-alive HTTP/1.1 GET.
     ///
     /// # Errors
-    /// The response, if hyper has to write it.
+    /// Returns the response itself if only hyper can write it.
     pub(crate) fn encode(
         &self,
         outcome: Outcome,
@@ -71,7 +71,7 @@ impl Encoder {
         let mut source = None;
         if let Outcome::Api(ApiReply { reply, wants, config, .. }) = &outcome
             && let ReplyBody::Bytes(body) = &reply.body
-            && body.len() <= REMEMBERED_MAX
+            && body.len() <= CACHED_BODY_MAX
         {
             let head = Head {
                 status: reply.status,

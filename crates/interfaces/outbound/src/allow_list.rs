@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use types::net::Cidr;
 
-/// How the error ends if no address of a host is allowed.
+/// Suffix of the error for a host with no allowed address.
 pub(crate) const NOT_ALLOWED: &str = "the address is not in external_checks.allowed_networks";
 
 /// The host itself, and the ranges of cloud metadata services.

@@ -14,7 +14,7 @@ use hyper::body::Incoming;
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 
-/// Most requests in one chain of redirects.
+/// Maximum number of requests in a redirect chain.
 const REQUESTS_MAX: usize = 10;
 
 /// A response with its complete body.
@@ -126,13 +126,13 @@ impl Client {
 async fn read_text(mut body: Incoming, limit: usize) -> Result<String, String> {
     let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|e| format!("the answer ends too early: {e}"))?;
+        let frame = frame.map_err(|e| format!("the response is truncated: {e}"))?;
         bytes.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
         if bytes.len() > limit {
-            return Err(format!("the answer is longer than {limit} bytes"));
+            return Err(format!("the response is longer than {limit} bytes"));
         }
     }
-    String::from_utf8(bytes).map_err(|_e| "the answer is no text in UTF-8".to_owned())
+    String::from_utf8(bytes).map_err(|_e| "the response is not valid UTF-8".to_owned())
 }
 
 fn status_line(code: StatusCode, reason: Option<&hyper::ext::ReasonPhrase>) -> String {

@@ -26,13 +26,13 @@ pub(crate) const HTTP: &[&[u8]] = &[b"h2", b"http/1.1"];
 /// ALPN protocols for HTTP/2 only.
 pub const HTTP2: &[&[u8]] = &[b"h2"];
 
-/// Ends the error of a [confined](Dialer::confined) dialer that could not try its target.
+/// Suffix of the error when a [confined](Dialer::confined) dialer fails locally, before trying its target.
 const LOCAL_FAILURE: &str = "the checker's resolver or sockets failed";
 
 /// Delay before the next address of a host is tried in parallel (RFC 8305).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(300);
 
-/// For names from the catalog, which must not delay the agent's own.
+/// A separate resolver for host names from the catalog, so that they cannot delay the agent's own lookups.
 static CONFINED: Resolver = Resolver::system();
 
 /// Splits `host:port` and removes the brackets of an IPv6 address.
@@ -56,7 +56,7 @@ struct Confinement {
 }
 
 impl Confinement {
-    /// A name is resolved once, so the addresses that were checked are those that are used.
+    /// Resolves the name only once, so that the connection uses the same addresses that were checked.
     async fn connect(
         &self,
         host: &str,
@@ -93,8 +93,8 @@ impl Dialer {
         }
     }
 
-    /// A dialer for one request, which connects only to allowed addresses. It shows no client certificate, and uses no proxy, which
-    /// would resolve names itself.
+    /// A dialer for one request, which connects only to allowed addresses. It presents no client certificate, and uses no proxy,
+    /// because a proxy would resolve names itself.
     pub fn confined(environment: &Environment, allowed: AllowList, trace: DialTrace) -> Self {
         let confinement = Some(Confinement { allowed, trace });
         Self { proxies: Proxies::default(), confinement, resolver: &CONFINED, ..Self::new(environment, None) }
@@ -106,7 +106,7 @@ impl Dialer {
         Self { resolver, ..self }
     }
 
-    /// Every connection starts here.
+    /// Opens a TCP connection. All of this dialer's connections go through this method.
     pub(crate) async fn tcp(&self, host: &str, port: u16) -> Result<Stream, String> {
         match &self.confinement {
             Some(confinement) => confinement.connect(host, self.resolver.lookup(host, port)).await,
@@ -238,7 +238,7 @@ pub fn lookup_failure(cause: &io::Error) -> String {
     if is_local(cause) { io_text(cause) } else { "no such host".to_owned() }
 }
 
-/// Whether an error says nothing about the target.
+/// Whether an error is a local failure, unrelated to the target's health.
 fn is_local(error: &io::Error) -> bool {
     resolver::is_resolver_failure(error) || error.kind() == io::ErrorKind::AddrNotAvailable
 }

@@ -13,7 +13,7 @@ pub struct Environment {
 
 /// A PEM text that should list CAs contains no certificate.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("the text of authorities holds no PEM certificate")]
+#[error("the CA bundle holds no PEM certificate")]
 pub struct NoCertificate;
 
 impl Environment {
@@ -45,7 +45,7 @@ impl Environment {
         if let Some(path) = &file
             && let Err(error) = std::fs::metadata(path)
         {
-            tracing::warn!(path, %error, "the file that SSL_CERT_FILE names cannot be read: checks over TLS do without it");
+            tracing::warn!(path, %error, "cannot read SSL_CERT_FILE; TLS checks will not use it");
         }
         Self {
             proxies: Proxies::read(given),

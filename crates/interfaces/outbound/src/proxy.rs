@@ -9,7 +9,7 @@ use std::{net::IpAddr, sync::Arc};
 /// An HTTP proxy.
 #[derive(Clone, Debug)]
 pub(crate) struct Proxy {
-    /// Its URL.
+    /// The proxy's URL.
     pub(crate) target: Target,
     /// The `Proxy-Authorization` value, marked sensitive.
     pub(crate) authorization: Option<HeaderValue>,

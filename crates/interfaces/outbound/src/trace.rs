@@ -15,8 +15,8 @@ pub(crate) struct Progress {
 }
 
 impl DialTrace {
-    /// Whether the result of a request that ended after `elapsed` says anything about its target. A timeout does not if name
-    /// lookups used at least half of it.
+    /// Whether the result of a request that took `elapsed` reflects the target's health. A timeout is inconclusive if name lookups
+    /// used at least half of it.
     pub fn is_conclusive(&self, elapsed: Duration, timeout: Duration) -> bool {
         let progress = self.0.lock();
         !progress.target_untried && (elapsed < timeout || progress.lookup_time < timeout / 2)

@@ -21,9 +21,9 @@ use tokio::{
     task::JoinSet,
 };
 
-/// Most headers in a response.
+/// Maximum number of headers in a response.
 const HEADERS_MAX: usize = 1000;
-/// Most bytes read from a body of which only the tail is kept.
+/// Maximum number of body bytes read when only the tail is kept.
 const BODY_MAX: u64 = 16 << 20;
 
 /// A bidirectional byte stream.

@@ -1,18 +1,18 @@
-//! Bodies that are not UTF-8.
+//! Handles request bodies that are not valid UTF-8.
 //!
-//! Replacement characters in place of what was sent would be stored as a name or a text that nobody wrote, so such a body is
-//! refused. Output of checks is the exception: programs print what they like, and what they found counts more than its letters.
+//! Such a body is rejected, because lossy decoding would store corrupted names and values. Check output is the exception: scripts
+//! print arbitrary bytes, and the check result matters more than its exact text.
 
 use std::{borrow::Cow, fmt};
 
-/// Where a body stops being UTF-8.
+/// The position of invalid UTF-8 in a body.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BadText {
-    /// The key whose value it is in, or that it is in itself.
+    /// The JSON key that contains the invalid bytes, or whose value does.
     pub key: Option<String>,
-    /// Line, from 1.
+    /// The 1-based line number.
     pub line: usize,
-    /// Byte of the body, from 1.
+    /// The 1-based byte offset in the body.
     pub byte: usize,
 }
 
@@ -27,18 +27,18 @@ impl fmt::Display for BadText {
     }
 }
 
-/// The body as text, with replacement characters where that harms nobody, or the first place where it would.
+/// Decodes the body as UTF-8. Invalid bytes are replaced in check output, and are an error anywhere else.
 pub(super) fn text_of(body: &[u8]) -> Result<Cow<'_, str>, BadText> {
-    // What some editors write in front says nothing.
+    // Strip the byte order mark.
     let body = body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(body);
     match std::str::from_utf8(body) {
         Ok(text) => Ok(Cow::Borrowed(text)),
-        Err(_) => harmful(body).map_or_else(|| Ok(String::from_utf8_lossy(body)), Err),
+        Err(_) => find_invalid_outside_output(body).map_or_else(|| Ok(String::from_utf8_lossy(body)), Err),
     }
 }
 
-/// `text` with replacement characters for halves of characters (`\ud83d` alone), which clients leave where they cut a text;
-/// `None` when it has none. They stand for nothing, so that nothing is lost.
+/// Replaces lone surrogate escapes such as `\ud83d` with U+FFFD, or returns `None` if there are none. Clients produce them when they
+/// truncate a string. They encode no character, so nothing is lost.
 pub(super) fn without_halves(text: &str) -> Option<String> {
     let code = |at: usize| {
         let digits = text.get(at..at + 6)?.strip_prefix("\\u")?;
@@ -55,19 +55,19 @@ pub(super) fn without_halves(text: &str) -> Option<String> {
                 from = at + 6;
                 6
             }
-            // What is escaped may be a backslash, too.
+            // Skip the escaped character, which may itself be a backslash.
             _ => 1 + text[at + 1..].chars().next().map_or(0, char::len_utf8),
         };
     }
     (from > 0).then(|| out + &text[from..])
 }
 
-fn harmful(body: &[u8]) -> Option<BadText> {
+fn find_invalid_outside_output(body: &[u8]) -> Option<BadText> {
     let (mut key, mut at) = (None, 0);
     while at < body.len() {
         if body[at] != b'"' {
             if !body[at].is_ascii() {
-                return Some(place(body, None, at));
+                return Some(error_at(body, None, at));
             }
             at += 1;
             continue;
@@ -81,14 +81,14 @@ fn harmful(body: &[u8]) -> Option<BadText> {
         if let Err(e) = std::str::from_utf8(string)
             && !key.is_some_and(|k| k.eq_ignore_ascii_case(b"output"))
         {
-            return Some(place(body, key, at + 1 + e.valid_up_to()));
+            return Some(error_at(body, key, at + 1 + e.valid_up_to()));
         }
         at = end + 1;
     }
     None
 }
 
-/// Where the string that begins at `at` has its closing quote.
+/// Returns the offset of the closing quote of the string that starts at `at`.
 fn string_end(body: &[u8], mut at: usize) -> usize {
     while at < body.len() && body[at] != b'"' {
         at += if body[at] == b'\\' { 2 } else { 1 };
@@ -96,7 +96,7 @@ fn string_end(body: &[u8], mut at: usize) -> usize {
     at.min(body.len())
 }
 
-fn place(body: &[u8], key: Option<&[u8]>, at: usize) -> BadText {
+fn error_at(body: &[u8], key: Option<&[u8]>, at: usize) -> BadText {
     BadText {
         key: key.map(|k| String::from_utf8_lossy(k).into_owned()),
         line: 1 + body[..at].iter().filter(|b| **b == b'\n').count(),
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn names_the_place() {
+    fn reports_the_position() {
         for (body, why) in [
             (&b"{\"Name\":\"caf\xe9\"}"[..], "the text of \"Name\" is not UTF-8 (line 1, byte 13)"),
             (b"{\n\"Tags\" : [\"a\\\"\",\n\"\xe9\"]}", "the text of \"Tags\" is not UTF-8 (line 3, byte 21)"),
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn halves_of_characters_are_replaced() {
+    fn lone_surrogates_are_replaced() {
         for (text, whole) in [
             (r#""a\ud83d""#, Some(r#""a\ufffd""#)),
             (r#""\ud83d\ude00\ude00\\ud83d""#, Some(r#""\ud83d\ude00\ufffd\\ud83d""#)),
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn output_of_programs_and_marks_pass() {
+    fn check_output_and_bom_are_accepted() {
         assert_eq!(text_of(b"{\"Output\":\"caf\xe9\"}").as_deref(), Ok("{\"Output\":\"caf\u{fffd}\"}"));
         assert_eq!(text_of("\u{feff}{\"a\":\"é\"}".as_bytes()).as_deref(), Ok("{\"a\":\"é\"}"));
         assert!(refused(b"{\"output\":\"\xe9\",\"Name\":\"\xe9\"}").unwrap().contains("\"Name\""));

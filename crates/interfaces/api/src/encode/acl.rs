@@ -1,4 +1,4 @@
-//! Access control.
+//! Encodes ACL objects.
 
 use super::{
     strings,
@@ -18,7 +18,7 @@ use types::{
     record::RaftIndex,
 };
 
-/// Changes with the content. Clients compare it, and make nothing of it.
+/// Writes a content hash. Clients treat it as opaque and only compare it.
 fn hash<T: serde::Serialize>(o: &mut Object<'_>, row: &T) {
     let bytes = codec::encode(row).unwrap_or_default();
     o.str(key!("Hash"), &STANDARD.encode(Sha256::digest(bytes)));
@@ -110,20 +110,20 @@ fn token_fields(o: &mut Object<'_>, t: &AclToken) {
         time(o, key!("ExpirationTime"), at);
     }
     time(o, key!("CreateTime"), t.created_at_ms);
-    // A secret must not be guessed from what is shown to others.
+    // Exclude the secret, since callers who cannot read it still see the hash.
     hash(o, &AclToken { secret: SecretToken::default(), index: RaftIndex::default(), ..t.clone() });
     owner(o, &t.tenancy);
     o.index(t.index);
 }
 
-/// A token.
+/// Encodes a token.
 pub fn acl_token(out: &mut Vec<u8>, t: &AclToken) {
     let mut o = Object::open(out);
     token_fields(&mut o, t);
     o.close();
 }
 
-/// The token of a bootstrap, whose secret has a second name.
+/// Encodes the bootstrap token, whose secret is repeated in the legacy `ID` field.
 pub fn bootstrap_token(out: &mut Vec<u8>, t: &AclToken) {
     let mut o = Object::open(out);
     o.str(key!("ID"), t.secret.expose());
@@ -131,11 +131,11 @@ pub fn bootstrap_token(out: &mut Vec<u8>, t: &AclToken) {
     o.close();
 }
 
-/// What an agent says of a token besides what it holds.
+/// The additional data in an expanded token response.
 pub struct Expansion<'a> {
-    /// The token with its roles and policies, those of identities among them.
+    /// The token with its roles and policies, including the synthetic policies of its identities.
     pub resolved: &'a Resolved,
-    /// The defaults of its namespace that apply to it.
+    /// The namespace defaults that apply to the token.
     pub namespace_defaults: &'a NamespaceDefaults,
     /// `acl.default_policy`.
     pub default_policy: &'a str,
@@ -145,7 +145,7 @@ pub struct Expansion<'a> {
     pub agent: &'a str,
 }
 
-/// A token with everything that decides what it permits.
+/// Encodes a token with all roles, policies and defaults that determine its permissions.
 pub fn expanded_token(out: &mut Vec<u8>, t: &AclToken, e: &Expansion<'_>) {
     let mut o = Object::open(out);
     token_fields(&mut o, t);
@@ -177,12 +177,12 @@ fn list<T>(out: &mut Vec<u8>, rows: &[Arc<T>], one: impl Fn(&mut Vec<u8>, &T)) {
     list.close();
 }
 
-/// Tokens.
+/// Encodes a list of tokens.
 pub fn acl_tokens(out: &mut Vec<u8>, rows: &[Arc<AclToken>]) {
     list(out, rows, acl_token);
 }
 
-/// A policy.
+/// Encodes a policy.
 pub fn acl_policy(out: &mut Vec<u8>, p: &AclPolicy) {
     let mut o = Object::open(out);
     o.str(key!("ID"), &p.id);
@@ -196,7 +196,7 @@ pub fn acl_policy(out: &mut Vec<u8>, p: &AclPolicy) {
     o.close();
 }
 
-/// Policies without their rules.
+/// Encodes a list of policies, without their rules.
 pub fn acl_policies(out: &mut Vec<u8>, rows: &[Arc<AclPolicy>]) {
     list(out, rows, |out, p| {
         let mut o = Object::open(out);
@@ -214,7 +214,7 @@ pub fn acl_policies(out: &mut Vec<u8>, rows: &[Arc<AclPolicy>]) {
     });
 }
 
-/// A role.
+/// Encodes a role.
 pub fn acl_role(out: &mut Vec<u8>, r: &AclRole) {
     let mut o = Object::open(out);
     o.str(key!("ID"), &r.id);
@@ -228,7 +228,7 @@ pub fn acl_role(out: &mut Vec<u8>, r: &AclRole) {
     o.close();
 }
 
-/// Roles.
+/// Encodes a list of roles.
 pub fn acl_roles(out: &mut Vec<u8>, rows: &[Arc<AclRole>]) {
     list(out, rows, acl_role);
 }
@@ -261,14 +261,14 @@ fn method_fields(o: &mut Object<'_>, m: &AuthMethod, config: bool) {
     o.index(m.index);
 }
 
-/// An auth method.
+/// Encodes an auth method.
 pub fn auth_method(out: &mut Vec<u8>, m: &AuthMethod) {
     let mut o = Object::open(out);
     method_fields(&mut o, m, true);
     o.close();
 }
 
-/// Auth methods without their settings.
+/// Encodes a list of auth methods, without their `Config`.
 pub fn auth_methods(out: &mut Vec<u8>, rows: &[Arc<AuthMethod>]) {
     list(out, rows, |out, m| {
         let mut o = Object::open(out);
@@ -277,7 +277,7 @@ pub fn auth_methods(out: &mut Vec<u8>, rows: &[Arc<AuthMethod>]) {
     });
 }
 
-/// A binding rule.
+/// Encodes a binding rule.
 pub fn binding_rule(out: &mut Vec<u8>, r: &BindingRule) {
     let mut o = Object::open(out);
     o.str(key!("ID"), &r.id);
@@ -296,12 +296,12 @@ pub fn binding_rule(out: &mut Vec<u8>, r: &BindingRule) {
     o.close();
 }
 
-/// Binding rules.
+/// Encodes a list of binding rules.
 pub fn binding_rules(out: &mut Vec<u8>, rows: &[Arc<BindingRule>]) {
     list(out, rows, binding_rule);
 }
 
-/// A templated policy, as one who wants to use it sees it.
+/// Encodes the definition of a templated policy.
 pub fn template(out: &mut Vec<u8>, t: &Template) {
     let mut o = Object::open(out);
     o.str(key!("TemplateName"), t.name);

@@ -1,4 +1,4 @@
-//! Mesh gateways of the datacenters.
+//! Encodes federation states, which list each datacenter's mesh gateways.
 
 use super::{
     check_service_nodes,
@@ -23,7 +23,7 @@ pub fn federation_state(out: &mut Vec<u8>, state: &FederationState) {
     o.close();
 }
 
-/// `/v1/internal/federation-states/mesh-gateways`: those of each datacenter that has some.
+/// `/v1/internal/federation-states/mesh-gateways`: gateways by datacenter. Datacenters without any are omitted.
 pub fn federation_gateways(out: &mut Vec<u8>, states: &[Arc<FederationState>]) {
     let mut o = Object::open(out);
     for state in states.iter().filter(|s| !s.mesh_gateways.is_empty()) {

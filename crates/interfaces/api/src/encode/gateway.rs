@@ -1,4 +1,4 @@
-//! Services of gateways.
+//! Encodes the services linked to a gateway.
 
 use super::writer::{Array, Object, key};
 use types::{entry::ServiceRef, query::GatewayService};

@@ -1,4 +1,4 @@
-//! User events, and where nodes are in the network.
+//! Encodes user events and network coordinates.
 
 use super::writer::{Array, Object, i64, key};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -35,7 +35,7 @@ pub fn user_event(out: &mut Vec<u8>, event: &UserEvent) {
     o.close();
 }
 
-/// Places of nodes.
+/// Encodes a list of node coordinates.
 pub fn coordinates(out: &mut Vec<u8>, rows: &[Arc<CoordinateRow>]) {
     let mut list = Array::open(out);
     for row in rows {
@@ -69,7 +69,7 @@ fn entry(out: &mut Vec<u8>, node: &str, segment: &str, at: &Coordinate) {
     o.close();
 }
 
-/// A place.
+/// Encodes a network coordinate.
 pub fn coordinate(out: &mut Vec<u8>, c: &Coordinate) {
     let mut o = Object::open(out);
     let mut vec = Array::open(o.value(key!("Vec")));
@@ -83,7 +83,7 @@ pub fn coordinate(out: &mut Vec<u8>, c: &Coordinate) {
     o.close();
 }
 
-/// A number as Go writes it: shortest digits, an exponent only for the very small and the very large.
+/// Formats a float as Go does: shortest representation, with an exponent only for very small or large values.
 fn float(out: &mut Vec<u8>, v: f64) {
     let size = v.abs();
     if v.fract() == 0.0 && size < 1e15 && !(v == 0.0 && v.is_sign_negative()) {
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_and_places_look_as_clients_know_them() {
+    fn events_and_coordinates_match_consuls_format() {
         let mut out = Vec::new();
         let event = UserEvent {
             id: "x".into(),

@@ -1,4 +1,4 @@
-//! Prepared queries, and what they find.
+//! Encodes prepared queries and their results.
 
 use super::{
     optional_map,
@@ -94,7 +94,7 @@ fn dns(out: &mut Vec<u8>, ttl: &str) {
     o.close();
 }
 
-/// What an execution found.
+/// Encodes the result of executing a prepared query.
 pub fn executed(out: &mut Vec<u8>, e: &Executed, meta: &QueryMeta) {
     let query = e.query.as_deref();
     let mut o = Object::open(out);
@@ -106,23 +106,23 @@ pub fn executed(out: &mut Vec<u8>, e: &Executed, meta: &QueryMeta) {
     string(o.value(key!("Datacenter")), &e.datacenter);
     o.str(key!("PeerName"), &e.peer);
     o.u64(key!("Failovers"), e.failovers.into());
-    about(&mut o, meta);
+    query_meta(&mut o, meta);
     o.close();
 }
 
-/// What a query is, made from its template.
+/// Encodes the `explain` response: the query with its template rendered.
 pub fn explained(out: &mut Vec<u8>, e: &Executed, meta: &QueryMeta) {
     let mut o = Object::open(out);
     match &e.query {
         Some(query) => prepared_query(o.value(key!("Query")), query),
         None => o.value(key!("Query")).extend_from_slice(b"null"),
     }
-    about(&mut o, meta);
+    query_meta(&mut o, meta);
     o.close();
 }
 
-/// What an answer says of itself within its body.
-fn about(o: &mut Object<'_>, meta: &QueryMeta) {
+/// Writes the query metadata fields of a response body.
+fn query_meta(o: &mut Object<'_>, meta: &QueryMeta) {
     o.u64(key!("Index"), meta.index.max(1));
     o.u64(key!("LastContact"), u64::try_from(meta.last_contact.as_nanos()).unwrap_or(u64::MAX));
     o.bool(key!("KnownLeader"), meta.known_leader);

@@ -1,4 +1,4 @@
-//! Answers of transactions.
+//! Encodes transaction responses.
 
 use super::{
     check::check_or_null_tags,
@@ -11,7 +11,7 @@ use types::{
     txn::{TxnAnswer, TxnResult},
 };
 
-/// Results or errors; of one that only reads also what a query says about its answer.
+/// Encodes the results or errors of a transaction, plus the query metadata if it is read-only.
 pub fn txn_answer(out: &mut Vec<u8>, answer: &TxnAnswer, meta: Option<&QueryMeta>) {
     let mut o = Object::open(out);
     let results = o.value(key!("Results"));

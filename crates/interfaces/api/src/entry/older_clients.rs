@@ -28,22 +28,22 @@ const ACCESS_LISTS: [&str; 5] = ["Sources", "Permissions", "Providers", "VerifyC
 /// The fields of a gateway's rule whose loss could widen access.
 const RULE_ACCESS: [&str; 2] = ["/Filters/Access", "/Priority"];
 
-/// Removes [`FIELDS_KEY`] from a written entry, and returns whether it asks for [`restore`].
+/// Removes [`FIELDS_KEY`] from a submitted entry, and returns whether the entry needs [`restore`].
 pub fn take_key(written: &mut ConfigEntry) -> bool {
     written.meta.remove(FIELDS_KEY).is_some() && written.body.praetor_fields().is_empty()
 }
 
-/// The written entry with the Praetor fields of the stored one.
+/// Returns the submitted entry with the Praetor fields of the stored entry added back.
 ///
 /// # Errors
-/// It is unclear which item of a list a field that restricts access belongs to.
+/// A field that restricts access cannot be matched to exactly one list item.
 pub fn restore(written: &ConfigEntry, stored: &ConfigEntry) -> Result<ConfigEntry, String> {
     let mut merged = to_json(written, true);
     graft("", &to_json(stored, true), &to_json(stored, false), &mut merged)?;
     decode_for(&merged, &written.tenancy).map_err(|e| e.to_string())
 }
 
-/// The entry without Praetor's fields. Whatever they restricted is denied or left out.
+/// Returns the entry without Praetor's fields. Anything that those fields restricted is denied or omitted.
 pub fn for_consul(entry: &ConfigEntry) -> Json {
     let mut entry = entry.clone();
     entry.meta.remove(FIELDS_KEY);
@@ -67,7 +67,7 @@ fn to_json(entry: &ConfigEntry, praetor_fields: bool) -> Json {
     serde_json::from_slice(&text).unwrap_or_default()
 }
 
-/// Adds to `written` what `full` has beyond `known`, which is `full` as the client read it.
+/// Copies into `written` the fields of `full` that are missing from `known`, the client's view of `full`.
 fn graft(name: &str, full: &Json, known: &Json, written: &mut Json) -> Result<(), String> {
     match (full, known, written) {
         (Json::Object(full), Json::Object(known), Json::Object(written)) => {

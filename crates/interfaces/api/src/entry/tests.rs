@@ -50,7 +50,7 @@ fn weights_are_written_without_a_needless_fraction() {
 }
 
 #[test]
-fn what_is_no_entry_is_refused_by_name() {
+fn invalid_entries_get_specific_errors() {
     for (value, expected) in [
         (json!(null), "Payload does not contain a kind/Kind key at the top level"),
         (json!({}), "Payload does not contain a kind/Kind key at the top level"),
@@ -93,7 +93,7 @@ fn what_is_no_entry_is_refused_by_name() {
 }
 
 #[test]
-fn what_is_shown_can_be_written_back() {
+fn encoded_entries_round_trip() {
     for kind in EntryKind::ALL {
         let mut out = Vec::new();
         encode(&mut out, &ConfigEntry::new(*kind, "x"));
@@ -126,7 +126,7 @@ fn nesting_is_bounded() {
 }
 
 #[test]
-fn entries_say_whose_they_are() {
+fn entries_carry_their_tenancy() {
     let request = Tenancy::new("far", "shop");
     for (fields, partition, namespace) in [
         (json!({}), "far", "shop"),

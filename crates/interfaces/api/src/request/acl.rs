@@ -15,15 +15,15 @@ use types::{
     names::fold_id,
 };
 
-/// Partition and namespace as a body names them.
+/// The partition and namespace fields of a request body.
 #[derive(Default)]
-struct Owner {
+struct TenancyFields {
     partition: Str,
     namespace: Str,
 }
 
-impl Owner {
-    /// That of the body, else that of the request.
+impl TenancyFields {
+    /// Returns the body's tenancy, defaulting to the request's.
     fn or(&self, request: &Tenancy) -> Tenancy {
         let pick = |own: &Str, other: &str| if own.is_empty() { Str::new(other) } else { own.clone() };
         Tenancy::new(&pick(&self.partition, request.partition()), &pick(&self.namespace, request.namespace()))
@@ -100,12 +100,12 @@ fn variables(v: &Json, name: &mut Str) -> Result<(), DecodeError> {
     })
 }
 
-/// A token; what belongs to no namespace by itself belongs to that of the request.
+/// Decodes a token. Its tenancy defaults to the request's.
 ///
 /// # Errors
-/// What is wrong with the body.
+/// The body is malformed.
 pub fn acl_token(body: &[u8], tenancy: &Tenancy) -> Result<TokenWrite, DecodeError> {
-    let (mut w, mut owner, mut expires) = (TokenWrite::default(), Owner::default(), Str::default());
+    let (mut w, mut owner, mut expires) = (TokenWrite::default(), TenancyFields::default(), Str::default());
     fields(&first_value(body)?, "api.ACLToken", |k, v| match k {
         "accessorid" => v.set_str(&mut w.token.accessor),
         "secretid" => v.set_secret(&mut w.token.secret),
@@ -120,10 +120,10 @@ pub fn acl_token(body: &[u8], tenancy: &Tenancy) -> Result<TokenWrite, DecodeErr
         "createtime" | "hash" | "createindex" | "modifyindex" | "authmethodnamespace" => ignore(v),
         k => grants(k, v, &mut w.token.grants),
     })?;
-    // The time that never was is how clients say that there is none.
+    // Clients send Go's zero time to mean no expiration.
     if !expires.is_empty() && !expires.starts_with("0001-01-01T00:00:00") {
         let at = parse_rfc3339(&expires).ok_or_else(|| {
-            DecodeError::Syntax(format!("parsing time {expires:?}: it is no time of RFC 3339"))
+            DecodeError::Syntax(format!("parsing time {expires:?}: not an RFC 3339 timestamp"))
         })?;
         w.token.expires_at_ms = Some(u64::try_from(at).unwrap_or(0));
     }
@@ -131,12 +131,12 @@ pub fn acl_token(body: &[u8], tenancy: &Tenancy) -> Result<TokenWrite, DecodeErr
     Ok(w)
 }
 
-/// A policy.
+/// Decodes a policy.
 ///
 /// # Errors
-/// What is wrong with the body.
+/// The body is malformed.
 pub fn acl_policy(body: &[u8], tenancy: &Tenancy) -> Result<AclPolicy, DecodeError> {
-    let (mut p, mut owner) = (AclPolicy::default(), Owner::default());
+    let (mut p, mut owner) = (AclPolicy::default(), TenancyFields::default());
     fields(&first_value(body)?, "api.ACLPolicy", |k, v| match k {
         "id" => v.set_str(&mut p.id),
         "name" => v.set_str(&mut p.name),
@@ -152,12 +152,12 @@ pub fn acl_policy(body: &[u8], tenancy: &Tenancy) -> Result<AclPolicy, DecodeErr
     Ok(p)
 }
 
-/// A role.
+/// Decodes a role.
 ///
 /// # Errors
-/// What is wrong with the body.
+/// The body is malformed.
 pub fn acl_role(body: &[u8], tenancy: &Tenancy) -> Result<AclRole, DecodeError> {
-    let (mut r, mut owner) = (AclRole::default(), Owner::default());
+    let (mut r, mut owner) = (AclRole::default(), TenancyFields::default());
     fields(&first_value(body)?, "api.ACLRole", |k, v| match k {
         "id" => v.set_str(&mut r.id),
         "name" => v.set_str(&mut r.name),
@@ -171,12 +171,12 @@ pub fn acl_role(body: &[u8], tenancy: &Tenancy) -> Result<AclRole, DecodeError> 
     Ok(r)
 }
 
-/// An auth method.
+/// Decodes an auth method.
 ///
 /// # Errors
-/// What is wrong with the body.
+/// The body is malformed.
 pub fn auth_method(body: &[u8], tenancy: &Tenancy) -> Result<AuthMethod, DecodeError> {
-    let (mut m, mut owner) = (AuthMethod::default(), Owner::default());
+    let (mut m, mut owner) = (AuthMethod::default(), TenancyFields::default());
     fields(&first_value(body)?, "api.ACLAuthMethod", |k, v| match k {
         "name" => v.set_str(&mut m.name),
         "type" => v.set_str(&mut m.kind),
@@ -207,12 +207,12 @@ pub fn auth_method(body: &[u8], tenancy: &Tenancy) -> Result<AuthMethod, DecodeE
     Ok(m)
 }
 
-/// A binding rule.
+/// Decodes a binding rule.
 ///
 /// # Errors
-/// What is wrong with the body.
+/// The body is malformed.
 pub fn binding_rule(body: &[u8], tenancy: &Tenancy) -> Result<BindingRule, DecodeError> {
-    let (mut r, mut owner) = (BindingRule::default(), Owner::default());
+    let (mut r, mut owner) = (BindingRule::default(), TenancyFields::default());
     fields(&first_value(body)?, "api.ACLBindingRule", |k, v| match k {
         "id" => v.set_str(&mut r.id),
         "description" => v.set_str(&mut r.description),
@@ -230,10 +230,10 @@ pub fn binding_rule(body: &[u8], tenancy: &Tenancy) -> Result<BindingRule, Decod
     Ok(r)
 }
 
-/// The secret that a bootstrap asks for, if it does.
+/// Decodes the optional secret of a bootstrap request.
 ///
 /// # Errors
-/// What is wrong with the body.
+/// The body is malformed.
 pub fn acl_bootstrap(body: &[u8]) -> Result<SecretToken, DecodeError> {
     let mut secret = SecretToken::default();
     if !body.is_empty() {
@@ -245,10 +245,10 @@ pub fn acl_bootstrap(body: &[u8]) -> Result<SecretToken, DecodeError> {
     Ok(secret)
 }
 
-/// The variable `name` of a templated policy that is to be shown.
+/// Decodes the `name` variable for a templated policy preview.
 ///
 /// # Errors
-/// What is wrong with the body.
+/// The body is malformed.
 pub fn template_variables(body: &[u8]) -> Result<Str, DecodeError> {
     let mut name = Str::default();
     if !body.is_empty() {
@@ -257,16 +257,16 @@ pub fn template_variables(body: &[u8]) -> Result<Str, DecodeError> {
     Ok(name)
 }
 
-/// One question of `/v1/internal/acl/authorize`.
+/// One permission check of `/v1/internal/acl/authorize`.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct AuthorizeQuestion {
-    /// Kind of thing.
+    /// The resource type.
     pub resource: Str,
-    /// Its name.
+    /// The resource name.
     pub segment: Str,
-    /// How much.
+    /// The access level.
     pub access: Str,
-    /// Accessor of the token that is asked about; `""` for that of the request.
+    /// Accessor ID of the token to check; `""` for the request's own token.
     pub accessor: Str,
 }
 
@@ -281,41 +281,41 @@ fn question(k: &str, v: &Json, q: &mut AuthorizeQuestion) -> Result<bool, Decode
     }
 }
 
-/// One such question.
+/// Decodes a single permission check.
 ///
 /// # Errors
-/// What is wrong with the body.
+/// The body is malformed.
 pub fn authorize_question(body: &[u8]) -> Result<AuthorizeQuestion, DecodeError> {
     let mut q = AuthorizeQuestion::default();
     fields(&first_value(body)?, "structs.ACLAuthorizationRequest", |k, v| question(k, v, &mut q))?;
     Ok(q)
 }
 
-/// What a token is asked for.
+/// Decodes a list of permission checks.
 ///
 /// # Errors
-/// What is wrong with the body.
+/// The body is malformed.
 pub fn authorize_questions(body: &[u8]) -> Result<Vec<AuthorizeQuestion>, DecodeError> {
     let mut out = Vec::new();
     each(&first_value(body)?, "structs.ACLAuthorizationRequest", &mut out, question)?;
     Ok(out)
 }
 
-/// A login.
+/// A login request.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct LoginBody {
     /// The auth method.
     pub auth_method: Str,
-    /// What shows who somebody is.
+    /// The credential that proves the caller's identity.
     pub bearer: SecretToken,
-    /// Kept in the description of the token, as JSON; empty for none.
+    /// Optional metadata, stored as JSON in the token's description.
     pub meta: std::collections::BTreeMap<Str, Str>,
 }
 
-/// Reads a login.
+/// Decodes a login request.
 ///
 /// # Errors
-/// What is wrong with the body.
+/// The body is malformed.
 pub fn login(body: &[u8]) -> Result<LoginBody, DecodeError> {
     let mut l = LoginBody::default();
     lenient_fields(&first_value(body)?, "structs.ACLLoginParams", |k, v| match k {

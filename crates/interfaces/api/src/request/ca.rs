@@ -1,12 +1,12 @@
-//! Bodies of the certificate authority's endpoints.
+//! Request bodies of the CA endpoints.
 
 use crate::decode::{DecodeError, fields, first_value, ignore, opaque};
 use types::{Opaque, Str, ca::CaUpdate};
 
-/// New settings of the authority, and the `State` that the body brings, unless that is empty.
+/// Decodes a CA configuration update, and its `State` field if that is not empty.
 ///
 /// # Errors
-/// What is wrong with the body.
+/// The body is malformed.
 pub fn ca_configuration(body: &[u8]) -> Result<(CaUpdate, Option<Opaque>), DecodeError> {
     let mut update = CaUpdate {
         provider: Str::default(),
@@ -42,14 +42,14 @@ pub struct AuthorizeRequest {
     pub target: Str,
     /// Identity of the source.
     pub client_cert_uri: Str,
-    /// Serial number of its certificate, which nothing looks at.
+    /// Serial number of the client certificate. Accepted but unused.
     pub client_cert_serial: Str,
 }
 
-/// Who wants to talk to whom.
+/// Decodes a connection authorization request.
 ///
 /// # Errors
-/// What is wrong with the body.
+/// The body is malformed.
 pub fn authorize_request(body: &[u8]) -> Result<AuthorizeRequest, DecodeError> {
     let mut request = AuthorizeRequest::default();
     fields(&first_value(body)?, "structs.ConnectAuthorizeRequest", |k, v| match k {

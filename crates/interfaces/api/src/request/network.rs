@@ -6,7 +6,7 @@ use types::{
     coordinate::{Coordinate, DIMENSIONS},
 };
 
-/// Where a client says that a node is.
+/// A node's network coordinate, as submitted by a client.
 #[derive(Clone, PartialEq, Debug)]
 pub struct CoordinateUpdate {
     /// Node.
@@ -15,14 +15,14 @@ pub struct CoordinateUpdate {
     pub segment: Str,
     /// Partition, if the body names one.
     pub tenancy: Tenancy,
-    /// The place, or why it is none.
+    /// The coordinate, or its validation error.
     pub coordinate: Result<Coordinate, &'static str>,
 }
 
-/// Reads an update.
+/// Decodes a coordinate update.
 ///
 /// # Errors
-/// What is wrong with the body.
+/// The body is malformed.
 pub fn coordinate_update(body: &[u8]) -> Result<CoordinateUpdate, DecodeError> {
     let (mut node, mut segment, mut partition) = (NodeName::default(), Str::default(), Str::default());
     let mut coordinate = Err("invalid coordinate");
@@ -32,7 +32,7 @@ pub fn coordinate_update(body: &[u8]) -> Result<CoordinateUpdate, DecodeError> {
         "partition" => v.set_str(&mut partition),
         "coord" => {
             if *v != Json::Null {
-                coordinate = place(v)?;
+                coordinate = decode_coordinate(v)?;
             }
             Ok(true)
         }
@@ -42,7 +42,7 @@ pub fn coordinate_update(body: &[u8]) -> Result<CoordinateUpdate, DecodeError> {
     Ok(CoordinateUpdate { node, segment, tenancy: Tenancy::new(&partition, ""), coordinate })
 }
 
-fn place(v: &Json) -> Result<Result<Coordinate, &'static str>, DecodeError> {
+fn decode_coordinate(v: &Json) -> Result<Result<Coordinate, &'static str>, DecodeError> {
     let mut c = Coordinate { error: 0.0, height: 0.0, ..Coordinate::default() };
     let mut vec = Vec::new();
     fields(v, "coordinate.Coordinate", |k, v| match k {
@@ -81,12 +81,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_checked() {
+    fn coordinates_are_validated() {
         let good =
             br#"{"node":"n1","Coord":{"Vec":[1,-2,0.5,0,0,0,0,0],"Error":1.5,"Height":1e-5},"Token":"x"}"#;
         let update = coordinate_update(good).unwrap();
-        let place = update.coordinate.unwrap();
-        assert_eq!((update.node.as_str(), place.vec[1], place.height), ("n1", -2.0, 1e-5));
+        let decoded = update.coordinate.unwrap();
+        assert_eq!((update.node.as_str(), decoded.vec[1], decoded.height), ("n1", -2.0, 1e-5));
         let why = |body: &str| coordinate_update(body.as_bytes()).map(|u| u.coordinate.err());
         assert_eq!(why(r#"{"Node":"n1"}"#).unwrap(), Some("invalid coordinate"));
         assert_eq!(why(r#"{"Node":"n1","Coord":{"Vec":[1,2]}}"#).unwrap(), Some("incompatible coordinate"));

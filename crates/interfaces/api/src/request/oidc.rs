@@ -6,10 +6,10 @@ use types::{
     login::{OidcReturn, OidcStart},
 };
 
-/// Somebody who is to be sent to a provider.
+/// Decodes a request for an OIDC authorization URL.
 ///
 /// # Errors
-/// What is wrong with the body.
+/// The body is malformed.
 pub fn oidc_start(body: &[u8], tenancy: &Tenancy) -> Result<OidcStart, DecodeError> {
     let mut start = OidcStart { tenancy: tenancy.clone(), ..OidcStart::default() };
     lenient_fields(&first_value(body)?, "structs.ACLOIDCAuthURLParams", |k, v| match k {
@@ -22,19 +22,19 @@ pub fn oidc_start(body: &[u8], tenancy: &Tenancy) -> Result<OidcStart, DecodeErr
     Ok(start)
 }
 
-/// Somebody who comes back from there.
+/// Decodes an OIDC callback request.
 ///
 /// # Errors
-/// What is wrong with the body.
+/// The body is malformed.
 pub fn oidc_return(body: &[u8], tenancy: &Tenancy) -> Result<OidcReturn, DecodeError> {
-    let mut back = OidcReturn { tenancy: tenancy.clone(), ..OidcReturn::default() };
+    let mut callback = OidcReturn { tenancy: tenancy.clone(), ..OidcReturn::default() };
     lenient_fields(&first_value(body)?, "structs.ACLOIDCCallbackParams", |k, v| match k {
-        "authmethod" => v.set_str(&mut back.method),
-        "state" => v.set_secret(&mut back.state),
-        "code" => v.set_secret(&mut back.code),
-        "clientnonce" => v.set_secret(&mut back.client_nonce),
-        "meta" => str_map(v).map(|meta| back.meta = meta.unwrap_or_default()).map(|()| true),
+        "authmethod" => v.set_str(&mut callback.method),
+        "state" => v.set_secret(&mut callback.state),
+        "code" => v.set_secret(&mut callback.code),
+        "clientnonce" => v.set_secret(&mut callback.client_nonce),
+        "meta" => str_map(v).map(|meta| callback.meta = meta.unwrap_or_default()).map(|()| true),
         _ => Ok(false),
     })?;
-    Ok(back)
+    Ok(callback)
 }

@@ -8,7 +8,7 @@ use types::{SecretToken, Str, record::Map};
 pub struct PeeringBody {
     /// Local name of the peer.
     pub name: Str,
-    /// Local partition; `""` for that of the request.
+    /// Local partition; `""` defaults to the request's partition.
     pub partition: Str,
     /// Metadata.
     pub meta: Map,
@@ -32,7 +32,7 @@ impl PeeringBody {
 /// The body of `/v1/peering/token`.
 ///
 /// # Errors
-/// What is wrong with the body.
+/// The body is malformed.
 pub fn peering_token(body: &[u8]) -> Result<PeeringBody, DecodeError> {
     let mut p = PeeringBody::default();
     fields(&first_value(body)?, "api.PeeringGenerateTokenRequest", |k, v| match k {
@@ -47,7 +47,7 @@ pub fn peering_token(body: &[u8]) -> Result<PeeringBody, DecodeError> {
 /// The body of `/v1/peering/establish`.
 ///
 /// # Errors
-/// What is wrong with the body.
+/// The body is malformed.
 pub fn peering_establish(body: &[u8]) -> Result<PeeringBody, DecodeError> {
     let mut p = PeeringBody::default();
     fields(&first_value(body)?, "api.PeeringEstablishRequest", |k, v| match k {

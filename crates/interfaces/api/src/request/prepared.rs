@@ -11,19 +11,19 @@ use types::{
     record::Map,
 };
 
-/// A query as it was sent.
+/// A decoded prepared query, before validation.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub struct PreparedQueryBody {
     /// The query.
     pub query: PreparedQuery,
-    /// Why its TTL is no duration.
+    /// The parse error of the DNS TTL, if any.
     pub bad_ttl: Option<String>,
 }
 
-/// Reads a query.
+/// Decodes a prepared query.
 ///
 /// # Errors
-/// What is wrong with the body.
+/// The body is malformed.
 pub fn prepared_query(body: &[u8]) -> Result<PreparedQueryBody, DecodeError> {
     let mut q = PreparedQuery::default();
     fields(&first_value(body)?, "structs.PreparedQuery", |k, v| match k {
@@ -79,7 +79,7 @@ fn service(v: &Json, s: &mut QueryService) -> Result<(), DecodeError> {
         "enterprisemeta" => ignore(v),
         other => location(other, v, &mut at),
     })?;
-    // Names that change nothing are left out, so that the query needs no newer format.
+    // Omit default tenancy names, so that the query does not require a newer storage format.
     let tenancy = at.tenancy(&Tenancy::default());
     s.set_location(without_inherited(at, &Tenancy::default()));
     for target in s.failover.targets.iter_mut().flatten() {

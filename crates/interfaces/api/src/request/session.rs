@@ -9,14 +9,14 @@ use types::{
     record::{SERF_HEALTH, Session, SessionBehavior, SessionServiceCheck},
 };
 
-/// Lock-delay of a session that names none, nanoseconds.
+/// Default lock delay, in nanoseconds.
 const LOCK_DELAY_NS: u64 = 15_000_000_000;
-/// Bare numbers below this are seconds.
+/// A numeric lock delay below this value is taken as seconds.
 const SECONDS_BELOW: u64 = 1_000;
-/// Longest time to live, nanoseconds.
+/// Maximum session TTL, in nanoseconds.
 const TTL_MAX_NS: i64 = 86_400_000_000_000;
 
-/// A session as it was asked for. The rules on its values come after reading: see [`SessionRequest::check`].
+/// A decoded session request, before validation by [`SessionRequest::check`].
 #[derive(Clone, PartialEq, Debug)]
 pub struct SessionRequest {
     session: Session,
@@ -30,10 +30,10 @@ impl SessionRequest {
         self.serf_is_optional
     }
 
-    /// Applies the rules; the session still lacks id and owner, and node when none was named.
+    /// Validates the request. The caller sets the session's ID and tenancy, and its node if none was given.
     ///
     /// # Errors
-    /// The text that clients see.
+    /// The validation message for the client.
     pub fn check(mut self, ttl_min_ns: i64) -> Result<Session, String> {
         self.session.behavior = SessionBehavior::parse(&self.behavior)
             .ok_or_else(|| format!("Invalid Behavior setting '{}'", self.behavior))?;
@@ -52,10 +52,10 @@ impl SessionRequest {
     }
 }
 
-/// A new session; an empty body is one with defaults.
+/// Decodes a session request. An empty body selects the defaults.
 ///
 /// # Errors
-/// What is wrong with the body.
+/// The body is malformed.
 pub fn session(body: &[u8]) -> Result<SessionRequest, DecodeError> {
     let mut s = Session { lock_delay_ns: LOCK_DELAY_NS, ..Session::default() };
     let mut behavior = Str::default();
@@ -75,7 +75,7 @@ pub fn session(body: &[u8]) -> Result<SessionRequest, DecodeError> {
     }
     let names_checks = node_checks.is_some() || checks.is_some();
     let (node_checks, checks) = (node_checks.flatten(), checks.flatten());
-    // `Checks` is the older form of `NodeChecks`. It adds to the default, unless it is empty.
+    // `Checks` is the legacy form of `NodeChecks`. It extends the default checks, but an empty list clears them.
     let has_default = node_checks.is_none() && !checks.as_ref().is_some_and(Vec::is_empty);
     let checks = checks.unwrap_or_default();
     let serf_is_optional = has_default && names_checks && !checks.iter().any(|id| id == SERF_HEALTH);

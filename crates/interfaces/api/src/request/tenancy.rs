@@ -6,7 +6,7 @@ use types::record::{Namespace, Partition};
 /// A partition, and whether it disables gossip.
 ///
 /// # Errors
-/// What is wrong with the body.
+/// The body is malformed.
 pub fn partition(body: &[u8]) -> Result<(Partition, bool), DecodeError> {
     let (mut p, mut disable_gossip) = (Partition::default(), false);
     fields(&first_value(body)?, "api.Partition", |k, v| match k {
@@ -22,7 +22,7 @@ pub fn partition(body: &[u8]) -> Result<(Partition, bool), DecodeError> {
 /// A namespace.
 ///
 /// # Errors
-/// What is wrong with the body.
+/// The body is malformed.
 pub fn namespace(body: &[u8]) -> Result<Namespace, DecodeError> {
     let mut n = Namespace::default();
     fields(&first_value(body)?, "api.Namespace", |k, v| match k {

@@ -11,10 +11,10 @@ use types::{
     txn::{KvVerb, RowVerb, TxnOp},
 };
 
-/// The operations of a transaction; those that name no owner belong to `tenancy`.
+/// Decodes the operations of a transaction. Their tenancy defaults to `tenancy`.
 ///
 /// # Errors
-/// What is wrong with the body.
+/// The body is malformed.
 pub fn txn(body: &[u8], tenancy: &Tenancy) -> Result<Vec<TxnOp>, DecodeError> {
     let body = first_value(body)?;
     let list = match &body {
@@ -26,7 +26,7 @@ pub fn txn(body: &[u8], tenancy: &Tenancy) -> Result<Vec<TxnOp>, DecodeError> {
     };
     let mut out = Vec::with_capacity(list.len().min(types::txn::TXN_OPS_MAX + 1));
     for item in list {
-        // Of several kinds in one object the first of these four counts; an object without any is passed over.
+        // If an item has several operation types, the first in the order below wins. An item with none is skipped.
         let mut found: [Option<TxnOp>; 4] = Default::default();
         fields(item, "api.TxnOp", |k, v| {
             let (at, op) = match k {
@@ -46,14 +46,14 @@ pub fn txn(body: &[u8], tenancy: &Tenancy) -> Result<Vec<TxnOp>, DecodeError> {
     Ok(out)
 }
 
-/// Owner that an operation names, else that of the request.
+/// The partition and namespace fields of an operation, which default to the request's.
 #[derive(Default)]
-struct Owner {
+struct TenancyFields {
     partition: Str,
     namespace: Str,
 }
 
-impl Owner {
+impl TenancyFields {
     fn or(&self, tenancy: &Tenancy) -> Tenancy {
         if self.partition.is_empty() && self.namespace.is_empty() {
             return tenancy.clone();
@@ -63,18 +63,18 @@ impl Owner {
     }
 }
 
-fn owned(row: &Tenancy, tenancy: &Tenancy) -> Tenancy {
+fn tenancy_or(row: &Tenancy, tenancy: &Tenancy) -> Tenancy {
     if row.is_default() { tenancy.clone() } else { row.clone() }
 }
 
 fn kv(v: &Json, tenancy: &Tenancy) -> Result<TxnOp, DecodeError> {
     let (mut verb, mut key, mut session) = (Str::default(), Str::default(), Str::default());
     let (mut flags, mut index, mut value) = (0, 0, Bytes::new());
-    let mut owner = Owner::default();
+    let mut owner = TenancyFields::default();
     fields(v, "api.KVTxnOp", |k, v| match k {
         "verb" => v.set_str(&mut verb),
         "key" => v.set_str(&mut key),
-        "value" => bytes_of(v, &mut value),
+        "value" => decode_base64(v, &mut value),
         "flags" => v.set_u64(&mut flags),
         "index" => v.set_u64(&mut index),
         "session" => v.set_str(&mut session),
@@ -86,8 +86,8 @@ fn kv(v: &Json, tenancy: &Tenancy) -> Result<TxnOp, DecodeError> {
     Ok(TxnOp::Kv { tenancy: owner.or(tenancy), verb, key, value, flags, index, session: fold_id(&session) })
 }
 
-/// Base64 text; what is wrong with it is said as Go does.
-fn bytes_of(v: &Json, to: &mut Bytes) -> Result<bool, DecodeError> {
+/// Decodes a base64 string, with Go's error messages.
+fn decode_base64(v: &Json, to: &mut Bytes) -> Result<bool, DecodeError> {
     let Json::String(text) = v else {
         *to = Bytes::new();
         // Accepts only `null`.
@@ -106,7 +106,7 @@ fn bytes_of(v: &Json, to: &mut Bytes) -> Result<bool, DecodeError> {
 fn node(v: &Json, tenancy: &Tenancy) -> Result<TxnOp, DecodeError> {
     let mut verb = Str::default();
     let mut row = Node::default();
-    let mut owner = Owner::default();
+    let mut owner = TenancyFields::default();
     fields(v, "api.NodeTxnOp", |k, v| match k {
         "verb" => v.set_str(&mut verb),
         "node" => {
@@ -142,7 +142,7 @@ fn service(v: &Json, tenancy: &Tenancy) -> Result<TxnOp, DecodeError> {
         }
         _ => Ok(false),
     })?;
-    row.tenancy = owned(&row.tenancy, tenancy);
+    row.tenancy = tenancy_or(&row.tenancy, tenancy);
     Ok(TxnOp::Service { verb: RowVerb::parse(&verb), node, service: Box::new(row) })
 }
 
@@ -158,7 +158,7 @@ fn check(v: &Json, tenancy: &Tenancy) -> Result<TxnOp, DecodeError> {
                 _ => ignore(v),
             })?;
             row.index.modify = modify_index(v)?;
-            // The type is what was sent: none is made from the definition here.
+            // Use the submitted `Type`. Transactions do not derive it from the check definition.
             row.kind = Str::default();
             lenient_fields(v, "api.HealthCheck", |k, v| match k {
                 "type" => v.set_str(&mut row.kind),
@@ -168,11 +168,11 @@ fn check(v: &Json, tenancy: &Tenancy) -> Result<TxnOp, DecodeError> {
         }
         _ => Ok(false),
     })?;
-    row.tenancy = owned(&row.tenancy, tenancy);
+    row.tenancy = tenancy_or(&row.tenancy, tenancy);
     Ok(TxnOp::Check { verb: RowVerb::parse(&verb), check: Box::new(row) })
 }
 
-/// Times under the names that clients written in Go have for them: where one is given, the other name does not count.
+/// Decodes the fields such as `IntervalDuration` that Go clients send. They override the fields without the suffix.
 fn typed_durations(v: &Json, to: &mut Option<Box<HealthCheckDefinition>>) -> Result<(), DecodeError> {
     let mut d = to.take().unwrap_or_default();
     lenient_fields(v, "api.HealthCheckDefinition", |k, v| match k {

@@ -4,10 +4,10 @@ use crate::decode::{DecodeError, fields, first_value, str_list};
 use std::net::{IpAddr, Ipv4Addr};
 use types::{ServiceName, Str};
 
-/// Addresses that one service may be given.
+/// Maximum number of manual virtual IPs per service.
 const ADDRESSES_MAX: usize = 8;
 
-/// Virtual addresses that an operator gives a service.
+/// Virtual IPs that an operator assigns to a service.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub struct ManualVips {
     /// The service.
@@ -22,10 +22,10 @@ pub struct ManualVips {
 }
 
 impl ManualVips {
-    /// The addresses.
+    /// Parses and validates the addresses.
     ///
     /// # Errors
-    /// The text that clients see.
+    /// The validation message for the client.
     pub fn addresses(&self) -> Result<Vec<Ipv4Addr>, String> {
         if self.addresses.len() > ADDRESSES_MAX {
             return Err(format!(
@@ -34,18 +34,18 @@ impl ManualVips {
         }
         let address = |text: &Str| match text.parse() {
             Ok(IpAddr::V4(ip)) => Ok(ip),
-            // What is no address at all is shown as clients know it.
             Ok(IpAddr::V6(ip)) => Err(format!("\"{ip}\" is not a valid IPv4 address")),
+            // Consul prints an unparsable address as `<nil>`.
             Err(_) => Err("\"<nil>\" is not a valid IPv4 address".to_owned()),
         };
         self.addresses.iter().map(address).collect()
     }
 }
 
-/// Reads the request.
+/// Decodes the request.
 ///
 /// # Errors
-/// What is wrong with the body.
+/// The body is malformed.
 pub fn manual_vips(body: &[u8]) -> Result<ManualVips, DecodeError> {
     let mut out = ManualVips::default();
     fields(&first_value(body)?, "structs.AssignServiceManualVIPsRequest", |k, v| match k {

@@ -13,12 +13,12 @@ use types::{
     query::{Query, QueryOptions, QueryResult},
 };
 
-/// Most cached lists; there is one per token, namespace and kind. The least recently used is evicted.
+/// Maximum number of cached lists, with LRU eviction. There is one list per token, namespace and kind.
 const LISTS_MAX: usize = 512;
 /// How long an unused list is kept up to date.
 const IDLE_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// `None` until a server has answered.
+/// The cached entries; `None` until the first response from a server.
 type Rows = Option<Vec<Arc<ConfigEntry>>>;
 
 /// Lists of entries by token and query.
@@ -39,7 +39,7 @@ impl Default for Defaults {
 }
 
 impl Defaults {
-    /// The cached list for a query; starts to follow it if there is none.
+    /// Returns the cached list for a query, and starts a watch on a cache miss.
     pub(crate) fn list(&self, server: &Shared, query: &Query, options: &QueryOptions) -> List {
         let (key, now) = ((options.token.clone(), query.clone()), Instant::now());
         let mut lists = self.0.lock();
@@ -50,18 +50,18 @@ impl Defaults {
         let (sender, rows) = watch::channel(None);
         let list = List { rows, created: now, used: Arc::new(Mutex::new(now)) };
         lists.push(key, list.clone());
-        // A short backoff, because no request will fetch what the list is missing.
+        // Use a short backoff, because requests read only the cache and never fetch the list themselves.
         let pace = rpc::Pace { pause_max: 2 * PACE.pause, ..PACE };
         let mut follower = Follower::new(query.clone(), options.clone(), pace, server.random());
         let (port, stop, used) = (server.query.clone(), server.tasks.shutdown().clone(), list.used.clone());
         server.tasks.spawn("cached defaults", async move {
             while used.lock().elapsed() <= IDLE_MAX {
-                let answer = tokio::select! {
+                let result = tokio::select! {
                     () = stop.wait() => return,
                     () = sender.closed() => return,
-                    answer = follower.next(&*port) => answer,
+                    result = follower.next(&*port) => result,
                 };
-                let rows = match answer.map(|told| told.response.result) {
+                let rows = match result.map(|update| update.response.result) {
                     Ok(QueryResult::ConfigEntries(rows)) => rows,
                     Err(RequestError::PermissionDenied(_)) => Vec::new(),
                     _ => continue,
@@ -74,15 +74,15 @@ impl Defaults {
 }
 
 impl List {
-    /// The last known entries. A list younger than `first_fetch` waits until then for its first answer.
+    /// Returns the cached entries. Waits for the initial fetch until `first_fetch` after the list was created.
     pub(crate) async fn entries(&mut self, first_fetch: Duration) -> Vec<Arc<ConfigEntry>> {
-        // After a timeout there are no entries yet.
+        // On a timeout, return an empty list.
         let _ =
             tokio::time::timeout_at(self.created + first_fetch, self.rows.wait_for(Option::is_some)).await;
         self.rows.borrow_and_update().clone().unwrap_or_default()
     }
 
-    /// Waits for an answer newer than the last call of [`Self::entries`].
+    /// Waits for an update since the last call to [`Self::entries`].
     pub(crate) async fn changed(&mut self) {
         if self.rows.changed().await.is_err() {
             std::future::pending::<()>().await;

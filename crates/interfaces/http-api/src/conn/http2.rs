@@ -35,7 +35,7 @@ use tokio::{
     time::timeout,
 };
 
-/// Most concurrent streams of one connection.
+/// Maximum number of concurrent streams per connection.
 const STREAMS_MAX: u32 = 250;
 
 const TOO_MANY: &str = "Too many concurrent requests from this address (limits.http_max_conns_per_client).\n";
@@ -69,11 +69,11 @@ struct Connection {
     peer: Option<IpAddr>,
     shutdown: Shutdown,
     spawner: Spawner,
-    /// The connection itself is counted already, which covers one stream at a time.
+    /// A permit for the one concurrent stream that the connection's own slot in the limits covers.
     prepaid: Arc<Semaphore>,
 }
 
-/// A stream's share of the limits.
+/// A stream's reservation against the connection limits.
 struct Slot {
     _permit: OwnedSemaphorePermit,
     _client: Option<ClientSlot>,
@@ -81,11 +81,11 @@ struct Slot {
 
 impl Connection {
     async fn serve(self: Arc<Self>, io: &mut Box<dyn Io>) -> io::Result<()> {
-        let patience = self.dispatcher.shared.config.load().header_read_timeout;
+        let read_timeout = self.dispatcher.shared.config.load().header_read_timeout;
         // Hyper would wait for the preface without a timeout.
         let mut preface = [0; PREFACE_BYTES];
         tokio::select! {
-            read = timeout(patience, io.read_exact(&mut preface)) => read??,
+            read = timeout(read_timeout, io.read_exact(&mut preface)) => read??,
             () = self.shutdown.wait() => return Ok(()),
         };
         let (reader, writer) = tokio::io::split(io);
@@ -95,8 +95,8 @@ impl Connection {
         let mut connection = pin!(
             http2::Builder::new(self.spawner.clone())
                 .timer(TokioTimer::new())
-                .keep_alive_interval(patience)
-                .keep_alive_timeout(patience)
+                .keep_alive_interval(read_timeout)
+                .keep_alive_timeout(read_timeout)
                 .max_concurrent_streams(STREAMS_MAX)
                 .max_header_list_size(HEAD_MAX as u32)
                 .serve_connection(TokioIo::new(io), service)

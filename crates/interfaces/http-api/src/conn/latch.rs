@@ -9,11 +9,11 @@ use std::{
     task::{Context, Poll, Wake, Waker, ready},
 };
 
-/// Polls a future only after it has asked for that, and stays ready once it has completed.
+/// Polls the inner future only after a wakeup, and stays ready once it has completed.
 ///
-/// A connection polls the shutdown signal with every request, and polling the signal itself takes locks that all connections share.
+/// A connection polls the shutdown signal on every request, and polling the signal directly takes locks that all connections share.
 pub(super) struct Latch<'a, F> {
-    /// `None` once it has completed.
+    /// `None` once the signal has completed.
     signal: Option<Pin<&'a mut F>>,
     relay: Option<Arc<Relay>>,
 }

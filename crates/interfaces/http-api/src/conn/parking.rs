@@ -1,15 +1,15 @@
-//! Requests that wait without hyper's buffers.
+//! Parks blocking queries, so that they wait without holding hyper's buffers.
 //!
-//! The handler of a blocking query runs as a future of its own. When it has to wait, the hyper connection is dropped and the future
-//! lives on. Once it completes, [`crate::wire`] encodes the response. For the rare ones that it cannot, a new hyper connection reads a
-//! placeholder request and writes the response to that. The handler runs once and knows nothing of this.
+//! The handler of a blocking query runs as a separate future. When it blocks, the hyper connection is dropped and the future is kept.
+//! Once it completes, [`crate::wire`] encodes the response. For the rare responses that it cannot encode, a new hyper connection
+//! reads a placeholder request and writes the response. The handler runs once and is unaware of parking.
 
 use crate::{heads::Target, respond::Outcome};
 use http::{HeaderMap, HeaderValue, Version, header, request::Parts};
 use runtime::BoxFuture;
 use std::borrow::Cow;
 
-/// A request that waits.
+/// A blocked request whose hyper connection has been dropped.
 pub(super) struct Parked<'a> {
     /// See [`placeholder`].
     pub(super) placeholder: Cow<'static, [u8]>,
@@ -19,19 +19,19 @@ pub(super) struct Parked<'a> {
 /// The placeholder of an HTTP/1.1 request that keeps its connection open.
 pub(super) const PERSISTENT: &[u8] = b"GET / HTTP/1.1\r\n\r\n";
 
-/// Whether a GET is one of those that are answered when something changes.
+/// Whether a GET request is a blocking query.
 pub(super) fn may_wait(parts: &Parts) -> bool {
     Target::of(parts).1.is_some_and(blocks)
 }
 
-/// Whether a query string has a parameter of blocking queries.
+/// Whether a query string has a blocking query parameter.
 pub(super) fn blocks(query: &str) -> bool {
     let named = |at: usize| query[..at].ends_with("index") || query[..at].ends_with("hash");
     memchr::memchr_iter(b'=', query.as_bytes()).any(named)
 }
 
-/// Copies what a request shares with hyper's read buffer, so that the buffer can be freed. The header map is replaced too: hyper
-/// reuses that of the previous response, which is larger.
+/// Copies the parts of a request that point into hyper's read buffer, so that the buffer can be freed. Also replaces the header map,
+/// because hyper reuses the previous response's larger map.
 pub(super) fn detach(parts: &mut Parts) {
     // Nothing reads the scheme or the authority.
     if let Some(Ok(uri)) = parts.uri.path_and_query().map(|target| target.as_str().parse()) {
@@ -47,7 +47,7 @@ pub(super) fn detach(parts: &mut Parts) {
     parts.headers = headers;
 }
 
-/// The head of a GET whose response hyper frames like that of this one: it has the same version and `Connection` headers.
+/// Builds a minimal GET with this request's version and `Connection` headers, so that hyper frames the response the same way.
 pub(super) fn placeholder(parts: &Parts) -> Cow<'static, [u8]> {
     let old = parts.version == Version::HTTP_10;
     let mut head = Cow::Borrowed(if old { &b"GET / HTTP/1.0\r\n\r\n"[..] } else { PERSISTENT });

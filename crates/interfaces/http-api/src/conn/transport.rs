@@ -16,22 +16,22 @@ use tokio::{
     time::{Sleep, sleep},
 };
 
-/// Most bytes that are read while no hyper connection exists.
+/// Maximum number of bytes read ahead while no hyper connection exists.
 const READ_AHEAD_BYTES: usize = 4096;
 
-/// How every response begins.
+/// The first bytes of every response, which can be sent early to probe for a disconnect.
 const PREFIX: &[u8; 7] = b"HTTP/1.";
-/// Milliseconds before each of those bytes is sent ahead. A write finds the reset that an earlier one has caused, so the pauses
-/// cover longer and longer round trips, and at last a client that leaves later.
+/// Delay in milliseconds before each byte of `PREFIX` is sent as a probe. A write detects the TCP reset that an earlier write
+/// triggered, so the growing delays cover longer round trips, and finally a client that disconnects later.
 const PROBE_PAUSES: [u64; PREFIX.len()] = [0, 0, 10, 200, 2_000, 20_000, 120_000];
 
-/// A stream, and the bytes that hyper reads before it.
+/// A stream with pushed-back input that hyper reads first.
 pub(super) struct Transport {
     pub(super) stream: Heads<Box<dyn Io>>,
     unread: Bytes,
-    /// How much of [`PREFIX`] the client has of the next response.
+    /// Number of bytes of [`PREFIX`] already sent for the next response.
     sent_ahead: usize,
-    /// The pause before the next of those bytes.
+    /// Timer for the next probe byte.
     probe: Option<Pin<Box<Sleep>>>,
 }
 
@@ -40,7 +40,7 @@ impl Transport {
         Self { stream, unread: Bytes::new(), sent_ahead: 0, probe: None }
     }
 
-    /// Puts bytes in front of the input. They are copied, so that they keep no larger buffer alive.
+    /// Pushes bytes back onto the input. They are copied, so that they do not keep a larger buffer alive.
     pub(super) fn unread(&mut self, bytes: &[u8]) {
         if !bytes.is_empty() {
             self.unread = [bytes, &self.unread].concat().into();
@@ -60,8 +60,8 @@ impl Transport {
 
     /// Resolves when the client of a parked request has disconnected. Pipelined requests are kept.
     ///
-    /// The end of the input does not tell: a client may close its sending side and still read. Only a write does, so the response
-    /// then begins early, byte by byte.
+    /// EOF is not conclusive, because a client may half-close and keep reading. Only a write detects a disconnect, so after EOF the
+    /// start of the response is sent early, byte by byte.
     pub(super) fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
             match ready!(self.stream.poll_ahead(cx)) {
@@ -89,7 +89,7 @@ impl Transport {
         }
     }
 
-    /// How many of the next `length` bytes of output the client already has.
+    /// Returns how many of the next `length` output bytes were already sent as probes.
     fn skip(&mut self, length: usize) -> Option<usize> {
         let skipped = self.sent_ahead.min(length);
         (self.sent_ahead, self.probe) = (self.sent_ahead - skipped, None);
@@ -125,12 +125,12 @@ impl AsyncWrite for Transport {
     }
 }
 
-/// The transport while hyper has it.
+/// The transport, borrowed by a hyper connection.
 pub(super) struct Lent<'a> {
     pub(super) transport: &'a mut Transport,
     /// Set by a completed flush, and cleared by any other output operation. Hyper flushes only when its own buffer is empty.
     pub(super) flushed: &'a AtomicBool,
-    /// Set during a request that may never end. Its client counts as gone at the end of its input.
+    /// Set during a request that may never end. EOF then counts as a client disconnect.
     pub(super) open_ended: &'a AtomicBool,
 }
 

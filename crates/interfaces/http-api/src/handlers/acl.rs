@@ -37,7 +37,7 @@ use types::{
 
 const NO_TOKEN: &str = "token does not exist: ACL not found";
 
-pub(super) type Answer<'a> = BoxFuture<'a, Result<Reply, HttpError>>;
+pub(super) type ReplyFuture<'a> = BoxFuture<'a, Result<Reply, HttpError>>;
 
 fn options(ctx: &Ctx<'_>) -> Result<QueryOptions, HttpError> {
     Ok(QueryOptions { filter: None, ..query_options(ctx, Family::Other)? })
@@ -47,7 +47,7 @@ fn plan_read(ctx: &Ctx<'_>, query: AclQuery, shape: Shape) -> Result<Read, HttpE
     Ok(Read { shape, ..Read::plain(Query::Acl(query), options(ctx)?) })
 }
 
-/// A read of one object.
+/// Plans a read of a single ACL object.
 pub(super) fn plan_one(ctx: &Ctx<'_>, query: AclQuery) -> Result<Read, HttpError> {
     plan_read(ctx, query, if ctx.names_tenancy() { Shape::OneWithTenancy } else { Shape::OneOrSilence })
 }
@@ -79,7 +79,7 @@ pub(super) fn uuid(id: &str, what: &str) -> Result<Str, HttpError> {
     Err(HttpError::internal(format!("failed {what} lookup: index error: {why}")))
 }
 
-/// A name in a path, which clients escape once more.
+/// Returns the object name in the URL path, which clients percent-encode twice.
 pub(super) fn name(ctx: &Ctx<'_>, missing: &'static str) -> Result<Str, HttpError> {
     Ok(Str::new(crate::params::unescape(ctx.required_tail(missing)?)))
 }
@@ -131,7 +131,7 @@ async fn read_with(
     let response = ctx.server.query.query(Query::Acl(query), options).await?;
     match response.result {
         QueryResult::Acl(answer) => Ok((answer, response.meta)),
-        _ => Err(RequestError::Malformed("access control expected".into())),
+        _ => Err(RequestError::Malformed("ACL result expected".into())),
     }
 }
 
@@ -146,7 +146,7 @@ pub(super) async fn stored_token(
     }
 }
 
-/// A token with its roles and policies, including the defaults of its namespace, and those defaults.
+/// Resolves a token's roles and policies, including its namespace's defaults. Also returns the defaults separately.
 pub(super) async fn resolve(
     ctx: &Ctx<'_>,
     token: Arc<AclToken>,
@@ -162,14 +162,14 @@ pub(super) async fn resolve(
     Ok((follow_links(ctx, Arc::new(defaults.added_to(&own.token))).await?, defaults))
 }
 
-/// The default policies and roles of a namespace that exist, with their IDs.
+/// Looks up a namespace's default policies and roles with their IDs, skipping any that do not exist.
 async fn namespace_defaults(ctx: &Ctx<'_>, tenancy: &Tenancy) -> Result<NamespaceDefaults, HttpError> {
     let (partition, name) = (Str::new(tenancy.partition()), Some(Str::new(tenancy.namespace())));
     let found = super::tenancy::stored(ctx, Query::Namespaces { partition, name }).await?;
     let QueryResult::Namespaces(rows) = found else { return Err(super::common::unexpected()) };
     let given = rows.first().and_then(|row| NamespaceDefaults::of(row).ok()).unwrap_or_default();
     let (home, mut live) = (tenancy.node_scope(), NamespaceDefaults::default());
-    // By ID, a default is readable with `acl:read` in the namespace that links it.
+    // A lookup by ID needs only `acl:read` in the namespace that links the default policy or role.
     let scope = |id: &Str| if id.is_empty() { home.clone() } else { tenancy.clone() };
     for AclLink { id, name } in given.policies {
         let query = AclQuery::Policy { tenancy: scope(&id), id, name };
@@ -188,7 +188,7 @@ async fn namespace_defaults(ctx: &Ctx<'_>, tenancy: &Tenancy) -> Result<Namespac
     Ok(live)
 }
 
-/// A token with the roles and policies that it links, as the caller may read them.
+/// Loads the roles and policies that a token links, using the caller's permissions.
 async fn follow_links(ctx: &Ctx<'_>, token: Arc<AclToken>) -> Result<Resolved, HttpError> {
     let mut resolved = Resolved { token: token.clone(), ..Resolved::default() };
     let tenancy = token.tenancy.clone();

@@ -1,5 +1,5 @@
-//! `/v1/discovery-chain/*`: how requests for a service are routed, split and where they end. Servers send the entries, and the agent
-//! that was asked compiles them.
+//! `/v1/discovery-chain/*`: the routing, splitting and resolution of a service's traffic. Servers return the config entries, and the
+//! agent that handles the request compiles them.
 
 use crate::{
     context::Ctx,

@@ -10,7 +10,7 @@ use types::{
     query::{Query, QueryResponse, QueryResult},
 };
 
-/// Parameters of the listings that make a row depend on more than its own instance.
+/// Listing parameters that change queries do not support, because they make a row depend on data outside its instance.
 const UNSUPPORTED: [&str; 5] = ["near", "merge-central-config", "sameness-group", "sg", "cached"];
 
 pub(crate) fn entries(ctx: &Ctx<'_>) -> Result<Read, HttpError> {

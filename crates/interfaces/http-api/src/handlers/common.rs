@@ -1,4 +1,4 @@
-//! What several handlers share.
+//! Helpers shared by handlers.
 
 use crate::{
     context::Ctx,
@@ -14,7 +14,7 @@ use types::{
     query::{Query, QueryMeta, QueryOptions, QueryResponse},
 };
 
-/// The usual answer of a change: nothing.
+/// Maps a successful write to an empty reply.
 pub(super) fn done(r: Result<(), PortError>) -> Result<Reply, HttpError> {
     r.map(|()| Reply::empty()).map_err(HttpError::from)
 }
@@ -36,17 +36,17 @@ pub(super) fn filter<T: filter::Selectable>(ctx: &Ctx<'_>) -> Result<Option<filt
     }
 }
 
-/// A registration that breaks a rule of the agent.
+/// Converts an error of the agent's local registry to an HTTP error.
 pub(super) fn refused(e: local::LocalError) -> HttpError {
     PortError::from(e).into()
 }
 
-/// Servers answered something else than what was asked.
+/// The error for a server response whose type does not match the request.
 pub(super) fn unexpected() -> HttpError {
-    HttpError::internal("unexpected answer of a server")
+    HttpError::internal("unexpected answer from a server")
 }
 
-/// A reply whose headers are those of an answer.
+/// Builds a JSON reply with query metadata headers.
 pub(super) fn with_meta(body: Vec<u8>, meta: QueryMeta, options: &QueryOptions) -> Reply {
     let filtered = meta.filtered_by_acls && !options.token.is_empty();
     let mut reply = Reply::json(body);
@@ -54,7 +54,7 @@ pub(super) fn with_meta(body: Vec<u8>, meta: QueryMeta, options: &QueryOptions) 
     reply
 }
 
-/// Asks for one of several answers that make one reply.
+/// Runs one query, for handlers that combine several into a reply.
 pub(super) async fn ask(
     ctx: &Ctx<'_>,
     query: Query,
@@ -63,7 +63,7 @@ pub(super) async fn ask(
     Ok(ctx.server.query.query(query, options.clone()).await?)
 }
 
-/// Runs a query of format 5 that never blocks.
+/// Runs a non-blocking query that requires servers with format 5.
 pub(super) async fn read_once(
     ctx: &Ctx<'_>,
     query: Query,
@@ -78,7 +78,7 @@ pub(super) async fn read_once(
     }
 }
 
-/// Submits a change of settings. A refusal has the status 400.
+/// Submits a configuration change. A rejection maps to status 400.
 pub(super) async fn configure(ctx: &Ctx<'_>, command: Command) -> Result<CommandResponse, HttpError> {
     match ctx.server.submit.submit(ctx.datacenter().as_deref(), &ctx.token(), command).await {
         Ok((_, response)) => Ok(response),

@@ -24,19 +24,19 @@ use types::{
     query::{Query, QueryOptions, QueryResponse, QueryResult},
 };
 
-/// Attempts at a read and write before the client is told that the entry was not written.
+/// Maximum number of read-modify-write attempts before the write is reported as not applied.
 const ATTEMPTS_MAX: usize = 5;
 
-/// One entry, all of a kind, or all.
+/// Reads one entry, all entries of a kind, or all entries.
 pub(crate) fn get(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
     let mut options = query_options(ctx, Family::Other)?;
-    let (word, name) = ctx.tail.split_once('/').unwrap_or((ctx.tail, ""));
-    let kind = if word.is_empty() { None } else { Some(known(word).map_err(HttpError::internal)?) };
-    // These belong to a partition, and are not in the namespace that a token supplies.
-    let of_partition =
+    let (kind_name, name) = ctx.tail.split_once('/').unwrap_or((ctx.tail, ""));
+    let kind = if kind_name.is_empty() { None } else { Some(parse_kind(kind_name).map_err(HttpError::internal)?) };
+    // These kinds are partition-scoped, so the namespace inferred from the token does not apply.
+    let partition_scoped =
         [EntryKind::ProxyDefaults, EntryKind::Mesh, EntryKind::ExportedServices, EntryKind::SamenessGroup];
-    let is_of_partition = kind.is_some_and(|kind| of_partition.contains(&kind)) && !ctx.names_namespace();
-    let tenancy = if is_of_partition { ctx.tenancy().node_scope() } else { ctx.tenancy() };
+    let is_partition_scoped = kind.is_some_and(|kind| partition_scoped.contains(&kind)) && !ctx.names_namespace();
+    let tenancy = if is_partition_scoped { ctx.tenancy().node_scope() } else { ctx.tenancy() };
     let query = match kind {
         Some(kind) if !name.is_empty() => {
             check_wildcard(ctx, kind)?;
@@ -48,7 +48,7 @@ pub(crate) fn get(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
         kind => {
             if options.filter.is_some() && kind != Some(EntryKind::ServiceDefaults) {
                 return Err(HttpError::internal(format!(
-                    "filtering not supported for config entry kind={word}"
+                    "filtering not supported for config entry kind={kind_name}"
                 )));
             }
             spanning(ctx, Query::ConfigEntries { tenancy, kind })
@@ -67,14 +67,14 @@ fn check_wildcard(ctx: &Ctx<'_>, kind: EntryKind) -> Result<(), HttpError> {
     Ok(())
 }
 
-/// The kind of a word, or what clients are told.
-fn known(word: &str) -> Result<EntryKind, String> {
-    EntryKind::parse(word).ok_or_else(|| EntryError::UnknownKind(word.to_owned()).to_string())
+/// Parses an entry kind. The error is the message for the client.
+fn parse_kind(kind_name: &str) -> Result<EntryKind, String> {
+    EntryKind::parse(kind_name).ok_or_else(|| EntryError::UnknownKind(kind_name.to_owned()).to_string())
 }
 
 pub(crate) fn put<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
     Box::pin(async move {
-        let refuse = |why: String| HttpError::bad_request(format!("Request decoding failed: {why}"));
+        let refuse = |reason: String| HttpError::bad_request(format!("Request decoding failed: {reason}"));
         let body = api::decode::first_value(&body).map_err(|e| refuse(e.to_string()))?;
         let mut entry =
             api::entry::decode_for(&body.to_value(), &ctx.tenancy()).map_err(|e| refuse(e.to_string()))?;
@@ -89,15 +89,15 @@ pub(crate) fn put<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Rep
 }
 
 async fn set(ctx: &Ctx<'_>, mut entry: ConfigEntry, cas: Option<u64>) -> Result<bool, HttpError> {
-    // What is wrong with an entry itself is told by the first who sees it; a client agent need not ask a server.
+    // Validate locally, so that a client agent rejects an invalid entry without an RPC.
     entries::prepare(&mut entry)?;
-    for doubt in entries::doubts(&entry) {
-        tracing::warn!(kind = entry.kind().as_str(), name = %entry.name, "a configuration entry has a value without effect: {doubt}");
+    for warning in entries::doubts(&entry) {
+        tracing::warn!(kind = entry.kind().as_str(), name = %entry.name, "a configuration entry has a value without effect: {warning}");
     }
     write(ctx, Command::ConfigEntrySet { entry: Box::new(entry), cas }).await
 }
 
-/// Writes an entry from a client that dropped Praetor's fields, with those of the entry that it replaces.
+/// Writes an entry from a client that dropped Praetor's fields, restoring them from the stored entry.
 async fn set_with_stored_fields(
     ctx: &Ctx<'_>,
     written: &ConfigEntry,
@@ -109,7 +109,7 @@ async fn set_with_stored_fields(
     let options = QueryOptions { datacenter, token: ctx.token(), ..QueryOptions::default() };
     for _ in 0..ATTEMPTS_MAX {
         let QueryResult::ConfigEntry(Some(stored)) = ask(ctx, query.clone(), &options).await?.result else {
-            // A copy under another name would silently lack the fields.
+            // Reject the write, or an entry copied to a new name would silently lose its Praetor fields.
             return Err(HttpError::bad_request(format!(
                 "The entry lacks the fields that its Meta key {FIELDS_KEY:?} names, and no stored entry has them; \
                  remove the key to write it without them"
@@ -129,11 +129,11 @@ async fn set_with_stored_fields(
 
 pub(crate) fn delete<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
     Box::pin(async move {
-        let (word, name) = ctx.tail.split_once('/').unwrap_or((ctx.tail, ""));
+        let (kind_name, name) = ctx.tail.split_once('/').unwrap_or((ctx.tail, ""));
         if name.is_empty() {
             return Err(HttpError::not_found("Must provide both a kind and name to delete"));
         }
-        let kind = known(word).map_err(HttpError::bad_request)?;
+        let kind = parse_kind(kind_name).map_err(HttpError::bad_request)?;
         if kind == EntryKind::BoundApiGateway {
             return Err(HttpError::forbidden(CONTROLLER_ONLY));
         }
@@ -145,7 +145,7 @@ pub(crate) fn delete<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result
     })
 }
 
-/// Expected modify index; what is wrong with it is a 500, as it always was.
+/// Parses the `cas` parameter. An invalid value returns 500, for compatibility.
 fn cas(ctx: &Ctx<'_>) -> Result<Option<u64>, HttpError> {
     match ctx.params.get("cas") {
         "" => Ok(None),
@@ -159,9 +159,9 @@ fn cas(ctx: &Ctx<'_>) -> Result<Option<u64>, HttpError> {
 }
 
 async fn write(ctx: &Ctx<'_>, command: Command) -> Result<bool, HttpError> {
-    let (_index, answer) =
+    let (_index, response) =
         ctx.server.submit.submit(ctx.datacenter().as_deref(), &ctx.token(), command).await?;
-    Ok(!matches!(answer, CommandResponse::Bool(false)))
+    Ok(!matches!(response, CommandResponse::Bool(false)))
 }
 
 pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {

@@ -17,12 +17,12 @@ use types::{
     query::Query,
 };
 
-/// Most plans and checks at once. Each holds the catalog in memory and occupies a thread.
+/// Maximum number of concurrent plans and checks. Each holds the catalog in memory and occupies a thread.
 const RUNNING_MAX: usize = 2;
 
 static RUNNING: Semaphore = Semaphore::const_new(RUNNING_MAX);
 
-/// `None` while ACLs are disabled.
+/// The request's resolved token; `None` if ACLs are disabled.
 struct Token(Option<Caller>);
 
 impl Permissions for Token {
@@ -42,7 +42,7 @@ impl Permissions for Token {
 
 pub(crate) fn check<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
     Box::pin(async move {
-        let permit = turn().await?;
+        let permit = acquire_permit().await?;
         let mut cluster = cluster::entries(ctx, &[], false).await?;
         cluster::add_catalog(ctx, &mut cluster).await?;
         compute(permit, move || {
@@ -54,9 +54,9 @@ pub(crate) fn check<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<
 
 pub(crate) fn plan<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
     Box::pin(async move {
-        let permit = turn().await?;
+        let permit = acquire_permit().await?;
         let mut proposals = request::decode(&body, &ctx.tenancy())?;
-        // A hidden entry would pass for a missing one.
+        // An entry hidden by ACLs would be mistaken for a missing one.
         if let Some(caller) = &ctx.caller {
             for entry in proposals.iter().map(|proposal| &proposal.entry) {
                 let query = Query::ConfigEntry {
@@ -68,7 +68,7 @@ pub(crate) fn plan<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Re
             }
         }
         let is_whole = !ctx.params.has("changes-only");
-        // The primary decides about such writes, and a secondary's replica may lag.
+        // Replicated entries are written in the primary datacenter, so read from there: a secondary's replica may lag.
         let from_primary = !is_whole && proposals.iter().all(|proposal| proposal.entry.kind().is_shared());
         let mut cluster = cluster::entries(ctx, &proposals, from_primary).await?;
         if is_whole {
@@ -87,12 +87,12 @@ pub(crate) fn plan<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Re
     })
 }
 
-/// The limit on connections bounds the queue.
-async fn turn() -> Result<SemaphorePermit<'static>, HttpError> {
+/// Waits for a permit to compute a plan. The connection limit bounds the number of waiters.
+async fn acquire_permit() -> Result<SemaphorePermit<'static>, HttpError> {
     RUNNING.acquire().await.map_err(|error| HttpError::internal(error.to_string()))
 }
 
-/// The thread holds the permit, because it goes on if the client disconnects.
+/// Runs the computation on a blocking thread. The thread holds the permit, because it keeps running if the client disconnects.
 async fn compute<T: Serialize>(
     permit: SemaphorePermit<'static>,
     work: impl FnOnce() -> Result<T, HttpError> + Send + 'static,

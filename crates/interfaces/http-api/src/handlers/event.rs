@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 use types::{Str, Tenancy, event::UserEvent};
 
-/// Wait of a list that names none, and the longest one.
+/// Default and maximum wait time of a blocking event list.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// An event permission in the default partition covers all partitions.
@@ -60,21 +60,21 @@ pub(crate) fn list<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<R
         };
         let deadline = Instant::now() + if wait.is_zero() { WAIT_MAX } else { wait.min(WAIT_MAX) };
         loop {
-            // Asked for before looking, so that no event between the two is missed.
+            // Subscribe before reading, so that no event in between is missed.
             let changed = ctx.agent().events_changed();
             let mut events = ctx.agent().events();
             events.retain(|e| name.is_empty() || e.name == name);
             let all = events.len();
             events.retain(|e| may(ctx, Level::Read, &ctx.config.tenancy, &e.name));
             let dropped = events.len() < all;
-            // The number names the last event; it does not grow.
+            // The index identifies the last event and is not monotonic.
             let index = events.last().map_or(1, |e| e.index());
             if known != index || known == 0 || Instant::now() >= deadline {
                 let mut out = Vec::with_capacity(2 + events.len() * 384);
                 api::encode::user_events(&mut out, events.iter().map(Arc::as_ref));
                 return Ok(ctx.filtered(dropped, Reply::json(out).with("x-consul-index", &index.to_string())));
             }
-            // Whether something came or the time is up is seen in the next round.
+            // The next iteration checks for both new events and the deadline.
             let _ = tokio::time::timeout_at(deadline, changed).await;
         }
     })

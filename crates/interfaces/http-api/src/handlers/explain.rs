@@ -1,6 +1,6 @@
-//! Why a token has a permission or lacks it: as an endpoint, and as a header of refusals.
+//! Explains ACL decisions, through an endpoint and through a header on denied requests.
 
-use super::acl::{Answer, no_token, resolve, stored, stored_token, uuid};
+use super::acl::{ReplyFuture, no_token, resolve, stored, stored_token, uuid};
 use crate::{
     context::{ASIDE_MAX, Ctx},
     error::HttpError,
@@ -13,49 +13,49 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 use types::acl::{AclAnswer, AclQuery, Resolved};
 
-/// What a refusal says of itself, as JSON.
+/// Response header with the JSON explanation of a denial.
 const DENIED: &str = "x-praetor-denied";
 
-/// The token of the request, or one that its caller may read.
-pub(crate) fn explain<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
+/// Explains a permission check for the request's token, or for another token that the caller may read.
+pub(crate) fn explain<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
-        let question = request::authorize_question(&body)
+        let check = request::authorize_question(&body)
             .map_err(|e| HttpError::bad_request(format!("Failed to decode request body: {e}")))?;
-        let resource = Resource::of_name(&question.resource).ok_or_else(|| {
+        let resource = Resource::of_name(&check.resource).ok_or_else(|| {
             HttpError::bad_request(format!(
                 "Invalid ACL resource requested: {:?}",
-                question.resource.as_str()
+                check.resource.as_str()
             ))
         })?;
-        let level = Level::of_name(&question.access.to_lowercase()).ok_or_else(|| {
-            let text = format!("Invalid access level for {} resource: {}", resource.name(), question.access);
+        let level = Level::of_name(&check.access.to_lowercase()).ok_or_else(|| {
+            let text = format!("Invalid access level for {} resource: {}", resource.name(), check.access);
             HttpError::bad_request(text)
         })?;
-        let own = question.accessor.is_empty();
+        let own = check.accessor.is_empty();
         let resolved = if own {
-            of_request(ctx).await?
+            resolve_request_token(ctx).await?
         } else {
-            let accessor = uuid(&question.accessor, "acl token")?;
+            let accessor = uuid(&check.accessor, "acl token")?;
             resolve(ctx, stored_token(ctx, &ctx.token(), accessor).await?).await?.0
         };
-        let name = resource.is_labelled().then(|| question.segment.clone());
-        let wanted = Permission { resource, level, name, tenancy: ctx.tenancy() };
-        Ok(Reply::json(why(ctx, &resolved, own, &wanted).to_string()))
+        let name = resource.is_labelled().then(|| check.segment.clone());
+        let permission = Permission { resource, level, name, tenancy: ctx.tenancy() };
+        Ok(Reply::json(explanation_json(ctx, &resolved, own, &permission).to_string()))
     })
 }
 
-async fn of_request(ctx: &Ctx<'_>) -> Result<Resolved, HttpError> {
+async fn resolve_request_token(ctx: &Ctx<'_>) -> Result<Resolved, HttpError> {
     match stored(ctx, &ctx.token(), AclQuery::Resolve).await? {
         AclAnswer::Resolved(Some(resolved)) => Ok(*resolved),
         _ => Err(no_token()),
     }
 }
 
-fn why(ctx: &Ctx<'_>, resolved: &Resolved, own: bool, wanted: &Permission) -> Value {
+fn explanation_json(ctx: &Ctx<'_>, resolved: &Resolved, own: bool, permission: &Permission) -> Value {
     let sources = acl::resolve::sources(resolved, &ctx.config.datacenter, |_, _| {});
     let defaults = acl::Defaults { allow: ctx.config.acl_default_policy == "allow", lists_keys: false };
     let rights = acl::resolve::authorizer(resolved, &ctx.config.datacenter, defaults, |_, _| {});
-    let why = acl::explain::explain(&rights, &sources, wanted);
+    let explanation = acl::explain::explain(&rights, &sources, permission);
     let source = match (own, ctx.own_token().is_empty(), ctx.token().is_empty()) {
         (false, ..) => "accessor",
         (_, false, _) => "request",
@@ -63,30 +63,30 @@ fn why(ctx: &Ctx<'_>, resolved: &Resolved, own: bool, wanted: &Permission) -> Va
         (_, true, true) => "anonymous",
     };
     json!({
-        "Allow": why.allow, "AccessorID": resolved.token.accessor, "Source": source,
-        "DecidedBy": why.by.as_str(), "Rule": why.rule, "Policy": why.policy, "Role": why.role, "Grant": why.grant,
+        "Allow": explanation.allow, "AccessorID": resolved.token.accessor, "Source": source,
+        "DecidedBy": explanation.by.as_str(), "Rule": explanation.rule, "Policy": explanation.policy, "Role": explanation.role, "Grant": explanation.grant,
     })
 }
 
-/// Adds to a refusal which rule decided and what would permit the request. A flood of them goes without.
+/// Adds a header to a denial with the deciding rule and a rule that would allow the request. Rate-limited by `budget`.
 pub(crate) async fn explained(ctx: &Ctx<'_>, budget: &Explanations, reply: Reply) -> Reply {
     let ReplyBody::Bytes(text) = &reply.body else { return reply };
-    let wanted = std::str::from_utf8(text).ok().and_then(Permission::lacking);
-    let Some(wanted) = wanted.filter(|_| budget.take(ctx.server.clock.unix_ms())) else {
+    let permission = std::str::from_utf8(text).ok().and_then(Permission::lacking);
+    let Some(permission) = permission.filter(|_| budget.take(ctx.server.clock.unix_ms())) else {
         return reply;
     };
-    let Ok(Ok(resolved)) = timeout(ASIDE_MAX, of_request(ctx)).await else { return reply };
-    let mut why = why(ctx, &resolved, true, &wanted);
-    if why["Allow"] == true {
-        // The rules have changed since.
+    let Ok(Ok(resolved)) = timeout(ASIDE_MAX, resolve_request_token(ctx)).await else { return reply };
+    let mut explanation = explanation_json(ctx, &resolved, true, &permission);
+    if explanation["Allow"] == true {
+        // The rules changed after the request was denied.
         return reply;
     }
-    why["Permission"] = format!("{}:{}", wanted.resource.name(), wanted.level.name()).into();
-    why["Segment"] = wanted.name.as_deref().unwrap_or("").into();
-    reply.with(DENIED, &ascii(&why.to_string()))
+    explanation["Permission"] = format!("{}:{}", permission.resource.name(), permission.level.name()).into();
+    explanation["Segment"] = permission.name.as_deref().unwrap_or("").into();
+    reply.with(DENIED, &ascii(&explanation.to_string()))
 }
 
-/// JSON that a header can hold.
+/// Escapes non-ASCII characters, so that the JSON is a valid header value.
 fn ascii(json: &str) -> String {
     let mut out = String::with_capacity(json.len());
     for c in json.chars() {
@@ -101,21 +101,21 @@ fn ascii(json: &str) -> String {
     out
 }
 
-/// So many refusals are explained in a second; each costs the rules of a token.
+/// Maximum number of denials explained per second. Each explanation compiles the token's rules.
 const EXPLAINED_MAX: u32 = 50;
 
-/// Counts explanations by the second.
+/// A per-second rate limiter for explanations.
 #[derive(Default)]
 pub(crate) struct Explanations(parking_lot::Mutex<(u64, u32)>);
 
 impl Explanations {
     fn take(&self, now_ms: u64) -> bool {
-        let mut counted = self.0.lock();
-        if counted.0 != now_ms / 1000 {
-            *counted = (now_ms / 1000, 0);
+        let mut window = self.0.lock();
+        if window.0 != now_ms / 1000 {
+            *window = (now_ms / 1000, 0);
         }
-        counted.1 += 1;
-        counted.1 <= EXPLAINED_MAX
+        window.1 += 1;
+        window.1 <= EXPLAINED_MAX
     }
 }
 

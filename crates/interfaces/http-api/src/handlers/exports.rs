@@ -110,7 +110,7 @@ pub(super) async fn imports(
     }
 }
 
-/// `None` if the server does not know the query.
+/// Runs the query, and returns `None` if the server is too old to support it.
 async fn rows(
     ctx: &Ctx<'_>,
     query: PeeringQuery,

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use types::query::{Query, QueryResponse, QueryResult};
 
-/// `/v1/operator/federation`: how a server sees the other datacenters. Not in Consul.
+/// `/v1/operator/federation`: a server's view of the other datacenters. Not in Consul.
 pub(crate) fn view<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
     Box::pin(async move {
         let view =

@@ -1,7 +1,7 @@
-//! `/v1/connect/intentions*`: who may talk to whom, a pair of services at a time.
+//! `/v1/connect/intentions*`: reads and writes individual intentions.
 //!
-//! An intention is a source in the entry of its destination. A change reads that entry in the datacenter that writes it, and writes it
-//! back if nobody else did meanwhile.
+//! An intention is stored as a source in its destination's `service-intentions` entry. A write reads that entry from the primary
+//! datacenter and writes it back with check-and-set.
 
 mod decision;
 mod names;
@@ -35,14 +35,14 @@ use types::{
     query::{IntentionsAbout, Query, QueryOptions, QueryResponse, QueryResult},
 };
 
-type Answer<'a> = BoxFuture<'a, Result<Reply, HttpError>>;
+type ReplyFuture<'a> = BoxFuture<'a, Result<Reply, HttpError>>;
 
-/// How often a change is tried again when others change the same destination.
+/// Maximum number of check-and-set attempts when writes to a destination conflict.
 const ATTEMPTS: usize = 16;
 const MISSING: &str = "Intention not found";
 
-/// The refusals of these endpoints do not say what is missing.
-fn bare(e: HttpError) -> HttpError {
+/// Reduces an ACL denial to the generic error, because these endpoints do not name the missing permission.
+fn generic_denial(e: HttpError) -> HttpError {
     match e.denial {
         Some(Denial::MissingPermission | Denial::RightsChanged) => acl::denied().into(),
         _ => e,
@@ -54,7 +54,7 @@ fn options(ctx: &Ctx<'_>, datacenter: Option<Str>) -> QueryOptions {
     QueryOptions { datacenter, token: ctx.token(), ..QueryOptions::default() }
 }
 
-/// The datacenter that writes what all of them share, if that is another one.
+/// Returns the primary datacenter, or `None` if it is the local one.
 fn primary(ctx: &Ctx<'_>) -> Option<Str> {
     let primary = &ctx.config.primary_datacenter;
     (!primary.is_empty() && *primary != ctx.config.datacenter).then(|| primary.clone())
@@ -74,8 +74,8 @@ async fn entry_of(
     }
 }
 
-/// All entries of an owner, with the intentions that the caller may know of.
-fn any(tenancy: &Tenancy) -> Query {
+/// Builds the query for all intentions of a tenancy that the caller may read.
+fn list_query(tenancy: &Tenancy) -> Query {
     Query::Intentions { tenancy: tenancy.clone(), about: IntentionsAbout::Any, names: Vec::new() }
 }
 
@@ -84,7 +84,7 @@ async fn all_entries(
     datacenter: Option<Str>,
     tenancy: &Tenancy,
 ) -> Result<Vec<Arc<ConfigEntry>>, HttpError> {
-    match ctx.server.query.query(any(tenancy), options(ctx, datacenter)).await?.result {
+    match ctx.server.query.query(list_query(tenancy), options(ctx, datacenter)).await?.result {
         QueryResult::ConfigEntries(entries) => Ok(entries),
         _ => Err(unexpected()),
     }
@@ -99,24 +99,24 @@ fn deletion(tenancy: &Tenancy, destination: &Str, cas: Option<u64>) -> Command {
     Command::ConfigEntryDelete { tenancy: tenancy.clone(), kind, name: destination.clone(), cas }
 }
 
-/// Checks the permission for a request that writes nothing. Only the primary datacenter knows which policies apply, so it gets a
-/// deletion at an index that no entry has.
+/// Checks write permission for a no-op request. Only the primary datacenter knows which policies apply, so this submits a delete with
+/// a CAS index that never matches.
 async fn require_write(ctx: &Ctx<'_>, tenancy: &Tenancy, destination: &Str) -> Result<(), HttpError> {
     ctx.server.submit.submit(None, &ctx.token(), deletion(tenancy, destination, Some(0))).await?;
     Ok(())
 }
 
-/// Changes the entry of a destination, again and again while others change it, too.
+/// Applies `edit` to a destination's entry, retrying on CAS conflicts.
 async fn change(
     ctx: &Ctx<'_>,
     tenancy: &Tenancy,
     destination: &Str,
-    wanted: impl Fn(Option<&ConfigEntry>) -> Result<Change, Refusal>,
+    edit: impl Fn(Option<&ConfigEntry>) -> Result<Change, Refusal>,
 ) -> Result<(), HttpError> {
     for _ in 0..ATTEMPTS {
         let stored = entry_of(ctx, primary(ctx), tenancy, destination).await?;
         let cas = Some(stored.as_ref().map_or(0, |entry| entry.index.modify));
-        let command = match wanted(stored.as_deref()) {
+        let command = match edit(stored.as_deref()) {
             Ok(Change::Set(entry)) => Command::ConfigEntrySet { entry, cas },
             Ok(Change::Delete) => deletion(tenancy, destination, cas),
             unchanged => {
@@ -124,16 +124,16 @@ async fn change(
                 return Ok(unchanged.map(drop)?);
             }
         };
-        let (_, answer) = ctx.server.submit.submit(None, &ctx.token(), command).await?;
-        if answer != CommandResponse::Bool(false) {
+        let (_, response) = ctx.server.submit.submit(None, &ctx.token(), command).await?;
+        if response != CommandResponse::Bool(false) {
             return Ok(());
         }
     }
-    let text = format!("others change the intentions for {destination:?} all the time, try again");
+    let text = format!("too many concurrent writes to the intentions for {destination:?}, try again");
     Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, text))
 }
 
-fn one(intention: Intention<'_>) -> Reply {
+fn intention_reply(intention: Intention<'_>) -> Reply {
     let mut out = Vec::with_capacity(256);
     api::intention::encode(&mut out, intention.entry, intention.source);
     Reply::json(out)
@@ -145,7 +145,7 @@ pub(crate) fn list(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
     let (tenancy, kind) = (ctx.tenancy(), Some(EntryKind::ServiceIntentions));
     let query = match ctx.all_namespaces() {
         true => spanning(ctx, Query::ConfigEntries { tenancy, kind }),
-        false => any(&tenancy),
+        false => list_query(&tenancy),
     };
     Ok(Read { expression, ..Read::plain(query, options) })
 }
@@ -172,7 +172,7 @@ pub(crate) fn matching(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
     Ok(Read::plain(Query::Intentions { tenancy, about, names }, options))
 }
 
-/// All intentions of some entries, those that count most first.
+/// Encodes all intentions of `entries`, highest precedence first.
 pub(super) fn encoded(entries: &[Arc<ConfigEntry>]) -> Vec<u8> {
     let mut out = Vec::new();
     let mut list = api::encode::Array::open(&mut out);
@@ -187,9 +187,9 @@ pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {
     let QueryResult::ConfigEntries(entries) = &response.result else { return read.unfit(response) };
     let all = intentions::all(entries);
     let mut out = Vec::with_capacity(64 + 256 * all.len());
-    let append = |out: &mut Vec<u8>, some: &mut dyn Iterator<Item = &Intention<'_>>| {
+    let append = |out: &mut Vec<u8>, selected: &mut dyn Iterator<Item = &Intention<'_>>| {
         out.push(b'[');
-        for (i, intention) in some.enumerate() {
+        for (i, intention) in selected.enumerate() {
             if i > 0 {
                 out.push(b',');
             }
@@ -207,12 +207,12 @@ pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {
             }
             api::encode::string(&mut out, name);
             out.push(b':');
-            let concerns = |i: &&Intention<'_>| match about {
+            let is_match = |i: &&Intention<'_>| match about {
                 IntentionsAbout::Source => i.is_from(tenancy, name),
                 _ => i.is_to(tenancy, name),
             };
-            match all.iter().any(|i| concerns(&i)) {
-                true => append(&mut out, &mut all.iter().filter(concerns)),
+            match all.iter().any(|i| is_match(&i)) {
+                true => append(&mut out, &mut all.iter().filter(is_match)),
                 false => out.extend_from_slice(b"null"),
             }
         }
@@ -228,7 +228,7 @@ pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {
     Reply::json(out)
 }
 
-/// Names that an expression may have.
+/// Returns the type of a filter selector, or `None` if the selector is unknown.
 fn shape(name: &str) -> Option<Shape> {
     const KNOWN: [&str; 13] = [
         "ID",
@@ -275,84 +275,84 @@ fn fields(intention: &Intention<'_>) -> Named {
     named
 }
 
-pub(crate) fn exact<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn exact<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let pair = pair(ctx)?;
         let entry = match entry_of(ctx, ctx.datacenter(), &pair.tenancy, &pair.destination).await {
             Ok(entry) => entry,
             Err(refused) if refused.status == StatusCode::FORBIDDEN => {
-                // Who may know of the source may know of this one, and is told nothing if there is none.
-                let all = all_entries(ctx, ctx.datacenter(), &pair.tenancy).await.map_err(bare)?;
+                // Read access to the source also suffices. If there is no such intention, return the denial instead of a 404.
+                let all = all_entries(ctx, ctx.datacenter(), &pair.tenancy).await.map_err(generic_denial)?;
                 let own = |entry: &Arc<ConfigEntry>| {
                     entry.tenancy == pair.tenancy && entry.name.eq_ignore_ascii_case(&pair.destination)
                 };
                 let found = all.into_iter().find(|entry| own(entry) && pair.find(entry).is_some());
-                Some(found.ok_or_else(|| bare(refused))?)
+                Some(found.ok_or_else(|| generic_denial(refused))?)
             }
             Err(e) => return Err(e),
         };
         let found = entry.as_deref().and_then(|entry| pair.find(entry));
-        found.map(one).ok_or_else(|| HttpError::not_found(MISSING))
+        found.map(intention_reply).ok_or_else(|| HttpError::not_found(MISSING))
     })
 }
 
-/// What a body says, and of whom. It may name a peer or group only to repeat that of `pair`.
-fn said(
+/// Decodes an intention body. A peer or sameness group in it must match the one in `pair`.
+fn decode_body(
     body: &Bytes,
     pair: Option<&Pair>,
-    wrong: fn(String) -> HttpError,
+    decode_error: fn(String) -> HttpError,
 ) -> Result<IntentionBody, HttpError> {
-    let value = first_value(body).map_err(|e| wrong(e.to_string()))?;
-    let said = api::intention::decode(&value.to_value()).map_err(|e| wrong(e.to_string()))?;
-    for (field, sent, known) in [
-        ("SourcePeer", &said.peer, pair.map(|p| &p.peer)),
-        ("SourceSamenessGroup", &said.says.sameness_group, pair.map(|p| &p.sameness_group)),
+    let value = first_value(body).map_err(|e| decode_error(e.to_string()))?;
+    let submitted = api::intention::decode(&value.to_value()).map_err(|e| decode_error(e.to_string()))?;
+    for (field, sent, existing) in [
+        ("SourcePeer", &submitted.peer, pair.map(|p| &p.peer)),
+        ("SourceSamenessGroup", &submitted.details.sameness_group, pair.map(|p| &p.sameness_group)),
     ] {
-        if !sent.is_empty() && !known.is_some_and(|known| known.eq_ignore_ascii_case(sent)) {
+        if !sent.is_empty() && !existing.is_some_and(|existing| existing.eq_ignore_ascii_case(sent)) {
             let text = format!("{field} field is not supported on this endpoint. Use config entries instead");
             return Err(HttpError::internal(text));
         }
     }
-    Ok(said)
+    Ok(submitted)
 }
 
-pub(crate) fn set_exact<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
+pub(crate) fn set_exact<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let pair = pair(ctx)?;
-        let said =
-            said(&body, Some(&pair), |e| HttpError::bad_request(format!("Request decode failed: {e}")))?;
-        if !said.id.is_empty() {
+        let submitted =
+            decode_body(&body, Some(&pair), |e| HttpError::bad_request(format!("Request decode failed: {e}")))?;
+        if !submitted.id.is_empty() {
             return Err(HttpError::internal("ID must not be specified"));
         }
-        let wanted = |stored: Option<&ConfigEntry>| {
-            check_jwt_unchanged(stored, said.jwt.as_ref())?;
-            intentions::upsert(stored, &pair, &said.says, &said.meta)
+        let edit = |stored: Option<&ConfigEntry>| {
+            check_jwt_unchanged(stored, submitted.jwt.as_ref())?;
+            intentions::upsert(stored, &pair, &submitted.details, &submitted.meta)
         };
-        change(ctx, &pair.tenancy, &pair.destination, wanted).await.map_err(bare)?;
+        change(ctx, &pair.tenancy, &pair.destination, edit).await.map_err(generic_denial)?;
         Ok(Reply::bool(true))
     })
 }
 
-pub(crate) fn delete_exact<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn delete_exact<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let pair = pair(ctx)?;
-        let wanted = |stored: Option<&ConfigEntry>| intentions::remove(stored, &pair);
-        change(ctx, &pair.tenancy, &pair.destination, wanted).await.map_err(bare)?;
+        let edit = |stored: Option<&ConfigEntry>| intentions::remove(stored, &pair);
+        change(ctx, &pair.tenancy, &pair.destination, edit).await.map_err(generic_denial)?;
         Ok(Reply::bool(true))
     })
 }
 
-/// Who an intention of the older API is about.
-fn about(ctx: &Ctx<'_>, said: &IntentionBody) -> Pair {
-    let (source, destination) = (said.source.clone(), said.destination.clone());
+/// Returns the source and destination of an intention in the legacy API.
+fn legacy_pair(ctx: &Ctx<'_>, submitted: &IntentionBody) -> Pair {
+    let (source, destination) = (submitted.source.clone(), submitted.destination.clone());
     let own = ctx.tenancy();
     let owner = |(partition, namespace): &(Str, Str)| own.named(partition, namespace);
     let (peer, sameness_group) = (Str::default(), Str::default());
-    Pair { tenancy: owner(&said.to), from: owner(&said.from), peer, sameness_group, source, destination }
+    Pair { tenancy: owner(&submitted.to), from: owner(&submitted.from), peer, sameness_group, source, destination }
 }
 
-fn legacy(said: &IntentionBody) -> IntentionSource {
-    IntentionSource { legacy_meta: said.meta.clone(), ..said.says.clone() }
+fn legacy(submitted: &IntentionBody) -> IntentionSource {
+    IntentionSource { legacy_meta: submitted.meta.clone(), ..submitted.details.clone() }
 }
 
 fn now(ctx: &Ctx<'_>) -> String {
@@ -363,17 +363,17 @@ fn id_reply(id: &str) -> Reply {
     Reply::json(format!("{{\"ID\":\"{id}\"}}"))
 }
 
-pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
+pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
-        let said = said(&body, None, |e| HttpError::internal(format!("Failed to decode request body: {e}")))?;
-        if !said.id.is_empty() {
+        let submitted = decode_body(&body, None, |e| HttpError::internal(format!("Failed to decode request body: {e}")))?;
+        if !submitted.id.is_empty() {
             return Err(HttpError::internal("ID must be empty when creating a new intention"));
         }
-        let (id, now, pair) = (ctx.agent().fresh_id(), now(ctx), about(ctx, &said));
-        let wanted = legacy(&said);
+        let (id, now, pair) = (ctx.agent().fresh_id(), now(ctx), legacy_pair(ctx, &submitted));
+        let wanted = legacy(&submitted);
         let new = Legacy { id: &id, wanted: &wanted, now: &now };
         let create = |stored: Option<&ConfigEntry>| {
-            check_jwt_unchanged(stored, said.jwt.as_ref())?;
+            check_jwt_unchanged(stored, submitted.jwt.as_ref())?;
             new.create(stored, &pair)
         };
         change(ctx, &pair.tenancy, &pair.destination, create).await?;
@@ -381,12 +381,12 @@ pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
     })
 }
 
-/// The id in the path, as it is stored.
+/// Validates and normalizes the intention ID in the path.
 fn id(ctx: &Ctx<'_>) -> Result<Str, HttpError> {
     uuid(ctx.tail, "config entry").map_err(|e| HttpError::bad_request(e.text))
 }
 
-/// Entries that include the intention with this ID, if it exists. An ID is valid in all namespaces of its partition.
+/// Returns a list of entries that contains the intention with this ID, if it exists. Searches all namespaces of the partition.
 async fn entries_with_id(
     ctx: &Ctx<'_>,
     datacenter: Option<Str>,
@@ -399,8 +399,8 @@ async fn entries_with_id(
     }
     let partition = Str::new(tenancy.partition());
     let query = Box::new(Query::ConfigEntries { tenancy, kind: Some(EntryKind::ServiceIntentions) });
-    let answer = ctx.server.query.query(Query::AllNamespaces { partition, query }, options(ctx, datacenter));
-    match answer.await.map(|answer| answer.result) {
+    let response = ctx.server.query.query(Query::AllNamespaces { partition, query }, options(ctx, datacenter));
+    match response.await.map(|response| response.result) {
         Ok(QueryResult::ConfigEntries(entries)) => Ok(entries),
         Ok(_) => Err(unexpected()),
         // An older server does not know the query.
@@ -409,19 +409,19 @@ async fn entries_with_id(
     }
 }
 
-pub(crate) fn get<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn get<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let id = id(ctx)?;
         let entries = entries_with_id(ctx, ctx.datacenter(), &id).await?;
-        intentions::by_id(&entries, &id).map(one).ok_or_else(|| HttpError::not_found(MISSING))
+        intentions::by_id(&entries, &id).map(intention_reply).ok_or_else(|| HttpError::not_found(MISSING))
     })
 }
 
-/// The pair that an id stands for in the datacenter that writes it.
-async fn known(ctx: &Ctx<'_>, id: &str, what: &str) -> Result<Pair, HttpError> {
+/// Looks up the source and destination of an intention ID in the primary datacenter.
+async fn pair_by_id(ctx: &Ctx<'_>, id: &str, verb: &str) -> Result<Pair, HttpError> {
     let entries = entries_with_id(ctx, primary(ctx), id).await?;
     let found = intentions::by_id(&entries, id)
-        .ok_or_else(|| HttpError::internal(format!("Cannot {what} non-existent intention: '{id}'")))?;
+        .ok_or_else(|| HttpError::internal(format!("Cannot {verb} non-existent intention: '{id}'")))?;
     Ok(Pair {
         tenancy: found.entry.tenancy.clone(),
         from: found.source.owner(&found.entry.tenancy),
@@ -432,31 +432,31 @@ async fn known(ctx: &Ctx<'_>, id: &str, what: &str) -> Result<Pair, HttpError> {
     })
 }
 
-pub(crate) fn update<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
+pub(crate) fn update<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let id = id(ctx)?;
-        let said = said(&body, None, |e| HttpError::bad_request(format!("Request decode failed: {e}")))?;
-        let known = known(ctx, &id, "modify").await?;
-        let (pair, now) = (about(ctx, &said), now(ctx));
-        let wanted = legacy(&said);
+        let submitted = decode_body(&body, None, |e| HttpError::bad_request(format!("Request decode failed: {e}")))?;
+        let existing = pair_by_id(ctx, &id, "modify").await?;
+        let (pair, now) = (legacy_pair(ctx, &submitted), now(ctx));
+        let wanted = legacy(&submitted);
         let changed = Legacy { id: &id, wanted: &wanted, now: &now };
         let update = |stored: Option<&ConfigEntry>| match stored {
             Some(stored) => {
-                check_jwt_unchanged(Some(stored), said.jwt.as_ref())?;
+                check_jwt_unchanged(Some(stored), submitted.jwt.as_ref())?;
                 changed.update(stored, &pair)
             }
             None => Err(Refusal::from(format!("Cannot modify non-existent intention: '{id}'"))),
         };
-        change(ctx, &known.tenancy, &known.destination, update).await?;
+        change(ctx, &existing.tenancy, &existing.destination, update).await?;
         Ok(id_reply(&id))
     })
 }
 
-pub(crate) fn delete<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn delete<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
-        let known = known(ctx, &id(ctx)?, "delete").await?;
-        let remove = |stored: Option<&ConfigEntry>| intentions::remove(stored, &known);
-        change(ctx, &known.tenancy, &known.destination, remove).await?;
+        let existing = pair_by_id(ctx, &id(ctx)?, "delete").await?;
+        let remove = |stored: Option<&ConfigEntry>| intentions::remove(stored, &existing);
+        change(ctx, &existing.tenancy, &existing.destination, remove).await?;
         Ok(Reply::bool(true))
     })
 }

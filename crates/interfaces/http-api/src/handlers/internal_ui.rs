@@ -1,6 +1,7 @@
-//! `/v1/internal/ui/*`: the catalog as web pages show it.
+//! `/v1/internal/ui/*`: catalog views for web UIs.
 //!
-//! No public contract in Consul, and read by other people's dashboards all the same. `mesh` is our own page's: services and calls in few bytes.
+//! Consul does not document these endpoints, but third-party dashboards read them. `mesh` is a compact listing of services and calls
+//! for Praetor's own UI.
 
 mod calls;
 mod connections;
@@ -44,7 +45,7 @@ use types::{
     record::{CheckServiceNode, HealthCheck, Node, NodeService},
 };
 
-type Answer<'a> = BoxFuture<'a, Result<Reply, HttpError>>;
+type ReplyFuture<'a> = BoxFuture<'a, Result<Reply, HttpError>>;
 
 pub(crate) fn services(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
     let options = query_options(ctx, Family::Other)?;
@@ -72,7 +73,7 @@ pub(crate) fn failing(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
     Ok(Read::plain(Query::Failing { tenancy: ctx.tenancy() }, options))
 }
 
-/// Checks that do not pass, those that fail longest first. `Since` is empty where no server remembers it.
+/// Encodes non-passing checks, longest failing first. `Since` is empty if no server knows when the failure began.
 pub(crate) fn show_failing(read: &Read, response: &QueryResponse) -> Reply {
     let QueryResult::Failing(rows) = &response.result else { return read.unfit(response) };
     let mut rows: Vec<_> = rows.iter().collect();
@@ -116,21 +117,21 @@ async fn instances_of(
     tenancy: Tenancy,
     options: &QueryOptions,
 ) -> Result<(Vec<CheckServiceNode>, QueryMeta), HttpError> {
-    let answer = ask(ctx, Query::Instances { tenancy }, options).await?;
-    match answer.result {
-        QueryResult::ServiceHealth(rows) => Ok((rows, answer.meta)),
+    let response = ask(ctx, Query::Instances { tenancy }, options).await?;
+    match response.result {
+        QueryResult::ServiceHealth(rows) => Ok((rows, response.meta)),
         _ => Err(unexpected()),
     }
 }
 
-/// One node with all that is on it.
+/// The services and checks of one node.
 #[derive(Default)]
-struct Whole {
+struct NodeContents {
     services: Vec<Arc<NodeService>>,
     checks: Vec<Arc<HealthCheck>>,
 }
 
-fn write_node(out: &mut Vec<u8>, node: &Node, whole: &Whole) {
+fn write_node(out: &mut Vec<u8>, node: &Node, contents: &NodeContents) {
     let mut o = Object::open(out);
     api::encode::string(o.dynamic("ID"), &node.id);
     api::encode::string(o.dynamic("Node"), &node.name);
@@ -141,14 +142,14 @@ fn write_node(out: &mut Vec<u8>, node: &Node, whole: &Whole) {
     api::encode::optional_map(o.dynamic("TaggedAddresses"), node.tagged_addresses.as_ref());
     api::encode::optional_map(o.dynamic("Meta"), node.meta.as_ref());
     let mut list = Array::open(o.dynamic("Services"));
-    whole.services.iter().for_each(|service| api::encode::node_service(list.item(), service));
+    contents.services.iter().for_each(|service| api::encode::node_service(list.item(), service));
     list.close();
-    api::encode::checks(o.dynamic("Checks"), whole.checks.iter().map(Arc::as_ref));
+    api::encode::checks(o.dynamic("Checks"), contents.checks.iter().map(Arc::as_ref));
     o.close();
 }
 
-/// Nodes with their services and checks. `wanted` is one of them, or `None` for all, which includes the imported ones.
-async fn nodes_of(ctx: &Ctx<'_>, wanted: Option<&str>) -> Result<Reply, HttpError> {
+/// Returns the node `wanted` with its services and checks, or all nodes, including imported ones, if it is `None`.
+async fn read_nodes(ctx: &Ctx<'_>, wanted: Option<&str>) -> Result<Reply, HttpError> {
     let options = query_options(ctx, Family::Other)?;
     let only = Some(peer(ctx)).filter(|peer| wanted.is_some() || !peer.is_local());
     let nodes = |peer| Query::Nodes { tenancy: ctx.tenancy(), peer };
@@ -165,15 +166,15 @@ async fn nodes_of(ctx: &Ctx<'_>, wanted: Option<&str>) -> Result<Reply, HttpErro
         }
     }
     let filtered = QueryOptions { min_index: 0, ..options.clone() };
-    let now = QueryOptions { filter: None, ..filtered.clone() };
+    let non_blocking = QueryOptions { filter: None, ..filtered.clone() };
     let QueryResponse { result: QueryResult::ServiceHealth(rows), mut meta } =
-        ask(ctx, instances(), &now).await?
+        ask(ctx, instances(), &non_blocking).await?
     else {
         return Err(unexpected());
     };
-    // An imported node always has an instance.
+    // Peers can be collected from the instances, because every imported node has at least one.
     let mut peers = BTreeSet::from([peer(ctx)]);
-    let mut all = BTreeMap::<(PeerName, Str), Whole>::new();
+    let mut all = BTreeMap::<(PeerName, Str), NodeContents>::new();
     for row in rows {
         peers.insert(row.node.peer.clone());
         all.entry((row.node.peer.clone(), row.node.name.folded())).or_default().services.push(row.service);
@@ -182,7 +183,7 @@ async fn nodes_of(ctx: &Ctx<'_>, wanted: Option<&str>) -> Result<Reply, HttpErro
     meta.filtered_by_acls = false;
     for peer in peers {
         let listed = ask(ctx, nodes(peer.clone()), &filtered).await?;
-        let checked = ask(ctx, checks(peer.clone()), &now).await?;
+        let checked = ask(ctx, checks(peer.clone()), &non_blocking).await?;
         let (QueryResult::Nodes(nodes), QueryResult::Checks(checks)) = (listed.result, checked.result) else {
             return Err(unexpected());
         };
@@ -193,93 +194,93 @@ async fn nodes_of(ctx: &Ctx<'_>, wanted: Option<&str>) -> Result<Reply, HttpErro
             all.entry((peer.clone(), check.node.folded())).or_default().checks.push(check);
         }
     }
-    let nothing = Whole::default();
-    let whole = |node: &Node| all.get(&(node.peer.clone(), node.name.folded())).unwrap_or(&nothing);
+    let empty = NodeContents::default();
+    let contents = |node: &Node| all.get(&(node.peer.clone(), node.name.folded())).unwrap_or(&empty);
     let mut out = Vec::new();
     match wanted {
         Some(name) => match found.iter().find(|node| node.name.eq_ignore_ascii_case(name)) {
-            Some(node) => write_node(&mut out, node, whole(node)),
+            Some(node) => write_node(&mut out, node, contents(node)),
             None => return Ok(missing()),
         },
         None => {
             let mut list = Array::open(&mut out);
-            found.iter().for_each(|node| write_node(list.item(), node, whole(node)));
+            found.iter().for_each(|node| write_node(list.item(), node, contents(node)));
             list.close();
         }
     }
     Ok(with_meta(out, meta, &options))
 }
 
-pub(crate) fn nodes<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
-    Box::pin(nodes_of(ctx, None))
+pub(crate) fn nodes<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
+    Box::pin(read_nodes(ctx, None))
 }
 
-pub(crate) fn node<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
-    Box::pin(async move { nodes_of(ctx, Some(ctx.required_tail("Missing node name")?)).await })
+pub(crate) fn node<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
+    Box::pin(async move { read_nodes(ctx, Some(ctx.required_tail("Missing node name")?)).await })
 }
 
-pub(crate) fn gateway_services<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn gateway_services<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let options = query_options(ctx, Family::Other)?;
         let gateway = ServiceName::new(ctx.required_tail("Missing gateway name")?);
         let linked = || Query::GatewayServices { tenancy: ctx.tenancy(), gateway: gateway.clone() };
-        let now = QueryOptions { min_index: 0, ..options.clone() };
+        let non_blocking = QueryOptions { min_index: 0, ..options.clone() };
         if options.min_index > 0 {
-            let QueryResult::GatewayServices(rows) = ask(ctx, linked(), &now).await?.result else {
+            let QueryResult::GatewayServices(rows) = ask(ctx, linked(), &non_blocking).await?.result else {
                 return Err(unexpected());
             };
-            let owners: BTreeSet<Tenancy> =
+            let tenancies: BTreeSet<Tenancy> =
                 rows.iter().map(|row| row.service.owner(&ctx.tenancy())).collect();
-            let queries = owners.into_iter().map(|tenancy| Query::Instances { tenancy }).chain([linked()]);
+            let queries = tenancies.into_iter().map(|tenancy| Query::Instances { tenancy }).chain([linked()]);
             let changes = queries.map(|query| Box::pin(ask(ctx, query, &options)));
             drop(futures_util::future::select_all(changes).await.0?);
         }
-        let mut answer = ask(ctx, linked(), &now).await?;
-        let QueryResult::GatewayServices(linked) = answer.result else { return Err(unexpected()) };
-        let now = QueryOptions { filter: None, ..now };
-        let mut by_owner = BTreeMap::new();
+        let mut response = ask(ctx, linked(), &non_blocking).await?;
+        let QueryResult::GatewayServices(linked) = response.result else { return Err(unexpected()) };
+        let non_blocking = QueryOptions { filter: None, ..non_blocking };
+        let mut by_tenancy = BTreeMap::new();
         for row in &linked {
             let owner = row.service.owner(&ctx.tenancy());
-            if let Entry::Vacant(place) = by_owner.entry(owner.clone()) {
-                let (rows, of_rows) = instances_of(ctx, owner, &now).await?;
-                answer.meta.index = answer.meta.index.max(of_rows.index);
-                place.insert(summaries(&rows));
+            if let Entry::Vacant(vacant) = by_tenancy.entry(owner.clone()) {
+                let (rows, rows_meta) = instances_of(ctx, owner, &non_blocking).await?;
+                response.meta.index = response.meta.index.max(rows_meta.index);
+                vacant.insert(summaries(&rows));
             }
         }
         let mut out = Vec::new();
         let mut list = Array::open(&mut out);
         for row in linked {
-            let unknown = Summary::of_nobody(&row.service);
-            let known = by_owner.get(&row.service.owner(&ctx.tenancy()));
+            let unknown = Summary::without_instances(&row.service);
+            let known = by_tenancy.get(&row.service.owner(&ctx.tenancy()));
             let known = known.and_then(|all| all.get(&fold(&row.service)));
             known.unwrap_or(&unknown).write(list.item(), false, |_| {});
         }
         list.close();
-        Ok(with_meta(out, answer.meta, &options))
+        Ok(with_meta(out, response.meta, &options))
     })
 }
 
-pub(crate) fn gateway_intentions<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn gateway_intentions<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let options = query_options(ctx, Family::Other)?;
         let gateway = ServiceName::new(ctx.required_tail("Missing gateway name")?);
-        let answer = ask(ctx, Query::GatewayServices { tenancy: ctx.tenancy(), gateway }, &options).await?;
-        let QueryResult::GatewayServices(linked) = answer.result else { return Err(unexpected()) };
-        let mut by_owner = BTreeMap::<Tenancy, Vec<Str>>::new();
+        let response = ask(ctx, Query::GatewayServices { tenancy: ctx.tenancy(), gateway }, &options).await?;
+        let QueryResult::GatewayServices(linked) = response.result else { return Err(unexpected()) };
+        let mut by_tenancy = BTreeMap::<Tenancy, Vec<Str>>::new();
         for row in linked {
-            by_owner.entry(row.service.owner(&ctx.tenancy())).or_default().push(row.service.name);
+            by_tenancy.entry(row.service.owner(&ctx.tenancy())).or_default().push(row.service.name);
         }
-        let now = QueryOptions { min_index: 0, ..options.clone() };
+        let non_blocking = QueryOptions { min_index: 0, ..options.clone() };
         let mut entries = BTreeMap::new();
-        for (tenancy, names) in by_owner {
+        for (tenancy, names) in by_tenancy {
             let about = types::query::IntentionsAbout::Destination;
-            let found = ask(ctx, Query::Intentions { tenancy, about, names }, &now).await?;
+            let found = ask(ctx, Query::Intentions { tenancy, about, names }, &non_blocking).await?;
             let QueryResult::ConfigEntries(found) = found.result else { return Err(unexpected()) };
-            // `*/*` comes with each namespace.
+            // Deduplicate, because the `*/*` entry is returned for every namespace.
             entries.extend(found.into_iter().map(|entry| ((entry.tenancy.clone(), entry.key()), entry)));
         }
         let entries: Vec<_> = entries.into_values().collect();
-        Ok(with_meta(intentions::encoded(&entries), answer.meta, &options))
+        Ok(with_meta(intentions::encoded(&entries), response.meta, &options))
     })
 }
 
@@ -291,8 +292,8 @@ struct MeshRead {
     options: QueryOptions,
 }
 
-/// Instances and what decides about calls between them; a request that waits is answered when either changes.
-async fn mesh_of(ctx: &Ctx<'_>, focus: Option<&str>, with_graph: bool) -> Result<MeshRead, HttpError> {
+/// Reads a namespace's instances, intentions and routing entries. A blocking query returns when any of them changes.
+async fn read_mesh(ctx: &Ctx<'_>, focus: Option<&str>, with_graph: bool) -> Result<MeshRead, HttpError> {
     let options = query_options(ctx, Family::Other)?;
     let entries = |kind| Query::ConfigEntries { tenancy: ctx.tenancy(), kind: Some(kind) };
     let tenancy = ctx.tenancy();
@@ -306,32 +307,33 @@ async fn mesh_of(ctx: &Ctx<'_>, focus: Option<&str>, with_graph: bool) -> Result
         let changes = queries.map(|query| Box::pin(ask(ctx, query, &options)));
         drop(futures_util::future::select_all(changes).await.0?);
     }
-    let now = QueryOptions { min_index: 0, filter: None, ..options.clone() };
-    // Indexes are taken before the data. A later one could cover a write that an earlier read missed, and the client would wait past it.
+    let non_blocking = QueryOptions { min_index: 0, filter: None, ..options.clone() };
+    // Read the indexes before the data. An index read afterwards could include a write that the data lacks, and the client's next
+    // blocking query would miss it.
     let mut index = 0;
     for query in watched {
-        index = index.max(ask(ctx, query, &now).await?.meta.index);
+        index = index.max(ask(ctx, query, &non_blocking).await?.meta.index);
     }
-    let (rows, mut meta) = instances(ctx, &now).await?;
+    let (rows, mut meta) = instances(ctx, &non_blocking).await?;
     meta.index = meta.index.max(index);
-    let mut read = async |query| match ask(ctx, query, &now).await? {
-        QueryResponse { result: QueryResult::ConfigEntries(found), meta: its } => {
-            meta.filtered_by_acls |= its.filtered_by_acls;
+    let mut read = async |query| match ask(ctx, query, &non_blocking).await? {
+        QueryResponse { result: QueryResult::ConfigEntries(found), meta: query_meta } => {
+            meta.filtered_by_acls |= query_meta.filtered_by_acls;
             Ok(found)
         }
         _ => Err(unexpected()),
     };
     let mut intentions = read(entries(EntryKind::ServiceIntentions)).await?;
     intentions.extend(read(wildcard).await?);
-    let intentions = with_groups_expanded(ctx, intentions, &now).await?;
+    let intentions = with_groups_expanded(ctx, intentions, &non_blocking).await?;
     let mut exposed = Vec::new();
     for entry in read(entries(EntryKind::IngressGateway)).await? {
         let query =
             Query::GatewayServices { tenancy: ctx.tenancy(), gateway: ServiceName::from(entry.name.clone()) };
-        let QueryResult::GatewayServices(rows) = ask(ctx, query, &now).await?.result else {
+        let QueryResult::GatewayServices(rows) = ask(ctx, query, &non_blocking).await?.result else {
             return Err(unexpected());
         };
-        // The picture is one of a namespace.
+        // The graph covers only the request's namespace.
         let own = rows.into_iter().filter(|row| row.service.owner(&ctx.tenancy()) == ctx.tenancy());
         exposed.extend(own.map(|row| (row.gateway, row.service.name)));
     }
@@ -363,7 +365,7 @@ fn routing_queries(tenancy: &Tenancy) -> Vec<Query> {
     out
 }
 
-/// Intentions as proxies get them: the servers replace sameness groups by their members.
+/// Has the servers expand the sameness groups in intentions to their members, as they do for proxies.
 async fn with_groups_expanded(
     ctx: &Ctx<'_>,
     entries: Vec<Arc<ConfigEntry>>,
@@ -387,7 +389,7 @@ async fn with_groups_expanded(
     Ok(entries)
 }
 
-pub(crate) fn topology<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn topology<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let service = ctx.required_tail("Missing service name")?;
         if !ctx.params.has("kind") {
@@ -400,7 +402,7 @@ pub(crate) fn topology<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
                 api::decode::quote(kind)
             )));
         }
-        let MeshRead { connections, meta, options, .. } = mesh_of(ctx, Some(service), false).await?;
+        let MeshRead { connections, meta, options, .. } = read_mesh(ctx, Some(service), false).await?;
         let chain = Query::Chain { tenancy: ctx.tenancy(), service: ServiceName::new(service) };
         let chain = ask(ctx, chain, &QueryOptions { min_index: 0, filter: None, ..options.clone() }).await?;
         let protocol = match &chain.result {
@@ -409,19 +411,19 @@ pub(crate) fn topology<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
             }
             _ => "tcp".to_owned(),
         };
-        let out = connections.around(service, &protocol);
+        let out = connections.encode_topology(service, &protocol);
         Ok(with_meta(out, meta, &options))
     })
 }
 
-pub(crate) fn mesh<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn mesh<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         if ctx.params.has("services") {
             return services_only(ctx).await;
         }
         let MeshRead { connections, graph, meta, options } =
-            mesh_of(ctx, None, ctx.params.has("graph")).await?;
-        Ok(with_meta(connections.whole(graph), meta, &options))
+            read_mesh(ctx, None, ctx.params.has("graph")).await?;
+        Ok(with_meta(connections.encode_compact(graph), meta, &options))
     })
 }
 
@@ -436,23 +438,23 @@ async fn services_only(ctx: &Ctx<'_>) -> Result<Reply, HttpError> {
     Ok(with_meta(out, meta, &options))
 }
 
-/// Passes a question on to where metrics are kept, with what the configuration adds and nothing of the caller's.
-pub(crate) fn metrics<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+/// Proxies a query to the metrics backend, with the configured headers and none of the caller's.
+pub(crate) fn metrics<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         if ctx.config.ui_path.is_none() {
             return Err(HttpError::not_found("UI is not enabled"));
         }
-        // Metrics tell of all services and nodes.
+        // Metrics expose data about all services and nodes.
         for resource in [Resource::Node, Resource::Service] {
             ctx.require(resource, Level::Read, &Tenancy::default(), "")?;
         }
         if ctx.tail.split('/').any(|part| part == "..") {
             return Err(HttpError::bad_request("Invalid path."));
         }
-        // Those are for the agent, and the token is nobody else's affair.
+        // Strip the agent's own parameters. In particular, the ACL token must not reach the backend.
         let query = ctx.params.encode_without(&["token", "dc", "ns", "partition"]);
-        let answer = ctx.agent().metrics_store(&format!("/{}", ctx.tail), &query).await?;
-        let status = StatusCode::from_u16(answer.status).unwrap_or(StatusCode::BAD_GATEWAY);
-        Ok(Reply::new(status, Content::Json, answer.body))
+        let response = ctx.agent().metrics_store(&format!("/{}", ctx.tail), &query).await?;
+        let status = StatusCode::from_u16(response.status).unwrap_or(StatusCode::BAD_GATEWAY);
+        Ok(Reply::new(status, Content::Json, response.body))
     })
 }

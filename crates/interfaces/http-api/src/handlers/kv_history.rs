@@ -22,7 +22,7 @@ use types::{
     record::{KeyRange, KvEntry},
 };
 
-/// After this time, a diff is completed without being minimal.
+/// After this time, the diff algorithm settles for a non-minimal result.
 const DIFF_TIMEOUT: Duration = Duration::from_millis(100);
 /// The index that selects the current version.
 const CURRENT: u64 = u64::MAX;
@@ -48,7 +48,7 @@ pub(crate) fn enable<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Handled<'a> {
         else {
             return Err(unexpected());
         };
-        // Resetting the other bounds to their defaults could discard versions.
+        // Start from the stored limits, because resetting omitted ones to their defaults could discard versions.
         let stored = rows.iter().find(|row| row.prefix == prefix).map(|row| row.retention);
         let retention = api::request::history_retention(&body, stored.unwrap_or_default())
             .map_err(|e| HttpError::bad_request(format!("Request decode failed: {e}")))?;
@@ -131,7 +131,7 @@ fn optional_index(ctx: &Ctx<'_>, name: &str) -> Result<Option<u64>, HttpError> {
     ctx.params.has(name).then(|| index(ctx, name)).transpose()
 }
 
-/// Returns the rows, and a function that gives a body the headers of this read.
+/// Returns the rows, and a function that wraps a body in a reply with this read's metadata headers.
 async fn read(
     ctx: &Ctx<'_>,
     query: HistoryQuery,
@@ -194,7 +194,7 @@ fn version_fields(object: &mut Object<'_>, row: &Version) {
     }
 }
 
-/// Empty if both versions have the same value and flags.
+/// Returns a unified diff, which is empty if both versions have the same value and flags.
 fn unified_diff(old: Option<&KvEntry>, new: Option<&KvEntry>) -> String {
     let [old_content, new_content] =
         [old, new].map(|entry| entry.map(|entry| (&entry.value[..], entry.flags)));

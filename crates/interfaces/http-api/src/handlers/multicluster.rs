@@ -25,9 +25,9 @@ use types::{
     query::{Query, QueryOptions, QueryResult},
 };
 
-type Answer<'a> = BoxFuture<'a, Result<Reply, HttpError>>;
+type ReplyFuture<'a> = BoxFuture<'a, Result<Reply, HttpError>>;
 
-/// Most exports of one resource: its services times its consumers.
+/// Maximum number of exports per resource, counted as services times consumers.
 const EXPORTS_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 63;
 
@@ -67,7 +67,7 @@ fn consumers<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<Consumer>,
 }
 
 impl Data {
-    /// Why this is not a valid resource of `kind`.
+    /// Returns the validation error, if this is not a valid resource of `kind`.
     fn violation(&self, kind: ResourceKind) -> Option<String> {
         if kind == ResourceKind::Services && self.services.is_empty() {
             return Some("invalid \"services\" field: at least one service must be set".into());
@@ -87,7 +87,7 @@ impl Data {
     }
 }
 
-pub(crate) fn get<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn get<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let shown = if ctx.tail.contains('/') {
             let id = id(ctx)?;
@@ -108,7 +108,7 @@ pub(crate) fn get<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
     })
 }
 
-pub(crate) fn put<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
+pub(crate) fn put<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let id = id(ctx)?;
         let (data, metadata) = decode(id.kind, &body)?;
@@ -131,7 +131,7 @@ pub(crate) fn put<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
     })
 }
 
-pub(crate) fn delete<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn delete<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         submit(ctx, ExportChange::Delete(id(ctx)?)).await?;
         Ok(Reply::new(StatusCode::NO_CONTENT, Content::None, ""))
@@ -190,7 +190,7 @@ fn id(ctx: &Ctx<'_>) -> Result<ResourceId, HttpError> {
     Ok(ResourceId { kind, namespace, name: Str::new(name) })
 }
 
-/// Validates the exports of a resource like those of an entry.
+/// Validates a resource's exports by the rules of the `exported-services` entry.
 fn check_exports(ctx: &Ctx<'_>, resource: &ExportResource) -> Result<(), HttpError> {
     let body = ExportedServices { services: resource.items(), ..ExportedServices::default() };
     let mut entry = ConfigEntry {

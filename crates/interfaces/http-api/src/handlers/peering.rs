@@ -21,11 +21,11 @@ use types::{
     query::{Consistency, Query, QueryOptions, QueryResult},
 };
 
-type Answer<'a> = BoxFuture<'a, Result<Reply, HttpError>>;
+type ReplyFuture<'a> = BoxFuture<'a, Result<Reply, HttpError>>;
 
 const NO_NAME: &str = "Must specify a name to fetch.";
 
-pub(crate) fn token<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
+pub(crate) fn token<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let PeeringBody { name, partition, meta, external_addresses, .. } =
             api::request::peering_token(&body).map_err(undecodable)?;
@@ -40,7 +40,7 @@ pub(crate) fn token<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
     })
 }
 
-pub(crate) fn establish<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
+pub(crate) fn establish<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let PeeringBody { name, partition, meta, token, .. } =
             api::request::peering_establish(&body).map_err(undecodable)?;
@@ -51,24 +51,24 @@ pub(crate) fn establish<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
     })
 }
 
-pub(crate) fn delete<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn delete<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let name = types::names::fold(ctx.required_tail(NO_NAME)?);
         send(ctx, "", PeeringOp::Delete { name }).await.map(|_done| Reply::empty())
     })
 }
 
-pub(crate) fn get<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn get<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move { read(ctx, Some(ctx.required_tail(NO_NAME)?)).await })
 }
 
-pub(crate) fn list<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn list<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(read(ctx, None))
 }
 
-/// One peering or all. A blocking query waits for the stored records; the state of the streams is read afterwards.
+/// Reads one peering or all. A blocking query waits on the stored records only; stream status is read afterwards.
 async fn read(ctx: &Ctx<'_>, name: Option<&str>) -> Result<Reply, HttpError> {
-    // The streams are the leader's, so stale records would not match them.
+    // Stream status comes from the leader, so records from a stale read might not match it.
     let options = QueryOptions {
         datacenter: None,
         filter: None,
@@ -101,7 +101,7 @@ async fn read(ctx: &Ctx<'_>, name: Option<&str>) -> Result<Reply, HttpError> {
     Ok(with_meta(out, answer.meta, &options))
 }
 
-/// Sends an operation to the leader. An empty `partition` is that of the request.
+/// Sends an operation to the leader. An empty `partition` defaults to the request's.
 async fn send(ctx: &Ctx<'_>, partition: &str, op: PeeringOp) -> Result<PeeringAnswer, HttpError> {
     let partition = Str::new(ctx.tenancy().named(partition, "").partition());
     Ok(ctx.agent().peering(ctx.token(), PeeringRequest { partition, op }).await?)

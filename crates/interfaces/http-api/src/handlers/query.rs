@@ -18,13 +18,12 @@ use types::{
     query::{Query, QueryMeta, QueryOptions, QueryResponse, QueryResult},
 };
 
-/// Length of an id as text.
+/// Length of a UUID string.
 const ID_LENGTH: usize = 36;
-const NONE: &str = "Query not found";
-/// What is said to an id that is none.
-const NO_ID: &str = "failed prepared query lookup: index error: UUID must be 36 characters";
+const QUERY_NOT_FOUND: &str = "Query not found";
+/// The error for a malformed query ID.
+const INVALID_ID: &str = "failed prepared query lookup: index error: UUID must be 36 characters";
 
-/// Whether a text could be an id.
 fn is_id(text: &str) -> bool {
     text.len() == ID_LENGTH
 }
@@ -46,8 +45,8 @@ pub(crate) fn get(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
 pub(crate) fn explain(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
     let mut options = options(ctx)?;
     options.min_index = 0;
-    let asked = Execute { explain: true, ..Execute::new(ExecuteTarget::Named(Str::new(ctx.tail))) };
-    Ok(Read::plain(Query::Execute(Box::new(asked)), options))
+    let execution = Execute { explain: true, ..Execute::new(ExecuteTarget::Named(Str::new(ctx.tail))) };
+    Ok(Read::plain(Query::Execute(Box::new(execution)), options))
 }
 
 pub(crate) fn execute(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
@@ -72,10 +71,10 @@ pub(crate) fn execute(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
             ))
         })?,
     };
-    // Behind a proxy the first address of the header is the client's.
+    // Behind a proxy, the first address in `X-Forwarded-For` is the client's.
     let forwarded = ctx.header("x-forwarded-for").and_then(|list| list.split(',').next());
     let source = forwarded.and_then(|ip| ip.trim().parse().ok()).or(ctx.peer);
-    let asked = Execute {
+    let execution = Execute {
         limit: u64::try_from(limit).unwrap_or(0),
         connect,
         near: Str::new(p.get("near")),
@@ -85,27 +84,28 @@ pub(crate) fn execute(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
         ..Execute::new(ExecuteTarget::Named(Str::new(ctx.tail)))
     };
     let missing_is_failure = crate::cache_control::cache_control(ctx)?.is_some();
-    Ok(Read { missing_is_failure, ..Read::plain(Query::Execute(Box::new(asked)), options) })
+    Ok(Read { missing_is_failure, ..Read::plain(Query::Execute(Box::new(execution)), options) })
 }
 
 pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
     Box::pin(async move {
-        let mut given = api::request::prepared_query(&body).map_err(|e| HttpError::decode(&e))?;
+        let mut submitted = api::request::prepared_query(&body).map_err(|e| HttpError::decode(&e))?;
         if ctx.params.has("keep-id") {
-            given.query.id = kept_id(ctx, &given.query.id).await?;
-        } else if given.query.id.is_empty() {
-            given.query.id = ctx.agent().fresh_id();
+            submitted.query.id = kept_id(ctx, &submitted.query.id).await?;
+        } else if submitted.query.id.is_empty() {
+            submitted.query.id = ctx.agent().fresh_id();
         } else {
             return Err(HttpError::internal("ID must be empty when creating a new prepared query"));
         }
-        given.query.check(given.bad_ttl.as_deref()).map_err(|text| HttpError::internal(text.as_str()))?;
-        let id = given.query.id.clone();
-        submit(ctx, Command::PreparedQuerySet { query: Box::new(given.query), create: true }).await?;
+        submitted.query.check(submitted.bad_ttl.as_deref()).map_err(|text| HttpError::internal(text.as_str()))?;
+        let id = submitted.query.id.clone();
+        submit(ctx, Command::PreparedQuerySet { query: Box::new(submitted.query), create: true }).await?;
         Ok(Reply::json(serde_json::json!({ "ID": id }).to_string()))
     })
 }
 
-/// The ID that a client chose. Lookups try IDs before names, so choosing one can capture another query's clients: it needs `acl:write`.
+/// Validates a client-supplied query ID. This needs `acl:write`, because lookups try IDs before names, so a chosen ID could hijack
+/// another query's clients.
 async fn kept_id(ctx: &Ctx<'_>, id: &str) -> Result<Str, HttpError> {
     if ctx.config.acl_enabled {
         let caller = ctx.agent().caller(&ctx.token()).await?;
@@ -119,14 +119,14 @@ async fn kept_id(ctx: &Ctx<'_>, id: &str) -> Result<Str, HttpError> {
 
 pub(crate) fn update<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
     Box::pin(async move {
-        let mut given = match body.is_empty() {
+        let mut submitted = match body.is_empty() {
             true => api::request::PreparedQueryBody::default(),
             false => api::request::prepared_query(&body).map_err(|e| HttpError::decode(&e))?,
         };
-        // The path decides, whatever the body says.
-        given.query.id = id(ctx)?;
-        given.query.check(given.bad_ttl.as_deref()).map_err(|text| HttpError::internal(text.as_str()))?;
-        submit(ctx, Command::PreparedQuerySet { query: Box::new(given.query), create: false }).await?;
+        // The ID in the path overrides any in the body.
+        submitted.query.id = id(ctx)?;
+        submitted.query.check(submitted.bad_ttl.as_deref()).map_err(|text| HttpError::internal(text.as_str()))?;
+        submit(ctx, Command::PreparedQuerySet { query: Box::new(submitted.query), create: false }).await?;
         Ok(Reply::empty())
     })
 }
@@ -140,7 +140,7 @@ pub(crate) fn delete<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result
 
 fn id(ctx: &Ctx<'_>) -> Result<Str, HttpError> {
     if !is_id(ctx.tail) {
-        return Err(HttpError::internal(format!("Prepared Query lookup failed: {NO_ID}")));
+        return Err(HttpError::internal(format!("Prepared Query lookup failed: {INVALID_ID}")));
     }
     Ok(fold_id(ctx.tail))
 }
@@ -154,8 +154,8 @@ pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {
     let QueryResult::PreparedQueries(rows) = &response.result else { return read.unfit(response) };
     match &read.query {
         Query::PreparedQueries { id: Some(id) } if rows.is_empty() => failed(match is_id(id) {
-            true => HttpError::not_found(NONE),
-            false => HttpError::internal(NO_ID),
+            true => HttpError::not_found(QUERY_NOT_FOUND),
+            false => HttpError::internal(INVALID_ID),
         }),
         _ => {
             let mut out = Vec::new();
@@ -165,7 +165,7 @@ pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {
     }
 }
 
-/// What was found by a query, or how it was made.
+/// Encodes the response of `execute` or `explain`.
 pub(crate) fn show_executed(read: &Read, response: &QueryResponse) -> Reply {
     let QueryResult::Executed(executed) = &response.result else { return read.unfit(response) };
     if !executed.error.is_empty() {
@@ -173,8 +173,8 @@ pub(crate) fn show_executed(read: &Read, response: &QueryResponse) -> Reply {
     }
     if executed.query.is_none() {
         return failed(match read.missing_is_failure {
-            true => HttpError::internal(NONE),
-            false => HttpError::not_found(NONE),
+            true => HttpError::internal(QUERY_NOT_FOUND),
+            false => HttpError::not_found(QUERY_NOT_FOUND),
         });
     }
     let mut out = Vec::with_capacity(512 * (1 + executed.nodes.len()));
@@ -184,7 +184,7 @@ pub(crate) fn show_executed(read: &Read, response: &QueryResponse) -> Reply {
         ..response.meta
     };
     match &read.query {
-        Query::Execute(asked) if asked.explain => api::encode::explained(&mut out, executed, &meta),
+        Query::Execute(execution) if execution.explain => api::encode::explained(&mut out, executed, &meta),
         _ => api::encode::executed(&mut out, executed, &meta),
     }
     Reply::json(out)

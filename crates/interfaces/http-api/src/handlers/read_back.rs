@@ -1,12 +1,13 @@
-//! The response to a write whose object is read back, because applying it does not return the object.
+//! Builds write responses by reading the object back, because applying a write does not return it.
 
 use crate::error::HttpError;
 use http::StatusCode;
 
-/// The row that `rows` finds in `read`, or else the submitted one.
+/// Returns the row that `rows` finds in `read`, falling back to the submitted row.
 ///
-/// The write is applied, so it must not be reported as failed: a client would repeat it, or lose a new token's secret. But it may have
-/// removed its own token's access, the leader may be gone, or another write may have deleted the object.
+/// The read-back can fail: the write may have revoked its own token's access, the leader may be gone, or another write may have
+/// deleted the object. The write is already applied, so reporting a failure would make the client repeat it or lose a new token's
+/// secret.
 pub(super) fn or_submitted<A, T>(
     read: Result<A, HttpError>,
     rows: impl FnOnce(A) -> Option<Vec<T>>,

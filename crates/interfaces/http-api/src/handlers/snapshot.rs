@@ -24,19 +24,19 @@ use types::{
     query::{Consistency, QueryMeta},
 };
 
-/// How long a client may be silent while it sends an archive.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// Pieces of a body that wait to be looked at.
-const AHEAD: usize = 8;
+/// Idle timeout while a client uploads an archive.
+const UPLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of body chunks queued for unpacking.
+const QUEUED_CHUNKS_MAX: usize = 8;
 
 pub(crate) fn save<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
     Box::pin(async move {
         let options = query_options(ctx, Family::Other)?;
         let stale = options.consistency == Consistency::Stale;
-        let (head, pieces) =
+        let (head, body_chunks) =
             ctx.agent().snapshot(options.datacenter.as_deref(), stale, options.token).await?;
         let mut reply = Reply::new(http::StatusCode::OK, Content::Other("application/x-gzip"), Bytes::new());
-        reply.body = ReplyBody::Whole(pieces);
+        reply.body = ReplyBody::Whole(body_chunks);
         reply.meta = Some(MetaHeaders {
             meta: QueryMeta {
                 index: head.index,
@@ -51,8 +51,8 @@ pub(crate) fn save<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<R
     })
 }
 
-/// Replaces the state of a datacenter by an archive. Its state is sent on while it arrives, and committed once the whole archive is
-/// verified, so a broken archive changes nothing. Consul's archives are converted first; records that cannot be carried refuse the
+/// Restores a datacenter's state from an archive. The state is forwarded as it arrives and committed only after the whole archive is
+/// verified, so a corrupt archive changes nothing. Consul's archives are converted first; records that cannot be converted fail the
 /// restore unless `allow-loss` is set.
 pub(crate) fn restore<'a>(ctx: &'a Ctx<'a>, body: Incoming) -> BoxFuture<'a, Result<Reply, HttpError>> {
     Box::pin(async move {
@@ -66,7 +66,7 @@ pub(crate) fn restore<'a>(ctx: &'a Ctx<'a>, body: Incoming) -> BoxFuture<'a, Res
         };
         let (dc, token) = (ctx.datacenter(), ctx.token());
         if dc.is_some() {
-            // Before gigabytes are sent for a datacenter that is not there.
+            // Check that the datacenter is reachable before the client uploads gigabytes.
             ctx.agent().raft_leader(dc.as_deref()).await?;
         }
         let (sender, chunks) = mpsc::channel(1);
@@ -109,13 +109,13 @@ async fn receive(
     allow_loss: bool,
     chunks: mpsc::Sender<Bytes>,
 ) -> Result<Vec<Loss>, HttpError> {
-    let (pieces, arrived) = mpsc::channel(AHEAD);
+    let (body_chunks, arrived) = mpsc::channel(QUEUED_CHUNKS_MAX);
     let verified = tokio::task::spawn_blocking(move || {
         let send = |chunk| chunks.blocking_send(chunk).map_err(|_ended| io::ErrorKind::BrokenPipe.into());
-        unpack::unpack(Arrived { pieces: arrived, now: Bytes::new() }, allow_loss, send)
+        unpack::unpack(BodyReader { body_chunks: arrived, now: Bytes::new() }, allow_loss, send)
     });
     loop {
-        let frame = match tokio::time::timeout(SILENCE_MAX, body.frame()).await {
+        let frame = match tokio::time::timeout(UPLOAD_IDLE_TIMEOUT, body.frame()).await {
             Err(_elapsed) => {
                 let text = "Request body did not arrive in time";
                 return Err(HttpError::new(http::StatusCode::REQUEST_TIMEOUT, text));
@@ -126,30 +126,31 @@ async fn receive(
             }
             Ok(Some(Ok(frame))) => frame,
         };
-        // Once it is known to be broken nobody takes more of it; the rest is read so that the client sees why.
+        // The unpacker stops receiving when it finds corruption. Drain the rest of the body, so that the client gets the error
+        // response.
         if let Ok(data) = frame.into_data() {
-            let _broken = pieces.send(data).await;
+            let _broken = body_chunks.send(data).await;
         }
     }
-    drop(pieces);
-    let told = |e: &dyn std::fmt::Display| HttpError::internal(format!("failed to read snapshot file: {e}"));
+    drop(body_chunks);
+    let read_error = |e: &dyn std::fmt::Display| HttpError::internal(format!("failed to read snapshot file: {e}"));
     match verified.await {
         Ok(Ok(unpacked)) => Ok(unpacked),
-        Ok(Err(e)) => Err(told(&e)),
-        Err(e) => Err(told(&e)),
+        Ok(Err(e)) => Err(read_error(&e)),
+        Err(e) => Err(read_error(&e)),
     }
 }
 
-/// What has arrived of a body, for a thread that reads.
-struct Arrived {
-    pieces: mpsc::Receiver<Bytes>,
+/// A blocking reader over the received body chunks.
+struct BodyReader {
+    body_chunks: mpsc::Receiver<Bytes>,
     now: Bytes,
 }
 
-impl Read for Arrived {
+impl Read for BodyReader {
     fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
         while !self.now.has_remaining() {
-            match self.pieces.blocking_recv() {
+            match self.body_chunks.blocking_recv() {
                 Some(next) => self.now = next,
                 None => return Ok(0),
             }

@@ -1,4 +1,4 @@
-//! `/v1/partition*`, `/v1/namespace*`, and whether what a request names exists.
+//! `/v1/partition*` and `/v1/namespace*`, and the check that a request's partition and namespace exist.
 
 use super::read_back::or_submitted;
 use crate::{
@@ -52,12 +52,12 @@ fn partition_of(ctx: &Ctx<'_>) -> Str {
 
 pub(crate) fn set_partition<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
     Box::pin(async move {
-        let (mut row, disable_gossip) = api::request::partition(&body).map_err(refuse)?;
+        let (mut row, disable_gossip) = api::request::partition(&body).map_err(decode_error)?;
         row.name = name(ctx, &row.name)?;
         let query = Query::PartitionDetails { name: Some(row.name.clone()) };
         let submitted = PartitionDetails { row: Arc::new(row.clone()), disable_gossip };
         let row = Box::new(row);
-        // Only what an older server could not store needs the newer command.
+        // Use the newer command only when needed, because older servers cannot apply it.
         let command =
             if disable_gossip { Command::PartitionWithoutGossipSet(row) } else { Command::PartitionSet(row) };
         submit(ctx, command).await?;
@@ -71,7 +71,7 @@ pub(crate) fn set_partition<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, 
 
 pub(crate) fn set_namespace<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
     Box::pin(async move {
-        let mut row = api::request::namespace(&body).map_err(refuse)?;
+        let mut row = api::request::namespace(&body).map_err(decode_error)?;
         row.name = name(ctx, &row.name)?;
         row.partition = match row.partition.as_str() {
             "" => partition_of(ctx),
@@ -109,18 +109,18 @@ pub(crate) fn delete_namespace<'a>(
     })
 }
 
-fn refuse(e: DecodeError) -> HttpError {
+fn decode_error(e: DecodeError) -> HttpError {
     HttpError::bad_request(format!("Request decoding failed: {e}"))
 }
 
-/// The name in the path, which that of the body must not contradict.
+/// Returns the name from the path or the body. If both have one, they must match.
 fn name(ctx: &Ctx<'_>, body: &str) -> Result<Str, HttpError> {
     match (ctx.tail, body) {
         ("", "") => Err(HttpError::bad_request(NO_NAME)),
         ("", name) | (name, "") => Ok(fold(name)),
         (path, name) if path.eq_ignore_ascii_case(name) => Ok(fold(name)),
         (path, name) => Err(HttpError::bad_request(format!(
-            "Name of the path {} and of the body {} differ",
+            "The names in the path ({}) and in the body ({}) differ",
             api::decode::quote(path),
             api::decode::quote(name)
         ))),
@@ -156,17 +156,17 @@ async fn lookup(ctx: &Ctx<'_>, query: Query) -> Result<QueryResponse, HttpError>
     Ok(ctx.server.query.query(query, options).await?)
 }
 
-/// Whether the owner that a request means exists.
+/// Checks that the partition and namespace exist.
 ///
 /// # Errors
-/// 400 with the name that does not exist.
+/// Status 400, naming the one that is missing.
 pub(crate) async fn must_exist(ctx: &Ctx<'_>, tenancy: &Tenancy) -> Result<(), HttpError> {
     if ctx.config.is_implicit_tenancy(tenancy) {
         return Ok(());
     }
     let (partition, namespace) = (Str::new(tenancy.partition()), Str::new(tenancy.namespace()));
     let query = Query::Namespaces { partition: partition.clone(), name: Some(namespace) };
-    // A row that the token may not list exists all the same; the request's own permissions decide the rest.
+    // A namespace hidden by ACLs still exists. The request's own permissions are checked separately.
     let found = lookup(ctx, query).await?;
     if found.meta.filtered_by_acls
         || matches!(found.result, QueryResult::Namespaces(rows) if !rows.is_empty())
@@ -174,15 +174,15 @@ pub(crate) async fn must_exist(ctx: &Ctx<'_>, tenancy: &Tenancy) -> Result<(), H
         return Ok(());
     }
     let found = lookup(ctx, Query::Partitions { name: Some(partition) }).await?;
-    let there = found.meta.filtered_by_acls
+    let partition_exists = found.meta.filtered_by_acls
         || !matches!(found.result, QueryResult::Partitions(rows) if rows.is_empty());
     // `migrate` matches the text before the hint.
-    let hint = if there && tenancy.namespace() == "*" {
+    let hint = if partition_exists && tenancy.namespace() == "*" {
         "; this request does not support the wildcard namespace"
     } else {
         ""
     };
-    Err(HttpError::bad_request(format!("{}{hint}", tenancy.missing(there))))
+    Err(HttpError::bad_request(format!("{}{hint}", tenancy.missing(partition_exists))))
 }
 
 pub(crate) fn show_rows(read: &Read, response: &QueryResponse) -> Reply {

@@ -69,7 +69,7 @@ async fn read(ctx: &Ctx<'_>, ops: Vec<TxnOp>) -> Result<Reply, HttpError> {
         Some(now) => now?,
         None => ctx.server.query.query(query, options).await?,
     };
-    // Who has no token is not told that there is more.
+    // Anonymous callers must not learn that ACLs filtered the results.
     let meta = QueryMeta {
         filtered_by_acls: response.meta.filtered_by_acls && !ctx.own_token().is_empty(),
         ..response.meta

@@ -1,4 +1,4 @@
-//! `/v1/operator/usage`: how much of everything there is.
+//! `/v1/operator/usage`: counts of nodes, services and instances.
 
 use crate::{
     context::Ctx,
@@ -16,8 +16,8 @@ use types::{
     summary::ServiceUsage as Usage,
 };
 
-/// Services asked for at a time.
-const ASKED_AT_ONCE: usize = 16;
+/// Maximum number of concurrent per-service queries.
+const CONCURRENT_QUERIES: usize = 16;
 
 fn to_json(usage: &Usage) -> Value {
     json!({
@@ -41,20 +41,20 @@ pub(crate) fn usage<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<
         options.near = Str::default();
         let all = if ctx.params.has("global") { ctx.agent().datacenters().await? } else { Vec::new() };
         let (first, mut meta) = count(ctx, &options).await?;
-        let asked = options.datacenter.as_ref().map_or(ctx.config.datacenter.as_str(), |dc| dc.as_str());
-        let mut usage = Map::from_iter([(asked.to_owned(), to_json(&first))]);
-        for dc in all.iter().filter(|dc| ***dc != *asked) {
-            let own = dc.eq_ignore_ascii_case(&ctx.config.datacenter);
-            let there = QueryOptions {
-                datacenter: (!own).then(|| DatacenterName::from(dc.clone())),
+        let requested_dc = options.datacenter.as_ref().map_or(ctx.config.datacenter.as_str(), |dc| dc.as_str());
+        let mut usage = Map::from_iter([(requested_dc.to_owned(), to_json(&first))]);
+        for dc in all.iter().filter(|dc| ***dc != *requested_dc) {
+            let is_local = dc.eq_ignore_ascii_case(&ctx.config.datacenter);
+            let dc_options = QueryOptions {
+                datacenter: (!is_local).then(|| DatacenterName::from(dc.clone())),
                 min_index: 0,
                 ..options.clone()
             };
-            let (counts, its) = count(ctx, &there).await?;
+            let (counts, dc_meta) = count(ctx, &dc_options).await?;
             usage.insert(dc.to_string(), to_json(&counts));
-            meta.known_leader &= its.known_leader;
-            meta.last_contact = meta.last_contact.max(its.last_contact);
-            meta.filtered_by_acls |= its.filtered_by_acls;
+            meta.known_leader &= dc_meta.known_leader;
+            meta.last_contact = meta.last_contact.max(dc_meta.last_contact);
+            meta.filtered_by_acls |= dc_meta.filtered_by_acls;
         }
         meta.consistency = options.consistency;
         let level = match meta.consistency {
@@ -75,12 +75,13 @@ pub(crate) fn usage<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<
     })
 }
 
-/// Counts one datacenter.
+/// Returns the usage of one datacenter.
 async fn count(ctx: &Ctx<'_>, options: &QueryOptions) -> Result<(Usage, QueryMeta), HttpError> {
     match ctx.server.query.query(Query::Usage, options.clone()).await {
         Ok(QueryResponse { meta, result: QueryResult::Usage(usage) }) => Ok((*usage, meta)),
         Ok(_) => Err(unexpected()),
-        // Servers before format 3 do not know the query. Reading autopilot's settings needs the same permission.
+        // Servers before format 3 do not support this query. Authorize by reading the autopilot configuration, which needs the same
+        // permission.
         Err(RequestError::Malformed(_)) => {
             ctx.server
                 .query
@@ -92,7 +93,7 @@ async fn count(ctx: &Ctx<'_>, options: &QueryOptions) -> Result<(Usage, QueryMet
     }
 }
 
-/// Counts the rows that the token may read. A blocking caller waits for the services to change; the rest is then read as it is.
+/// Counts the rows that the token may read. Only the service list query blocks.
 async fn count_visible(ctx: &Ctx<'_>, options: &QueryOptions) -> Result<(Usage, QueryMeta), HttpError> {
     let (tenancy, peer) = (Tenancy::default(), PeerName::default());
     let query = Query::Services { tenancy: tenancy.clone(), peer: peer.clone() };
@@ -101,9 +102,9 @@ async fn count_visible(ctx: &Ctx<'_>, options: &QueryOptions) -> Result<(Usage, 
     else {
         return Err(unexpected());
     };
-    let now = QueryOptions { min_index: 0, ..options.clone() };
+    let non_blocking = QueryOptions { min_index: 0, ..options.clone() };
     let query = Query::Nodes { tenancy: tenancy.clone(), peer: peer.clone() };
-    let nodes = ctx.server.query.query(query, now.clone()).await?;
+    let nodes = ctx.server.query.query(query, non_blocking.clone()).await?;
     let QueryResult::Nodes(list) = &nodes.result else { return Err(unexpected()) };
     meta.index = meta.index.max(nodes.meta.index);
     let mut usage = Usage { nodes: list.len() as u64, services: names.len() as u64, ..Usage::default() };
@@ -115,10 +116,10 @@ async fn count_visible(ctx: &Ctx<'_>, options: &QueryOptions) -> Result<(Usage, 
             lookup: ServiceLookup::Plain,
             tags: Vec::new(),
         };
-        ctx.server.query.query(query, now.clone())
+        ctx.server.query.query(query, non_blocking.clone())
     };
-    let asked: Vec<_> = names.keys().map(instances).collect();
-    let mut found = stream::iter(asked).buffer_unordered(ASKED_AT_ONCE);
+    let queries: Vec<_> = names.keys().map(instances).collect();
+    let mut found = stream::iter(queries).buffer_unordered(CONCURRENT_QUERIES);
     while let Some(response) = found.try_next().await? {
         let QueryResult::ServiceNodes(rows) = &response.result else { return Err(unexpected()) };
         rows.iter().for_each(|row| usage.add(&row.service));
@@ -128,7 +129,7 @@ async fn count_visible(ctx: &Ctx<'_>, options: &QueryOptions) -> Result<(Usage, 
 }
 
 fn unexpected() -> HttpError {
-    RequestError::Malformed(Str::new_static("unexpected answer")).into()
+    RequestError::Malformed(Str::new_static("unexpected response type")).into()
 }
 
 #[cfg(test)]

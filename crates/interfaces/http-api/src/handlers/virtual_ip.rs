@@ -1,4 +1,4 @@
-//! `/v1/internal/service-virtual-ip`: addresses that an operator gives a service of the mesh besides its own.
+//! `/v1/internal/service-virtual-ip`: manual virtual IPs for a mesh service, in addition to its automatic one.
 
 use crate::{context::Ctx, error::HttpError, reply::Reply};
 use bytes::Bytes;

@@ -1,15 +1,15 @@
-//! The part of pprof's `profile.proto` that a profile of named values needs.
+//! Encodes flat profiles with a subset of pprof's `profile.proto`.
 
 use prost::Message as _;
 
-/// A profile: values by name, each name a function without a caller.
+/// A flat profile. Each named value is encoded as a sample with a single stack frame.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Profile {
-    /// What a value is, such as `inuse_space`.
+    /// The sample type, such as `inuse_space`.
     pub(super) kind: &'static str,
-    /// Its unit, such as `bytes`.
+    /// The sample unit, such as `bytes`.
     pub(super) unit: &'static str,
-    /// How long it was measured, nanoseconds; 0 for a snapshot.
+    /// Duration of the measurement; 0 for a snapshot.
     pub(super) duration_ns: u64,
     /// Values by unique name.
     pub(super) values: Vec<(String, u64)>,
@@ -133,7 +133,7 @@ mod tests {
         ];
         assert_eq!(profile.encode(), expected);
         assert_eq!(profile.text(), "k (u): 5 in all\n               5  a\n");
-        // A sample has a value for each type, also a zero.
+        // A sample encodes a value for each sample type, even if it is zero.
         let none = Profile { values: vec![("a".to_owned(), 0)], ..profile };
         assert_eq!(none.encode()[6..12], [0x12, 4, 8, 1, 16, 0]);
     }

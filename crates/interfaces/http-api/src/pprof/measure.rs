@@ -1,10 +1,10 @@
-//! What the system and the runtime tell about this process.
+//! Process statistics from the OS and the Tokio runtime.
 
 use super::encode::Profile;
 use platform::host::{self, Thread};
 use std::{collections::BTreeMap, time::Duration};
 
-/// Resident memory, by what backs it where the system tells.
+/// Resident memory, split into anonymous, file-backed and shared if the OS reports that.
 pub(super) fn memory() -> Profile {
     let usage = host::usage();
     let parts = [
@@ -22,8 +22,8 @@ pub(super) fn tasks() -> Profile {
     let metrics = tokio::runtime::Handle::current().metrics();
     let mut values = vec![
         ("tasks alive".to_owned(), metrics.num_alive_tasks() as u64),
-        ("tasks that wait for a worker".to_owned(), metrics.global_queue_depth() as u64),
-        ("workers of the runtime".to_owned(), metrics.num_workers() as u64),
+        ("queued tasks".to_owned(), metrics.global_queue_depth() as u64),
+        ("runtime workers".to_owned(), metrics.num_workers() as u64),
     ];
     let mut threads: BTreeMap<String, u64> = BTreeMap::new();
     for Thread { name, .. } in cpu() {
@@ -38,13 +38,13 @@ pub(super) fn cpu() -> Vec<Thread> {
     host::threads().unwrap_or_default()
 }
 
-/// CPU time of each name of a thread since `before`.
-pub(super) fn cpu_since(before: &[Thread], passed: Duration) -> Profile {
+/// CPU time used since `before`, summed by thread name.
+pub(super) fn cpu_since(before: &[Thread], elapsed: Duration) -> Profile {
     let mut values: BTreeMap<String, u64> = BTreeMap::new();
     for Thread { id, name, cpu: now } in cpu() {
         let then = before.iter().find(|old| old.id == id).map_or(Duration::ZERO, |old| old.cpu);
         *values.entry(name).or_default() += now.saturating_sub(then).as_nanos() as u64;
     }
-    let duration_ns = u64::try_from(passed.as_nanos()).unwrap_or(u64::MAX);
+    let duration_ns = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
     Profile { kind: "cpu", unit: "nanoseconds", duration_ns, values: values.into_iter().collect() }
 }

@@ -1,8 +1,8 @@
-//! `/debug/pprof/`: what this process can honestly measure of itself, in the forms that tools expect.
+//! `/debug/pprof/`: process statistics in the formats that pprof tools expect.
 //!
-//! There are no stacks: a Rust program has no runtime that keeps them. `heap` is the memory of the process by what backs it,
-//! `profile` the CPU time of each thread over the time asked for, `goroutine` the tasks and threads of the runtime, and `trace`
-//! a text with those counts at the begin and the end. The first three are profiles in pprof's format, or text with `debug=1`.
+//! Profiles have no stack traces, because Rust has no runtime that records them. `heap` is resident memory by type, `profile` is CPU
+//! time per thread over the requested period, `goroutine` counts tasks and threads, and `trace` is a text report of those counts at
+//! the start and end of the period. The first three use pprof's format, or text with `debug=1`.
 
 mod encode;
 mod measure;
@@ -17,19 +17,19 @@ use http::StatusCode;
 use runtime::Shutdown;
 use std::{io::Write, time::Duration};
 
-/// Seconds of a profile when none are asked for.
+/// Default duration of a CPU profile.
 const PROFILE_SECONDS: u64 = 30;
-/// Longest time of a profile or a trace.
+/// Maximum duration of a profile or trace.
 const SECONDS_MAX: u64 = 3600;
 
-/// Answers a path below `/debug/pprof/`.
+/// Handles a request under `/debug/pprof/`.
 pub(crate) async fn answer(path: &str, query: &str, stop: &Shutdown) -> Reply {
     let Ok(params) = Params::parse(query) else {
         return Reply::new(StatusCode::BAD_REQUEST, Content::Text, "the query is not valid\n");
     };
     let text = !matches!(params.get("debug"), "" | "0");
-    let seconds = |usual: u64| match params.get("seconds") {
-        "" => Ok(usual),
+    let seconds = |default_seconds: u64| match params.get("seconds") {
+        "" => Ok(default_seconds),
         given => match given.parse::<f64>() {
             Ok(n) if n > 0.0 && n <= SECONDS_MAX as f64 => Ok(n.ceil() as u64),
             _ => Err(format!("seconds must be a number from 1 to {SECONDS_MAX}, not {given:?}\n")),
@@ -37,22 +37,22 @@ pub(crate) async fn answer(path: &str, query: &str, stop: &Shutdown) -> Reply {
     };
     match path {
         "" => Reply::new(StatusCode::OK, Content::Text, INDEX),
-        "heap" | "allocs" => shown(&measure::memory(), text),
-        "goroutine" | "threadcreate" => shown(&measure::tasks(), text),
+        "heap" | "allocs" => profile_reply(&measure::memory(), text),
+        "goroutine" | "threadcreate" => profile_reply(&measure::tasks(), text),
         "cmdline" => {
-            let words: Vec<_> = std::env::args_os().map(|a| a.to_string_lossy().into_owned()).collect();
-            Reply::new(StatusCode::OK, Content::Text, words.join("\0"))
+            let args: Vec<_> = std::env::args_os().map(|a| a.to_string_lossy().into_owned()).collect();
+            Reply::new(StatusCode::OK, Content::Text, args.join("\0"))
         }
-        "profile" | "trace" if let Err(why) = platform::Feature::Profiles.require() => {
-            Reply::new(StatusCode::NOT_IMPLEMENTED, Content::Text, why.to_string())
+        "profile" | "trace" if let Err(error) = platform::Feature::Profiles.require() => {
+            Reply::new(StatusCode::NOT_IMPLEMENTED, Content::Text, error.to_string())
         }
         "profile" => match seconds(PROFILE_SECONDS) {
             Ok(seconds) => {
                 let before = measure::cpu();
                 let slept = pause(seconds, stop).await;
-                shown(&measure::cpu_since(&before, slept), text)
+                profile_reply(&measure::cpu_since(&before, slept), text)
             }
-            Err(why) => Reply::new(StatusCode::BAD_REQUEST, Content::Text, why),
+            Err(error) => Reply::new(StatusCode::BAD_REQUEST, Content::Text, error),
         },
         "trace" => match seconds(1) {
             Ok(seconds) => {
@@ -60,36 +60,36 @@ pub(crate) async fn answer(path: &str, query: &str, stop: &Shutdown) -> Reply {
                 let slept = pause(seconds, stop).await;
                 let used = measure::cpu_since(&cpu, slept);
                 let body = format!(
-                    "at the begin:\n{}\nafter {seconds} s:\n{}\nCPU time in between:\n{}",
+                    "at the start:\n{}\nafter {seconds} s:\n{}\nCPU time in between:\n{}",
                     tasks.text(),
                     measure::tasks().text(),
                     used.text()
                 );
                 Reply::new(StatusCode::OK, Content::Text, body)
             }
-            Err(why) => Reply::new(StatusCode::BAD_REQUEST, Content::Text, why),
+            Err(error) => Reply::new(StatusCode::BAD_REQUEST, Content::Text, error),
         },
         other => Reply::new(StatusCode::NOT_FOUND, Content::Text, format!("Unknown profile {other:?}\n")),
     }
 }
 
-const INDEX: &str = "heap       memory of the process, by what backs it\n\
+const INDEX: &str = "heap       resident memory by type\n\
                      goroutine  tasks and threads of the runtime\n\
                      profile    CPU time of each thread (seconds=)\n\
-                     trace      those counts before and after a time, as text (seconds=)\n\
+                     trace      task counts and CPU time over a period, as text (seconds=)\n\
                      cmdline    arguments of the program\n";
 
-/// Waits, but not longer than the agent lives; the time that passed.
+/// Sleeps for `seconds` or until shutdown, and returns the elapsed time.
 async fn pause(seconds: u64, stop: &Shutdown) -> Duration {
-    let begun = tokio::time::Instant::now();
+    let start = tokio::time::Instant::now();
     tokio::select! {
         () = tokio::time::sleep(Duration::from_secs(seconds)) => {}
         () = stop.wait() => {}
     }
-    begun.elapsed()
+    start.elapsed()
 }
 
-fn shown(profile: &Profile, text: bool) -> Reply {
+fn profile_reply(profile: &Profile, text: bool) -> Reply {
     if text {
         return Reply::new(StatusCode::OK, Content::Text, profile.text());
     }

@@ -1,4 +1,4 @@
-//! `openapi.json`.
+//! Generates `openapi.json`.
 
 use super::{
     operation::Operation,

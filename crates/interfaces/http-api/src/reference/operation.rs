@@ -17,7 +17,7 @@ pub(super) struct Row {
     handler: Handler,
 }
 
-/// The row that answers `METHOD /path/{parameter}`.
+/// Finds the route table row for `METHOD /path/{parameter}`.
 pub(super) fn find(key: &str) -> Row {
     let found = key.split_once(' ').and_then(|(method, path)| {
         let router = Router::new(TABLE);
@@ -75,12 +75,12 @@ impl<'a> Operation<'a> {
         self.described.blocking.unwrap_or(if has_index { Blocking::Index } else { Blocking::Never })
     }
 
-    /// Whether it takes `watch=sse`.
+    /// Whether the operation supports `watch=sse`.
     pub(super) fn streams(&self) -> bool {
         self.shared_parameters().contains(&"watch")
     }
 
-    /// Its own parameters, each with whether it is part of the path.
+    /// The operation-specific parameters, each with whether it is a path parameter.
     pub(super) fn own_parameters(&self) -> impl Iterator<Item = (Member<'a>, bool)> {
         self.described
             .params
@@ -98,7 +98,7 @@ impl<'a> Operation<'a> {
             Blocking::Hash => names.extend(["hash", "wait"]),
         }
         if self.meta().is_some() {
-            // Only reads that leave the blocking to the route table can be streamed.
+            // Only reads that use the route table's generic blocking can be streamed.
             names.extend(
                 (self.described.blocking.is_none() && self.blocking() == Blocking::Index).then_some("watch"),
             );
@@ -115,14 +115,14 @@ impl<'a> Operation<'a> {
         self.sources.expand(&names)
     }
 
-    /// Whether it takes `ns=*`.
+    /// Whether the operation supports `ns=*`.
     pub(super) fn spans_namespaces(&self) -> bool {
         self.row.route.rules.owner == Owner::ExistsOrAll
             && self.row.verb == Verb::Get
             && self.described.scope.is_none()
     }
 
-    /// The names of the headers of its results.
+    /// The names of the operation's response headers.
     pub(super) fn headers(&self) -> Vec<&'a str> {
         let mut names: Vec<_> = self.described.headers.iter().map(String::as_str).collect();
         match self.meta() {
@@ -141,7 +141,7 @@ impl<'a> Operation<'a> {
         self.sources.expand(&names)
     }
 
-    /// The statuses that any such route can answer with.
+    /// The error statuses that every route of this kind can return.
     pub(super) fn errors(&self) -> Vec<&'static str> {
         let rules = self.row.route.rules;
         let mut statuses = vec!["400", "403", "500"];

@@ -1,4 +1,4 @@
-//! `http-routes.md`.
+//! Generates `http-routes.md`.
 
 use super::{
     document,
@@ -14,7 +14,7 @@ fn anchor(heading: &str) -> String {
     kept.map(|c| if c == ' ' { '-' } else { c.to_ascii_lowercase() }).collect()
 }
 
-/// A type in words, with links to its objects.
+/// Describes a type in prose, with links to its object schemas.
 fn words(kind: &str) -> String {
     for (separator, joint) in [(" + ", ", or "), (" or ", " or ")] {
         if kind.contains(separator) {

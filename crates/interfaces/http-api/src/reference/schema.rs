@@ -38,12 +38,12 @@ fn map(value: &Value) -> Value {
 /// The schema of a type such as `Node[]?`.
 pub(super) fn of(kind: &str) -> Value {
     if kind.contains(" or ") {
-        // OpenAPI Generator writes Java that does not compile for a choice between lists.
+        // For a union of list types, OpenAPI Generator emits Java that does not compile.
         if let Some(items) = kind.split(" or ").map(|one| one.strip_suffix("[]")).collect::<Option<Vec<_>>>()
         {
             return list(&of(&items.join(" or ")));
         }
-        // Its TypeScript merges the alternatives of an `anyOf` into one object, and so loses scalars.
+        // Use `oneOf`: OpenAPI Generator's TypeScript merges `anyOf` alternatives into one object, which loses scalars.
         return json!({ "oneOf": kind.split(" or ").map(of).collect::<Value>() });
     } else if let Some(inner) = kind.strip_suffix('?') {
         return nullable(of(inner));
@@ -57,7 +57,8 @@ pub(super) fn of(kind: &str) -> Value {
     match kind {
         "string" | "boolean" | "number" => json!({ "type": kind }),
         "integer" => json!({ "type": "integer", "format": "int64" }),
-        // OpenAPI Generator gives any format but `int64` 32 bits. The extension keeps the type that oapi-codegen's clients have.
+        // OpenAPI Generator maps every format except `int64` to 32 bits. The extension preserves the Go type in oapi-codegen
+        // clients.
         "uint64" => json!({ "type": "integer", "format": "int64", "minimum": 0, "x-go-type": "uint64" }),
         "any" => json!({}),
         "flag" => json!({ "type": "boolean", "enum": [true] }),

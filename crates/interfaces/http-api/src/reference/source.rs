@@ -6,7 +6,7 @@ use serde::{
 };
 use std::{fmt, fs, marker::PhantomData, path::Path};
 
-/// A mapping in the order of its file.
+/// A YAML mapping that preserves key order.
 pub(super) struct Ordered<T>(pub(super) Vec<(String, T)>);
 
 impl<T> Ordered<T> {
@@ -84,7 +84,7 @@ pub(super) struct Object {
     pub(super) about: String,
     #[serde(default)]
     pub(super) fields: Ordered<Typed>,
-    /// Objects whose other fields follow its own.
+    /// Base objects, whose remaining fields are listed after this object's own.
     #[serde(default)]
     pub(super) extends: Vec<String>,
 }
@@ -98,7 +98,7 @@ pub(super) enum Blocking {
     Hash,
 }
 
-/// What the route table does not say about an operation.
+/// The YAML description of an operation, which supplements the route table.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Described {

@@ -23,7 +23,7 @@ async fn events_are_fired_listed_and_waited_for() {
     let path = format!("/v1/event/list?index={index}&wait=30s");
     let mut waiting = r.connect().await;
     waiting.send("GET", &path, &[], b"").await;
-    // Whether this comes before or after the other has begun to wait, it is told.
+    // The blocking list sees this event whether it fires before or after the wait begins.
     r.ask("PUT", "/v1/event/fire/second", "").await;
     let woken = waiting.answer(false).await;
     assert!(woken.text().contains("second"), "{}", woken.text());

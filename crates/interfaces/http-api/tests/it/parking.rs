@@ -1,7 +1,7 @@
-//! Blocking queries wait without a hyper connection, and clients cannot tell.
+//! Parking a blocking query is transparent to clients.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failing test panics")]
 
-use crate::common::{Answer, Client, Running};
+use crate::common::{TestResponse, Client, Running};
 use http::Method;
 use http_api::{HttpConfig, Loopback};
 use std::{sync::atomic::Ordering, time::Duration};
@@ -12,7 +12,7 @@ const BLOCKING: &str = "GET /v1/kv/a?raw&index=5 HTTP/1.1\r\n\r\n";
 const LEADER: &str = "GET /v1/status/leader HTTP/1.1\r\n\r\n";
 const ADDRESS: &str = "\"127.0.0.1:8300\"";
 
-/// Returns once so many queries wait. The server shares the test's only thread, so their tasks have gone as far as they can.
+/// Waits until `queries` queries are blocked. The server shares the test's only thread, so their tasks are idle by then.
 async fn waiting(server: &Running, queries: usize) {
     while server.state.index.receiver_count() != queries {
         tokio::task::yield_now().await;
@@ -33,7 +33,7 @@ async fn a_connection_parks_repeatedly_and_each_request_is_accounted_once() {
     let mut c = s.connect().await;
     for index in 5..8 {
         *s.agent.accounted.lock() = Some(Vec::new());
-        // The quotes make hyper refuse the head unless the start of each request is still known.
+        // Hyper rejects the unescaped quotes unless the server still tracks where each request starts.
         c.send("GET", &format!("/v1/kv/a?index={index}&x=\"y\""), &[("X-Consul-Token", "t")], b"").await;
         waiting(&s, 1).await;
         s.state.index.send_replace(index + 1);
@@ -47,12 +47,12 @@ async fn a_connection_parks_repeatedly_and_each_request_is_accounted_once() {
     assert_eq!(c.answer(false).await.text(), "true");
 }
 
-/// The server's clock stands in 1970, and hyper reads the system's, so the date tells who has written a response.
+/// The server's mock clock is fixed at 1970 and hyper uses the system clock, so `Date` shows which of them wrote a response.
 const SERVER_DATE: &str = "Thu, 01 Jan 1970 00:00:00 GMT";
 
-/// Parks all requests, wakes them, and sends each again: it then needs no wait, so hyper writes the response. Asserts that both are the
-/// same but for the date, and returns the woken ones.
-async fn woken_like_hyper(s: &Running, requests: &[String]) -> Vec<Answer> {
+/// Parks and wakes all requests, then resends each. A resent request does not block, so hyper writes its response. Asserts that both
+/// responses match except for `Date`, and returns the woken ones.
+async fn woken_like_hyper(s: &Running, requests: &[String]) -> Vec<TestResponse> {
     s.state.index.send_replace(5);
     let mut clients = Vec::new();
     for request in requests {
@@ -63,7 +63,7 @@ async fn woken_like_hyper(s: &Running, requests: &[String]) -> Vec<Answer> {
     for client in &mut clients {
         all.push(client.answer(false).await);
     }
-    let bytes = |answer: &Answer| {
+    let bytes = |answer: &TestResponse| {
         let headers = answer
             .headers
             .iter()
@@ -85,7 +85,7 @@ async fn woken_like_hyper(s: &Running, requests: &[String]) -> Vec<Answer> {
     all
 }
 
-/// Each twice, since the second may reuse the bytes of the first.
+/// Returns assorted requests, each twice, since the second may reuse the first's encoded response.
 fn variety() -> Vec<String> {
     let paths = [
         "kv/a?",
@@ -268,7 +268,7 @@ async fn an_idle_connection_outlasts_the_header_timeout() {
     let s = Running::start(HttpConfig { header_read_timeout, ..HttpConfig::default() }).await;
     let mut idle = s.connect().await;
     for path in ["/v1/status/leader", "/v1/kv/a?index=5&wait=1ms", "/v1/status/leader"] {
-        // Once a later head has timed out, so has any timer of the idle connection.
+        // Once a later connection's header read has timed out, any timer of the idle connection has expired too.
         let mut slow = s.connect().await;
         slow.raw(b"GET /").await;
         assert!(slow.rest().await.is_empty());

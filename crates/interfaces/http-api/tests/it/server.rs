@@ -1,4 +1,4 @@
-//! The server as a client sees it.
+//! Tests the HTTP server from a client's side.
 
 use crate::common::Running;
 use http_api::HttpConfig;
@@ -208,7 +208,7 @@ async fn bodies_have_a_bound() {
     assert_eq!(s.ask_with("PUT", "/v1/kv/big", &[], &vec![b'x'; max]).await.text(), "true");
     let txn = s.ask_with("PUT", "/v1/txn", &[], &vec![b' '; max + 1]).await;
     assert!(txn.status == 413 && txn.text().contains("See txn_max_req_len in the manual"), "{}", txn.text());
-    // Announced too large to be worth reading: refused without waiting for it.
+    // A body with an excessive `Content-Length` is rejected without being read.
     let mut c = s.connect().await;
     c.raw(b"PUT /v1/catalog/register HTTP/1.1\r\nHost: x\r\nContent-Length: 99999999999\r\n\r\n").await;
     assert_eq!(c.answer(false).await.status, 413);
@@ -254,7 +254,7 @@ async fn malformed_bodies() {
 }
 
 #[tokio::test]
-async fn the_agent_is_called_with_what_was_asked() {
+async fn the_agent_receives_the_request_arguments() {
     let s = server().await;
     let headers = [("X-Consul-Token", "tok")];
     for (path, body) in [
@@ -350,7 +350,7 @@ async fn only_blocking_kv_reads_share_their_encoding() {
         s.state.index.send_replace(index);
         s.ask("GET", &format!("/v1/kv/a?{query}"), "").await.text().to_owned()
     };
-    // A real store never changes a value without its index, so the old one shows that nothing was encoded.
+    // The mock changed the value but not its index, so getting the old value proves that the cached response was used.
     assert!(read("one", 6, "index=5").await.contains("b25l"));
     assert!(read("two", 6, "index=5").await.contains("b25l"));
     assert_eq!(read("two", 6, "index=5&raw").await, "two");
@@ -370,7 +370,7 @@ async fn blocked_reads_wake_and_share_their_answer() {
         let r = c.answer(false).await;
         assert_eq!((r.status, r.header("x-consul-index")), (200, Some("6")));
     }
-    // The kept answer belongs to a version: a later one is made anew.
+    // A cached response is tied to a state version, so a newer version runs the query again.
     let asked = s.state.asked.lock().len();
     let one = s.ask("GET", "/v1/health/service/web", "").await;
     assert_eq!(s.ask("GET", "/v1/health/service/web", "").await.body, one.body);
@@ -419,7 +419,7 @@ async fn a_watch_by_events_survives_failures_and_a_restored_state() {
 }
 
 #[tokio::test]
-async fn large_answers_are_compressed_when_asked() {
+async fn large_responses_are_compressed_on_request() {
     let s = server().await;
     s.state.instances.store(20, std::sync::atomic::Ordering::SeqCst);
     let plain = s.ask("GET", "/v1/health/service/web", "").await;
@@ -482,7 +482,7 @@ async fn pipelined_requests_are_answered_in_order() {
 }
 
 #[tokio::test]
-async fn an_oversized_head_is_told_the_limits_and_ends_the_connection() {
+async fn an_oversized_head_reports_the_limits_and_closes_the_connection() {
     let s = server().await;
     let request = |headers: &str| format!("GET /v1/status/leader HTTP/1.1\r\n{headers}\r\n");
     let long = |bytes| format!("A: {}\r\n", "b".repeat(bytes));
@@ -516,11 +516,11 @@ async fn slow_heads_and_bodies_do_not_hold_a_connection() {
 }
 
 #[tokio::test]
-async fn the_end_releases_those_who_wait() {
+async fn shutdown_releases_blocking_queries() {
     let s = server().await;
     let mut c = s.connect().await;
     c.send("GET", "/v1/kv/a?index=5&wait=10m", &[], b"").await;
-    // The wait has begun once another request on the same state was answered.
+    // A round trip on another connection ensures that the query has started blocking.
     s.ask("GET", "/v1/status/leader", "").await;
     s.stopped().await;
     let rest = String::from_utf8(c.rest().await).unwrap();
@@ -609,7 +609,7 @@ async fn the_authority_is_configured_and_leaves_are_handed_out() {
     assert_eq!(authorize(server).await, "ClientCertURI not a valid Service identifier");
 }
 
-/// The mock applies every write, but answers none of these reads with the object.
+/// The mock applies every write, but none of the read-backs returns the object.
 #[tokio::test]
 async fn an_applied_write_succeeds_although_its_object_cannot_be_read_back() {
     let s = Running::start(HttpConfig { acl_enabled: true, ..HttpConfig::default() }).await;

@@ -1,17 +1,17 @@
 //! `/v1/internal/acl/authorize`: permission checks for the token of the request.
 
-use super::Answer;
+use super::ReplyFuture;
 use crate::{context::Ctx, error::HttpError, reply::Reply};
 use acl::{Level, Resource};
 use api::{encode as e, request};
 use bytes::Bytes;
 use types::Tenancy;
 
-/// Most permission checks in one request.
+/// Maximum number of permission checks per request.
 const QUESTIONS_MAX: usize = 64;
 
 /// Checks a list of permissions against the request's token.
-pub(crate) fn authorize<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
+pub(crate) fn authorize<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let questions = request::authorize_questions(&body)
             .map_err(|e| HttpError::bad_request(format!("Failed to decode request body: {e}")))?;

@@ -1,6 +1,6 @@
 //! ACL policies: list, read, create, update and delete.
 
-use super::{Answer, bad, name, plan_list, plan_one, submit, uuid, written};
+use super::{ReplyFuture, bad, name, plan_list, plan_one, submit, uuid, written};
 use crate::{
     context::Ctx,
     error::{HttpError, elide},
@@ -54,7 +54,7 @@ fn warning_header(warnings: &[String]) -> String {
     parts.join("; ")
 }
 
-pub(crate) fn create_policy<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
+pub(crate) fn create_policy<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let mut policy = request::acl_policy(&body, &ctx.tenancy()).map_err(bad("Policy"))?;
         if !policy.id.is_empty() {
@@ -65,7 +65,7 @@ pub(crate) fn create_policy<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
     })
 }
 
-pub(crate) fn update_policy<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
+pub(crate) fn update_policy<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let id = ctx.required_tail("Missing policy ID")?;
         let mut policy = request::acl_policy(&body, &ctx.tenancy()).map_err(bad("Policy"))?;
@@ -77,7 +77,7 @@ pub(crate) fn update_policy<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
     })
 }
 
-pub(crate) fn delete_policy<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn delete_policy<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let id = uuid(ctx.required_tail("Missing policy ID")?, "acl policy")?;
         submit(ctx, AclCommand::PolicyDelete { id }).await.map(|()| Reply::bool(true))

@@ -1,6 +1,6 @@
 //! `/v1/acl/replication`: the status of ACL replication.
 
-use super::Answer;
+use super::ReplyFuture;
 use crate::{context::Ctx, reply::Reply};
 use bytes::Bytes;
 
@@ -8,7 +8,7 @@ use bytes::Bytes;
 const NEVER_MS: i64 = -62_135_596_800_000;
 
 /// Status of ACL replication from the primary datacenter.
-pub(crate) fn replication<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn replication<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let view = ctx.agent().replication(ctx.datacenter().as_deref(), ctx.token()).await?;
         let acl = view.replication.iter().find(|r| r.kind == "acl");

@@ -1,6 +1,6 @@
 //! ACL roles: list, read, create, update and delete.
 
-use super::{Answer, bad, name, plan_list, plan_one, submit, uuid, written};
+use super::{ReplyFuture, bad, name, plan_list, plan_one, submit, uuid, written};
 use crate::{context::Ctx, error::HttpError, handlers::read_back::or_submitted, read::Read, reply::Reply};
 use api::{encode as e, request};
 use bytes::Bytes;
@@ -34,7 +34,7 @@ async fn write_role(ctx: &Ctx<'_>, role: types::acl::AclRole, create: bool) -> R
     Ok(Reply::json(out))
 }
 
-pub(crate) fn create_role<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
+pub(crate) fn create_role<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let mut role = request::acl_role(&body, &ctx.tenancy()).map_err(bad("Role"))?;
         if !role.id.is_empty() {
@@ -45,7 +45,7 @@ pub(crate) fn create_role<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
     })
 }
 
-pub(crate) fn update_role<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
+pub(crate) fn update_role<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let id = ctx.required_tail("Missing role ID")?;
         let mut role = request::acl_role(&body, &ctx.tenancy()).map_err(bad("Role"))?;
@@ -57,7 +57,7 @@ pub(crate) fn update_role<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
     })
 }
 
-pub(crate) fn delete_role<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn delete_role<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let id = uuid(ctx.required_tail("Missing role ID")?, "acl role")?;
         submit(ctx, AclCommand::RoleDelete { id }).await.map(|()| Reply::bool(true))

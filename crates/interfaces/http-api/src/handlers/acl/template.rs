@@ -1,6 +1,6 @@
 //! Templated policies, and the synthetic policies that they expand to.
 
-use super::Answer;
+use super::ReplyFuture;
 use crate::{context::Ctx, error::HttpError, reply::Reply};
 use api::{encode as e, request};
 use bytes::Bytes;
@@ -31,7 +31,7 @@ pub(crate) fn template(ctx: &Ctx<'_>) -> Result<Reply, HttpError> {
     Ok(Reply::json(out))
 }
 
-pub(crate) fn preview<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
+pub(crate) fn preview<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let name = ctx.required_tail("Missing templated policy Name")?;
         let variable = request::template_variables(&body)

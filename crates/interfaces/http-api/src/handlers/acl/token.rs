@@ -1,7 +1,7 @@
 //! ACL tokens: bootstrap, logout, and the `/v1/acl/token` endpoints.
 
 use super::{
-    Answer, add_default_tenancy, bad, no_token, options, plan_list, read_with, resolve, stored, stored_token,
+    ReplyFuture, add_default_tenancy, bad, no_token, options, plan_list, read_with, resolve, stored, stored_token,
     submit, submit_as, template::synthetic, uuid, written,
 };
 use crate::{
@@ -25,7 +25,7 @@ use types::{
     record::RaftIndex,
 };
 
-/// Adds the query metadata headers, also to an error.
+/// Adds the query metadata headers to a reply, including an error reply.
 fn with_meta(meta: QueryMeta, reply: Result<Reply, HttpError>) -> Reply {
     let (mut reply, meta) = match reply {
         Ok(reply) => (reply, MetaHeaders { meta, effective: false, filtered: false }),
@@ -41,7 +41,7 @@ fn reply_token(token: &AclToken) -> Reply {
     Reply::json(out)
 }
 
-pub(crate) fn bootstrap<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
+pub(crate) fn bootstrap<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let mut secret = request::acl_bootstrap(&body)
             .map_err(|e| HttpError::bad_request(format!("Request decoding failed: {e}")))?;
@@ -61,7 +61,7 @@ pub(crate) fn bootstrap<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
     })
 }
 
-pub(crate) fn logout<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn logout<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let token = ctx.own_token();
         if token.is_empty() {
@@ -92,18 +92,18 @@ pub(crate) fn tokens(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
     plan_list(ctx, query)
 }
 
-pub(crate) fn own_token<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn own_token<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let (answer, meta) = match read_with(ctx, options(ctx)?, AclQuery::Own).await {
             Ok(found) => found,
-            // Clients look for the whole text.
+            // Clients match the full error text.
             Err(error) if Denial::of(&error) == Some(Denial::UnknownToken) => {
                 return Ok(with_meta(QueryMeta::default(), Err(no_token())));
             }
             Err(error) => return Ok(with_meta(QueryMeta::default(), Err(error.into()))),
         };
         let AclAnswer::Tokens(rows) = answer else { return Err(no_token()) };
-        // A request without a token has no token to show. One with the secret `anonymous` has.
+        // Return the anonymous token only if the request explicitly sent the secret `anonymous`.
         let own = rows.first().filter(|t| t.accessor != ANONYMOUS || !ctx.token().is_empty());
         Ok(with_meta(meta, own.map(|token| reply_token(token)).ok_or_else(no_token)))
     })
@@ -113,12 +113,12 @@ fn accessor(ctx: &Ctx<'_>) -> Result<Str, HttpError> {
     given_accessor(ctx.required_tail("Missing token AccessorID")?)
 }
 
-/// Validates an accessor ID and keeps its case: earlier releases stored tokens whose IDs differ in nothing else.
+/// Validates an accessor ID and preserves its case, because earlier releases stored tokens whose IDs differ only in case.
 fn given_accessor(id: &str) -> Result<Str, HttpError> {
     uuid(id, "acl token").map(|_| Str::new(id))
 }
 
-pub(crate) fn token<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn token<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         ctx.required_tail("Missing token AccessorID")?;
         let found = match accessor(ctx) {
@@ -181,14 +181,14 @@ async fn write_token(ctx: &Ctx<'_>, mut write: TokenWrite) -> Result<Reply, Http
     Ok(reply_token(&or_submitted(read, AclAnswer::tokens, submitted)))
 }
 
-pub(crate) fn create_token<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
+pub(crate) fn create_token<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let write = request::acl_token(&body, &ctx.tenancy()).map_err(bad("Token"))?;
         write_token(ctx, write).await
     })
 }
 
-pub(crate) fn update_token<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> Answer<'a> {
+pub(crate) fn update_token<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         if let Some(accessor) = ctx.tail.strip_suffix("/clone") {
             return clone_token(ctx, accessor, &body).await;
@@ -219,7 +219,7 @@ async fn clone_token(ctx: &Ctx<'_>, accessor: &str, body: &[u8]) -> Result<Reply
     write_token(ctx, TokenWrite { token, ..TokenWrite::default() }).await
 }
 
-pub(crate) fn delete_token<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn delete_token<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         submit(ctx, AclCommand::TokenDelete { accessor: accessor(ctx)? }).await.map(|()| Reply::bool(true))
     })

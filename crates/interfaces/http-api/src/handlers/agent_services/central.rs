@@ -1,4 +1,4 @@
-//! What configuration entries say of the proxies and gateways of this agent, which are shown filled up with it.
+//! Merges central config entries into this agent's proxy and gateway registrations for API responses.
 
 use crate::{agent_cache::defaults::List, context::Ctx};
 use futures_util::future::{join_all, select_all};
@@ -11,32 +11,32 @@ use types::{
     record::NodeService,
 };
 
-/// Entries that say something of some services, as they were a moment ago.
+/// A snapshot of the config entries that apply to a set of services.
 pub(super) struct Central {
     entries: EntryIndex,
     lists: Vec<List>,
 }
 
 impl Central {
-    /// Reads the entries about these services: a server from its state, a client agent from its cache. Until that is filled, which a
-    /// request waits for at most `first_fetch`, services are shown as they were registered. `watch` enables [`Self::changed`].
+    /// Loads the config entries for `services`: from local state on a server, from the cache on a client agent. If the cache is still
+    /// empty after `first_fetch`, services are returned as registered. `watch` enables [`Self::changed`].
     pub(super) async fn read(
         ctx: &Ctx<'_>,
         services: impl Iterator<Item = &Arc<NodeService>>,
         first_fetch: Duration,
         watch: bool,
     ) -> Self {
-        let concerned = services.filter(|service| merge::configured_by(service).is_some());
-        let owners: BTreeSet<Tenancy> =
-            concerned.flat_map(|s| [s.tenancy.clone(), s.tenancy.node_scope()]).collect();
+        let configurable = services.filter(|service| merge::configured_by(service).is_some());
+        let tenancies: BTreeSet<Tenancy> =
+            configurable.flat_map(|s| [s.tenancy.clone(), s.tenancy.node_scope()]).collect();
         let kinds = [EntryKind::ProxyDefaults, EntryKind::ServiceDefaults];
-        let queries = owners.iter().flat_map(|tenancy| {
+        let queries = tenancies.iter().flat_map(|tenancy| {
             kinds.map(|kind| Query::ConfigEntries { tenancy: tenancy.clone(), kind: Some(kind) })
         });
-        // Any server will do, also while none leads: an agent answers for its own services.
+        // Use stale reads, because an agent must list its own services even when there is no leader.
         let options =
             QueryOptions { consistency: Consistency::Stale, token: ctx.token(), ..QueryOptions::default() };
-        let answers = queries.map(async |query| {
+        let lookups = queries.map(async |query| {
             let local = || match ctx.server.query.query_now(&query, &options)? {
                 Ok(QueryResponse { result: QueryResult::ConfigEntries(found), .. }) => Some(found),
                 _ => Some(Vec::new()),
@@ -48,15 +48,15 @@ impl Central {
             let cached = list.entries(first_fetch).await;
             (local().unwrap_or(cached), Some(list))
         });
-        let (entries, lists): (Vec<_>, Vec<_>) = join_all(answers).await.into_iter().unzip();
+        let (entries, lists): (Vec<_>, Vec<_>) = join_all(lookups).await.into_iter().unzip();
         Self { entries: EntryIndex::new(&entries.concat()), lists: lists.into_iter().flatten().collect() }
     }
 
-    /// A service as its proxy is configured.
+    /// Returns the service with central defaults merged in.
     pub(super) fn fill(&self, service: Arc<NodeService>) -> Arc<NodeService> {
         match merge::displayed(&View::new(&self.entries, &service.tenancy), &service) {
             Some(mut merged) => {
-                // Only the catalog tells which upstreams nobody registered.
+                // Only catalog responses mark upstreams as centrally configured.
                 let upstreams = merged.proxy.iter_mut().flat_map(|proxy| &mut proxy.upstreams);
                 upstreams.for_each(|upstream| upstream.centrally_configured = false);
                 Arc::new(merged)
@@ -65,7 +65,7 @@ impl Central {
         }
     }
 
-    /// Waits until one of the entries may be another one.
+    /// Waits until any of the entries may have changed.
     pub(super) async fn changed(mut self) {
         if self.lists.is_empty() {
             return std::future::pending().await;

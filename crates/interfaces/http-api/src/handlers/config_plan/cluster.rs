@@ -1,4 +1,4 @@
-//! Reads what a plan is computed from.
+//! Reads the cluster state that a plan is computed from.
 
 use crate::{
     context::Ctx,
@@ -19,7 +19,7 @@ use types::{
     query::{Query, QueryOptions, QueryResult},
 };
 
-/// Most partitions that the entries of one plan may lead to.
+/// Maximum number of partitions that the entries of one plan may reference.
 const PARTITIONS_MAX: usize = 256;
 
 async fn read(ctx: &Ctx<'_>, cluster: &mut Cluster, query: Query) -> Result<QueryResult, HttpError> {
@@ -31,7 +31,7 @@ async fn read(ctx: &Ctx<'_>, cluster: &mut Cluster, query: Query) -> Result<Quer
     Ok(response.result)
 }
 
-/// The namespaces and entries of the request's partition, and of those that they or the proposals name.
+/// Reads the namespaces and entries of the request's partition, and of every partition that those entries or the proposals reference.
 pub(super) async fn entries(
     ctx: &Ctx<'_>,
     proposals: &[Proposal],
@@ -45,7 +45,7 @@ pub(super) async fn entries(
             .unwrap_or_else(|| ctx.config.datacenter.clone()),
         partition: ctx.tenancy().partition().into(),
         default_allow: allowed_by_default(ctx),
-        // An anonymous client must not learn whether something is hidden.
+        // An anonymous client must not learn whether ACLs filtered the results.
         is_filtered: ctx
             .caller
             .as_ref()

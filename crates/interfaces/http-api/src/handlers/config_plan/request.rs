@@ -12,7 +12,7 @@ use types::{
     entry::{ConfigEntry, EntryKind},
 };
 
-/// Most entries and deletions in one plan.
+/// Maximum number of entries and deletions in one plan.
 const PROPOSALS_MAX: usize = 10_000;
 
 #[derive(Deserialize)]
@@ -32,7 +32,7 @@ pub(super) fn decode(body: &[u8], tenancy: &Tenancy) -> Result<Vec<Proposal>, Ht
             if proposals.len() == PROPOSALS_MAX {
                 return Err(refuse(format!("a plan can have at most {PROPOSALS_MAX} entries")));
             }
-            // A deletion names the `mesh` entry, although its body has no name.
+            // A deletion of the `mesh` entry includes a name, although that kind has no `Name` field.
             if is_deletion && value["Kind"] == EntryKind::Mesh.as_str() {
                 value["Name"] = Json::Null;
             }
@@ -47,7 +47,7 @@ pub(super) fn decode(body: &[u8], tenancy: &Tenancy) -> Result<Vec<Proposal>, Ht
     Ok(proposals)
 }
 
-/// Does to each entry what a write would do before it is proposed.
+/// Normalizes and validates each entry as a real write would.
 pub(super) fn prepare(proposals: &mut [Proposal], stored: &[Arc<ConfigEntry>]) -> Result<(), HttpError> {
     let mut seen = BTreeSet::new();
     for proposal in proposals {

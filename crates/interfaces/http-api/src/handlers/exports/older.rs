@@ -18,13 +18,13 @@ pub(super) async fn exports(
     partition: &Tenancy,
     options: &QueryOptions,
 ) -> Result<(Vec<Export>, QueryMeta), HttpError> {
-    let now = QueryOptions { min_index: 0, ..options.clone() };
-    let (mut exports, mut meta) = exports_of(ctx, partition, &now).await?;
+    let non_blocking = QueryOptions { min_index: 0, ..options.clone() };
+    let (mut exports, mut meta) = read_entry(ctx, partition, &non_blocking).await?;
     if options.min_index > 0 && meta.index <= options.min_index {
         changed(ctx, partition, &exports, options).await?;
-        (exports, meta) = exports_of(ctx, partition, &now).await?;
+        (exports, meta) = read_entry(ctx, partition, &non_blocking).await?;
     }
-    let names = names(ctx, partition, &exports, &now, &mut meta).await?;
+    let names = names(ctx, partition, &exports, &non_blocking, &mut meta).await?;
     let rows = names.into_iter().map(|(namespace, service)| {
         let consumers = |field: fn(&ExportConsumer) -> &Str| {
             let named = exports.consumers(&namespace, &service).map(field).filter(|name| !name.is_empty());
@@ -41,17 +41,17 @@ pub(super) async fn exports(
     Ok((rows.collect(), meta))
 }
 
-/// What a partition says of its exports.
-async fn exports_of(
+/// Reads a partition's `exported-services` entry.
+async fn read_entry(
     ctx: &Ctx<'_>,
     partition: &Tenancy,
     options: &QueryOptions,
 ) -> Result<(ExportedServices, QueryMeta), HttpError> {
-    let answer = ask(ctx, entry(partition), options).await?;
-    let QueryResult::ConfigEntry(found) = answer.result else { return Err(unexpected()) };
+    let response = ask(ctx, entry(partition), options).await?;
+    let QueryResult::ConfigEntry(found) = response.result else { return Err(unexpected()) };
     match found.map(|entry| entry.body.clone()) {
-        Some(EntryBody::ExportedServices(body)) => Ok((*body, answer.meta)),
-        _ => Ok((ExportedServices::default(), answer.meta)),
+        Some(EntryBody::ExportedServices(body)) => Ok((*body, response.meta)),
+        _ => Ok((ExportedServices::default(), response.meta)),
     }
 }
 
@@ -60,7 +60,7 @@ fn entry(partition: &Tenancy) -> Query {
     Query::ConfigEntry { tenancy: partition.clone(), kind: EntryKind::ExportedServices, name }
 }
 
-/// Waits until the entry changes or, if `*` stands for some, the services of the partition do.
+/// Blocks until the entry changes or, if it has wildcards, until the partition's services change.
 async fn changed(
     ctx: &Ctx<'_>,
     partition: &Tenancy,
@@ -68,13 +68,13 @@ async fn changed(
     options: &QueryOptions,
 ) -> Result<(), HttpError> {
     let options = QueryOptions { filter: None, ..options.clone() };
-    let mut questions = vec![entry(partition)];
+    let mut queries = vec![entry(partition)];
     if exports.has_wildcards() {
-        let now = QueryOptions { min_index: 0, ..options.clone() };
-        let namespaces = namespaces(ctx, partition, &now).await?;
-        questions.extend(namespaces.into_iter().map(|tenancy| Query::Instances { tenancy }));
+        let non_blocking = QueryOptions { min_index: 0, ..options.clone() };
+        let namespaces = namespaces(ctx, partition, &non_blocking).await?;
+        queries.extend(namespaces.into_iter().map(|tenancy| Query::Instances { tenancy }));
     }
-    let waits = questions.into_iter().map(|question| Box::pin(ask(ctx, question, &options)));
+    let waits = queries.into_iter().map(|query| Box::pin(ask(ctx, query, &options)));
     let (first, ..) = select_all(waits).await;
     first.map(drop)
 }
@@ -89,14 +89,14 @@ async fn namespaces(
         return Err(unexpected());
     };
     let mut all: Vec<_> = all.iter().map(|one| Tenancy::new(partition.partition(), &one.name)).collect();
-    // It is there, whoever asks.
+    // The default namespace always exists, even if ACLs hide it from the caller.
     if !all.contains(partition) {
         all.push(partition.clone());
     }
     Ok(all)
 }
 
-/// The services that are meant: those that are named, and for `*` those that there are.
+/// Returns the namespace and name of each exported service, with wildcards expanded from the catalog.
 async fn names(
     ctx: &Ctx<'_>,
     partition: &Tenancy,
@@ -104,22 +104,22 @@ async fn names(
     options: &QueryOptions,
     meta: &mut QueryMeta,
 ) -> Result<BTreeSet<(Str, Str)>, HttpError> {
-    let own = |namespace: &Str| match namespace.as_str() {
+    let normalize = |namespace: &Str| match namespace.as_str() {
         "" => Str::new(partition.namespace()),
         _ => types::names::fold(namespace),
     };
     let named = exports.services.iter().filter(|s| s.name != "*" && s.namespace != "*");
-    let mut out: BTreeSet<_> = named.map(|s| (own(&s.namespace), s.name.clone())).collect();
+    let mut out: BTreeSet<_> = named.map(|s| (normalize(&s.namespace), s.name.clone())).collect();
     if exports.has_wildcards() {
         let all = namespaces(ctx, partition, options).await?;
-        let asked = all.into_iter().map(async |tenancy| {
+        let lookups = all.into_iter().map(async |tenancy| {
             let namespace = Str::new(tenancy.namespace());
-            ask(ctx, Query::Instances { tenancy }, options).await.map(|answer| (namespace, answer))
+            ask(ctx, Query::Instances { tenancy }, options).await.map(|response| (namespace, response))
         });
-        for (namespace, QueryResponse { result, meta: its }) in try_join_all(asked).await? {
+        for (namespace, QueryResponse { result, meta: query_meta }) in try_join_all(lookups).await? {
             let QueryResult::ServiceHealth(rows) = result else { return Err(unexpected()) };
-            meta.index = meta.index.max(its.index);
-            meta.filtered_by_acls |= its.filtered_by_acls;
+            meta.index = meta.index.max(query_meta.index);
+            meta.filtered_by_acls |= query_meta.filtered_by_acls;
             let services = rows.iter().map(|row| &row.service).filter(|s| s.kind == ServiceKind::Typical);
             out.extend(services.map(|s| (namespace.clone(), s.service.0.clone())));
         }

@@ -1,6 +1,6 @@
 //! Whether a connection is allowed: `/v1/connect/intentions/check` and `/v1/agent/connect/authorize`.
 
-use super::{Answer, names::pair, options, unexpected};
+use super::{ReplyFuture, names::pair, options, unexpected};
 use crate::{context::Ctx, error::HttpError, reply::Reply};
 use bytes::Bytes;
 use entries::{Decision, decide_for_peer};
@@ -15,7 +15,7 @@ use types::{
 /// A service with its tenancy.
 type Service<'a> = (&'a Tenancy, &'a str);
 
-/// The intention that decides about a source of `peer`, or a local one if that is empty.
+/// Returns the highest-precedence intention that matches a source from `peer`, or a local source if `peer` is empty.
 async fn matched(
     ctx: &Ctx<'_>,
     peer: &str,
@@ -26,18 +26,18 @@ async fn matched(
     let query = Query::Intentions { tenancy: tenancy.clone(), about: IntentionsAbout::Decision, names };
     let answer = ctx.server.query.query(query, options(ctx, ctx.datacenter())).await?;
     let QueryResult::ConfigEntries(found) = answer.result else { return Err(unexpected()) };
-    // Servers that do not know the question send all entries.
+    // Older servers do not support this query and return all entries, so filter here.
     let own = |entry: &&ConfigEntry| entry.name == "*" || entry.name.eq_ignore_ascii_case(destination);
     Ok(decide_for_peer(found.iter().map(Arc::as_ref).filter(own), peer, source))
 }
 
 fn default_decision(ctx: &Ctx<'_>) -> Decision {
-    let said = matches!(ctx.config.default_intention_policy.as_str(), "allow" | "deny");
-    let why = if said { "Default intention policy" } else { "Default behavior configured by ACLs" };
+    let is_configured = matches!(ctx.config.default_intention_policy.as_str(), "allow" | "deny");
+    let why = if is_configured { "Default intention policy" } else { "Default behavior configured by ACLs" };
     Decision { allowed: allowed_by_default(ctx), text: why.to_owned() }
 }
 
-/// Whether services may connect where no intention says anything.
+/// Whether a connection is allowed when no intention matches.
 pub(in crate::handlers) fn allowed_by_default(ctx: &Ctx<'_>) -> bool {
     let config = ctx.config;
     let policy = config.default_intention_policy.as_str();
@@ -55,13 +55,13 @@ async fn trust_bundles(ctx: &Ctx<'_>, partition: &str) -> Result<Vec<Arc<TrustBu
     match ctx.server.query.query(query, options(ctx, ctx.datacenter())).await.map(|answer| answer.result) {
         Ok(QueryResult::Peering(PeeringRows::TrustBundles(bundles))) => Ok(bundles),
         Ok(_) => Err(unexpected()),
-        // A server that does not know the query has no peers.
+        // A server too old to support this query has no peerings.
         Err(RequestError::Malformed(_)) => Ok(Vec::new()),
         Err(e) => Err(e.into()),
     }
 }
 
-/// Decides about the identity in a client certificate. Only the local trust domain can be allowed by a local source.
+/// Authorizes the identity in a client certificate. An intention with a local source allows only the local trust domain.
 pub(in crate::handlers) async fn authorized(
     ctx: &Ctx<'_>,
     trust_domain: &str,
@@ -99,7 +99,7 @@ pub(in crate::handlers) async fn authorized(
     Ok(decision.unwrap_or_else(untrusted))
 }
 
-pub(crate) fn check<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn check<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let pair = pair(ctx)?;
         let kind = ctx.params.get("source-type");

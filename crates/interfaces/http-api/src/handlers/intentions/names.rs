@@ -5,15 +5,15 @@ use entries::intentions::Pair;
 use types::{Str, Tenancy};
 
 /// Prefix of `peer:PEER/[NAMESPACE/]NAME`.
-const OF_PEER: &str = "peer:";
+const PEER_PREFIX: &str = "peer:";
 /// Prefix of `sameness-group:GROUP/[NAMESPACE/]NAME`.
-const OF_GROUP: &str = "sameness-group:";
+const GROUP_PREFIX: &str = "sameness-group:";
 
-/// A service by a parameter: `name`, `namespace/name` or `partition/namespace/name`.
-pub(super) fn named(ctx: &Ctx<'_>, what: &str, text: &str) -> Result<(Tenancy, Str), HttpError> {
-    if text.starts_with(OF_PEER) {
-        // Without the peer it would be another service.
-        return Err(HttpError::internal(format!("{what} {text:?} is invalid: cannot specify a peer here")));
+/// Parses a service parameter: `name`, `namespace/name` or `partition/namespace/name`.
+pub(super) fn named(ctx: &Ctx<'_>, parameter: &str, text: &str) -> Result<(Tenancy, Str), HttpError> {
+    if text.starts_with(PEER_PREFIX) {
+        // Ignoring the peer would select a different service.
+        return Err(HttpError::internal(format!("{parameter} {text:?} is invalid: cannot specify a peer here")));
     }
     let own = ctx.tenancy();
     let parts: Vec<&str> = text.split('/').collect();
@@ -22,20 +22,20 @@ pub(super) fn named(ctx: &Ctx<'_>, what: &str, text: &str) -> Result<(Tenancy, S
         [namespace, name] => (Tenancy::new(own.partition(), namespace), name),
         [partition, namespace, name] => (Tenancy::new(partition, namespace), name),
         _ => {
-            let text = format!("{what} {text:?} is invalid: input can contain at most two '/'");
+            let text = format!("{parameter} {text:?} is invalid: input can contain at most two '/'");
             return Err(HttpError::internal(text));
         }
     };
     if name.is_empty() {
-        let text = format!("{what} {text:?} is invalid: need to specify the service name as well");
+        let text = format!("{parameter} {text:?} is invalid: need to specify the service name as well");
         return Err(HttpError::internal(text));
     }
     Ok((tenancy, Str::new(name)))
 }
 
-pub(super) fn required<'a>(ctx: &'a Ctx<'_>, what: &str) -> Result<&'a str, HttpError> {
-    match ctx.params.get(what) {
-        "" => Err(HttpError::internal(format!("required query parameter '{what}' not set"))),
+pub(super) fn required<'a>(ctx: &'a Ctx<'_>, parameter: &str) -> Result<&'a str, HttpError> {
+    match ctx.params.get(parameter) {
+        "" => Err(HttpError::internal(format!("required query parameter '{parameter}' not set"))),
         text => Ok(text),
     }
 }
@@ -44,7 +44,7 @@ pub(super) fn required<'a>(ctx: &'a Ctx<'_>, what: &str) -> Result<&'a str, Http
 pub(super) fn pair(ctx: &Ctx<'_>) -> Result<Pair, HttpError> {
     let (written, destination) = (required(ctx, "source")?, required(ctx, "destination")?);
     let split = |prefix| written.strip_prefix(prefix).map(|rest| rest.split_once('/').unwrap_or((rest, "")));
-    let (peer, group, source) = match (split(OF_PEER), split(OF_GROUP)) {
+    let (peer, group, source) = match (split(PEER_PREFIX), split(GROUP_PREFIX)) {
         (Some((peer, source)), _) => (peer, "", source),
         (_, Some((group, source))) => ("", group, source),
         (None, None) => ("", "", written),

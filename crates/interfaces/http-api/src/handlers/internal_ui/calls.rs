@@ -1,4 +1,4 @@
-//! Who calls whom in the mesh before routing, who may, and what says so.
+//! Service-to-service calls in the mesh before routing, and the intentions that allow or deny them.
 
 use super::summary::{Summary, summaries};
 use entries::intentions::{self, Intention};
@@ -13,40 +13,40 @@ use types::{
     record::{CheckServiceNode, ServiceKind},
 };
 
-/// Most pairs of a transparent proxy's service and a possible destination that are examined for a whole namespace.
+/// Maximum number of (transparent proxy service, destination) pairs examined for a whole namespace.
 const IMPLIED_PAIRS_MAX: usize = 2_500;
 
-/// Why a call is shown, the strongest reason first.
+/// The reason that a call is listed, ordered from strongest to weakest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Why {
+pub(super) enum CallReason {
     Registered,
-    Intended,
-    IntendedForAll,
+    SpecificIntention,
+    WildcardIntention,
     ByDefault,
 }
 
-impl Why {
+impl CallReason {
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Registered => "proxy-registration",
-            Self::Intended => "specific-intention",
-            Self::IntendedForAll => "wildcard-intention",
+            Self::SpecificIntention => "specific-intention",
+            Self::WildcardIntention => "wildcard-intention",
             Self::ByDefault => "default-allow",
         }
     }
 
     /// Whether only a wildcard or the default policy suggests the call.
     pub(super) fn is_implied(self) -> bool {
-        matches!(self, Self::IntendedForAll | Self::ByDefault)
+        matches!(self, Self::WildcardIntention | Self::ByDefault)
     }
 }
 
-/// The services of an owner and the calls between them.
+/// The services of a namespace and the calls between them.
 pub(super) struct Mesh {
     pub(super) services: BTreeMap<Str, Summary>,
-    /// From caller to called, by folded names, and why they are shown.
-    pub(super) calls: BTreeMap<(Str, Str), Why>,
-    /// Entries with intentions by their folded destination.
+    /// The reason for each call, keyed by case-folded source and destination name.
+    pub(super) calls: BTreeMap<(Str, Str), CallReason>,
+    /// `service-intentions` entries by case-folded destination name.
     intentions: BTreeMap<Str, Arc<ConfigEntry>>,
     /// The `*/*` entry of the partition.
     wildcard: Option<Arc<ConfigEntry>>,
@@ -56,17 +56,17 @@ pub(super) struct Mesh {
     pub(super) implied_omitted: bool,
 }
 
-/// What is decided about a call.
+/// The intention decision for a call.
 pub(super) struct Verdict {
     pub(super) allowed: bool,
-    pub(super) by_requests: bool,
+    pub(super) has_l7_rules: bool,
     pub(super) exact: bool,
     pub(super) source: Str,
 }
 
 impl Mesh {
-    /// `exposed` are pairs of an ingress gateway and a service that it leads to. The implied calls from and to the service
-    /// `focus` are listed even in a namespace that has too many.
+    /// Builds the call graph. `exposed` lists (ingress gateway, service) pairs. Implied calls from and to the service `focus` are
+    /// listed even if the namespace exceeds `IMPLIED_PAIRS_MAX`.
     pub(super) fn new(
         tenancy: &Tenancy,
         rows: &[CheckServiceNode],
@@ -86,22 +86,22 @@ impl Mesh {
                 matches!(u.destination_type.as_str(), "" | "service")
                     && u.destination_name != ANY
                     && u.destination_peer.is_empty()
-                    // These intentions do not apply to a service of another namespace.
+                    // This namespace's intentions do not apply to an upstream in another namespace.
                     && tenancy.named(&u.destination_partition, &u.destination_namespace) == *tenancy
             };
             for upstream in proxy.upstreams.iter().filter(named) {
-                calls.insert((own.clone(), fold(&upstream.destination_name)), Why::Registered);
+                calls.insert((own.clone(), fold(&upstream.destination_name)), CallReason::Registered);
             }
             if proxy.mode == "transparent" {
                 transparent.insert(own);
             }
         }
         for (gateway, service) in exposed {
-            calls.insert((fold(gateway), fold(service)), Why::Registered);
+            calls.insert((fold(gateway), fold(service)), CallReason::Registered);
         }
         let (mut wildcards, own): (Vec<_>, Vec<_>) =
             found.into_iter().partition(|entry| entry.tenancy != *tenancy);
-        // The last one has its sameness groups expanded.
+        // Use the last `*/*` entry, which has its sameness groups expanded.
         let (wildcard, tenancy) = (wildcards.pop(), tenancy.clone());
         let intentions = own.into_iter().map(|entry| (fold(&entry.name), entry)).collect();
         let destinations = services.values().filter(|s| s.in_mesh()).count();
@@ -113,11 +113,11 @@ impl Mesh {
         mesh
     }
 
-    /// Adds the calls of intentions about two services.
+    /// Adds a call for each intention that names both its source and its destination.
     fn add_intended(&mut self) {
-        let mut more = Vec::new();
+        let mut new_calls = Vec::new();
         let is_in = |name: &Str| self.services.get(name).is_some_and(Summary::in_mesh);
-        // An API gateway calls only what its routes lead to.
+        // An API gateway calls only the backends of its routes.
         let can_call = |name: &Str| {
             self.services.get(name).is_some_and(|s| s.in_mesh() && s.kind != ServiceKind::ApiGateway)
         };
@@ -126,14 +126,14 @@ impl Mesh {
             let EntryBody::ServiceIntentions(body) = &entry.body else { continue };
             let own = |s: &&IntentionSource| s.peer.is_empty() && s.owner(&entry.tenancy) == entry.tenancy;
             let each = body.sources.iter().filter(own).filter(|s| can_call(&fold(&s.name)));
-            more.extend(each.map(|s| ((fold(&s.name), destination.clone()), Why::Intended)));
+            new_calls.extend(each.map(|s| ((fold(&s.name), destination.clone()), CallReason::SpecificIntention)));
         }
-        self.add(more);
+        self.add(new_calls);
     }
 
-    /// Adds whatever a transparent proxy may call.
+    /// Adds every call that intentions or the default policy allow a transparent proxy to make.
     fn add_implied(&mut self, transparent: &BTreeSet<Str>, focus: Option<&Str>) {
-        let mut more = Vec::new();
+        let mut new_calls = Vec::new();
         let in_mesh = |summary: &Summary| summary.in_mesh() && summary.kind == ServiceKind::Typical;
         for source in transparent {
             let destinations = match focus {
@@ -143,18 +143,18 @@ impl Mesh {
             };
             for (destination, _) in destinations.filter(|(name, s)| *name != source && in_mesh(s)) {
                 let verdict = self.verdict(source, destination);
-                if verdict.allowed || verdict.by_requests {
-                    let why = if verdict.source.is_empty() { Why::ByDefault } else { Why::IntendedForAll };
-                    more.push(((source.clone(), destination.clone()), why));
+                if verdict.allowed || verdict.has_l7_rules {
+                    let reason = if verdict.source.is_empty() { CallReason::ByDefault } else { CallReason::WildcardIntention };
+                    new_calls.push(((source.clone(), destination.clone()), reason));
                 }
             }
         }
-        self.add(more);
+        self.add(new_calls);
     }
 
-    fn add(&mut self, calls: Vec<((Str, Str), Why)>) {
-        for (call, why) in calls {
-            self.calls.entry(call).or_insert(why);
+    fn add(&mut self, calls: Vec<((Str, Str), CallReason)>) {
+        for (call, reason) in calls {
+            self.calls.entry(call).or_insert(reason);
         }
     }
 
@@ -170,13 +170,13 @@ impl Mesh {
         match all.iter().find(|intention| intention.is_from(&self.tenancy, source)) {
             None => Verdict {
                 allowed: self.default_allow,
-                by_requests: false,
+                has_l7_rules: false,
                 exact: false,
                 source: Str::default(),
             },
             Some(intention @ Intention { entry, source: by }) => Verdict {
                 allowed: intention.allows_connection(),
-                by_requests: intention.depends_on_request(),
+                has_l7_rules: intention.depends_on_request(),
                 exact: by.name != ANY && entry.name != ANY,
                 source: Str::from(format!("{} → {}", by.name, entry.name)),
             },

@@ -2,8 +2,8 @@
 //! and the topology of a service all show these.
 
 use super::{
-    calls::{Mesh, Verdict, Why},
-    graph::{Leaf, Place},
+    calls::{Mesh, Verdict, CallReason},
+    graph::{Leaf, ServiceLocation},
     summary::Summary,
 };
 use api::encode::{self, Array, Object};
@@ -11,20 +11,20 @@ use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use types::{Str, names::fold, record::ServiceKind};
 
-/// The two services of a connection, by their folded names.
+/// The case-folded source and destination names of a connection.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Ends {
     source: Str,
     destination: Str,
-    place: Place,
+    location: ServiceLocation,
 }
 
 struct Connection {
-    /// The strongest reason of its routes.
-    why: Why,
-    /// `None` if the destination's intentions are elsewhere, or may be hidden from the token.
+    /// The strongest reason among the connection's routes.
+    reason: CallReason,
+    /// `None` if the destination's intentions are outside this namespace, or may be hidden by ACLs.
     verdict: Option<Verdict>,
-    routes: Vec<(Leaf, Why)>,
+    routes: Vec<(Leaf, CallReason)>,
 }
 
 pub(super) struct Connections {
@@ -34,34 +34,34 @@ pub(super) struct Connections {
 }
 
 impl Connections {
-    /// Groups `routes`, each with its folded source. `filtered` says that ACLs hid a service or an entry.
-    pub(super) fn new(mesh: Mesh, routes: Vec<(Str, Leaf, Why)>, filtered: bool) -> Self {
+    /// Groups `routes`, each with its case-folded source name, into connections. `filtered` is set if ACLs hid a service or an entry.
+    pub(super) fn new(mesh: Mesh, routes: Vec<(Str, Leaf, CallReason)>, filtered: bool) -> Self {
         let mut all = BTreeMap::new();
-        for (source, leaf, why) in routes {
-            let ends = Ends { source, destination: fold(&leaf.service), place: leaf.place.clone() };
+        for (source, leaf, reason) in routes {
+            let ends = Ends { source, destination: fold(&leaf.service), location: leaf.location.clone() };
             let connection = all.entry(ends).or_insert_with_key(|ends| {
                 let is_visible = !filtered || mesh.services.contains_key(&ends.destination);
-                let is_known = is_visible && ends.place.shares_intentions();
+                let is_known = is_visible && ends.location.shares_intentions();
                 let verdict = is_known.then(|| mesh.verdict(&ends.source, &ends.destination));
-                Connection { why, verdict, routes: Vec::new() }
+                Connection { reason, verdict, routes: Vec::new() }
             });
-            connection.why = connection.why.min(why);
-            connection.routes.push((leaf, why));
+            connection.reason = connection.reason.min(reason);
+            connection.routes.push((leaf, reason));
         }
         Self { mesh, all, filtered }
     }
 
-    /// The recorded form: one service, who calls it and whom it calls.
-    pub(super) fn around(&self, service: &str, protocol: &str) -> Vec<u8> {
+    /// Encodes the upstreams and downstreams of a service in Consul's topology format.
+    pub(super) fn encode_topology(&self, service: &str, protocol: &str) -> Vec<u8> {
         let own = fold(service);
         let mut upstreams = BTreeMap::new();
         let mut downstreams = BTreeMap::new();
         for (ends, connection) in &self.all {
-            if ends.source == own && ends.place.shares_intentions() {
-                upstreams.entry(&ends.destination).or_insert((ends, connection.why));
+            if ends.source == own && ends.location.shares_intentions() {
+                upstreams.entry(&ends.destination).or_insert((ends, connection.reason));
             }
-            if ends.destination == own && ends.place.is_local() {
-                downstreams.insert(&ends.source, (ends, connection.why));
+            if ends.destination == own && ends.location.is_local() {
+                downstreams.insert(&ends.source, (ends, connection.reason));
             }
         }
         let transparent = self.mesh.services.get(&own).is_some_and(|s| s.transparent);
@@ -71,8 +71,8 @@ impl Connections {
         encode::bool(o.dynamic("TransparentProxy"), transparent);
         for (key, neighbours) in [("Upstreams", upstreams), ("Downstreams", downstreams)] {
             let mut list = Array::open(o.dynamic(key));
-            for (name, (ends, why)) in neighbours {
-                self.write_neighbour(list.item(), name, ends, why);
+            for (name, (ends, reason)) in neighbours {
+                self.write_neighbour(list.item(), name, ends, reason);
             }
             list.close();
         }
@@ -81,16 +81,16 @@ impl Connections {
         out
     }
 
-    fn write_neighbour(&self, out: &mut Vec<u8>, name: &Str, ends: &Ends, why: Why) {
-        let unknown = Summary::of_nobody(name);
+    fn write_neighbour(&self, out: &mut Vec<u8>, name: &Str, ends: &Ends, reason: CallReason) {
+        let unknown = Summary::without_instances(name);
         let summary = self.mesh.services.get(name).unwrap_or(&unknown);
-        // Consul's format cannot say that a verdict is unknown.
+        // Consul's format cannot represent an unknown verdict.
         let verdict = self.mesh.verdict(&ends.source, &ends.destination);
         summary.write(out, false, |o| {
-            encode::string(o.dynamic("Source"), why.as_str());
+            encode::string(o.dynamic("Source"), reason.as_str());
             let mut i = Object::open(o.dynamic("Intention"));
             encode::bool(i.dynamic("Allowed"), verdict.allowed);
-            encode::bool(i.dynamic("HasPermissions"), verdict.by_requests);
+            encode::bool(i.dynamic("HasPermissions"), verdict.has_l7_rules);
             encode::string(i.dynamic("ExternalSource"), "");
             encode::bool(i.dynamic("HasExact"), verdict.exact);
             encode::bool(i.dynamic("DefaultAllow"), self.mesh.default_allow);
@@ -98,8 +98,8 @@ impl Connections {
         });
     }
 
-    /// Everything, in few bytes. `graph` gets its `Edges` here.
-    pub(super) fn whole(&self, graph: Option<Json>) -> Vec<u8> {
+    /// Encodes all services and calls in the compact format, and adds `Edges` to `graph`.
+    pub(super) fn encode_compact(&self, graph: Option<Json>) -> Vec<u8> {
         let mut out = Vec::new();
         let mut o = Object::open(&mut out);
         write_services(&mut o, &self.mesh.services);
@@ -123,12 +123,12 @@ impl Connections {
         let mut c = Object::open(out);
         encode::string(c.dynamic("Source"), self.mesh.name(&ends.source));
         encode::string(c.dynamic("Destination"), self.mesh.name(&ends.destination));
-        if !ends.place.is_local() {
-            c.dynamic("Place").extend_from_slice(ends.place.describe().to_string().as_bytes());
+        if !ends.location.is_local() {
+            c.dynamic("Place").extend_from_slice(ends.location.describe().to_string().as_bytes());
         }
         if let Some(verdict) = &connection.verdict {
             encode::bool(c.dynamic("Allowed"), verdict.allowed);
-            if verdict.by_requests {
+            if verdict.has_l7_rules {
                 encode::bool(c.dynamic("ByRequests"), true);
             }
             if verdict.exact {
@@ -136,23 +136,23 @@ impl Connections {
             }
             encode::string(c.dynamic("Intention"), &verdict.source);
         }
-        encode::string(c.dynamic("Why"), connection.why.as_str());
+        encode::string(c.dynamic("Why"), connection.reason.as_str());
         c.close();
     }
 
     /// One edge for each route of a connection.
     fn edges(&self, ends: &Ends, connection: &Connection) -> Vec<Json> {
-        let denied = connection.verdict.as_ref().is_some_and(|v| !v.allowed && !v.by_requests);
-        let edge = |(leaf, why): &(Leaf, Why)| {
+        let denied = connection.verdict.as_ref().is_some_and(|v| !v.allowed && !v.has_l7_rules);
+        let edge = |(leaf, reason): &(Leaf, CallReason)| {
             let mut out = json!({
                 "Source": self.mesh.name(&ends.source).as_str(),
                 "Destination": self.mesh.name(&ends.destination).as_str(),
-                "Place": ends.place.describe(),
+                "Place": ends.location.describe(),
                 "Subset": leaf.subset.as_str(),
                 "Weight": leaf.weight,
                 "Mirror": leaf.mirror,
                 "Fault": leaf.fault,
-                "Implied": why.is_implied(),
+                "Implied": reason.is_implied(),
                 "Denied": denied,
             });
             if let Json::Object(fields) = &mut out {

@@ -2,9 +2,9 @@
 
 mod routes;
 
-pub(super) use routes::{Leaf, Place};
+pub(super) use routes::{Leaf, ServiceLocation};
 
-use super::calls::{Mesh, Why};
+use super::calls::{Mesh, CallReason};
 use filter::Filter;
 use routes::Routes;
 use serde_json::{Value as Json, json};
@@ -32,7 +32,7 @@ pub(super) const KINDS: [EntryKind; 5] = [
 /// The entries that may attach to a gateway from any namespace.
 pub(super) const ROUTE_KINDS: [EntryKind; 2] = [EntryKind::HttpRoute, EntryKind::TcpRoute];
 
-/// What the graph is built from.
+/// The inputs of the service graph.
 pub(super) struct Graph<'a> {
     pub(super) mesh: &'a Mesh,
     pub(super) rows: &'a [CheckServiceNode],
@@ -44,7 +44,7 @@ pub(super) struct Graph<'a> {
 /// An instance that callers in the mesh reach: a sidecar, a native service or a gateway.
 struct Instance<'a> {
     row: &'a CheckServiceNode,
-    /// Whether its checks and those of its application pass.
+    /// Whether the checks of both the instance and its application pass.
     passing: bool,
 }
 
@@ -55,8 +55,9 @@ impl Instance<'_> {
 }
 
 impl Graph<'_> {
-    /// Where each call ends up. With `drawn`, also the `Nodes`, and the `Marks` of routed services.
-    pub(super) fn build(&self, drawn: bool) -> (Vec<(Str, Leaf, Why)>, Option<Json>) {
+    /// Resolves the final destinations of each call. With `drawn`, also returns the graph's `Nodes` and the `Marks` of routed
+    /// services.
+    pub(super) fn build(&self, drawn: bool) -> (Vec<(Str, Leaf, CallReason)>, Option<Json>) {
         let index = EntryIndex::new(self.entries);
         let view = View::new(&index, self.tenancy);
         let mut routes = Routes::new(&view, self.datacenter, self.entries);
@@ -75,24 +76,24 @@ impl Graph<'_> {
     }
 
     /// The destinations of sidecars and ingress gateways.
-    fn service_routes(&self, routes: &Routes<'_>) -> Vec<(Str, Leaf, Why)> {
+    fn service_routes(&self, routes: &Routes<'_>) -> Vec<(Str, Leaf, CallReason)> {
         let mut out = Vec::new();
         let upstreams = self.upstreams();
-        for (call @ (source, destination), why) in &self.mesh.calls {
+        for (call @ (source, destination), reason) in &self.mesh.calls {
             // `Mesh` also lists upstreams in other datacenters.
-            if upstreams.get(call).is_some_and(|places| !places.iter().any(Place::is_local)) {
+            if upstreams.get(call).is_some_and(|locations| !locations.iter().any(ServiceLocation::is_local)) {
                 continue;
             }
-            out.extend(routes.leaves(destination).into_iter().map(|leaf| (source.clone(), leaf, *why)));
+            out.extend(routes.leaves(destination).into_iter().map(|leaf| (source.clone(), leaf, *reason)));
         }
-        for ((source, name), places) in upstreams {
-            let remote = places.into_iter().filter(|place| !place.is_local());
-            out.extend(remote.map(|place| (source.clone(), Leaf::plain(&name, place), Why::Registered)));
+        for ((source, name), locations) in upstreams {
+            let remote = locations.into_iter().filter(|location| !location.is_local());
+            out.extend(remote.map(|location| (source.clone(), Leaf::plain(&name, location), CallReason::Registered)));
         }
         out
     }
 
-    /// Mesh instances by the folded name of their service.
+    /// Mesh instances by case-folded service name.
     fn instances(&self) -> BTreeMap<Str, Vec<Instance<'_>>> {
         let passes = |row: &CheckServiceNode| row.checks.iter().all(|check| check.status == status::PASSING);
         let failing = self.rows.iter().filter(|row| !passes(row));
@@ -136,7 +137,8 @@ impl Graph<'_> {
             json!({ "Name": version, "Instances": members.len(), "Passing": passing })
         });
         let is_gateway = instances.iter().any(|instance| instance.row.service.kind.is_gateway());
-        // The entries alone decide, so that a closed padlock is never wrong. The default port's number does not matter.
+        // Derive the mTLS mode from config entries only, so that the UI never wrongly shows it as strict. The default port's number
+        // is irrelevant.
         let mode = if view.plaintext_ports(name, Some(0)).is_empty() { "strict" } else { "permissive" };
         json!({
             "Name": self.mesh.name(name).as_str(),
@@ -146,21 +148,21 @@ impl Graph<'_> {
         })
     }
 
-    /// Where the registered upstreams are, by the folded names of caller and upstream.
-    fn upstreams(&self) -> BTreeMap<(Str, Str), BTreeSet<Place>> {
+    /// The locations of registered upstreams, keyed by case-folded caller and upstream name.
+    fn upstreams(&self) -> BTreeMap<(Str, Str), BTreeSet<ServiceLocation>> {
         let sidecars = self.rows.iter().filter(|row| row.service.kind == ServiceKind::ConnectProxy);
         let mut found = BTreeMap::<_, BTreeSet<_>>::new();
         for proxy in sidecars.filter_map(|row| row.service.proxy.as_deref()) {
             for u in proxy.upstreams.iter().filter(|u| matches!(u.destination_type.as_str(), "" | "service"))
             {
                 let owner = self.tenancy.named(&u.destination_partition, &u.destination_namespace);
-                let place =
-                    Place::new((self.tenancy, self.datacenter), &owner, &u.datacenter, &u.destination_peer);
+                let location =
+                    ServiceLocation::new((self.tenancy, self.datacenter), &owner, &u.datacenter, &u.destination_peer);
                 if u.destination_name != ANY {
                     found
                         .entry((fold(&proxy.destination_service_name), fold(&u.destination_name)))
                         .or_default()
-                        .insert(place);
+                        .insert(location);
                 }
             }
         }
@@ -168,7 +170,7 @@ impl Graph<'_> {
     }
 
     /// The destinations of this namespace's API gateways.
-    fn gateway_routes(&self, routes: &mut Routes<'_>) -> Vec<(Str, Leaf, Why)> {
+    fn gateway_routes(&self, routes: &mut Routes<'_>) -> Vec<(Str, Leaf, CallReason)> {
         let mut out = Vec::new();
         for entry in self.entries {
             let gateways = self.bound_gateways(entry);
@@ -189,13 +191,13 @@ impl Graph<'_> {
                 _ => continue,
             };
             for gateway in gateways {
-                out.extend(leaves.iter().map(|leaf| (gateway.clone(), leaf.clone(), Why::Registered)));
+                out.extend(leaves.iter().map(|leaf| (gateway.clone(), leaf.clone(), CallReason::Registered)));
             }
         }
         out
     }
 
-    /// The folded names of this namespace's gateways that serve a route.
+    /// The case-folded names of the gateways in this namespace that a route is bound to.
     fn bound_gateways(&self, entry: &ConfigEntry) -> BTreeSet<Str> {
         let status = match &entry.body {
             EntryBody::HttpRoute(route) => &route.status,

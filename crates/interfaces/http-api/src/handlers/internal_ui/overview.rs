@@ -1,6 +1,6 @@
 //! `/v1/internal/ui/catalog-overview`: nodes, instances and checks by health state.
 
-use super::{Answer, instances};
+use super::{ReplyFuture, instances};
 use crate::{
     context::Ctx,
     error::HttpError,
@@ -16,9 +16,9 @@ use types::{
     summary::{HealthCount, HealthOverview},
 };
 
-pub(crate) fn overview<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn overview<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
-        // There is no index in the answer, so nothing to wait for.
+        // The response has no index, so this endpoint never blocks.
         let options = QueryOptions { min_index: 0, filter: None, ..query_options(ctx, Family::Other)? };
         let answer =
             ctx.server.query.query(Query::Overview { tenancy: ctx.tenancy() }, options.clone()).await;

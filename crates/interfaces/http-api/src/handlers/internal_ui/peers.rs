@@ -5,7 +5,7 @@ use super::{
         common::{ask, unexpected, with_meta},
         exports::{exports, imports},
     },
-    Answer,
+    ReplyFuture,
     summary::{Summary, summaries},
 };
 use crate::{
@@ -27,7 +27,7 @@ use types::{
 };
 
 /// The names of the services exported to a peer.
-pub(crate) fn exported<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn exported<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let peer = peer(ctx);
         if peer.is_local() {
@@ -53,7 +53,7 @@ pub(crate) fn exported<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
 }
 
 /// The services of all peers in the short form, without reading any local instance.
-pub(crate) fn imported<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Answer<'a> {
+pub(crate) fn imported<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let options = QueryOptions { filter: None, ..query_options(ctx, Family::Other)? };
         let now = QueryOptions { min_index: 0, ..options.clone() };

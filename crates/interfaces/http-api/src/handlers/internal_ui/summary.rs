@@ -1,4 +1,4 @@
-//! A service in a line: where it runs, and how it is.
+//! Per-service summaries of instances and their health.
 
 use api::encode::{self, Object};
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,10 +8,10 @@ use types::{
     record::{CheckServiceNode, ServiceKind, status},
 };
 
-/// Metadata that says which program registered a service.
+/// The metadata key that names the external system that registered a service.
 const SOURCE: &str = "external-source";
 
-/// All instances of a name together.
+/// An aggregate of all instances of a service.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Summary {
     pub(super) name: Str,
@@ -22,19 +22,19 @@ pub(super) struct Summary {
     nodes: BTreeSet<Str>,
     sources: BTreeSet<Str>,
     pub(super) instances: u64,
-    /// Checks by their state.
+    /// Check counts by status.
     passing: u64,
     warning: u64,
     critical: u64,
     pub(super) transparent: bool,
     native: bool,
     pub(super) proxied: bool,
-    /// Instances by the worst state of their checks, and of their proxy's.
+    /// Instance counts by worst check status: passing (`healthy`) or warning (`impaired`).
     pub(super) healthy: u64,
     pub(super) impaired: u64,
 }
 
-/// Summaries by folded name, of local instances or those of one peer.
+/// Summarizes instances by case-folded service name. The rows must be all local or all from one peer.
 pub(super) fn summaries<'a>(rows: impl IntoIterator<Item = &'a CheckServiceNode>) -> BTreeMap<Str, Summary> {
     let mut out = BTreeMap::<Str, Summary>::new();
     let mut proxied = BTreeMap::<Str, bool>::new();
@@ -79,23 +79,23 @@ pub(super) fn summaries<'a>(rows: impl IntoIterator<Item = &'a CheckServiceNode>
 }
 
 impl Summary {
-    /// Of a name without instances.
-    pub(super) fn of_nobody(name: &Str) -> Self {
+    /// An empty summary for a service without instances.
+    pub(super) fn without_instances(name: &Str) -> Self {
         Self { name: name.clone(), ..Self::default() }
     }
 
-    /// Of a name in a datacenter, without its instances.
+    /// A summary with only a service name and a datacenter.
     pub(super) fn of_name(name: &Str, datacenter: &str) -> Self {
-        Self { datacenter: Str::new(datacenter), ..Self::of_nobody(name) }
+        Self { datacenter: Str::new(datacenter), ..Self::without_instances(name) }
     }
 
-    /// Whether callers reach it through the mesh.
+    /// Whether the service is reachable through the mesh.
     pub(super) fn in_mesh(&self) -> bool {
         self.proxied || self.native || self.kind.is_gateway()
     }
 
-    /// Writes the recorded form. `connected` adds what only the list of services says, `more` whatever else belongs there.
-    pub(super) fn write(&self, out: &mut Vec<u8>, connected: bool, more: impl FnOnce(&mut Object<'_>)) {
+    /// Encodes the summary in Consul's format. `connected` adds the `ConnectedWith*` fields, and `extra_fields` appends any others.
+    pub(super) fn write(&self, out: &mut Vec<u8>, connected: bool, extra_fields: impl FnOnce(&mut Object<'_>)) {
         let mut o = Object::open(out);
         if self.kind != ServiceKind::Typical {
             encode::string(o.dynamic("Kind"), self.kind.as_str());
@@ -121,11 +121,11 @@ impl Summary {
             encode::bool(o.dynamic("ConnectedWithProxy"), self.proxied);
             encode::bool(o.dynamic("ConnectedWithGateway"), false);
         }
-        more(&mut o);
+        extra_fields(&mut o);
         o.close();
     }
 
-    /// Writes what our own page shows, without what is as usual: there may be ten thousand.
+    /// Encodes the compact format for Praetor's UI. Default values are omitted, because there may be ten thousand services.
     pub(super) fn write_short(&self, out: &mut Vec<u8>) {
         let mut o = Object::open(out);
         encode::string(o.dynamic("Name"), &self.name);

@@ -1,4 +1,4 @@
-//! Verifies an archive and cuts its state into the chunks of a restore. It blocks.
+//! Verifies an archive and splits its state into restore chunks, using blocking I/O.
 
 use archive::Limits;
 use bytes::Bytes;
@@ -7,18 +7,18 @@ use rpc::{Restore, SnapshotVerifier};
 use std::io::{self, BufRead, Read, Seek, Write};
 
 const CHUNK_BYTES: usize = Restore::CHUNK_BYTES;
-/// A state up to this size is verified as a whole before any of it is passed on.
+/// A state up to this size is fully verified before any of it is sent.
 const HELD_BYTES_MAX: usize = 16 << 20;
 /// Buffer of the temporary file. Larger writes bypass it.
 const WRITE_BYTES: usize = 64 << 10;
-/// Bytes of a state that the servers take.
+/// Maximum state size that the servers accept.
 const STATE_BYTES_MAX: u64 = 16 << 30;
 
-/// Passes the state of an archive to `send`, and returns the records of a Consul snapshot that the state lacks. If there are any,
+/// Passes an archive's state to `send`, and returns the records of a Consul snapshot that could not be converted. If there are any,
 /// nothing is sent unless `allow_loss` is set.
 ///
 /// # Errors
-/// The archive is damaged, or `send` fails. The last chunk was not sent then.
+/// The archive is corrupt, or `send` fails. In both cases the final chunk has not been sent.
 pub(super) fn unpack(
     archive: impl Read,
     allow_loss: bool,
@@ -29,7 +29,7 @@ pub(super) fn unpack(
         if !consul_snapshot::is_consul(state)? {
             return verify(state, &mut out).map(|()| None);
         }
-        // The start of a converted state is known only at its end.
+        // Spool to a file, because the header of a converted state is known only after the conversion ends.
         let mut file = io::BufWriter::with_capacity(WRITE_BYTES, tempfile::tempfile()?);
         let converted = consul_snapshot::convert(state, &mut file, |method, rules| {
             auth_methods::Logins::check_stored(method, rules).map_err(|e| e.to_string())
@@ -59,11 +59,11 @@ fn verify(state: &mut dyn BufRead, out: impl Write) -> io::Result<()> {
     verifier.finish().map(drop).map_err(io::Error::other)
 }
 
-/// Sends a chunk once a byte follows it, so the last one leaves only at [`Self::finish`].
+/// Sends a chunk only once more data follows it, so that the final chunk is sent only by [`Self::finish`].
 struct Chunks<F> {
     send: F,
     current: Vec<u8>,
-    /// The complete chunks, until they exceed [`HELD_BYTES_MAX`].
+    /// Complete chunks that are held back until their total exceeds [`HELD_BYTES_MAX`].
     held: Option<Vec<Bytes>>,
 }
 
@@ -104,7 +104,7 @@ impl<F: FnMut(Bytes) -> io::Result<()>> Write for Chunks<F> {
 mod tests {
     use super::*;
 
-    /// How many bytes were sent before the end, and all chunks.
+    /// Returns the number of bytes sent before `finish`, and all chunks.
     fn cut(state: &[u8]) -> (usize, Vec<Bytes>) {
         let sent = std::cell::RefCell::new(Vec::new());
         let send = |chunk| {

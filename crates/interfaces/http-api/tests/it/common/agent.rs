@@ -1,4 +1,4 @@
-//! The agent as plain values.
+//! A mock agent backed by plain values.
 
 use bytes::Bytes;
 use http_api::port::*;

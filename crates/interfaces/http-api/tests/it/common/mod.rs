@@ -1,4 +1,4 @@
-//! A real server over mocks of its ports, and a client of raw bytes.
+//! A real server over mock ports, and a raw HTTP client.
 #![allow(dead_code, clippy::unwrap_used, clippy::panic, reason = "helpers of tests")]
 
 mod agent;
@@ -28,7 +28,7 @@ use types::{
     record::{CheckServiceNode, KvEntry, Node, NodeService, RaftIndex},
 };
 
-/// State behind both ports: an index that tests move, one key, one service with as many instances as wanted.
+/// Mock state for the query and submit ports: a test-controlled index, one key, and one service with a configurable instance count.
 pub struct MockState {
     pub index: watch::Sender<u64>,
     pub instances: AtomicU64,
@@ -175,12 +175,12 @@ impl Running {
         Client { stream: TcpStream::connect(self.addr).await.unwrap(), buffer: Vec::new() }
     }
 
-    /// One request on a connection of its own.
-    pub async fn ask(&self, method: &str, path: &str, body: &str) -> Answer {
+    /// Sends one request on a new connection.
+    pub async fn ask(&self, method: &str, path: &str, body: &str) -> TestResponse {
         self.ask_with(method, path, &[], body.as_bytes()).await
     }
 
-    pub async fn ask_with(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Answer {
+    pub async fn ask_with(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> TestResponse {
         let mut c = self.connect().await;
         c.send(method, path, headers, body).await;
         c.answer(method == "HEAD").await
@@ -192,16 +192,16 @@ impl Running {
     }
 }
 
-/// What came back.
+/// A parsed response.
 #[derive(Debug)]
-pub struct Answer {
+pub struct TestResponse {
     pub status: u16,
     pub status_line: String,
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl TestResponse {
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(k, _)| k.eq_ignore_ascii_case(name)).map(|(_, v)| v.as_str())
     }
@@ -241,7 +241,7 @@ impl Client {
         n
     }
 
-    /// Reads until this has come, and forgets what was read.
+    /// Reads and discards input until `text` has arrived.
     pub async fn until(&mut self, text: &str) {
         while !String::from_utf8_lossy(&self.buffer).contains(text) {
             assert!(self.fill().await > 0, "closed before {text:?}");
@@ -255,8 +255,8 @@ impl Client {
         std::mem::take(&mut self.buffer)
     }
 
-    /// Reads one answer with a known length.
-    pub async fn answer(&mut self, head_only: bool) -> Answer {
+    /// Reads one response with a known length.
+    pub async fn answer(&mut self, head_only: bool) -> TestResponse {
         let end = loop {
             if let Some(i) = self.buffer.windows(4).position(|w| w == b"\r\n\r\n") {
                 break i;
@@ -270,7 +270,7 @@ impl Client {
         let status = status_line.split(' ').nth(1).unwrap().parse().unwrap();
         let headers: Vec<(String, String)> =
             lines.map(|l| l.split_once(": ").map(|(k, v)| (k.to_owned(), v.to_owned())).unwrap()).collect();
-        let mut answer = Answer { status, status_line, headers, body: Vec::new() };
+        let mut answer = TestResponse { status, status_line, headers, body: Vec::new() };
         let len: usize = answer.header("content-length").map_or(0, |n| n.parse().unwrap());
         if !head_only {
             while self.buffer.len() < len {

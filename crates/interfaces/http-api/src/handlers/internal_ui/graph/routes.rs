@@ -1,4 +1,4 @@
-//! Where calls to a service end up after its router, splitter and resolver.
+//! Resolves the final destinations of calls to a service through its router, splitter and resolver.
 
 use serde_json::{Value as Json, json};
 use service_config::{
@@ -16,18 +16,18 @@ use types::{
     names::fold,
 };
 
-/// Where a service is. A field is empty if it equals the graph's.
+/// The location of a service. A field is empty if it is the same as for the graph itself.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place {
+pub(crate) struct ServiceLocation {
     namespace: Str,
     partition: Str,
     datacenter: Str,
     peer: Str,
-    /// It is a backend of a gateway outside the mesh.
+    /// Whether the service is a gateway backend outside the mesh.
     is_external: bool,
 }
 
-impl Place {
+impl ServiceLocation {
     pub(super) fn new(graph: (&Tenancy, &str), owner: &Tenancy, datacenter: &str, peer: &str) -> Self {
         let other =
             |name: &str, own: &str| if name.eq_ignore_ascii_case(own) { Str::default() } else { fold(name) };
@@ -48,12 +48,12 @@ impl Place {
         *self == Self::default()
     }
 
-    /// Whether the graph's intentions apply there. Federated datacenters replicate them.
+    /// Whether the graph's intentions apply at this location. Federated datacenters replicate them.
     pub(crate) fn shares_intentions(&self) -> bool {
         Self { datacenter: Str::default(), ..self.clone() }.is_local()
     }
 
-    /// With the keys of the UI's `scope`; `null` if it is local.
+    /// Encodes the location with the keys of the UI's `scope`, or as `null` if it is local.
     pub(crate) fn describe(&self) -> Json {
         if self.is_external {
             return json!({ "external": "true" });
@@ -74,18 +74,18 @@ impl Place {
 pub(crate) struct Leaf {
     pub(crate) service: Str,
     pub(crate) subset: Str,
-    pub(crate) place: Place,
-    /// Its percentage of a split.
+    pub(crate) location: ServiceLocation,
+    /// The percentage of split traffic that this destination receives.
     pub(crate) weight: Option<f64>,
-    /// The percentage of requests that are mirrored to it.
+    /// The percentage of requests mirrored to this destination.
     pub(crate) mirror: Option<f64>,
-    /// The fault on its route, in words.
+    /// A description of the fault injected on the route.
     pub(crate) fault: Option<String>,
 }
 
 impl Leaf {
-    pub(super) fn plain(service: &str, place: Place) -> Self {
-        Self { service: Str::new(service), place, ..Self::default() }
+    pub(super) fn plain(service: &str, location: ServiceLocation) -> Self {
+        Self { service: Str::new(service), location, ..Self::default() }
     }
 }
 
@@ -95,9 +95,9 @@ pub(super) struct Routes<'a> {
     datacenter: &'a str,
     /// The leaves of each service that has a router, splitter or resolver, by folded name.
     routed: BTreeMap<Str, Vec<Leaf>>,
-    /// The same without routers, whose place a gateway's route takes.
+    /// Like `routed`, but ignoring service routers, because a gateway's route replaces them.
     unrouted: BTreeMap<Str, Vec<Leaf>>,
-    /// Descriptions by folded service name and kind of mark.
+    /// Annotations for faults, splits and mirrors, by case-folded service name and kind.
     marks: BTreeMap<Str, BTreeMap<&'static str, BTreeSet<String>>>,
 }
 
@@ -116,7 +116,7 @@ impl<'a> Routes<'a> {
         for service in names.collect::<BTreeSet<_>>() {
             let request =
                 Request { service: &service, datacenter, trust_domain: "", overrides: &Default::default() };
-            // A chain that needs hidden entries, or those of another namespace, is drawn as the service itself.
+            // If a chain needs entries that are hidden by ACLs or in another namespace, draw the service without routing.
             let Ok(chain) = compile(view, &request) else { continue };
             let mut leaves = Vec::new();
             out.walk(&chain, &chain.start, &Leaf::default(), &mut leaves);
@@ -141,7 +141,7 @@ impl<'a> Routes<'a> {
             let mut extensions = view.defaults(&entry.name).into_iter().flat_map(|d| &d.envoy_extensions);
             if extensions.any(|extension| extension.name == "praetor/fault") {
                 let fault = Some("praetor/fault extension".to_owned());
-                out.mark(&[Leaf { fault, ..Leaf::plain(&entry.name, Place::default()) }]);
+                out.mark(&[Leaf { fault, ..Leaf::plain(&entry.name, ServiceLocation::default()) }]);
             }
         }
         out
@@ -171,7 +171,7 @@ impl<'a> Routes<'a> {
                 out.extend(chain.targets.get(&resolver.target).map(|to| Leaf {
                     service: to.service.clone(),
                     subset: to.subset.clone(),
-                    place: self.place(&to.tenancy, &to.datacenter, &to.peer),
+                    location: self.location(&to.tenancy, &to.datacenter, &to.peer),
                     ..so_far.clone()
                 }));
             }
@@ -179,12 +179,12 @@ impl<'a> Routes<'a> {
         }
     }
 
-    fn place(&self, owner: &Tenancy, datacenter: &str, peer: &str) -> Place {
-        Place::new((self.view.tenancy(), self.datacenter), owner, datacenter, peer)
+    fn location(&self, owner: &Tenancy, datacenter: &str, peer: &str) -> ServiceLocation {
+        ServiceLocation::new((self.view.tenancy(), self.datacenter), owner, datacenter, peer)
     }
 
     fn mark(&mut self, leaves: &[Leaf]) {
-        for leaf in leaves.iter().filter(|leaf| leaf.place.is_local()) {
+        for leaf in leaves.iter().filter(|leaf| leaf.location.is_local()) {
             let name = if leaf.subset.is_empty() { &leaf.service } else { &leaf.subset };
             let split = leaf.weight.map(|weight| format!("{weight} % to {name}"));
             let mirror = leaf.mirror.map(|percent| format!("{percent} % mirrored to {name}"));
@@ -206,10 +206,10 @@ impl<'a> Routes<'a> {
         self.routed
             .get(&fold(service))
             .cloned()
-            .unwrap_or_else(|| vec![Leaf::plain(service, Place::default())])
+            .unwrap_or_else(|| vec![Leaf::plain(service, ServiceLocation::default())])
     }
 
-    /// The destinations of calls to a backend of a route. One outside the mesh has no routing and no intentions.
+    /// The destinations of calls to a route's backend. A backend outside the mesh has no routing and no intentions.
     pub(super) fn of_backend(
         &self,
         service: &ServiceRef,
@@ -217,12 +217,12 @@ impl<'a> Routes<'a> {
         externals: &Externals<'_>,
     ) -> Vec<Leaf> {
         if externals.get(service).is_some() {
-            return vec![Leaf::plain(&service.name, Place::external())];
+            return vec![Leaf::plain(&service.name, ServiceLocation::external())];
         }
-        let place = self.place(&service.owner(owner), "", "");
+        let location = self.location(&service.owner(owner), "", "");
         let known =
-            self.unrouted.get(&fold(&service.name)).filter(|leaves| place.is_local() && !leaves.is_empty());
-        known.cloned().unwrap_or_else(|| vec![Leaf::plain(&service.name, place)])
+            self.unrouted.get(&fold(&service.name)).filter(|leaves| location.is_local() && !leaves.is_empty());
+        known.cloned().unwrap_or_else(|| vec![Leaf::plain(&service.name, location)])
     }
 
     /// The destinations of one rule of an `http-route`.
@@ -251,19 +251,19 @@ impl<'a> Routes<'a> {
                 namespace: namespace.clone(),
                 partition: partition.clone(),
             };
-            let place = match externals.get(&to) {
-                Some(_) => Place::external(),
-                None => self.place(&to.owner(owner), "", ""),
+            let location = match externals.get(&to) {
+                Some(_) => ServiceLocation::external(),
+                None => self.location(&to.owner(owner), "", ""),
             };
             let (subset, mirror) = (service_subset.clone(), Some(percent(*part)));
-            out.push(Leaf { subset, mirror, ..Leaf::plain(service, place) });
+            out.push(Leaf { subset, mirror, ..Leaf::plain(service, location) });
         }
         self.mark(&out);
         out
     }
 }
 
-/// `part` as a percentage with two decimals; `None` if it is all.
+/// Returns `part` as a percentage of `total` with two decimals, or `None` for 100%.
 fn share(part: i64, total: i64) -> Option<f64> {
     (part < total).then(|| (part as f64 * 10_000.0 / total as f64).round() / 100.0)
 }
