@@ -1,9 +1,10 @@
-//! The rules of a token, merged, and what they decide.
+//! Merges a token's rules and makes access decisions.
 //!
-//! For one name the exact label decides alone, then the longest prefix, then the next wider zone, then the default policy. Rules for
-//! the same label are merged first: `deny`, then the one that gives most ([`Level::merged`]), so the order of policies means nothing.
+//! Precedence for a name: the exact label, the longest prefix, the next wider zone, then the default policy. Rules with the same
+//! label are merged first: `deny` wins, then the highest level ([`Level::merged`]), so the order of policies is irrelevant.
 //!
-//! Labels are case-sensitive, but the catalog's service names are not. So another spelling does not escape a rule that withholds `write`.
+//! Labels are case-sensitive, but service names in the catalog are not. A rule that withholds `write` therefore also applies to names
+//! that differ only in case.
 
 use crate::{
     permission::{Level, Permission, Resource},
@@ -22,7 +23,7 @@ use types::{
     names::{DEFAULT, fold},
 };
 
-/// What a token may do.
+/// The compiled permissions of a token.
 #[derive(Debug)]
 pub struct Authorizer {
     id: u64,
@@ -31,13 +32,13 @@ pub struct Authorizer {
     /// The partition of the token, if it is a stored one.
     partition: Option<Str>,
     links: Vec<Str>,
-    /// Everything is allowed, always.
+    /// Whether every request is allowed.
     all: bool,
-    /// The last decisions of [`Self::reads_imports`], which scans the rules and is called for each imported row.
+    /// Caches recent results of [`Self::reads_imports`], which scans the rules and is called for each imported row.
     imports: Mutex<VecDeque<ImportDecision>>,
 }
 
-/// Requests name the partition, so the cache needs a bound.
+/// Bounds the import decision cache, whose keys include a client-supplied partition name.
 const IMPORT_DECISIONS_MAX: usize = 16;
 
 #[derive(Debug)]
@@ -47,10 +48,10 @@ struct ImportDecision {
     allowed: bool,
 }
 
-/// What holds for every token of an agent.
+/// Agent-wide ACL settings that apply to every token.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Defaults {
-    /// What nobody made a rule for is allowed, but for access control itself.
+    /// The default policy: whether access is allowed when no rule matches. It never applies to the `acl` resource.
     pub allow: bool,
     /// Reading all keys below a prefix needs the level `list`.
     pub lists_keys: bool,
@@ -61,7 +62,7 @@ pub struct Defaults {
 struct Table {
     single: BTreeMap<Resource, Level>,
     labelled: Labelled,
-    /// The rules that withhold `write` on a service or its intentions and have upper-case letters, with labels in lower case.
+    /// Lower-cased copies of the service and intention rules that withhold `write` and have upper-case letters in their labels.
     folded: Option<Box<Labelled>>,
 }
 
@@ -74,12 +75,12 @@ impl Table {
     }
 }
 
-/// Whether a write under one spelling of a name changes what is read under the others.
+/// Whether the catalog treats this resource's names as case-insensitive.
 fn ignores_case(resource: Resource) -> bool {
     matches!(resource, Resource::Service | Resource::Intention)
 }
 
-/// Rules for names, by resource. They decide about each row of an answer.
+/// Labelled rules, indexed by resource. They are consulted for each row of a result.
 #[derive(Default, Debug)]
 struct Labelled([Option<Box<Labels>>; Resource::ALL.len()]);
 
@@ -92,12 +93,12 @@ impl Labelled {
     }
 }
 
-/// Rules for names.
+/// The exact and prefix rules of one resource.
 #[derive(Default, Debug)]
 struct Labels {
     exact: AHashMap<Str, Level>,
     prefixes: AHashMap<Str, Level>,
-    /// Lengths of prefixes, the longest first.
+    /// The distinct prefix lengths, longest first.
     lengths: Vec<usize>,
 }
 
@@ -105,7 +106,7 @@ impl Labels {
     fn level(&self, name: &str) -> Option<Level> {
         self.exact.get(name).copied().or_else(|| self.covering(name))
     }
-    /// How narrow the label that decides is, and its level.
+    /// Returns the specificity and level of the most specific rule that matches `name`.
     fn narrowest(&self, name: &str) -> Option<(usize, Level)> {
         let prefix = |len: &usize| Some((*len, *self.prefixes.get(name.get(..*len)?)?));
         self.exact
@@ -113,7 +114,7 @@ impl Labels {
             .map(|level| (usize::MAX, *level))
             .or_else(|| self.lengths.iter().find_map(prefix))
     }
-    /// The longest prefix that `name` begins with.
+    /// Returns the level of the longest prefix rule that matches `name`.
     fn covering(&self, name: &str) -> Option<Level> {
         let heads = self.lengths.iter().filter_map(|len| name.get(..*len));
         heads.filter_map(|head| self.prefixes.get(head)).next().copied()
@@ -136,7 +137,7 @@ impl Labels {
     }
 }
 
-/// A rule before all of its label are known.
+/// Accumulates the levels of all rules with the same label.
 #[derive(Clone, Copy, Default)]
 struct Draft {
     level: Option<Level>,
@@ -151,7 +152,7 @@ fn merge(to: &mut Option<Level>, more: Option<Level>) {
 }
 
 impl Authorizer {
-    /// Merges rules, whatever policies they are from.
+    /// Builds an authorizer by merging rules from any number of policies.
     pub fn new<'a>(rules: impl IntoIterator<Item = &'a Rule>, defaults: Defaults) -> Self {
         let mut drafts: BTreeMap<(&Zone, Resource, Option<&Label>), Draft> = BTreeMap::new();
         for rule in rules {
@@ -169,21 +170,21 @@ impl Authorizer {
             };
             table.add(resource, label, level);
             if resource == Resource::Service {
-                // Whoever sees a service sees who may call it.
+                // By default, read access to a service includes read access to its intentions.
                 let derived = if level == Level::Deny { Level::Deny } else { Level::Read };
                 let intentions = draft.intentions.unwrap_or(derived);
                 table.add(Resource::Intention, label, intentions);
             }
         }
         let mut zones: Vec<_> = zones.into_iter().collect();
-        // The narrowest first.
+        // Sort the most specific zones first.
         let width = |label: &Label| (matches!(label, Label::Prefix(_)), Reverse(label.text().len()));
         zones.sort_by_key(|(zone, _)| (width(&zone.partition), width(&zone.namespace)));
         let imports = Mutex::default();
         Self { id: fresh_id(), zones, defaults, partition: None, links: Vec::new(), all: false, imports }
     }
 
-    /// The same for a token of this partition. Unless that is the default one, rules can only restrict it in other partitions.
+    /// Sets the token's partition. For a token outside the default partition, rules for other partitions can only restrict access.
     #[must_use]
     pub fn in_partition(self, partition: &str) -> Self {
         Self { partition: Some(Str::new(partition)), imports: Mutex::default(), ..self }
@@ -210,27 +211,27 @@ impl Authorizer {
         self.partition().is_some_and(|own| own != DEFAULT && own != tenancy.partition())
     }
 
-    /// Whether the answer is "no" whatever the rules say.
+    /// Whether the partition boundary denies access regardless of the rules.
     pub(crate) fn is_barred(&self, resource: Resource, tenancy: &Tenancy) -> bool {
         self.is_outside(tenancy) && !self.default_for(resource)
     }
 
-    /// May do everything.
+    /// Returns an authorizer that allows everything.
     pub fn allow_all() -> Self {
         Self { all: true, ..Self::new([], Defaults { allow: true, lists_keys: false }) }
     }
 
-    /// Moves whenever what is permitted may be different: two tokens with the same authorizer get the same answers.
+    /// A unique ID that changes whenever the permissions may have changed. Tokens with the same authorizer get the same results.
     pub fn id(&self) -> u64 {
         self.id
     }
 
-    /// Whether nothing is ever refused.
+    /// Whether every request is allowed.
     pub fn allows_everything(&self) -> bool {
         self.all
     }
 
-    /// Whether what has no rule is allowed.
+    /// Whether access is allowed when no rule matches.
     pub fn is_open(&self) -> bool {
         self.all || self.defaults.allow
     }
@@ -247,7 +248,7 @@ impl Authorizer {
         self.zones.iter().filter(move |(zone, _)| fits(zone)).map(|(_, table)| table)
     }
 
-    /// The level of the rule that decides, `None` if there is none.
+    /// Returns the level of the highest-precedence matching rule, if any.
     pub fn level(&self, resource: Resource, tenancy: &Tenancy, name: Option<&str>) -> Option<Level> {
         self.tables(tenancy).find_map(|table| match name {
             Some(name) => table.labelled.get(resource)?.level(name),
@@ -255,7 +256,7 @@ impl Authorizer {
         })
     }
 
-    /// Whether a rule for another spelling of `name` withholds `write`, and is narrower than any for this spelling.
+    /// Whether a rule for a case variant of `name` withholds `write` and is more specific than any rule that matches `name` itself.
     pub(crate) fn guards_other_spelling(&self, resource: Resource, tenancy: &Tenancy, name: &str) -> bool {
         if !ignores_case(resource) {
             return false;
@@ -276,7 +277,7 @@ impl Authorizer {
         self.defaults.allow && resource != Resource::Acl
     }
 
-    /// Whether a permission is there. One without a name, of what has names, asks for any one of them.
+    /// Whether access is allowed. For a labelled resource, a `name` of `None` checks for access to at least one name.
     pub fn allows(&self, resource: Resource, level: Level, tenancy: &Tenancy, name: Option<&str>) -> bool {
         if self.all {
             return true;
@@ -284,7 +285,7 @@ impl Authorizer {
         if self.is_barred(resource, tenancy) {
             return false;
         }
-        // Wildcard intentions apply to every service, so they are readable with the intentions of any.
+        // Wildcard intentions apply to every service, so `intention:read` on any service suffices to read them.
         let reads_wildcard = resource == Resource::Intention && level == Level::Read && name == Some("*");
         if reads_wildcard || (name.is_none() && resource.is_labelled()) {
             return self.allows_any(resource, level, tenancy);
@@ -306,19 +307,19 @@ impl Authorizer {
             && !(level == Level::Write && self.guards_other_spelling(resource, tenancy, name))
     }
 
-    /// The same for a [`Permission`].
+    /// Whether a [`Permission`] is granted.
     pub fn has(&self, permission: &Permission) -> bool {
         self.allows(permission.resource, permission.level, &permission.tenancy, permission.name.as_deref())
     }
 
-    /// Whether some name has this level.
+    /// Whether `level` is granted on at least one name.
     pub fn allows_any(&self, resource: Resource, level: Level, tenancy: &Tenancy) -> bool {
         self.all
             || (!self.is_barred(resource, tenancy)
                 && self.decisions(resource, level, tenancy, "").any(|allowed| allowed))
     }
 
-    /// Whether every name that begins with `prefix` has this level.
+    /// Whether `level` is granted on every name that begins with `prefix`.
     pub fn allows_prefix(&self, resource: Resource, level: Level, tenancy: &Tenancy, prefix: &str) -> bool {
         self.all
             || (!self.is_barred(resource, tenancy)
@@ -349,7 +350,7 @@ impl Authorizer {
         once(prefix).chain(labels(|zone| &zone.prefixes)).map(allows_rest).chain(names)
     }
 
-    /// Whether there is anything in a namespace that may be seen.
+    /// Whether the token may read anything in a namespace.
     pub fn sees_namespace(&self, tenancy: &Tenancy) -> bool {
         let seen = |table: &Table| {
             table.single.values().any(|l| *l > Level::Deny)
@@ -360,7 +361,7 @@ impl Authorizer {
 
     /// Whether `test` holds for some namespace of a partition, or with `None` of any partition.
     fn anywhere(&self, partition: Option<&str>, test: impl Fn(&Tenancy) -> bool) -> bool {
-        // No real name has a `*`, so no narrower rule hides a prefix.
+        // Represent a prefix by a name containing `*`. No real name has one, so no more specific rule shadows it.
         let sample = |label: &Label| match label {
             Label::Exact(name) => name.clone(),
             Label::Prefix(prefix) => Str::from(format!("{prefix}*")),
@@ -374,7 +375,7 @@ impl Authorizer {
             || self.zones.iter().any(|(zone, _)| test(&of_zone(zone)))
     }
 
-    /// Whether every name has this level in every namespace of a partition, including those that do not exist yet.
+    /// Whether `level` is granted on every name in every namespace of a partition, including future namespaces.
     pub(crate) fn allows_in_all_namespaces(&self, resource: Resource, level: Level, partition: &str) -> bool {
         let allows = |tenancy: &Tenancy| self.allows_prefix(resource, level, tenancy, "");
         // Only the empty prefix matches this name.

@@ -1,4 +1,4 @@
-//! Who asks, and the texts by which they learn what they lack.
+//! The authenticated caller of a request, and permission-denied errors.
 
 use crate::{
     authorizer::Authorizer,
@@ -11,28 +11,28 @@ use types::{
     error::text::{ACL_NOT_FOUND, PERMISSION_DENIED},
 };
 
-/// A token, and what it may do.
+/// A resolved token and its permissions.
 #[derive(Clone, Debug)]
 pub struct Caller {
-    /// Accessor of the token; one of an agent has a name in its place.
+    /// The token's accessor ID, or a name for an agent-internal token.
     pub accessor: Str,
-    /// What the token says of itself, for humans.
+    /// The token's description.
     pub description: Str,
-    /// When it was made, Unix milliseconds; 0 for one that is not stored.
+    /// Creation time in Unix milliseconds; 0 if the token is not stored.
     pub created_at_ms: u64,
     /// The partition and namespace of the token.
     pub tenancy: Tenancy,
-    /// What it may do.
+    /// The token's compiled permissions.
     pub rights: Arc<Authorizer>,
 }
 
 impl Caller {
-    /// Somebody without a token that is stored.
+    /// Creates a caller that has no stored token.
     pub fn named(accessor: Str, rights: Arc<Authorizer>) -> Self {
         Self { accessor, description: Str::default(), created_at_ms: 0, tenancy: Tenancy::default(), rights }
     }
 
-    /// Who shows this token.
+    /// Creates the caller for a stored token.
     pub fn of(token: &AclToken, rights: Arc<Authorizer>) -> Self {
         let (accessor, description) = (token.accessor.clone(), token.description.clone());
         Self {
@@ -44,7 +44,7 @@ impl Caller {
         }
     }
 
-    /// One who may do everything.
+    /// Creates a caller with all permissions.
     pub fn trusted(accessor: &'static str) -> Self {
         Self::named(Str::new_static(accessor), Arc::new(Authorizer::allow_all()))
     }
@@ -54,20 +54,20 @@ impl Caller {
         self.accessor == ANONYMOUS
     }
 
-    /// Whether a permission is there.
+    /// Whether the caller has `level` on the named resource.
     pub fn may(&self, resource: Resource, level: Level, tenancy: &Tenancy, name: &str) -> bool {
         self.rights.allows(resource, level, tenancy, Some(name))
     }
 
-    /// Fails where a permission is missing.
+    /// Checks that the caller has a permission.
     ///
     /// # Errors
-    /// [`RequestError::PermissionDenied`] that names it.
+    /// [`RequestError::PermissionDenied`], naming the permission.
     pub fn require(&self, permission: &Permission) -> Result<(), RequestError> {
         if self.rights.has(permission) { Ok(()) } else { Err(self.denied(permission)) }
     }
 
-    /// The refusal for want of a permission.
+    /// Builds the error for a missing permission.
     pub fn denied(&self, permission: &Permission) -> RequestError {
         let text = if self.is_anonymous() {
             format!(
@@ -80,12 +80,12 @@ impl Caller {
     }
 }
 
-/// The refusal that tells nothing.
+/// The generic permission-denied error, which names no permission.
 pub fn denied() -> RequestError {
     RequestError::PermissionDenied(Str::new_static(PERMISSION_DENIED))
 }
 
-/// The refusal of a token that nobody knows.
+/// The error for an unknown token.
 pub fn not_found() -> RequestError {
     RequestError::PermissionDenied(Str::new_static(ACL_NOT_FOUND))
 }

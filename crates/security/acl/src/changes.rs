@@ -5,7 +5,7 @@ use crate::{
     exports::Exports,
     needs::keep,
     permission::{Level, Resource},
-    reads::{self, Seen, authorize, retain, with_exports},
+    reads::{self, FilteredResult, authorize, retain, with_exports},
 };
 use catalog::{InstanceChanges, KeyChanges, Store, cut_key, cut_keys};
 use std::collections::BTreeSet;
@@ -19,19 +19,19 @@ use types::{
 /// Applies the filter expression of a request to rows that the caller may read.
 pub type Filter<'a> = &'a dyn Fn(&mut QueryResult) -> Result<(), RequestError>;
 
-/// Answers `query` with what the caller may see. The index is that of the whole state.
+/// Runs `query` and filters the result by the caller's permissions. The returned index is that of the whole state.
 ///
 /// # Errors
-/// Those of the listing and of the filter.
+/// The underlying listing or the filter fails.
 pub fn run(
     store: &Store,
     query: &ChangesQuery,
     node_meta: &[(Str, Str)],
     caller: &Caller,
     filter: Filter<'_>,
-) -> Result<Seen, RequestError> {
+) -> Result<FilteredResult, RequestError> {
     if !query.listing.has_changes() {
-        return Err(RequestError::Refused("only listings of keys and service instances have changes".into()));
+        return Err(RequestError::Refused("change queries support only listings of keys and service instances".into()));
     }
     let exports = authorize(store, caller, &query.listing)?;
     let epoch = epoch(store, caller);
@@ -114,7 +114,7 @@ impl Read<'_> {
         let changed = if let Query::KvKeys { prefix, separator, .. } = &self.query.listing {
             deleted = deleted.iter().map(|key| Str::new(cut_key(key, prefix, separator))).collect();
             deleted.dedup();
-            // A folder stays for as long as it has a readable key.
+            // Do not report a folder as deleted while it still contains a readable key.
             deleted.retain(|name| {
                 let mut inside = self
                     .store

@@ -1,4 +1,4 @@
-//! Why a decision came out as it did, and what would change it.
+//! Explains an ACL decision, and suggests a rule that would grant a missing permission.
 
 use crate::{
     authorizer::Authorizer,
@@ -9,27 +9,27 @@ use crate::{
 use std::cmp::Reverse;
 use types::{Str, Tenancy, names::fold};
 
-/// What decided.
+/// The basis of an ACL decision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DecidedBy {
     /// The token may do everything.
     Management,
-    /// A rule for this very name.
+    /// An exact-match rule.
     Exact,
-    /// A rule for what the name begins with.
+    /// A prefix rule.
     Prefix,
-    /// A rule for something that has no name.
+    /// A rule for an unlabelled resource, such as `operator`.
     Single,
-    /// The rule of `operator`, because there is none for the mesh.
+    /// The `operator` rule, as the fallback for a missing `mesh` or `peering` rule.
     Operator,
-    /// There is no rule: the default policy.
+    /// The default policy, because no rule matches.
     Default,
     /// The token belongs to another partition.
     Partition,
 }
 
 impl DecidedBy {
-    /// In words.
+    /// A human-readable label.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Management => "management",
@@ -43,32 +43,32 @@ impl DecidedBy {
     }
 }
 
-/// Why a permission is there or not.
+/// The explanation of an ACL decision.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Explanation {
-    /// Whether it is there.
+    /// Whether the permission is granted.
     pub allow: bool,
-    /// What decided.
+    /// The basis of the decision.
     pub by: DecidedBy,
-    /// The rule as one could write it, `""` if there is none.
+    /// The deciding rule in HCL, or `""` if there is none.
     pub rule: Str,
-    /// Policy or identity that has it.
+    /// The policy or identity that contains the rule.
     pub policy: Str,
-    /// Role through which the token has that policy, `""` if it has it by itself.
+    /// The role that links the policy, or `""` if the token links it directly.
     pub role: Str,
-    /// The smallest rule that would permit it, `""` if it is permitted or no rule can.
+    /// The narrowest rule that would grant the permission; `""` if it is already granted or no rule can grant it.
     pub grant: Str,
 }
 
-/// Explains what `rights` decides about a permission, from the sources that it was made of.
-pub fn explain(rights: &Authorizer, sources: &[Source], wanted: &Permission) -> Explanation {
-    let allow = rights.has(wanted);
-    let barred = rights.is_barred(wanted.resource, &wanted.tenancy);
-    let grant = if allow || barred { Str::default() } else { grant(wanted) };
+/// Explains the decision of `rights` on a permission. `sources` are the rules that `rights` was built from.
+pub fn explain(rights: &Authorizer, sources: &[Source], permission: &Permission) -> Explanation {
+    let allow = rights.has(permission);
+    let barred = rights.is_barred(permission.resource, &permission.tenancy);
+    let grant = if allow || barred { Str::default() } else { grant(permission) };
     let found = |by, found: Option<(&Source, &Rule)>| Explanation {
         allow,
         by,
-        rule: found.map(|(_, rule)| written(rule)).unwrap_or_default(),
+        rule: found.map(|(_, rule)| format_rule(rule)).unwrap_or_default(),
         policy: found.map(|(source, _)| source.name.clone()).unwrap_or_default(),
         role: found.map(|(source, _)| source.role.clone()).unwrap_or_default(),
         grant: grant.clone(),
@@ -79,10 +79,10 @@ pub fn explain(rights: &Authorizer, sources: &[Source], wanted: &Permission) -> 
     if barred {
         return found(DecidedBy::Partition, None);
     }
-    let (resource, tenancy, name) = (wanted.resource, &wanted.tenancy, wanted.name.as_deref());
-    let any_case = wanted.level == Level::Write
+    let (resource, tenancy, name) = (permission.resource, &permission.tenancy, permission.name.as_deref());
+    let any_case = permission.level == Level::Write
         && name.is_some_and(|name| rights.guards_other_spelling(resource, tenancy, name));
-    if let Some((source, rule)) = deciding(sources, resource, tenancy, name, any_case) {
+    if let Some((source, rule)) = deciding_rule(sources, resource, tenancy, name, any_case) {
         let by = match &rule.label {
             None => DecidedBy::Single,
             Some(Label::Exact(_)) => DecidedBy::Exact,
@@ -90,14 +90,14 @@ pub fn explain(rights: &Authorizer, sources: &[Source], wanted: &Permission) -> 
         };
         return found(by, Some((source, rule)));
     }
-    let falls_back = matches!(wanted.resource, Resource::Mesh | Resource::Peering);
-    match deciding(sources, Resource::Operator, tenancy, None, false).filter(|_| falls_back) {
+    let falls_back = matches!(permission.resource, Resource::Mesh | Resource::Peering);
+    match deciding_rule(sources, Resource::Operator, tenancy, None, false).filter(|_| falls_back) {
         Some(operator) => found(DecidedBy::Operator, Some(operator)),
         None => found(DecidedBy::Default, None),
     }
 }
 
-/// The level that a rule gives of a resource; intentions stand in the rules of services.
+/// Returns the level that a rule grants on `resource`. Intention levels come from service rules.
 fn level_of(rule: &Rule, resource: Resource) -> Option<Level> {
     if resource == Resource::Intention && rule.resource == Resource::Service {
         Some(rule.intentions.unwrap_or(if rule.level == Level::Deny { Level::Deny } else { Level::Read }))
@@ -106,8 +106,8 @@ fn level_of(rule: &Rule, resource: Resource) -> Option<Level> {
     }
 }
 
-/// The rule that decides: of the narrowest zone and label, the one whose level holds when they are merged.
-fn deciding<'a>(
+/// Finds the deciding rule: the most specific zone and label, with ties broken as in merging.
+fn deciding_rule<'a>(
     sources: &'a [Source],
     resource: Resource,
     tenancy: &Tenancy,
@@ -130,15 +130,15 @@ fn deciding<'a>(
         rules.filter_map(|(s, r)| Some((s, r, level_of(r, resource)?))).filter(|(_, r, _)| fits(r));
     let best = candidates.min_by_key(|(_, rule, level)| {
         let zone = (width(&rule.zone.partition), width(&rule.zone.namespace));
-        // `deny` holds against all others, then the highest level does.
+        // `deny` wins, then the highest level.
         let rank = if *level == Level::Deny { 0 } else { 1 + (Level::Write as u8 - *level as u8) };
         (zone, rule.label.as_ref().map(width), rank)
     });
     best.map(|(source, rule, _)| (source, rule))
 }
 
-/// A rule as it stands in a policy, on one line.
-fn written(rule: &Rule) -> Str {
+/// Formats a rule as one line of HCL.
+fn format_rule(rule: &Rule) -> Str {
     let (resource, level) = (rule.resource.name(), rule.level.name());
     Str::from(match &rule.label {
         None => format!("{resource} = {level:?}"),
@@ -151,15 +151,15 @@ fn written(rule: &Rule) -> Str {
     })
 }
 
-/// The smallest rule that gives a permission.
-fn grant(wanted: &Permission) -> Str {
-    let (resource, level) = (wanted.resource.name(), wanted.level.name());
-    Str::from(match (&wanted.name, wanted.resource) {
+/// Returns the narrowest rule that grants a permission, in HCL.
+fn grant(permission: &Permission) -> Str {
+    let (resource, level) = (permission.resource.name(), permission.level.name());
+    Str::from(match (&permission.name, permission.resource) {
         (Some(name), Resource::Intention) => {
             format!("service {:?} {{ policy = \"read\" intentions = {level:?} }}", name.as_str())
         }
         (Some(name), _) => format!("{resource} {:?} {{ policy = {level:?} }}", name.as_str()),
-        (None, _) if wanted.resource.is_labelled() => {
+        (None, _) if permission.resource.is_labelled() => {
             format!("{resource}_prefix \"\" {{ policy = {level:?} }}")
         }
         (None, _) => format!("{resource} = {level:?}"),

@@ -18,12 +18,12 @@ use types::{
 static TOPICS: [Topic; 2] =
     [Topic::EveryConfigKind(EntryKind::ExportedServices), Topic::EveryConfigKind(EntryKind::SamenessGroup)];
 
-/// The topics that the caller's result depends on besides those of the query. Empty unless exports can add to it.
+/// Returns the extra topics that a result depends on if exports can make more rows visible to the caller.
 pub fn topics(caller: &Caller, query: &Query) -> &'static [Topic] {
     if importer(caller, query).is_some() { &TOPICS } else { &[] }
 }
 
-/// The caller's partition, if the query reads another one and the caller may read what is exported to its own.
+/// Returns the caller's partition, if the query reads a different partition and the caller may read imported services.
 fn importer<'a>(caller: &'a Caller, query: &Query) -> Option<&'a str> {
     let home = caller.rights.partition()?;
     (reads_elsewhere(query, home) && imports(caller, home)).then_some(home)
@@ -47,9 +47,9 @@ fn reads_elsewhere(query: &Query, home: &str) -> bool {
         Query::KindHealth { tenancy, .. } | Query::Instances { tenancy } | Query::Chain { tenancy, .. } => {
             tenancy.partition() != home
         }
-        // A mesh gateway looks for the partitions to route to.
+        // A mesh gateway lists partitions to find the ones to route to.
         Query::Partitions { .. } | Query::PartitionDetails { .. } => true,
-        // These fail over to other partitions.
+        // These queries can fail over to other partitions.
         Query::GroupHealth(_) | Query::Execute(_) => true,
         Query::Merged(query) | Query::AllNamespaces { query, .. } => reads_elsewhere(query, home),
         Query::Changes(query) => reads_elsewhere(&query.listing, home),
@@ -57,8 +57,8 @@ fn reads_elsewhere(query: &Query, home: &str) -> bool {
     }
 }
 
-/// Reduces the `exported-services` entries of a chain that the caller may not read to what its proxies need: the exports to the
-/// partitions in which it writes a service.
+/// Trims a chain's `exported-services` entries that the caller may not read. Only exports to partitions where the caller has
+/// `service:write` remain, because its proxies need them.
 pub(crate) fn reduce_for_chain(caller: &Caller, entries: &mut Vec<Arc<ConfigEntry>>) {
     let reduced = |entry: &Arc<ConfigEntry>| {
         if let EntryBody::ExportedServices(exports) = &entry.body
@@ -107,7 +107,7 @@ fn exports_to_proxies(
     ExportedServices { services, ..ExportedServices::default() }
 }
 
-/// What other partitions export to a caller's partition. The caller's `deny` rules override it.
+/// Read access granted by other partitions' exports to the caller's partition. The caller's `deny` rules override it.
 #[derive(Clone, Copy)]
 pub(crate) struct Exports<'a> {
     store: &'a Store,
@@ -137,7 +137,7 @@ impl<'a> Exports<'a> {
             && self.store.is_exported_to_partition(owner, name, self.to)
     }
 
-    /// An instance or sidecar of an exported service, or a mesh gateway through which such services are reached.
+    /// Whether this is an instance or sidecar of an exported service, or a mesh gateway that leads to such services.
     pub(crate) fn instance(self, node: &Node, service: &NodeService) -> bool {
         let proxy = service.proxy.as_ref().filter(|_| service.kind == ServiceKind::ConnectProxy);
         let granted = service.peer.is_local()
@@ -151,7 +151,7 @@ impl<'a> Exports<'a> {
         granted && self.stand_in(node, service)
     }
 
-    /// A proxy or gateway that answers for an exported service.
+    /// Whether this is a proxy or gateway that fronts an exported service.
     pub(crate) fn stand_in(self, node: &Node, service: &NodeService) -> bool {
         !self.denies(Resource::Node, &node.tenancy.node_scope(), &node.name)
             && !self.denies(Resource::Service, &service.tenancy, &service.service)

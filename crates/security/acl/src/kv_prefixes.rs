@@ -14,7 +14,7 @@ use types::{
     record::KeyRange,
 };
 
-/// The read of current keys that needs the same permission.
+/// Returns the ordinary KV query that needs the same permission as this history query.
 pub(crate) fn current_read(query: &HistoryQuery) -> Option<Query> {
     match query.clone() {
         HistoryQuery::Prefixes(_) => None,
@@ -44,7 +44,7 @@ pub(crate) fn sees_prefix(caller: &Caller, tenancy: &Tenancy, prefix: &str) -> b
         || caller.may(Resource::Key, Level::Read, tenancy, prefix)
 }
 
-/// Only an operator spends the servers' memory, or erases the record of who wrote a key.
+/// Authorizes a history command. It takes operator access to consume server memory or to erase the record of who wrote a key.
 pub(crate) fn change_history(caller: &Caller, command: &HistoryCommand) -> Checked {
     caller.require(&Permission::of(Resource::Operator, Level::Write))?;
     match command {

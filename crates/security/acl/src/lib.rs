@@ -1,16 +1,17 @@
-//! Who may do what.
+//! ACL rules and authorization.
 //!
-//! - [`rules`]: the text of a policy, read.
-//! - [`Authorizer`]: the rules of a token, merged, and what they decide.
-//! - [`resolve`]: from a token with its policies and roles to its rules.
-//! - [`Caller`]: a token that asks, and the texts of refusals.
-//! - [`explain`]: why a decision came out as it did.
-//! - [`needs`]: what each question and command needs; [`reads`]: answers for a caller; [`objects`]: what tokens, policies and roles
-//!   have to be.
-//! - [`changes`]: the part of a change query that a caller may see.
-//! - [`exports`]: what a token may read in the partitions that export to its own.
+//! - [`rules`]: parses the rules of a policy.
+//! - [`Authorizer`]: merges a token's rules and makes access decisions.
+//! - [`resolve`]: collects the rules from a token's policies and roles.
+//! - [`Caller`]: a request's resolved token, and permission-denied errors.
+//! - [`explain`]: explains a decision.
+//! - [`needs`]: the permissions that each query and command requires.
+//! - [`reads`]: runs queries with ACL filtering.
+//! - [`objects`]: validates tokens, policies and roles.
+//! - [`changes`]: ACL filtering of change queries.
+//! - [`exports`]: read access through other partitions' exports.
 //!
-//! Pure: no clock, no network. It decides on what it is given; who holds tokens and when to look again is for `rpc`.
+//! This crate uses no clock or network. Token caching and refreshing are in `rpc`.
 #![cfg_attr(not(test), warn(clippy::wildcard_enum_match_arm))]
 
 mod authorizer;

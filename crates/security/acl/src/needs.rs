@@ -1,7 +1,7 @@
-//! What each question and each command needs: the three tables of access control.
+//! The permissions that each query and command requires.
 //!
-//! [`need`] says what is refused as a whole, `keep` which rows of an answer a caller gets, [`check`] who may have a command applied. None
-//! has an arm for the rest, so that something new does not compile before somebody has said who may ask it or send it.
+//! [`need`] authorizes a query as a whole, `keep` filters the rows of its result, and [`check`] authorizes a command. None has a
+//! wildcard match arm, so a new query or command does not compile until its permissions are declared.
 
 use crate::{
     caller::{Caller, denied},
@@ -29,32 +29,32 @@ use types::{
     record::{Node, NodeService},
 };
 
-/// What a read needs before it is looked at.
+/// The permissions that a query requires before it runs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Need {
-    /// Nothing; its rows are looked at.
+    /// No up-front permission; the result rows are filtered instead.
     Rows,
-    /// A permission, which a refusal names.
+    /// A permission, which the denial names.
     Named(Permission),
-    /// A permission, of which a refusal does not speak.
+    /// A permission, which the denial does not name.
     Silent(Permission),
-    /// Several permissions; the refusal names the first that is missing.
+    /// Several permissions; the denial names the first that is missing.
     All(Vec<Permission>),
-    /// One of two permissions; the refusal names the first.
+    /// One of two permissions; the denial names the first.
     Either(Permission, Permission),
-    /// This level of an unlabelled resource in any namespace; the refusal names the permission.
+    /// This level of an unlabelled resource in any namespace; the denial names the permission.
     Anywhere(Permission),
-    /// A permission, or `service:write` on any service of its partition, which every proxy has; the refusal names the permission.
+    /// A permission, or `service:write` on any service of its partition, which every proxy has; the denial names the permission.
     OrProxy(Permission),
-    /// To read the services that this partition imports.
+    /// Read access to the services that this partition imports.
     Imports(Str),
-    /// To run the external checks of this partition: `node:write` on every node, and `service:read` on every service.
+    /// Access for this partition's external checker: `node:write` on every node, and `service:read` on every service.
     Checker(Str),
-    /// To be a server of this datacenter.
+    /// The caller must be a server of this datacenter.
     Server,
 }
 
-/// The table of refusals. `lists_keys`: see [`crate::Defaults`].
+/// Returns the permissions that `query` requires up front. For `lists_keys`, see [`crate::Defaults`].
 pub fn need(query: &Query, lists_keys: bool) -> Need {
     use Level::{List, Read, Write};
     use Resource::{Acl, Key, Node, Operator, Service};
@@ -120,9 +120,9 @@ pub fn need(query: &Query, lists_keys: bool) -> Need {
                 need(query, lists_keys)
             }
         }
-        // Around other queries, a wrapper would bypass their filtering.
+        // Wrapping any other query would bypass that query's ACL filtering.
         Query::Merged(_) | Query::AllNamespaces { .. } => Need::Server,
-        // Clients reach it only through `crate::changes`, which authorizes the listing.
+        // Clients run change queries only through `crate::changes`, which authorizes the underlying listing.
         Query::Changes(_) => Need::Server,
         Query::KvHistory(query) => {
             kv_prefixes::current_read(query).map_or(Need::Rows, |read| need(&read, lists_keys))
@@ -174,7 +174,7 @@ fn peering_need(query: &PeeringQuery) -> Need {
         PeeringQuery::Peerings { .. } => Need::Named(of(Resource::Peering, Level::Read)),
         PeeringQuery::Exports { .. } => Need::Named(of(Resource::Mesh, Level::Read)),
         PeeringQuery::Imports { .. } => Need::Rows,
-        // The partition of the query counts, whichever the service names.
+        // Authorize in the query's partition, ignoring any partition in the service reference.
         PeeringQuery::TrustBundles { partition, service: Some(service) } => {
             let tenancy = Tenancy::new(partition, &service.namespace);
             Need::Named(Permission::named(Resource::Service, Level::Write, &tenancy, &service.name))
@@ -190,7 +190,7 @@ fn has_instances(query: &Query) -> bool {
 }
 
 impl Need {
-    /// Refuses who lacks it.
+    /// Checks that the caller meets this requirement.
     ///
     /// # Errors
     /// [`RequestError::PermissionDenied`].
@@ -227,10 +227,10 @@ impl Need {
     }
 }
 
-/// Takes from an answer what the caller may not see, and says whether there was any.
+/// Removes the rows that the caller may not read, and returns whether there were any.
 ///
 /// # Errors
-/// [`RequestError::PermissionDenied`] where a single thing was asked for by a name that says nothing of it.
+/// [`RequestError::PermissionDenied`] if the query requests a single unreadable object by an opaque identifier.
 pub(crate) fn keep(
     store: &Store,
     caller: &Caller,
@@ -285,7 +285,7 @@ pub(crate) fn keep(
                 false
             }
         }
-        // A proxy keeps its other upstreams while one is not exported to it.
+        // Return an empty chain instead of a denial, so that one unexported upstream does not break a proxy's other upstreams.
         QueryResult::Chain(parts) => {
             let hidden = matches!(query, Query::Chain { tenancy, service }
                 if !sees_name(caller, exports, tenancy, &PeerName::default(), service));
@@ -300,7 +300,7 @@ pub(crate) fn keep(
         {
             hide_intentions(caller, rows)
         }
-        // Who may know of a service may know who it is open to, also by a rule for all.
+        // Intention matches are not filtered: access to a service covers all intentions that apply to it, including wildcards.
         QueryResult::ConfigEntries(rows)
             if !matches!(query, Query::AllConfigEntries | Query::Intentions { .. }) =>
         {
@@ -338,11 +338,11 @@ pub(crate) fn keep(
         }
         QueryResult::PreparedQueries(rows) => {
             let by_id = matches!(query, Query::PreparedQueries { id: Some(_) });
-            // Who knows the id of a query without a name may see it.
+            // Knowing the ID of an unnamed prepared query grants read access to it.
             let seen = |q: &Arc<PreparedQuery>| {
                 (by_id && q.name.is_empty() && !q.is_template()) || sees_query(caller, q)
             };
-            // Hardly any token lists plain queries without a name, so leaving them out is not reported.
+            // Few tokens may list unnamed, non-template queries, so omitting them does not mark the result as filtered.
             let dropped = rows.iter().any(|q| !seen(q) && (!q.name.is_empty() || q.is_template()));
             rows.retain(seen);
             if by_id && dropped {
@@ -352,7 +352,7 @@ pub(crate) fn keep(
             dropped
         }
         QueryResult::Executed(found) => {
-            if matches!(query, Query::Execute(asked) if asked.explain) {
+            if matches!(query, Query::Execute(execute) if execute.explain) {
                 if found.query.as_ref().is_some_and(|q| !sees_query(caller, q)) {
                     return Err(denied());
                 }
@@ -421,7 +421,7 @@ fn instance_filter(
     query: &Query,
 ) -> impl Fn(&Node, &NodeService) -> bool {
     let (mut readable, mut exported) = (true, None);
-    // The rows of a mesh lookup are proxies and gateways, which have other names than the service.
+    // A mesh lookup returns proxies and gateways, whose names differ from the requested service's.
     if let Query::ServiceNodes { tenancy, peer, service, lookup: ServiceLookup::Connect, .. }
     | Query::ServiceHealth { tenancy, peer, service, lookup: ServiceLookup::Connect, .. } = query
     {
@@ -436,10 +436,10 @@ fn instance_filter(
     }
 }
 
-/// Says whether a caller may have a command applied.
+/// Authorizes a command.
 ///
 /// # Errors
-/// [`Refused`], with the texts that clients know.
+/// [`Refused`], with Consul-compatible messages.
 pub fn check(store: &Store, caller: &Caller, command: &Command) -> Result<(), Refused> {
     if caller.rights.allows_everything() {
         return Ok(());
@@ -478,14 +478,14 @@ pub fn check(store: &Store, caller: &Caller, command: &Command) -> Result<(), Re
             let owner = command.tenancy();
             caller.require(&entry_write(EntryKind::ExportedServices, &owner, owner.partition())?)?;
         }
-        // The leader of a datacenter tells the primary one about its gateways.
+        // Each datacenter's leader reports its mesh gateways to the primary.
         Command::FederationStateSet { .. } | Command::FederationStateDelete { .. } => operator()?,
         Command::SessionCreate(session) => {
             let node = store.node_name(&session.tenancy, &PeerName::default(), &session.node);
             need(Resource::Session, Level::Write, &session.tenancy, node)?;
         }
         Command::SessionDestroy { tenancy, id } => {
-            // Ending what does not exist is fine, and tells nobody anything.
+            // Destroying a nonexistent session needs no permission and reveals nothing.
             if let Some(session) = store.session(tenancy, id) {
                 need(Resource::Session, Level::Write, tenancy, &session.node)?;
             }
@@ -501,7 +501,7 @@ pub fn check(store: &Store, caller: &Caller, command: &Command) -> Result<(), Re
         }
         Command::NamespaceSet(row) => {
             namespace(caller, &Tenancy::new(&row.partition, &row.name))?;
-            // A default grants what linking the policy or role to a token would.
+            // Namespace defaults grant permissions to tokens, so changing them needs `acl:write`.
             if store.changes_defaults(row) {
                 single(Resource::Acl, &Tenancy::new(&row.partition, ""))?;
             }
@@ -538,11 +538,11 @@ pub fn check(store: &Store, caller: &Caller, command: &Command) -> Result<(), Re
     Ok(())
 }
 
-/// Authorizes each command against the catalog that the earlier ones leave.
+/// Authorizes each command against the catalog state that results from the preceding commands.
 fn batch(store: &Store, caller: &Caller, commands: &[Command]) -> Result<(), Refused> {
     let mut store = Cow::Borrowed(store);
     for (at, command) in commands.iter().enumerate() {
-        // In a batch, the leader neither validates these nor confines their links to a tenancy, nor guards the bootstrap.
+        // Inside a batch, these commands would bypass the leader's validation, tenancy checks on links, and bootstrap guard.
         if matches!(command, Command::Acl(_) | Command::NamespaceSet(_)) {
             caller.require(&scope::permission(Level::Write, &Tenancy::default()))?;
         }
@@ -550,7 +550,8 @@ fn batch(store: &Store, caller: &Caller, commands: &[Command]) -> Result<(), Ref
         if at + 1 == commands.len() {
             break;
         }
-        // Its outcome depends on keys and on the time, so the catalog after it is unknown. No agent sends such a batch.
+        // A transaction's outcome depends on keys and time, so the resulting catalog cannot be predicted. No agent sends such a
+        // batch.
         if matches!(command, Command::Txn { .. }) {
             return Err(denied().into());
         }

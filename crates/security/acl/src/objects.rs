@@ -1,7 +1,7 @@
-//! Rules that one token, policy or role has to keep by itself. What concerns others (names that are taken, links that lead
-//! nowhere) is looked at when it is applied.
+//! Validates a token, policy or role in isolation. Checks against other objects, such as duplicate names and dangling links, happen
+//! when the command is applied.
 //!
-//! The leader calls [`prepare`] before it proposes, so that its clock is the one that counts.
+//! The leader calls [`prepare`] before proposing, so timestamps come from the leader's clock.
 
 use crate::rules;
 use api::duration::GoDuration;
@@ -16,7 +16,7 @@ use types::{
     },
 };
 
-/// Longest name of a policy, role or auth method.
+/// Maximum length of a policy, role or auth method name.
 const NAME_MAX: usize = 128;
 const ROLE_NAME_MAX: usize = 256;
 
@@ -24,7 +24,7 @@ fn refuse(text: impl Into<String>) -> RequestError {
     RequestError::Refused(Str::from(text.into()))
 }
 
-/// Gives an update the partition and namespace of the stored object, which it keeps whatever the request names.
+/// Sets an update's partition and namespace to the stored object's, because an update cannot move an object.
 pub fn pin_tenancy(store: &Store, command: &mut AclCommand) {
     if let AclCommand::TokenSet(write) = command {
         if let Some(stored) = store.acl_token(&write.token.accessor)
@@ -43,10 +43,10 @@ pub fn pin_tenancy(store: &Store, command: &mut AclCommand) {
     }
 }
 
-/// Checks a change, and makes of a time to live the moment at which it ends.
+/// Validates a command, and converts a TTL to an absolute expiration time.
 ///
 /// # Errors
-/// The texts that clients know.
+/// The command is invalid. The messages match Consul's.
 pub fn prepare(command: &mut AclCommand, now_ms: u64) -> Result<(), RequestError> {
     match command {
         AclCommand::TokenSet(write) => token(write, now_ms),
@@ -70,7 +70,7 @@ pub fn prepare(command: &mut AclCommand, now_ms: u64) -> Result<(), RequestError
     }
 }
 
-/// Whether a text is a UUID with lower-case or upper-case digits.
+/// Whether `text` is a UUID, in either letter case.
 pub fn is_uuid(text: &str) -> bool {
     text.len() == 36
         && text.bytes().enumerate().all(|(at, b)| match at {
@@ -135,7 +135,7 @@ fn token(write: &mut TokenWrite, now_ms: u64) -> Result<(), RequestError> {
     Ok(())
 }
 
-/// Lists each identity and templated policy once, at its first position. The permissions stay the same.
+/// Deduplicates identities and templated policies, keeping the first position of each. The permissions stay the same.
 fn merge_duplicates(grants: &mut AclGrants) {
     fn keep_first<T: Clone + Ord>(items: &mut Vec<T>) {
         let mut seen = BTreeSet::new();
@@ -160,20 +160,20 @@ fn merge_duplicates(grants: &mut AclGrants) {
     keep_first(&mut grants.templated);
 }
 
-fn grants(grants: &AclGrants, tenancy: &Tenancy, local: bool, whose: &str) -> Result<(), RequestError> {
+fn grants(grants: &AclGrants, tenancy: &Tenancy, local: bool, object_kind: &str) -> Result<(), RequestError> {
     let writes_node =
         !grants.nodes.is_empty() || grants.templated.iter().any(|p| p.template == "builtin/node");
     if writes_node && tenancy.namespace() != "default" {
         return Err(refuse(format!(
-            "Node identities are allowed only in the default namespace, and this {whose} is in {:?}",
+            "Node identities are allowed only in the default namespace, and this {object_kind} is in {:?}",
             tenancy.namespace()
         )));
     }
-    let named = |name: &str| if whose == "token" { format!(" {name:?}") } else { String::new() };
+    let named = |name: &str| if object_kind == "token" { format!(" {name:?}") } else { String::new() };
     for identity in &grants.services {
         if identity.service.is_empty() {
             return Err(refuse(format!(
-                "Service identity is missing the service name field on this {whose}"
+                "Service identity is missing the service name field on this {object_kind}"
             )));
         }
         if local && !identity.datacenters.is_empty() {
@@ -194,25 +194,25 @@ fn grants(grants: &AclGrants, tenancy: &Tenancy, local: bool, whose: &str) -> Re
             _ if is_identity_name(&identity.node) => continue,
             _ => return Err(refuse(format!("Node identity has an invalid name. {IDENTITY_NAMES}"))),
         };
-        return Err(refuse(format!("Node identity is missing the {missing} field on this {whose}")));
+        return Err(refuse(format!("Node identity is missing the {missing} field on this {object_kind}")));
     }
     for policy in &grants.templated {
         let Some(template) = Template::of_name(&policy.template) else {
-            return Err(refuse(if whose == "token" {
+            return Err(refuse(if object_kind == "token" {
                 format!("no such ACL templated policy with Name {:?}", policy.template.as_str())
             } else {
                 format!(
-                    "templated policy with an invalid templated name: {} for this {whose}",
+                    "templated policy with an invalid templated name: {} for this {object_kind}",
                     policy.template
                 )
             }));
         };
         if template.has_name && policy.name.is_empty() {
-            let what = "1 error occurred:\n\t* Invalid type. Expected: object, given: null\n\n";
-            return Err(refuse(format!("encountered {whose} with invalid templated policy: {what}")));
+            let reason = "1 error occurred:\n\t* Invalid type. Expected: object, given: null\n\n";
+            return Err(refuse(format!("encountered {object_kind} with invalid templated policy: {reason}")));
         }
-        template.check(&policy.name).map_err(|what| {
-            refuse(format!("validation error for templated policy {:?}: {what}", template.name))
+        template.check(&policy.name).map_err(|reason| {
+            refuse(format!("validation error for templated policy {:?}: {reason}", template.name))
         })?;
     }
     Ok(())
@@ -223,7 +223,7 @@ fn is_word(b: u8) -> bool {
 }
 
 fn check_policy(policy: &AclPolicy) -> Result<(), RequestError> {
-    let bad = |what: &str| Err(refuse(format!("Invalid Policy: {what}")));
+    let bad = |reason: &str| Err(refuse(format!("Invalid Policy: {reason}")));
     let name = policy.name.as_str();
     let builtin = [GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY].contains(&policy.id.as_str());
     if name.is_empty() {

@@ -1,9 +1,9 @@
-//! What can be permitted, and how much of it.
+//! ACL resources, access levels and permissions.
 
 use std::fmt;
 use types::{Str, Tenancy};
 
-/// A kind of thing that rules speak of.
+/// An ACL resource type.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[allow(
     missing_docs,
@@ -27,7 +27,7 @@ pub enum Resource {
 }
 
 impl Resource {
-    /// All, in the order of their names.
+    /// All resources, sorted by name.
     pub const ALL: [Self; 14] = [
         Self::Acl,
         Self::Agent,
@@ -45,7 +45,7 @@ impl Resource {
         Self::Session,
     ];
 
-    /// The name in rules and refusals.
+    /// The name used in rules and error messages.
     pub fn name(self) -> &'static str {
         match self {
             Self::Acl => "acl",
@@ -65,18 +65,18 @@ impl Resource {
         }
     }
 
-    /// The one of this name, as requests spell it.
+    /// Parses a resource name as it appears in requests.
     pub fn of_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|r| r.name() == name)
     }
 
-    /// Whether rules name single ones.
+    /// Whether rules for this resource take a label, as in `service "web"`.
     pub fn is_labelled(self) -> bool {
         !matches!(self, Self::Acl | Self::Keyring | Self::Mesh | Self::Operator | Self::Peering)
     }
 
-    /// Whether it belongs to a partition as a whole, whatever the namespace.
-    pub fn is_of_partition(self) -> bool {
+    /// Whether the resource is scoped to a partition instead of a namespace.
+    pub fn is_partition_scoped(self) -> bool {
         matches!(
             self,
             Self::Agent
@@ -92,19 +92,19 @@ impl Resource {
     }
 }
 
-/// How much a rule gives; each level includes those before it.
+/// An access level. Each level includes the preceding ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[allow(missing_docs, reason = "names are those of rules")]
 pub enum Level {
     Deny,
     Read,
-    /// All keys below a prefix at once.
+    /// Allows listing all keys under a prefix.
     List,
     Write,
 }
 
 impl Level {
-    /// The word in rules.
+    /// The keyword used in rules.
     pub fn name(self) -> &'static str {
         match self {
             Self::Deny => "deny",
@@ -114,47 +114,47 @@ impl Level {
         }
     }
 
-    /// The level of this name.
+    /// Parses a level name.
     pub fn of_name(name: &str) -> Option<Self> {
         [Self::Deny, Self::Read, Self::List, Self::Write].into_iter().find(|l| l.name() == name)
     }
 
-    /// Which of two rules for the same thing holds: `deny`, then the one that gives more.
+    /// Merges the levels of two rules with the same label: `deny` wins, then the higher level.
     #[must_use]
     pub fn merged(self, other: Self) -> Self {
         if self == Self::Deny || other == Self::Deny { Self::Deny } else { self.max(other) }
     }
 }
 
-/// Something that a request needs.
+/// A permission that a request requires.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Permission {
-    /// Of what.
+    /// The resource type.
     pub resource: Resource,
-    /// How much.
+    /// The access level.
     pub level: Level,
-    /// Of which one; `None` where there is but one, or any will do.
+    /// The resource name; `None` if the resource is unlabelled or any name suffices.
     pub name: Option<Str>,
-    /// Whose it is.
+    /// The partition and namespace of the resource.
     pub tenancy: Tenancy,
 }
 
 impl Permission {
-    /// For something that has no name.
+    /// Creates a permission without a resource name.
     pub fn of(resource: Resource, level: Level) -> Self {
         Self { resource, level, name: None, tenancy: Tenancy::default() }
     }
-    /// For one thing.
+    /// Creates a permission on a named resource.
     pub fn named(resource: Resource, level: Level, tenancy: &Tenancy, name: impl AsRef<str>) -> Self {
         Self { resource, level, name: Some(Str::new(name)), tenancy: tenancy.clone() }
     }
 }
 
-/// What stands before the permission in a refusal.
+/// The text that precedes the permission in a denial message.
 pub(crate) const LACKS: &str = "lacks permission ";
 
 impl Permission {
-    /// The permission that a refusal names, which may have come from another agent.
+    /// Parses the missing permission from a denial message, which may come from another agent.
     pub fn lacking(refusal: &str) -> Option<Self> {
         let (_, rest) = refusal.split_once(LACKS)?;
         let (what, mut rest) = rest.strip_prefix('\'')?.split_once('\'')?;
@@ -168,7 +168,7 @@ impl Permission {
                 ends
             })?;
             let plain = text[..end].replace("\\\"", "\"");
-            // Names with other escapes are not worth a reader of their own.
+            // Give up on names with other escape sequences, which are not worth a dedicated parser.
             if plain.contains('\\') {
                 return None;
             }

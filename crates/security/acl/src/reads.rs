@@ -1,4 +1,4 @@
-//! Answers with what a caller may see.
+//! Runs queries with ACL filtering.
 
 use crate::{
     caller::Caller,
@@ -20,7 +20,7 @@ use types::{
     txn::TxnResult,
 };
 
-/// What one entry of the configuration needs to be read; `None` = nothing.
+/// Returns the permission needed to read a config entry, or `None` if any token may read it.
 pub fn entry_permission(kind: EntryKind, tenancy: &Tenancy, name: &str) -> Option<Permission> {
     use Level::Read;
     match kind {
@@ -46,22 +46,22 @@ pub fn entry_permission(kind: EntryKind, tenancy: &Tenancy, name: &str) -> Optio
     }
 }
 
-/// An answer, its index, and whether anything was left out.
-pub type Seen = (QueryResult, u64, bool);
+/// A query result, its index, and whether ACLs filtered it.
+pub type FilteredResult = (QueryResult, u64, bool);
 
-/// Answers `query` with what the caller may see.
+/// Runs `query` and filters the result by the caller's permissions.
 ///
 /// # Errors
-/// [`RequestError::PermissionDenied`] where the whole is refused.
+/// [`RequestError::PermissionDenied`] if the query is denied as a whole.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the general path authorizes and filters every query")]
 pub fn run(
     store: &Store,
     query: &Query,
     node_meta: &[(Str, Str)],
     caller: &Caller,
-) -> Result<Seen, RequestError> {
+) -> Result<FilteredResult, RequestError> {
     if let Query::Acl(own @ (AclQuery::Own | AclQuery::Resolve)) = query {
-        return Ok(of_caller(store, own, caller));
+        return Ok(read_own_token(store, own, caller));
     }
     if caller.rights.allows_everything() {
         let (result, index) = run_query(store, query, node_meta);
@@ -75,16 +75,16 @@ pub fn run(
     let exports = authorize(store, caller, query)?;
     match query {
         _ if lists_service_names(query) => Ok(services(store, query, node_meta, caller, &mut |_| true)),
-        // The error of a failed check names the key's index or session.
+        // Authorize before running, because the error of a failed check operation reveals the key's index or session.
         Query::Txn(read) if let Err(denials) = writes::txn(store, caller, &read.0) => {
             Ok((QueryResult::Txn(denials), 0, false))
         }
-        Query::Execute(asked) if asked.limit > 0 => {
-            // The limit is for what the caller sees.
-            let all = Query::Execute(Box::new(Execute { limit: 0, ..Execute::clone(asked) }));
+        Query::Execute(execute) if execute.limit > 0 => {
+            // Apply the limit after ACL filtering.
+            let all = Query::Execute(Box::new(Execute { limit: 0, ..Execute::clone(execute) }));
             let (mut result, index, dropped) = run(store, &all, node_meta, caller)?;
             if let QueryResult::Executed(found) = &mut result {
-                found.nodes.truncate(usize::try_from(asked.limit).unwrap_or(usize::MAX));
+                found.nodes.truncate(usize::try_from(execute.limit).unwrap_or(usize::MAX));
             }
             Ok((result, index, dropped))
         }
@@ -106,14 +106,14 @@ pub fn run(
     }
 }
 
-/// Refuses a query as a whole, or returns the exports by which its rows are filtered.
+/// Authorizes a query as a whole, and returns the exports to use when filtering its rows.
 pub(crate) fn authorize<'a>(
     store: &'a Store,
     caller: &'a Caller,
     query: &Query,
 ) -> Result<Option<Exports<'a>>, RequestError> {
     let exports = Exports::for_read(store, caller, query);
-    // With exports the rows decide: a watch must see a service become empty when its export ends.
+    // If exports apply, filter rows instead of denying the query: a watch must see an empty result when an export is removed.
     let needed = need(query, caller.rights.lists_keys());
     if exports.is_none() || needed == Need::Server || matches!(query, Query::GroupHealth(_)) {
         needed.check(caller)?;
@@ -126,28 +126,28 @@ pub(crate) fn with_exports(store: &Store, caller: &Caller, query: &Query, index:
     exports::topics(caller, query).iter().map(|topic| store.topic_index(topic)).fold(index, u64::max)
 }
 
-/// Names of services, of instances that the caller sees and `keep` accepts.
+/// Lists the service names of the instances that the caller may read and that `keep` accepts.
 pub fn services(
     store: &Store,
     query: &Query,
     node_meta: &[(Str, Str)],
     caller: &Caller,
     keep: &mut dyn FnMut(&ServiceNode) -> bool,
-) -> Seen {
+) -> FilteredResult {
     let (all, mut dropped) = (caller.rights.allows_everything(), false);
     let exports = Exports::for_read(store, caller, query);
     let (result, index) = run_services_filtered(store, query, node_meta, &mut |row| {
-        let seen = all
+        let visible = all
             || sees_instance(caller, &row.node, &row.service)
             || exports.is_some_and(|e| e.instance(&row.node, &row.service));
-        dropped |= !seen;
-        seen && keep(row)
+        dropped |= !visible;
+        visible && keep(row)
     });
     (result, with_exports(store, caller, query, index), dropped)
 }
 
 /// The caller's own token.
-fn of_caller(store: &Store, query: &AclQuery, caller: &Caller) -> Seen {
+fn read_own_token(store: &Store, query: &AclQuery, caller: &Caller) -> FilteredResult {
     if *query == AclQuery::Own {
         let (result, index) = run_query(store, &own_token(caller), &[]);
         return (result, index, false);
@@ -158,7 +158,7 @@ fn of_caller(store: &Store, query: &AclQuery, caller: &Caller) -> Seen {
     (QueryResult::Acl(answer), index, false)
 }
 
-/// The read that [`AclQuery::Own`] stands for.
+/// The query that [`AclQuery::Own`] resolves to for this caller.
 pub fn own_token(caller: &Caller) -> Query {
     Query::Acl(AclQuery::Token { accessor: caller.accessor.clone() })
 }
@@ -213,15 +213,15 @@ pub(crate) fn sees_entry(caller: &Caller, entry: &ConfigEntry) -> bool {
     }
 }
 
-/// Whether an API gateway that the caller may run needs this entry. It then does without `mesh:read`, which would also reveal the
-/// private keys of inline certificates.
+/// Whether this entry configures an API gateway that the caller may run. Such a caller does not need `mesh:read`, which would also
+/// reveal the private keys of inline certificates.
 fn configures_own_gateway(caller: &Caller, entry: &ConfigEntry) -> bool {
     let parents = if let EntryBody::HttpRoute(route) = &entry.body {
         &route.parents
     } else if let EntryBody::TcpRoute(route) = &entry.body {
         &route.parents
     } else {
-        // It holds only paths.
+        // A `file-system-certificate` entry contains only file paths, no key material.
         return entry.kind() == EntryKind::FileSystemCertificate
             && caller.rights.writes_a_service(entry.tenancy.partition());
     };
@@ -230,7 +230,7 @@ fn configures_own_gateway(caller: &Caller, entry: &ConfigEntry) -> bool {
     })
 }
 
-/// Takes away intentions of which the caller may know neither the source nor the destination.
+/// Removes the intentions for which the caller may read neither the source nor the destination.
 pub(crate) fn hide_intentions(caller: &Caller, rows: &mut Vec<Arc<ConfigEntry>>) -> bool {
     let mut dropped = false;
     rows.retain_mut(|entry| {
@@ -254,7 +254,7 @@ pub(crate) fn hide_intentions(caller: &Caller, rows: &mut Vec<Arc<ConfigEntry>>)
     dropped
 }
 
-/// Whether the caller may know of a prepared query.
+/// Whether the caller may read a prepared query.
 pub(crate) fn sees_query(caller: &Caller, query: &PreparedQuery) -> bool {
     let tenancy = Tenancy::default();
     let has_rule = !query.name.is_empty() || query.is_template();
@@ -264,7 +264,7 @@ pub(crate) fn sees_query(caller: &Caller, query: &PreparedQuery) -> bool {
 
 pub(crate) fn sees_partition(caller: &Caller, name: &str) -> bool {
     let tenancy = Tenancy::new(name, "");
-    // The operators of the default partition create and delete the others.
+    // Operators of the default partition manage all partitions, so they may read them too.
     [&tenancy, &Tenancy::default()]
         .iter()
         .any(|of| caller.rights.allows(Resource::Operator, Level::Read, of, None))
@@ -278,7 +278,7 @@ pub(crate) fn sees_namespace(caller: &Caller, tenancy: &Tenancy) -> bool {
         || caller.rights.sees_namespace(tenancy)
 }
 
-/// Whether the caller may read what an operation of a transaction found.
+/// Whether the caller may read the result of a transaction operation.
 pub fn sees_result(caller: &Caller, result: &TxnResult) -> bool {
     match result {
         TxnResult::Kv(e, _) => caller.may(Resource::Key, Level::Read, &e.tenancy, &e.key),
@@ -288,7 +288,7 @@ pub fn sees_result(caller: &Caller, result: &TxnResult) -> bool {
     }
 }
 
-/// The token of a query is for those who may change access control.
+/// Redacts the tokens of prepared queries unless the caller has `acl:write`.
 pub(crate) fn hide_tokens(caller: &Caller, rows: &mut [Arc<PreparedQuery>]) {
     if caller.rights.allows(Resource::Acl, Level::Write, &Tenancy::default(), None) {
         return;
@@ -298,7 +298,7 @@ pub(crate) fn hide_tokens(caller: &Caller, rows: &mut [Arc<PreparedQuery>]) {
     }
 }
 
-/// Services that an entry sends requests to: whoever writes it has to see them.
+/// Returns the services that an entry routes requests to. Writing the entry needs `service:read` on each.
 pub(crate) fn references(entry: &ConfigEntry) -> Vec<(Tenancy, Str)> {
     let needs_read = |to: &ServiceLink<'_>| match to.field {
         LinkField::Route { .. }

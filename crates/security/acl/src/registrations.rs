@@ -18,8 +18,8 @@ use types::{
 
 const LOCAL: &PeerName = &PeerName(None);
 
-/// Sets `skip_node_update` in each registration that only repeats a node which the caller may not write. Applying it would otherwise
-/// erase the fields that it omits, or undo a concurrent change of the node.
+/// Sets `skip_node_update` if the caller may not write the node and the registration only repeats its stored values. Otherwise
+/// applying it would erase omitted fields or undo a concurrent node update.
 pub fn preserve_nodes(store: &Store, caller: &Caller, command: &mut Command) {
     if let Command::Batch(commands) = command {
         commands.iter_mut().for_each(|command| preserve_nodes(store, caller, command));
@@ -59,7 +59,7 @@ fn write_imports(caller: &Caller, tenancy: &Tenancy, peer: &PeerName) -> Checked
     caller.require(&Permission { tenancy, ..Permission::of(Resource::Peering, Level::Write) })
 }
 
-/// Authorizes writing a node row. With the ID of another node, the write renames or removes that one, which is returned.
+/// Authorizes writing a node row. If its ID belongs to another node, the write renames or removes that node, which is returned.
 fn replace_node<'s>(
     store: &'s Store,
     caller: &Caller,
@@ -73,7 +73,7 @@ fn replace_node<'s>(
     }
     write_node(caller, tenancy, name)?;
     let Some(owner) = store.node_by_id(tenancy, peer, id) else { return Ok(None) };
-    // The caller may be unable to read that node's name.
+    // Use the generic denial, because the caller may not be allowed to learn the other node's name.
     write_node(caller, tenancy, &owner.name).map_err(|_named| denied())?;
     Ok(Some(owner))
 }
@@ -95,7 +95,7 @@ pub(crate) fn register(store: &Store, caller: &Caller, request: &Register) -> Ch
         && let Some(renamed) = replace_node(store, caller, tenancy, peer, node, &request.id)?
         && !exists
     {
-        // Its services and checks move with it.
+        // A renamed node keeps its services and checks, so look them up under the old name.
         node = &renamed.name;
     }
     let service = request.service.as_deref().map(|s| (row_tenancy(request, &s.tenancy), s));
@@ -125,7 +125,7 @@ pub(crate) fn txn_service(store: &Store, caller: &Caller, node: &str, service: &
 }
 
 pub(crate) fn txn_check(store: &Store, caller: &Caller, verb: &RowVerb, check: &HealthCheck) -> Checked {
-    // Applied, a deletion without an ID removes the node.
+    // When applied, a check deletion without an ID removes the whole node.
     if deletes(verb) && check_id(check).is_empty() {
         return Err(RequestError::Refused(Str::new_static("Must provide check ID or name")));
     }
@@ -136,7 +136,7 @@ fn deletes(verb: &RowVerb) -> bool {
     matches!(verb, RowVerb::Delete | RowVerb::DeleteCas)
 }
 
-/// The name that is registered, the one that holds its id now, and the service that a proxy stands for.
+/// Authorizes writing an instance: its service name, the service that currently has its ID, and a proxy's destination service.
 fn write_instance(
     store: &Store,
     caller: &Caller,
@@ -169,7 +169,7 @@ fn write_check(
     registered: Option<&NodeService>,
 ) -> Checked {
     let node = store.node_name(tenancy, peer, node);
-    // A check that moves away from a service is that service's, too.
+    // Overwriting a check also needs write access to the service that currently owns it.
     if let Some(stored) = store.check_on(tenancy, peer, node, check_id(check))
         && stored.service_id != check.service_id
     {
@@ -181,7 +181,7 @@ fn write_check(
     let stored = store.service_on(tenancy, peer, node, &check.service_id);
     match registered.or(stored.map(|s| &**s)) {
         Some(service) => write_service(caller, tenancy, &service.service),
-        // The catalog refuses it; the name in the request is worth nothing.
+        // The service does not exist, so the catalog will reject the check. The request's service name cannot be trusted.
         None => write_node(caller, tenancy, node),
     }
 }
@@ -198,7 +198,7 @@ pub(crate) fn deregister(store: &Store, caller: &Caller, request: &Deregister) -
     let Deregister { node, service_id, check_id, tenancy, peer } = request;
     write_imports(caller, tenancy, peer)?;
     let stored_name = store.node_name(tenancy, peer, node);
-    // Who may write the node may remove all that is on it.
+    // `node:write` also allows removing the node's services and checks.
     let node_write = write_node(caller, tenancy, stored_name);
     if node_write.is_ok() || (service_id.is_empty() && check_id.is_empty()) {
         return node_write;

@@ -1,4 +1,4 @@
-//! From a token to what it may do.
+//! Compiles a token's policies, roles and identities into permissions.
 
 use crate::{
     authorizer::{Authorizer, Defaults},
@@ -11,20 +11,20 @@ use types::{
     acl::{AclGrants, Resolved, builtin},
 };
 
-/// Where rules come from, for those who explain a decision.
+/// A set of rules with its origin, which is used to explain decisions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Source {
-    /// The role that has it, `""` for the token itself.
+    /// The role that links this source, or `""` if the token links it directly.
     pub role: Str,
-    /// The policy, or what the identity is for.
+    /// The policy name, or a description of the identity.
     pub name: Str,
-    /// Its rules.
+    /// The parsed rules.
     pub rules: Vec<Rule>,
 }
 
-/// All rules of a token that count in a datacenter, source by source. Rules that cannot be read, or that reach outside
-/// the scope of their policy, grant nothing and are reported to `broken`.
-pub fn sources(resolved: &Resolved, datacenter: &str, mut broken: impl FnMut(&str, &str)) -> Vec<Source> {
+/// Returns a token's rules that apply in a datacenter, grouped by source. Rules that fail to parse or exceed their policy's scope
+/// grant nothing and are reported to `on_invalid`.
+pub fn sources(resolved: &Resolved, datacenter: &str, mut on_invalid: impl FnMut(&str, &str)) -> Vec<Source> {
     let mut out = Vec::new();
     let token = &resolved.token;
     let policies: BTreeMap<_, _> = resolved.policies.iter().map(|policy| (&policy.id, policy)).collect();
@@ -32,21 +32,21 @@ pub fn sources(resolved: &Resolved, datacenter: &str, mut broken: impl FnMut(&st
     for (role, grants, tenancy) in
         std::iter::once((Str::default(), &token.grants, &token.tenancy)).chain(roles)
     {
-        let counts = |datacenters: &[Str]| {
+        let applies_here = |datacenters: &[Str]| {
             datacenters.is_empty() || datacenters.iter().any(|dc| dc.eq_ignore_ascii_case(datacenter))
         };
         for link in &grants.policies {
             let Some(policy) = policies.get(&link.id) else { continue };
-            if !counts(&policy.datacenters) {
+            if !applies_here(&policy.datacenters) {
                 continue;
             }
             let mut rules = match rules::read(&policy.rules, &policy.tenancy) {
                 Ok(read) => {
-                    read.outside.iter().for_each(|text| broken(&policy.name, text));
+                    read.outside.iter().for_each(|text| on_invalid(&policy.name, text));
                     read.rules
                 }
                 Err(e) => {
-                    broken(&policy.name, &e.to_string());
+                    on_invalid(&policy.name, &e.to_string());
                     continue;
                 }
             };
@@ -55,7 +55,7 @@ pub fn sources(resolved: &Resolved, datacenter: &str, mut broken: impl FnMut(&st
             }
             out.push(Source { role: role.clone(), name: policy.name.clone(), rules });
         }
-        out.extend(identities(&role, grants, tenancy, datacenter, counts));
+        out.extend(identities(&role, grants, tenancy, datacenter, applies_here));
     }
     out
 }
@@ -65,11 +65,11 @@ fn identities(
     grants: &AclGrants,
     tenancy: &Tenancy,
     datacenter: &str,
-    counts: impl Fn(&[Str]) -> bool,
+    applies_here: impl Fn(&[Str]) -> bool,
 ) -> Vec<Source> {
     let mut out = Vec::new();
     let mut add = |name: String, text: String, everywhere: bool| {
-        // Names of identities are checked when they are stored, so these texts can be read.
+        // Identity names are validated on write, so the generated rules always parse.
         let Ok(mut read) = rules::read(&text, &tenancy.node_scope()) else { return };
         let confined = tenancy.namespace() != "default";
         if confined {
@@ -79,20 +79,20 @@ fn identities(
         for rule in &mut read.rules {
             let namespace =
                 if everywhere { Zone::everywhere().namespace } else { Zone::of(tenancy).namespace };
-            if !rule.resource.is_of_partition() {
+            if !rule.resource.is_partition_scoped() {
                 rule.zone.namespace = namespace;
             }
         }
         out.push(Source { role: role.clone(), name: Str::from(name), rules: read.rules });
     };
-    for identity in grants.services.iter().filter(|i| counts(&i.datacenters)) {
+    for identity in grants.services.iter().filter(|i| applies_here(&i.datacenters)) {
         add(format!("service identity {}", identity.service), builtin::service_rules(identity), false);
     }
     for identity in grants.nodes.iter().filter(|i| i.datacenter.eq_ignore_ascii_case(datacenter)) {
-        // An agent's node has services of every namespace.
+        // A node can host services of any namespace.
         add(format!("node identity {}", identity.node), builtin::node_rules(identity), true);
     }
-    for policy in grants.templated.iter().filter(|p| counts(&p.datacenters)) {
+    for policy in grants.templated.iter().filter(|p| applies_here(&p.datacenters)) {
         if let Some(text) = builtin::templated_rules(policy) {
             add(
                 format!("templated policy {} {}", policy.template, policy.name).trim_end().to_owned(),
@@ -104,26 +104,26 @@ fn identities(
     out
 }
 
-/// Limits a rule of an identity or template to a namespace other than `default`. Returns whether anything is left of it.
+/// Restricts a rule of an identity or template to a non-default namespace. Returns `false` if the rule must be dropped.
 fn confine(rule: &mut Rule, tenancy: &Tenancy) -> bool {
     // `mesh:read` in the whole partition would reveal the inline certificates of other namespaces.
     if rule.resource == Resource::Mesh {
         rule.zone = Zone::of(tenancy);
     }
-    let of_nodes = matches!(rule.resource, Resource::Node | Resource::Agent);
-    !rule.resource.is_of_partition()
+    let is_node_rule = matches!(rule.resource, Resource::Node | Resource::Agent);
+    !rule.resource.is_partition_scoped()
         || rule.resource == Resource::Mesh
-        || (of_nodes && rule.level == Level::Read)
+        || (is_node_rule && rule.level == Level::Read)
 }
 
-/// What a token may do in a datacenter.
+/// Builds a token's authorizer for a datacenter.
 pub fn authorizer(
     resolved: &Resolved,
     datacenter: &str,
     defaults: Defaults,
-    broken: impl FnMut(&str, &str),
+    on_invalid: impl FnMut(&str, &str),
 ) -> Authorizer {
-    let sources = sources(resolved, datacenter, broken);
+    let sources = sources(resolved, datacenter, on_invalid);
     let links = resolved.policies.iter().map(|p| &p.id).chain(resolved.roles.iter().map(|r| &r.id));
     Authorizer::new(sources.iter().flat_map(|s| &s.rules), defaults)
         .in_partition(resolved.token.tenancy.partition())

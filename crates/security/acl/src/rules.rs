@@ -1,6 +1,6 @@
-//! The text of a policy, read: HCL version 1 or JSON.
+//! Parses policy rules in HCL version 1 or JSON.
 //!
-//! Texts that other servers took are taken, too: what has no effect in them is ignored, and told to who writes it.
+//! Policies that Consul accepts are accepted here too: parts without effect are ignored, with a warning to the author.
 
 mod advice;
 
@@ -11,20 +11,20 @@ use syntax::{
 };
 use types::{Str, Tenancy, acl::RULES_BYTES_MAX};
 
-/// Later warnings get no suggestion: rules are also read to resolve tokens, and the search for the nearest word is slow.
+/// Maximum number of warnings that get a spelling suggestion. Rules are also parsed to resolve tokens, and the search is slow.
 const SUGGESTIONS_MAX: usize = 20;
 
-/// Which names a rule is for.
+/// The names that a rule matches.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Label {
-    /// This one.
+    /// Exactly this name.
     Exact(Str),
-    /// All that begin so.
+    /// All names with this prefix.
     Prefix(Str),
 }
 
 impl Label {
-    /// The same in lower case.
+    /// Returns the label in lower case.
     pub(crate) fn folded(&self) -> Self {
         match self {
             Self::Exact(name) => Self::Exact(types::names::fold(name)),
@@ -32,14 +32,14 @@ impl Label {
         }
     }
 
-    /// Whether it is for `name`.
+    /// Whether the label matches `name`.
     pub fn fits(&self, name: &str) -> bool {
         match self {
             Self::Exact(label) => label == name,
             Self::Prefix(label) => name.starts_with(label.as_str()),
         }
     }
-    /// The text in the rule.
+    /// The name or prefix.
     pub fn text(&self) -> &Str {
         match self {
             Self::Exact(label) | Self::Prefix(label) => label,
@@ -47,12 +47,12 @@ impl Label {
     }
 }
 
-/// Partitions and namespaces that a rule is for.
+/// The partitions and namespaces that a rule applies to.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Zone {
-    /// Partitions.
+    /// The matching partitions.
     pub partition: Label,
-    /// Namespaces of them.
+    /// The matching namespaces within those partitions.
     pub namespace: Label,
 }
 
@@ -62,16 +62,16 @@ impl Zone {
         let all = || Label::Prefix(Str::default());
         Self { partition: all(), namespace: all() }
     }
-    /// Where a rule counts that stands in no block: the namespace of its policy.
+    /// The zone of a top-level rule: the namespace of its policy.
     pub fn of(tenancy: &Tenancy) -> Self {
         Self {
             partition: Label::Exact(Str::new(tenancy.partition())),
             namespace: Label::Exact(Str::new(tenancy.namespace())),
         }
     }
-    /// The same for what belongs to a partition as a whole.
+    /// Widens the zone to the whole partition if `resource` is partition-scoped.
     pub(crate) fn for_resource(&self, resource: Resource) -> Self {
-        if resource.is_of_partition() {
+        if resource.is_partition_scoped() {
             Self { partition: self.partition.clone(), namespace: Label::Prefix(Str::default()) }
         } else {
             self.clone()
@@ -82,49 +82,49 @@ impl Zone {
 /// One rule.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Rule {
-    /// Where it counts.
+    /// The partitions and namespaces that the rule applies to.
     pub zone: Zone,
-    /// Of what.
+    /// The resource type.
     pub resource: Resource,
-    /// Of which ones; `None` where there is but one.
+    /// The names that the rule matches; `None` for an unlabelled resource.
     pub label: Option<Label>,
-    /// How much.
+    /// The access level.
     pub level: Level,
-    /// Of a service rule: how much of the intentions on it, if it says so.
+    /// The `intentions` level of a service rule, if set.
     pub intentions: Option<Level>,
 }
 
-/// What a text says.
+/// The result of parsing a policy.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Rules {
-    /// Its rules.
+    /// The parsed rules.
     pub rules: Vec<Rule>,
-    /// What in it has no effect, or another one than it seems.
+    /// Warnings about parts that have no effect or a surprising one.
     pub warnings: Vec<String>,
-    /// Where it reaches outside the policy's partition or namespace. Such a policy cannot be written, but earlier releases stored them.
+    /// Errors for rules outside the policy's partition or namespace. Writes reject such policies, but earlier releases stored them.
     pub outside: Vec<String>,
-    /// Whether it has `namespace` or `partition` blocks, which Consul's community edition accepts and ignores.
+    /// Whether the policy has `namespace` or `partition` blocks, which Consul's community edition accepts and ignores.
     pub has_tenancy_blocks: bool,
 }
 
-/// Why a text is refused. `Display` is what clients read.
+/// An invalid policy. `Display` gives the message for clients.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RulesError {
-    /// It cannot be read.
+    /// The policy cannot be parsed.
     #[error("Failed to parse ACL rules: {0}")]
     Syntax(String),
     /// A level is missing or wrong.
     #[error("{0}")]
     Level(String),
-    /// It is too long.
+    /// The policy is too long.
     #[error("the rules have {0} bytes, at most {RULES_BYTES_MAX} are allowed")]
     TooLong(usize),
-    /// It wants what its namespace may not give.
+    /// The policy grants something that its namespace may not grant.
     #[error("{0}")]
     Namespace(String),
 }
 
-/// Reads the rules of a policy that belongs to `tenancy`.
+/// Parses the rules of a policy that belongs to `tenancy`.
 ///
 /// # Errors
 /// [`RulesError`].
@@ -165,9 +165,9 @@ impl Reader<'_> {
         self.out.warnings.push(format!("line {line}: {text}"));
     }
 
-    fn warn_ignored(&mut self, line: u32, what: &str, advice: impl FnOnce() -> String) {
+    fn warn_ignored(&mut self, line: u32, item: &str, advice: impl FnOnce() -> String) {
         let advice = if self.out.warnings.len() < SUGGESTIONS_MAX { advice() } else { String::new() };
-        self.warn(line, &format!("there is no {what}, it is ignored{advice}"));
+        self.warn(line, &format!("there is no {item}, it is ignored{advice}"));
     }
 
     fn members(&mut self, node: &Node) -> Result<(), RulesError> {
@@ -184,8 +184,8 @@ impl Reader<'_> {
             None => (name.as_str(), false),
         };
         match (word, Resource::of_name(word)) {
-            ("partition" | "namespace", _) => self.owners(member, word == "partition", is_prefix),
-            ("policy", _) if self.block == Block::Namespace && !is_prefix => self.of_namespace(member),
+            ("partition" | "namespace", _) => self.tenancy_blocks(member, word == "partition", is_prefix),
+            ("policy", _) if self.block == Block::Namespace && !is_prefix => self.namespace_policy(member),
             ("identity", _) => Ok(()),
             (_, Some(resource)) if resource.is_labelled() && resource != Resource::Intention => {
                 self.labelled(member, resource, is_prefix)
@@ -202,7 +202,7 @@ impl Reader<'_> {
         }
     }
 
-    /// `operator = "read"`.
+    /// Parses an unlabelled rule such as `operator = "read"`.
     fn single(&mut self, member: &Member, resource: Resource) -> Result<(), RulesError> {
         let Data::Text(text) = &member.value.data else {
             return Err(RulesError::Syntax(format!(
@@ -221,10 +221,10 @@ impl Reader<'_> {
         self.push(member.line, resource, None, level, None)
     }
 
-    /// `service "web" { policy = "read" }`, any number of them.
+    /// Parses labelled rules such as `service "web" { policy = "read" }`.
     fn labelled(&mut self, member: &Member, resource: Resource, is_prefix: bool) -> Result<(), RulesError> {
         for (label, line, value) in labels(member)? {
-            let what = Label::of(label, is_prefix);
+            let matcher = Label::of(label, is_prefix);
             let invalid = |level: &str, help: String| {
                 let (kind, field) = dump_names(resource);
                 RulesError::Level(format!(
@@ -233,7 +233,7 @@ impl Reader<'_> {
                 ))
             };
             let Some(fields) = fields(value) else {
-                // `service { policy = "read" }` names a service `policy`.
+                // In `service { policy = "read" }`, `policy` parses as the service name.
                 let Data::Text(text) = &value.data else {
                     return Err(RulesError::Syntax(format!(
                         "line {line}: a block was expected after {label:?}"
@@ -249,7 +249,7 @@ impl Reader<'_> {
                         resource.name()
                     ),
                 );
-                self.push(line, resource, Some(what), level, None)?;
+                self.push(line, resource, Some(matcher), level, None)?;
                 continue;
             };
             let (mut policy, mut intentions) = ("", None);
@@ -290,13 +290,13 @@ impl Reader<'_> {
             if let Some(warning) = advice::label(resource, label, is_prefix) {
                 self.warn(line, &warning);
             }
-            self.push(line, resource, Some(what), level, intentions)?;
+            self.push(line, resource, Some(matcher), level, intentions)?;
         }
         Ok(())
     }
 
-    /// `partition "p" { … }`, `namespace "n" { … }`.
-    fn owners(&mut self, member: &Member, is_partition: bool, is_prefix: bool) -> Result<(), RulesError> {
+    /// Parses `partition "p" { … }` and `namespace "n" { … }` blocks.
+    fn tenancy_blocks(&mut self, member: &Member, is_partition: bool, is_prefix: bool) -> Result<(), RulesError> {
         self.out.has_tenancy_blocks = true;
         if self.tenancy.namespace() != "default" {
             return Err(RulesError::Namespace(format!(
@@ -311,7 +311,7 @@ impl Reader<'_> {
         };
         if !fits {
             return Err(RulesError::Syntax(format!(
-                "line {}: {} cannot stand here; only a namespace block can be nested, in a partition block",
+                "line {}: {} is not allowed here; only a namespace block can be nested, in a partition block",
                 member.line, member.key
             )));
         }
@@ -319,15 +319,15 @@ impl Reader<'_> {
             if fields(value).is_none() {
                 return Err(RulesError::Syntax(format!("line {line}: a block was expected after {label:?}")));
             }
-            let what = Label::of(&label.to_lowercase(), is_prefix);
+            let matcher = Label::of(&label.to_lowercase(), is_prefix);
             let outer = (self.zone.clone(), self.block);
             if is_partition {
-                self.check_partition(line, &what);
-                // What stands in it, but in no namespace block, is for its default namespace.
-                self.zone = Zone { partition: what, namespace: Label::Exact("default".into()) };
+                self.check_partition(line, &matcher);
+                // Rules directly inside a partition block apply to its default namespace.
+                self.zone = Zone { partition: matcher, namespace: Label::Exact("default".into()) };
                 self.block = Block::Partition;
             } else {
-                self.zone.namespace = what;
+                self.zone.namespace = matcher;
                 self.block = Block::Namespace;
             }
             for block in blocks(value) {
@@ -338,7 +338,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// The rules of the block are kept: in other partitions they can still restrict a token ([`crate::Authorizer::in_partition`]).
+    /// Reports a block that reaches outside the policy's partition. Its rules are kept, because they can still restrict a token in
+    /// other partitions ([`crate::Authorizer::in_partition`]).
     fn check_partition(&mut self, line: u32, label: &Label) {
         let own = self.tenancy.partition();
         if own == "default" {
@@ -352,8 +353,8 @@ impl Reader<'_> {
         }
     }
 
-    /// `policy` in a namespace block: who may change the namespace itself.
-    fn of_namespace(&mut self, member: &Member) -> Result<(), RulesError> {
+    /// Parses `policy` in a namespace block, which controls access to the namespace itself.
+    fn namespace_policy(&mut self, member: &Member) -> Result<(), RulesError> {
         let text = if let Data::Text(text) = &member.value.data { text.as_str() } else { "" };
         let level = self.level(member.line, text).filter(|level| *level != Level::List);
         let Some(level) = level else {
@@ -386,7 +387,7 @@ impl Reader<'_> {
                 || (resource == Resource::Node && level == Level::Write);
         if inner && above && level != Level::Deny {
             return Err(RulesError::Namespace(format!(
-                "line {line}: a namespace cannot give '{}:{}', which belongs to more than one",
+                "line {line}: a namespace cannot grant '{}:{}', which is not scoped to a namespace",
                 resource.name(),
                 level.name()
             )));
@@ -415,7 +416,7 @@ fn invalid_level(member: &Member, text: &str, resource: Resource) -> RulesError 
     RulesError::Level(format!("Invalid {} policy: {text:?}; line {}: {help}", resource.name(), member.line))
 }
 
-/// Labels of a block with their lines and contents. Those of the same label are one after the other.
+/// Returns a block's labels with their line numbers and contents. Entries with the same label are adjacent.
 fn labels(member: &Member) -> Result<Vec<(&str, u32, &Node)>, RulesError> {
     let wrong = || {
         RulesError::Syntax(format!(
@@ -447,7 +448,7 @@ fn fields(value: &Node) -> Option<Vec<&Member>> {
     Some(out)
 }
 
-/// How clients know the rule of a resource from the texts of refusals.
+/// The names that Consul's error messages use for this resource's rule.
 fn dump_names(resource: Resource) -> (&'static str, &'static str) {
     match resource {
         Resource::Key => ("KeyRule", "Prefix"),

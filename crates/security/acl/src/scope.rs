@@ -18,7 +18,7 @@ pub(crate) fn permission(level: Level, tenancy: &Tenancy) -> Permission {
     Permission { tenancy: tenancy.clone(), ..Permission::of(Resource::Acl, level) }
 }
 
-/// What a query needs before it runs. An ID finds its object in any namespace, so [`keep`] decides about those.
+/// Returns the permissions that a query needs up front. Lookups by ID span namespaces, so [`keep`] authorizes those.
 pub(crate) fn need(query: &AclQuery) -> Need {
     let default = Tenancy::default();
     match query {
@@ -80,7 +80,7 @@ pub(crate) fn keep(
         AclAnswer::Roles(rows) => retain(rows, |row| readable(&row.tenancy)),
         AclAnswer::AuthMethods(rows) => retain(rows, |row| readable(&row.tenancy)),
         AclAnswer::BindingRules(rows) => retain(rows, |row| readable(&row.tenancy)),
-        // A secondary datacenter would delete the rows that were left out.
+        // Never filter a replica, because the secondary datacenter would delete the omitted rows.
         AclAnswer::Replica(replica) => {
             if !may(Level::Write, &Tenancy::default()) {
                 replica.tokens.iter_mut().for_each(|row| row.secret = SecretToken::new(HIDDEN));
@@ -97,7 +97,8 @@ pub(crate) fn keep(
     }
 }
 
-/// Whether the query is for a default policy or role of a namespace in which the caller has `acl:read`. They are part of its tokens.
+/// Whether the query is for a default policy or role of a namespace in which the caller has `acl:read`. Defaults are readable because
+/// they apply to that namespace's tokens.
 fn is_namespace_default(store: &Store, caller: &Caller, query: &AclQuery) -> bool {
     let (AclQuery::Policy { tenancy, id, .. } | AclQuery::Role { tenancy, id, .. }) = query else {
         return false;

@@ -1,5 +1,5 @@
-//! What writes need that touch more than one thing, decided by the leader on the state that they will meet. What exists is judged by its
-//! stored name and not by the one in the request.
+//! Authorizes writes that involve several objects. The leader checks them against the state that they will be applied to. An existing
+//! object is authorized by its stored name, not the name in the request.
 
 use crate::{
     caller::{Caller, denied},
@@ -23,9 +23,9 @@ use types::{
 /// Why a write is not proposed.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Refused {
-    /// It failed.
+    /// The write fails with this error.
     Error(RequestError),
-    /// It has this answer, and changes nothing.
+    /// The write returns this response without changing anything.
     Answer(CommandResponse),
 }
 
@@ -45,7 +45,8 @@ pub(crate) type Checked = Result<(), RequestError>;
 
 pub(crate) fn acl(store: &Store, caller: &Caller, command: &AclCommand) -> Checked {
     let write = |tenancy: &Tenancy| caller.require(&scope::permission(Level::Write, tenancy));
-    // An object is judged by the namespace that it is stored in. Any administrator may learn that an ID does not exist.
+    // Authorize against the namespace where the object is stored. `acl:write` in any namespace suffices to learn that an ID does not
+    // exist.
     let stored = |tenancy: Option<Tenancy>| match tenancy {
         Some(tenancy) => write(&tenancy),
         None if caller.rights.allows_anywhere(Resource::Acl, Level::Write) => Ok(()),
@@ -68,7 +69,8 @@ pub(crate) fn acl(store: &Store, caller: &Caller, command: &AclCommand) -> Check
             let found = token(&set.token.accessor);
             let missing = found.is_none();
             stored(found)?;
-            // Clients choose accessors, so the token could appear in another namespace before this is applied.
+            // Reject here, because clients can choose accessor IDs: the token could be created in another namespace before this is
+            // applied.
             if missing && set.purpose == TokenPurpose::Update {
                 let text = format!("Cannot find token {:?}", set.token.accessor.as_str());
                 return Err(RequestError::Refused(Str::from(text)));
@@ -143,7 +145,7 @@ pub(crate) fn write_tree(caller: &Caller, tenancy: &Tenancy, prefix: &str) -> Ch
     Err(caller.denied(&Permission::named(Resource::Key, Level::Write, tenancy, prefix)))
 }
 
-/// What one entry of the configuration needs to be written.
+/// Returns the permission needed to write a config entry.
 pub(crate) fn entry_write(
     kind: EntryKind,
     tenancy: &Tenancy,
@@ -177,7 +179,7 @@ pub(crate) fn entry_write(
     })
 }
 
-/// Partitions, but for its own, of the services that a gateway stands for or exposes.
+/// Returns the partitions of the services that a gateway links or exposes, excluding the gateway's own.
 fn other_partitions(entry: &ConfigEntry) -> BTreeSet<Tenancy> {
     let own = entry.tenancy.node_scope();
     let mut out: BTreeSet<Tenancy> = (entry.service_links().into_iter())
@@ -206,7 +208,7 @@ pub fn change_entry(caller: &Caller, kind: EntryKind, tenancy: &Tenancy, name: &
 
 pub(crate) fn set_entry(store: &Store, caller: &Caller, entry: &ConfigEntry) -> Checked {
     change_entry(caller, entry.kind(), &entry.tenancy, &entry.name)?;
-    // A gateway answers for the services that it names, in whichever partition they are.
+    // A gateway receives traffic for its linked services, so it needs `mesh:write` in their partitions too.
     for partition in other_partitions(entry) {
         caller.require(&Permission { tenancy: partition, ..Permission::of(Resource::Mesh, Level::Write) })?;
     }
@@ -219,7 +221,7 @@ pub(crate) fn set_entry(store: &Store, caller: &Caller, entry: &ConfigEntry) -> 
     references(entry).iter().try_for_each(read)
 }
 
-/// A query without a name belongs to who knows its id.
+/// Authorizes writing a prepared query. For an unnamed query, knowing its ID suffices.
 pub(crate) fn prepared(caller: &Caller, query: &PreparedQuery) -> Checked {
     if query.name.is_empty() && !query.is_template() {
         return Ok(());
@@ -227,7 +229,7 @@ pub(crate) fn prepared(caller: &Caller, query: &PreparedQuery) -> Checked {
     caller.require(&Permission::named(Resource::Query, Level::Write, &Tenancy::default(), &query.name))
 }
 
-/// Authorizes each operation against the state that the earlier ones leave. All denials are reported, each with its position.
+/// Authorizes each operation against the state that results from the preceding ones. Reports all denials with their positions.
 pub(crate) fn txn(store: &Store, caller: &Caller, ops: &[TxnOp]) -> Result<(), TxnAnswer> {
     let (mut errors, mut store) = (Vec::new(), Cow::Borrowed(store));
     for (at, op) in (0u32..).zip(ops) {
@@ -245,7 +247,7 @@ pub(crate) fn txn(store: &Store, caller: &Caller, ops: &[TxnOp]) -> Result<(), T
     Err(TxnAnswer { results: Vec::new(), errors })
 }
 
-/// The catalog write of an operation, without its index condition: that may hold by the time the transaction is applied.
+/// Returns an operation's catalog write without its CAS condition, because the condition may hold by the time it is applied.
 fn unconditional(op: &TxnOp) -> Option<Command> {
     if matches!(op, TxnOp::Kv { .. }) {
         return None;
@@ -276,7 +278,7 @@ fn operation(store: &Store, caller: &Caller, op: &TxnOp) -> Checked {
             KvVerb::CheckIndex | KvVerb::CheckSession | KvVerb::CheckNotExists => {
                 caller.require(&Permission::named(Resource::Key, Level::Read, tenancy, key))
             }
-            // What they find is shown to those who may see it.
+            // Reads need no permission here, because their results are filtered.
             KvVerb::Get | KvVerb::GetOrEmpty | KvVerb::GetTree | KvVerb::Unknown(_) => Ok(()),
         },
         TxnOp::Node { verb: RowVerb::Get, .. }

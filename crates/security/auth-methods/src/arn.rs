@@ -1,4 +1,4 @@
-//! Names of principals of AWS.
+//! Parses the ARNs of AWS IAM principals.
 
 /// A user or a role.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -8,13 +8,13 @@ pub(crate) struct Principal {
     pub(crate) account: String,
     /// `user` or `role`.
     pub(crate) kind: &'static str,
-    /// Between slashes, or one slash. A role that somebody has assumed shows none.
+    /// The IAM path with leading and trailing slashes, or `/`. An assumed-role ARN does not include the path.
     path: String,
     pub(crate) name: String,
 }
 
 impl Principal {
-    /// Reads the ARN of a user, a role, or a session of a role.
+    /// Parses the ARN of a user, a role or an assumed-role session.
     pub(crate) fn read(arn: &str) -> Option<Self> {
         let parts: Vec<&str> = arn.splitn(6, ':').collect();
         let ["arn", partition, service, "", account, resource] = parts[..] else { return None };
@@ -41,7 +41,7 @@ impl Principal {
         format!("arn:{partition}:iam::{account}:{kind}{path}{name}")
     }
 
-    /// The ARN without it.
+    /// The ARN without the path.
     pub(crate) fn short(&self) -> String {
         Self { path: "/".to_owned(), ..self.clone() }.full()
     }
@@ -56,7 +56,7 @@ fn is_account(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit())
 }
 
-/// Whether an ARN that ends in `*` names an account: one that leaves it open would trust everybody.
+/// Whether `arn` is a valid pattern ending in `*`. It must specify the account, or it would match every AWS account.
 pub(crate) fn is_pattern(arn: &str) -> bool {
     let Some(prefix) = arn.strip_suffix('*') else { return false };
     let parts: Vec<&str> = prefix.splitn(6, ':').collect();

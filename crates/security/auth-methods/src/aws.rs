@@ -1,8 +1,7 @@
-//! Principals of AWS. Who logs in sends requests to AWS that they have signed, and the server sends them on: AWS says whose
-//! signature it is.
+//! The `aws-iam` auth method. The client submits signed AWS requests, the server forwards them, and AWS identifies the signer.
 //!
-//! What is sent on is written by whoever logs in. So it goes to nobody but AWS, or the place that the operator names; it asks
-//! nothing but who they are; and the answer counts only in the form that AWS has for it.
+//! The forwarded requests are untrusted input. They go only to AWS or the configured endpoint, may only query the caller's identity,
+//! and their responses are accepted only in AWS's format.
 
 mod login;
 mod signed;
@@ -22,10 +21,10 @@ use serde_json::Value;
 use signed::{SERVER_ID, Service, Signed};
 use types::Str;
 
-/// Attempts at one request.
+/// Maximum number of attempts per AWS request.
 const ATTEMPTS_MAX: i64 = 5;
 
-/// Settings of a method.
+/// The `Config` of an `aws-iam` auth method.
 #[derive(Default)]
 pub(crate) struct Settings {
     principals: Vec<String>,
@@ -71,14 +70,14 @@ impl Settings {
         }
         for (name, endpoint) in [("IAMEndpoint", &s.iam_endpoint), ("STSEndpoint", &s.sts_endpoint)] {
             if !endpoint.is_empty() && !url::Url::parse(endpoint).is_ok_and(|url| url.has_host()) {
-                return Err(format!("{name} is no URL"));
+                return Err(format!("{name} is not a URL"));
             }
         }
         Ok(s)
     }
 
-    /// What will be known of anybody, without values.
-    pub(crate) fn blank(&self) -> Identity {
+    /// Returns an identity with all attributes that this method provides, set to empty values.
+    pub(crate) fn empty_identity(&self) -> Identity {
         let mut names: Vec<Str> = ["entity_name", "entity_id", "account_id"].map(Str::new_static).into();
         if self.details {
             names.push(Str::new_static("entity_path"));
@@ -99,50 +98,50 @@ impl Settings {
     }
 }
 
-/// Asks AWS who somebody is.
+/// Verifies a bearer token with AWS and returns the caller's identity.
 ///
 /// # Errors
-/// The texts that clients know.
+/// The login is rejected.
 pub(crate) async fn identify(s: &Settings, bearer: &str, fetch: &dyn Fetch) -> Result<Identity, String> {
-    let request = Signed::of_bearer(bearer)?;
+    let request = Signed::from_bearer(bearer)?;
     request.check_headers(&s.allowed_headers)?;
     if !s.server_id.is_empty() {
-        request.has_signed(SERVER_ID, &s.server_id)?;
+        request.check_signed_header(SERVER_ID, &s.server_id)?;
     }
     let sts = Service { name: "STS", hosts: &["sts", "sts-fips"], endpoint: &s.sts_endpoint };
-    request.asks(&["GetCallerIdentity"], &[])?;
-    let answer = send(&request, &sts, s, fetch).await?;
-    let document = parse(&answer).map_err(|e| e.to_string())?;
-    let told = find(document.root(), &["GetCallerIdentityResponse", "GetCallerIdentityResult"])
-        .ok_or("STS says nothing of the caller")?;
-    let arn = text(told, "Arn");
+    request.check_action(&["GetCallerIdentity"], &[])?;
+    let response = send(&request, &sts, s, fetch).await?;
+    let document = parse(&response).map_err(|e| e.to_string())?;
+    let result = find(document.root(), &["GetCallerIdentityResponse", "GetCallerIdentityResult"])
+        .ok_or("the STS response does not identify the caller")?;
+    let arn = text(result, "Arn");
     let mut principal =
         Principal::read(arn).ok_or_else(|| format!("the caller is neither a user nor a role: {arn:?}"))?;
-    // Behind the colon is the name of a session.
-    let id = text(told, "UserId").split(':').next().unwrap_or_default().to_owned();
-    let account = text(told, "Account").to_owned();
+    // Strip the session name after the colon.
+    let id = text(result, "UserId").split(':').next().unwrap_or_default().to_owned();
+    let account = text(result, "Account").to_owned();
     if id.is_empty() || account != principal.account {
-        return Err("STS says nothing of the caller".to_owned());
+        return Err("the STS response does not identify the caller".to_owned());
     }
-    let mut known = s.blank();
+    let mut identity = s.empty_identity();
     if s.details {
-        let answer = entity(&request, &principal, s, fetch).await?;
-        let document = parse(&answer).map_err(|e| e.to_string())?;
+        let response = entity(&request, &principal, s, fetch).await?;
+        let document = parse(&response).map_err(|e| e.to_string())?;
         let (path, id_name) = match principal.kind {
             "user" => (["GetUserResponse", "GetUserResult", "User"], "UserId"),
             _ => (["GetRoleResponse", "GetRoleResult", "Role"], "RoleId"),
         };
-        let found = find(document.root(), &path).ok_or("IAM says nothing of the caller")?;
+        let found = find(document.root(), &path).ok_or("the IAM response does not identify the caller")?;
         if text(found, id_name) != id {
             return Err("unique id mismatch in login token".to_owned());
         }
-        principal = Principal::read(text(found, "Arn")).ok_or("IAM says nothing of the caller")?;
-        known.texts.insert(Str::new_static("entity_path"), Str::new(principal.path()));
+        principal = Principal::read(text(found, "Arn")).ok_or("the IAM response does not identify the caller")?;
+        identity.texts.insert(Str::new_static("entity_path"), Str::new(principal.path()));
         for tag in find(found, &["Tags"]).iter().flat_map(|tags| tags.children()) {
-            // Only those that the method names are known.
-            if let Some(value) = known.texts.get_mut(format!("entity_tags.{}", text(tag, "Key")).as_str()) {
+            // Expose only the tags listed in `IAMEntityTags`.
+            if let Some(value) = identity.texts.get_mut(format!("entity_tags.{}", text(tag, "Key")).as_str()) {
                 *value = Str::new(text(tag, "Value"));
-                known
+                identity
                     .lists
                     .entry(Str::new_static("entity_tags"))
                     .or_default()
@@ -155,28 +154,28 @@ pub(crate) async fn identify(s: &Settings, bearer: &str, fetch: &dyn Fetch) -> R
         return Err(format!("IAM principal {arn} is not trusted"));
     }
     for (name, value) in [("entity_name", &principal.name), ("entity_id", &id), ("account_id", &account)] {
-        known.texts.insert(Str::new_static(name), Str::new(value));
+        identity.texts.insert(Str::new_static(name), Str::new(value));
     }
-    Ok(known)
+    Ok(identity)
 }
 
-/// What IAM says of the caller, by the request that came in the headers of the first.
+/// Forwards the `GetUser` or `GetRole` request embedded in the STS request's headers, and returns the response.
 async fn entity(
     request: &Signed,
     principal: &Principal,
     s: &Settings,
     fetch: &dyn Fetch,
 ) -> Result<String, String> {
-    let second = request.entity()?;
-    second.check_headers(&[])?;
+    let entity_request = request.entity()?;
+    entity_request.check_headers(&[])?;
     let (action, field) =
         if principal.kind == "user" { ("GetUser", "UserName") } else { ("GetRole", "RoleName") };
-    second.asks(&[action], &[field])?;
+    entity_request.check_action(&[action], &[field])?;
     let iam = Service { name: "IAM", hosts: &["iam", "iam-fips"], endpoint: &s.iam_endpoint };
-    send(&second, &iam, s, fetch).await
+    send(&entity_request, &iam, s, fetch).await
 }
 
-/// Sends a signed request on, again while AWS fails. Answers its XML.
+/// Forwards a signed request, retrying on 5xx responses, and returns the XML body.
 async fn send(
     request: &Signed,
     service: &Service<'_>,
@@ -184,21 +183,21 @@ async fn send(
     fetch: &dyn Fetch,
 ) -> Result<String, String> {
     let name = service.name;
-    let mut left = s.retries.clamp(0, ATTEMPTS_MAX - 1);
+    let mut retries_left = s.retries.clamp(0, ATTEMPTS_MAX - 1);
     loop {
-        let answer = fetch.fetch(request.to(service)?).await;
-        if left > 0 && answer.as_ref().is_ok_and(|answer| answer.status >= 500) {
-            left -= 1;
+        let response = fetch.fetch(request.to(service)?).await;
+        if retries_left > 0 && response.as_ref().is_ok_and(|response| response.status >= 500) {
+            retries_left -= 1;
             continue;
         }
-        let answer = answer.map_err(|e| format!("error making upstream request: {e}"))?;
-        if answer.status != 200 {
-            return Err(format!("received error code {} from {name}", answer.status));
+        let response = response.map_err(|e| format!("error making upstream request: {e}"))?;
+        if response.status != 200 {
+            return Err(format!("received error code {} from {name}", response.status));
         }
-        let kind = answer.content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+        let kind = response.content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
         if !matches!(kind.as_str(), "text/xml" | "application/xml") {
             return Err(format!("body of {name} response is not XML: {kind:?}"));
         }
-        return Ok(answer.body);
+        return Ok(response.body);
     }
 }

@@ -1,4 +1,4 @@
-//! Binding rules: what somebody gets for what is known of them.
+//! Binding rules, which map an identity's attributes to ACL grants.
 
 use crate::{Identity, method::Method, template::fill};
 use filter::Filter;
@@ -10,12 +10,12 @@ use types::{
     },
 };
 
-/// What stands for each value while a rule is looked at.
+/// Placeholder for every attribute value when a rule is validated.
 const SAMPLE: &str = "a";
 
-/// What rules give. Roles and policies are names; they may lead nowhere.
+/// The grants from matching binding rules. Roles and policies are referenced by name and may not exist.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(crate) struct Bound {
+pub(crate) struct Bindings {
     pub(crate) services: Vec<ServiceIdentity>,
     pub(crate) nodes: Vec<NodeIdentity>,
     pub(crate) templated: Vec<TemplatedPolicy>,
@@ -23,10 +23,10 @@ pub(crate) struct Bound {
     pub(crate) policies: Vec<String>,
 }
 
-/// Checks a rule of a method.
+/// Validates a binding rule against its auth method.
 ///
 /// # Errors
-/// The texts that clients know.
+/// The rule is invalid. The messages match Consul's.
 pub(crate) fn check(rule: &BindingRule, method: &Method) -> Result<(), String> {
     if !rule.selector.is_empty() {
         Filter::over_names(&rule.selector, |name| method.shape(name))
@@ -39,7 +39,7 @@ pub(crate) fn check(rule: &BindingRule, method: &Method) -> Result<(), String> {
     if rule.bind_name.is_empty() {
         return Err("Invalid Binding Rule: no BindName is set".to_owned());
     }
-    let bad = |what: String| format!("Invalid Binding Rule: invalid BindName or BindVars: {what}");
+    let bad = |reason: String| format!("Invalid Binding Rule: invalid BindName or BindVars: {reason}");
     if !matches!(kind, "service" | "node" | "role" | "policy" | "templated-policy") {
         return Err(bad(format!("invalid Binding Rule: unknown BindType {kind:?}")));
     }
@@ -48,35 +48,35 @@ pub(crate) fn check(rule: &BindingRule, method: &Method) -> Result<(), String> {
             "invalid Binding Rule: BindVars cannot be set when bind type is not templated-policy.".to_owned()
         );
     }
-    let mut sample = method.blank();
+    let mut sample = method.empty_identity();
     sample.texts.values_mut().for_each(|value| *value = Str::new_static(SAMPLE));
-    Bound::default()
+    Bindings::default()
         .add(rule, &sample, SAMPLE)
-        .map_err(|what| bad(format!("failed to validate bindType {kind:?}: {what}")))
+        .map_err(|reason| bad(format!("failed to validate bindType {kind:?}: {reason}")))
 }
 
-/// Whether a rule is for somebody. One that asks for what is not known of them is for nobody.
-pub(crate) fn fits(selector: &str, known: &Identity) -> bool {
+/// Whether a selector matches an identity. A selector that references an unknown attribute never matches.
+pub(crate) fn selector_matches(selector: &str, identity: &Identity) -> bool {
     selector.is_empty()
-        || Filter::over_names(selector, |name| known.shape(name)).is_ok_and(|filter| filter.matches(known))
+        || Filter::over_names(selector, |name| identity.shape(name)).is_ok_and(|filter| filter.matches(identity))
 }
 
-impl Bound {
-    /// Adds what a rule gives.
+impl Bindings {
+    /// Adds the grant of a rule.
     ///
     /// # Errors
-    /// There can be nothing of this name.
+    /// The interpolated name is invalid for the bind type.
     pub(crate) fn add(
         &mut self,
         rule: &BindingRule,
-        known: &Identity,
+        identity: &Identity,
         datacenter: &str,
     ) -> Result<(), String> {
         let invalid = |name: &str| Err(format!("invalid bind name: {name:?}"));
         if rule.bind_type == "templated-policy" {
             let Some(template) = Template::of_name(&rule.bind_name) else { return invalid(&rule.bind_name) };
-            let name = if template.has_name { fill(&rule.bind_var, &known.texts)? } else { String::new() };
-            template.check(&name).map_err(|_what| format!("invalid bind name: {name:?}"))?;
+            let name = if template.has_name { fill(&rule.bind_var, &identity.texts)? } else { String::new() };
+            template.check(&name).map_err(|_reason| format!("invalid bind name: {name:?}"))?;
             let policy = TemplatedPolicy {
                 template: rule.bind_name.clone(),
                 name: name.into(),
@@ -85,7 +85,7 @@ impl Bound {
             add(&mut self.templated, policy);
             return Ok(());
         }
-        let name = fill(&rule.bind_name, &known.texts)?;
+        let name = fill(&rule.bind_name, &identity.texts)?;
         match rule.bind_type.as_str() {
             "service" if is_identity_name(&name) => {
                 add(&mut self.services, ServiceIdentity { service: name.into(), datacenters: Vec::new() });
@@ -108,10 +108,10 @@ fn add<T: PartialEq>(list: &mut Vec<T>, one: T) {
 }
 
 /// Whether a role or policy can have this name.
-fn is_link_name(name: &str, longest: usize, slashes: usize) -> bool {
+fn is_link_name(name: &str, len_max: usize, slashes: usize) -> bool {
     let is_word = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'/');
     !name.is_empty()
-        && name.len() <= longest
+        && name.len() <= len_max
         && name.bytes().all(is_word)
         && name.bytes().filter(|b| *b == b'/').count() <= slashes
 }

@@ -1,21 +1,21 @@
-//! From the claims of a token to what is known of somebody.
+//! Maps JWT claims to identity attributes.
 
 use crate::Identity;
 use serde_json::{Map as Object, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use types::Str;
 
-/// Which claims are known by which names.
+/// The claim mappings of an auth method.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Mappings {
-    /// Claim to name: single values, known as `value.NAME`.
+    /// Maps scalar claims to names, which are exposed as `value.NAME`.
     pub(crate) values: BTreeMap<String, String>,
-    /// Claim to name: lists, known as `list.NAME`.
+    /// Maps list claims to names, which are exposed as `list.NAME`.
     pub(crate) lists: BTreeMap<String, String>,
 }
 
 impl Mappings {
-    /// Refuses two claims with one name.
+    /// Rejects two claims that map to the same name.
     pub(crate) fn check(&self) -> Result<(), String> {
         for (setting, map) in [("ClaimMappings", &self.values), ("ListClaimMappings", &self.lists)] {
             let mut seen = BTreeSet::new();
@@ -26,15 +26,15 @@ impl Mappings {
         Ok(())
     }
 
-    /// What will be known of anybody, without values.
-    pub(crate) fn blank(&self) -> Identity {
+    /// Returns an identity with all mapped attributes, set to empty values.
+    pub(crate) fn empty_identity(&self) -> Identity {
         Identity {
             texts: self.values.values().map(|name| (value_name(name), Str::default())).collect(),
             lists: self.lists.values().map(|name| (list_name(name), Vec::new())).collect(),
         }
     }
 
-    /// Whether claims lack something that has a name.
+    /// Whether any mapped claim is missing from `claims`.
     pub(crate) fn lacks(&self, claims: &Object<String, Value>) -> bool {
         self.values.keys().chain(self.lists.keys()).any(|claim| find(claims, claim).is_none())
     }
@@ -49,21 +49,21 @@ impl Mappings {
         for map in [&mut present.values, &mut present.lists] {
             map.retain(|claim, _| find(claims, claim).is_some());
         }
-        let mut known = present.identity(claims)?;
-        // Which claims exist is unknown, too.
-        known.lists.retain(|name, _| name.starts_with("list."));
-        Ok(known)
+        let mut attributes = present.identity(claims)?;
+        // Also drop the `value` and `list` lists of present claim names, which would be incomplete.
+        attributes.lists.retain(|name, _| name.starts_with("list."));
+        Ok(attributes)
     }
 
-    /// What claims tell. One that is not there is empty.
+    /// Builds the identity from the claims. A missing claim maps to an empty value.
     ///
     /// # Errors
-    /// A claim is no text, number or truth value.
+    /// A claim is not a string, number or boolean.
     pub(crate) fn identity(&self, claims: &Object<String, Value>) -> Result<Identity, String> {
-        let mut known = self.blank();
+        let mut attributes = self.empty_identity();
         for (claim, name) in &self.values {
             if let Some(value) = find(claims, claim) {
-                known.texts.insert(value_name(name), text(claim, value)?);
+                attributes.texts.insert(value_name(name), text(claim, value)?);
             }
         }
         for (claim, name) in &self.lists {
@@ -72,17 +72,17 @@ impl Mappings {
                 Some(Value::Array(items)) => {
                     items.iter().map(|item| text(claim, item)).collect::<Result<_, _>>()?
                 }
-                // Who is in one group is often said to be in it, and not in a list of it.
+                // Providers often send a single group as a scalar instead of a one-element list.
                 Some(one) => vec![text(claim, one)?],
             };
-            known.lists.insert(list_name(name), list);
+            attributes.lists.insert(list_name(name), list);
         }
         // For selectors such as `"nomad_service" in value`: the names of the claims that are present.
         for (group, mappings) in [("value", &self.values), ("list", &self.lists)] {
             let present = mappings.iter().filter(|(claim, _)| find(claims, claim).is_some());
-            known.lists.insert(Str::new_static(group), present.map(|(_, name)| Str::new(name)).collect());
+            attributes.lists.insert(Str::new_static(group), present.map(|(_, name)| Str::new(name)).collect());
         }
-        Ok(known)
+        Ok(attributes)
     }
 }
 
@@ -93,7 +93,7 @@ fn list_name(name: &str) -> Str {
     Str::from(format!("list.{name}"))
 }
 
-/// A claim by its name, or by the JSON pointer to it. One without a value is not there.
+/// Looks up a claim by name or JSON pointer. A null claim counts as missing.
 fn find<'a>(claims: &'a Object<String, Value>, claim: &str) -> Option<&'a Value> {
     let found = match claim.strip_prefix('/') {
         None => claims.get(claim),
@@ -113,13 +113,13 @@ fn text(claim: &str, value: &Value) -> Result<Str, String> {
         Value::String(text) => Str::new(text),
         Value::Bool(flag) => Str::new_static(if *flag { "true" } else { "false" }),
         Value::Number(n) => match n.as_f64().filter(|_| n.is_f64()) {
-            // The cast ends at the largest whole number.
+            // The cast saturates.
             Some(fraction) => Str::from((fraction as i64).to_string()),
             None => Str::from(n.to_string()),
         },
         Value::Null => Str::default(),
         Value::Array(_) | Value::Object(_) => {
-            return Err(format!("error converting claim {claim:?} to string: it is no single value"));
+            return Err(format!("error converting claim {claim:?} to string: it is not a scalar"));
         }
     })
 }

@@ -1,10 +1,10 @@
-//! The settings of an auth method, read as clients know it: names without regard to case, and all mistakes in one text.
+//! Decodes an auth method's `Config` as Consul does: keys are case-insensitive, and all errors are reported in one message.
 
 use serde_json::Value;
 use std::collections::BTreeMap;
 use types::SecretToken;
 
-/// Where a setting goes.
+/// The typed destination of a setting.
 pub(crate) enum Slot<'a> {
     Text(&'a mut String),
     Secret(&'a mut SecretToken),
@@ -18,7 +18,7 @@ pub(crate) enum Slot<'a> {
 }
 
 impl Slot<'_> {
-    /// Takes a value, or says what is wrong with it; never the value itself, which may be a secret.
+    /// Stores a value. A type error does not include the value, which may be a secret.
     fn fill(&mut self, name: &str, value: &Value) -> Result<(), String> {
         match (self, value) {
             (_, Value::Null) => {}
@@ -27,7 +27,7 @@ impl Slot<'_> {
             (Self::Flag(to), Value::Bool(flag)) => **to = *flag,
             (Self::OptionalFlag(to), Value::Bool(flag)) => **to = Some(*flag),
             (Self::Whole(to) | Self::Duration(to), Value::Number(n)) => {
-                **to = n.as_i64().ok_or_else(|| wrong(name, "a whole number", value))?;
+                **to = n.as_i64().ok_or_else(|| type_error(name, "a whole number", value))?;
             }
             (Self::Duration(to), Value::String(text)) => {
                 **to = api::duration::parse_ns(text)
@@ -46,35 +46,35 @@ impl Slot<'_> {
                 };
                 **to = items.iter().map(one).collect::<Result<_, String>>()?;
             }
-            (Self::Text(_) | Self::Secret(_), _) => return Err(wrong(name, "a string", value)),
-            (Self::Flag(_) | Self::OptionalFlag(_), _) => return Err(wrong(name, "true or false", value)),
-            (Self::Whole(_), _) => return Err(wrong(name, "a whole number", value)),
-            (Self::Duration(_), _) => return Err(wrong(name, "a duration such as \"30s\"", value)),
-            (Self::Texts(_), _) => return Err(wrong(name, "a list of strings", value)),
-            (Self::Map(_), _) => return Err(wrong(name, "a map", value)),
+            (Self::Text(_) | Self::Secret(_), _) => return Err(type_error(name, "a string", value)),
+            (Self::Flag(_) | Self::OptionalFlag(_), _) => return Err(type_error(name, "true or false", value)),
+            (Self::Whole(_), _) => return Err(type_error(name, "a whole number", value)),
+            (Self::Duration(_), _) => return Err(type_error(name, "a duration such as \"30s\"", value)),
+            (Self::Texts(_), _) => return Err(type_error(name, "a list of strings", value)),
+            (Self::Map(_), _) => return Err(type_error(name, "a map", value)),
         }
         Ok(())
     }
 }
 
 fn text(name: &str, value: &Value) -> Result<String, String> {
-    value.as_str().map(str::to_owned).ok_or_else(|| wrong(name, "a string", value))
+    value.as_str().map(str::to_owned).ok_or_else(|| type_error(name, "a string", value))
 }
 
-fn wrong(name: &str, wanted: &str, value: &Value) -> String {
-    format!("'{name}' expected {wanted}, got '{}'", types::entry::json_type(value))
+fn type_error(name: &str, expected: &str, value: &Value) -> String {
+    format!("'{name}' expected {expected}, got '{}'", types::entry::json_type(value))
 }
 
-/// Puts each setting where it belongs.
+/// Decodes each setting into its slot.
 ///
 /// # Errors
-/// Everything that is wrong, in one text.
+/// One message that lists all errors.
 pub(crate) fn decode(config: &Value, slots: &mut [(&str, Slot<'_>)]) -> Result<(), String> {
     let none = serde_json::Map::new();
     let (mut errors, mut unknown) = (Vec::new(), Vec::new());
     for (name, value) in config.as_object().unwrap_or(&none) {
-        match slots.iter_mut().find(|(known, _)| known.eq_ignore_ascii_case(name)) {
-            Some((known, slot)) => errors.extend(slot.fill(known, value).err()),
+        match slots.iter_mut().find(|(slot_name, _)| slot_name.eq_ignore_ascii_case(name)) {
+            Some((slot_name, slot)) => errors.extend(slot.fill(slot_name, value).err()),
             None if types::unknown_fields::is_ignored(value) => {}
             None => unknown.push(name.as_str()),
         }

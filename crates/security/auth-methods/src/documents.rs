@@ -1,8 +1,8 @@
-//! JSON documents that providers publish, such as their keys, kept for a while.
+//! A cache of the JSON documents that identity providers publish, such as JWKS and OIDC discovery documents.
 
 use crate::{
     jwt::Token,
-    method::{KeySource, Place},
+    method::{KeySource, ProviderUrl},
 };
 use cloud_credentials::{Fetch, Request, quoted};
 use jwks::Key;
@@ -13,11 +13,11 @@ use std::{num::NonZeroUsize, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 use url::Url;
 
-/// Documents that are kept.
-const KEPT: NonZeroUsize = NonZeroUsize::new(256).unwrap();
-/// How long: while the provider answers, a key that was withdrawn counts no longer than this.
+/// Maximum number of cached documents.
+const CACHE_CAPACITY: NonZeroUsize = NonZeroUsize::new(256).unwrap();
+/// Cache TTL. While the provider is reachable, a revoked key stays trusted for at most this long.
 const AGE_MAX: Duration = Duration::from_secs(300);
-/// How soon one is asked for again because it lacks the key that signed a token.
+/// Minimum age before a key set is refetched because it lacks a token's signing key.
 const AGE_MIN: Duration = Duration::from_secs(10);
 /// How long a cached document stays in use while its provider is unavailable.
 const STALE_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -25,53 +25,54 @@ const STALE_MAX: Duration = Duration::from_secs(24 * 3600);
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a failed refresh.
 const REFRESH_BACKOFF: Duration = Duration::from_secs(30);
-/// Redirects followed for one document.
+/// Maximum number of redirects per document.
 const REDIRECTS_MAX: usize = 5;
 
 struct Cached {
     document: Arc<Value>,
     fetched: Instant,
-    /// The last failed refresh since then.
+    /// Time of the last failed refresh since the document was fetched.
     failed: Option<Instant>,
 }
 
-/// Who comes while it is read waits for it.
+/// A cache entry. It is locked during a fetch, so that concurrent requests wait for the result.
 type Entry = Arc<tokio::sync::Mutex<Option<Cached>>>;
 
-/// Documents by URL and authorities.
+/// Cached documents, keyed by URL and trusted CAs.
 pub(crate) struct Documents {
     fetch: Arc<dyn Fetch>,
-    kept: Mutex<LruCache<(String, String), Entry>>,
+    cache: Mutex<LruCache<(String, String), Entry>>,
 }
 
 impl Documents {
     pub(crate) fn new(fetch: Arc<dyn Fetch>) -> Self {
-        Self { fetch, kept: Mutex::new(LruCache::new(KEPT)) }
+        Self { fetch, cache: Mutex::new(LruCache::new(CACHE_CAPACITY)) }
     }
 
-    /// The way to those who publish them.
+    /// The HTTP client for identity providers.
     pub(crate) fn fetch(&self) -> &dyn Fetch {
         &*self.fetch
     }
 
-    /// A document that is not older than `age`, or the cached one while the provider is unavailable. An age of zero bypasses the cache.
+    /// Returns a document no older than `age`, or the cached one while the provider is unavailable. An age of zero bypasses the
+    /// cache.
     ///
     /// # Errors
-    /// It cannot be read.
-    pub(crate) async fn get(&self, place: &Place, age: Duration) -> Result<Arc<Value>, String> {
-        let key = (place.url.clone(), place.authorities.clone());
-        let entry = self.kept.lock().get_or_insert(key, Entry::default).clone();
+    /// The document cannot be fetched.
+    pub(crate) async fn get(&self, endpoint: &ProviderUrl, age: Duration) -> Result<Arc<Value>, String> {
+        let key = (endpoint.url.clone(), endpoint.authorities.clone());
+        let entry = self.cache.lock().get_or_insert(key, Entry::default).clone();
         let mut entry = entry.lock().await;
         let document =
             match entry.as_mut().filter(|cached| !age.is_zero() && cached.fetched.elapsed() < STALE_MAX) {
-                None => self.download(place).await?,
+                None => self.download(endpoint).await?,
                 Some(cached) => {
                     let backing_off = cached.failed.is_some_and(|at| at.elapsed() < age.min(REFRESH_BACKOFF));
                     if cached.fetched.elapsed() < age || backing_off {
                         return Ok(cached.document.clone());
                     }
-                    let refreshed = timeout(REFRESH_TIMEOUT, self.download(place)).await;
-                    match refreshed.unwrap_or_else(|_elapsed| Err(format!("{} timed out", shown(&place.url))))
+                    let refreshed = timeout(REFRESH_TIMEOUT, self.download(endpoint)).await;
+                    match refreshed.unwrap_or_else(|_elapsed| Err(format!("{} timed out", shown(&endpoint.url))))
                     {
                         Ok(document) => document,
                         Err(error) => {
@@ -89,90 +90,90 @@ impl Documents {
         Ok(document)
     }
 
-    async fn download(&self, place: &Place) -> Result<Arc<Value>, String> {
-        let (mut url, name) = (place.url.clone(), shown(&place.url));
+    async fn download(&self, endpoint: &ProviderUrl) -> Result<Arc<Value>, String> {
+        let (mut url, name) = (endpoint.url.clone(), shown(&endpoint.url));
         for _ in 0..=REDIRECTS_MAX {
-            let authorities = place.authorities.clone();
+            let authorities = endpoint.authorities.clone();
             let request = Request { method: "GET", url: url.clone(), authorities, ..Request::default() };
-            let answer = self.fetch.fetch(request).await.map_err(|e| e.to_string())?;
-            match answer.status {
+            let response = self.fetch.fetch(request).await.map_err(|e| e.to_string())?;
+            match response.status {
                 200 => {
-                    let document = serde_json::from_str(&answer.body);
-                    return document.map(Arc::new).map_err(|e| format!("{name} sends no JSON: {e}"));
+                    let document = serde_json::from_str(&response.body);
+                    return document.map(Arc::new).map_err(|e| format!("{name} returned invalid JSON: {e}"));
                 }
-                301..=303 | 307 | 308 if !answer.location.is_empty() => {
-                    url = redirect_target(&url, &answer.location)
+                301..=303 | 307 | 308 if !response.location.is_empty() => {
+                    url = redirect_target(&url, &response.location)
                         .ok_or_else(|| format!("{name} redirects to a location that is not an https URL"))?;
                 }
-                status => return Err(format!("{name} answers {status}: {}", quoted(&answer.body))),
+                status => return Err(format!("{name} returned status {status}: {}", quoted(&response.body))),
             }
         }
         Err(format!("{name} redirects more than {REDIRECTS_MAX} times"))
     }
 
-    /// What a provider says of itself (OpenID Connect Discovery 1.0).
+    /// Returns a provider's discovery document (OpenID Connect Discovery 1.0).
     ///
     /// # Errors
-    /// It says nothing, or is another one.
-    pub(crate) async fn provider(&self, place: &Place, age: Duration) -> Result<Arc<Value>, String> {
-        let url = format!("{}/.well-known/openid-configuration", place.url.trim_end_matches('/'));
-        let document = self.get(&Place { url, ..place.clone() }, age).await?;
+    /// The document is unavailable, or its issuer does not match.
+    pub(crate) async fn provider(&self, endpoint: &ProviderUrl, age: Duration) -> Result<Arc<Value>, String> {
+        let url = format!("{}/.well-known/openid-configuration", endpoint.url.trim_end_matches('/'));
+        let document = self.get(&ProviderUrl { url, ..endpoint.clone() }, age).await?;
         let issuer = document["issuer"].as_str().unwrap_or_default();
-        if issuer.trim_end_matches('/') != place.url.trim_end_matches('/') {
+        if issuer.trim_end_matches('/') != endpoint.url.trim_end_matches('/') {
             return Err(format!(
                 "issuer did not match the issuer returned by provider, expected {:?} got {issuer:?}",
-                place.url
+                endpoint.url
             ));
         }
         Ok(document)
     }
 
-    /// The name by which a provider signs.
+    /// Returns a provider's issuer.
     ///
     /// # Errors
     /// As [`Self::provider`].
-    pub(crate) async fn issuer(&self, place: &Place) -> Result<String, String> {
-        let provider = self.provider(place, AGE_MAX).await?;
+    pub(crate) async fn issuer(&self, endpoint: &ProviderUrl) -> Result<String, String> {
+        let provider = self.provider(endpoint, AGE_MAX).await?;
         Ok(provider["issuer"].as_str().unwrap_or_default().to_owned())
     }
 
-    /// Keys of a provider.
+    /// Returns the verification keys of `source`.
     ///
     /// # Errors
-    /// They cannot be read.
+    /// The keys cannot be fetched or parsed.
     pub(crate) async fn keys(&self, source: &KeySource, age: Duration) -> Result<Vec<Key>, String> {
-        let place = match source {
-            KeySource::Here(keys) => return Ok(keys.clone()),
-            KeySource::Document(place) => place.clone(),
-            KeySource::Provider(place) => {
-                let provider = self.provider(place, age).await?;
-                let url = provider["jwks_uri"].as_str().ok_or("the provider names no jwks_uri")?;
-                Place { url: url.to_owned(), ..place.clone() }
+        let endpoint = match source {
+            KeySource::Static(keys) => return Ok(keys.clone()),
+            KeySource::Document(endpoint) => endpoint.clone(),
+            KeySource::Provider(endpoint) => {
+                let provider = self.provider(endpoint, age).await?;
+                let url = provider["jwks_uri"].as_str().ok_or("the discovery document has no jwks_uri")?;
+                ProviderUrl { url: url.to_owned(), ..endpoint.clone() }
             }
         };
-        let document = self.get(&place, age).await?;
-        Key::of_document(&document).map_err(|e| format!("{} sends no keys: {e}", place.url))
+        let document = self.get(&endpoint, age).await?;
+        Key::of_document(&document).map_err(|e| format!("{} returned an invalid JWKS: {e}", endpoint.url))
     }
 
-    /// Keys among which is the one that has signed a token, if there is one. A provider may have a new one since it was asked.
+    /// Returns the keys to verify `token` with. Refetches them if none matches, because the provider may have rotated its keys.
     ///
     /// # Errors
-    /// They cannot be read.
+    /// The keys cannot be fetched or parsed.
     pub(crate) async fn keys_for(&self, source: &KeySource, token: &Token<'_>) -> Result<Vec<Key>, String> {
         let keys = self.keys(source, AGE_MAX).await?;
-        if matches!(source, KeySource::Here(_)) || token.is_signed_by(&keys) {
+        if matches!(source, KeySource::Static(_)) || token.is_signed_by(&keys) {
             return Ok(keys);
         }
         self.keys(source, AGE_MIN).await
     }
 
-    /// Whether a source of keys works now.
+    /// Checks that a key source is currently usable.
     ///
     /// # Errors
-    /// It does not, with the name of its setting.
+    /// The message names the setting that failed.
     pub(crate) async fn check(&self, source: &KeySource) -> Result<(), String> {
         let setting = match source {
-            KeySource::Here(_) => return Ok(()),
+            KeySource::Static(_) => return Ok(()),
             KeySource::Document(_) => "JWKSURL",
             KeySource::Provider(_) => "OIDCDiscoveryURL",
         };
@@ -181,7 +182,7 @@ impl Documents {
     }
 }
 
-/// Where a redirect leads, if it is safe to follow: to https, or within the host of a plain http URL.
+/// Returns the redirect target if it is safe to follow: any HTTPS URL, or the same host as a plain HTTP `from`.
 fn redirect_target(from: &str, location: &str) -> Option<String> {
     let from = Url::parse(from).ok()?;
     let to = from.join(location).ok()?;

@@ -7,7 +7,7 @@ use base64::Engine as _;
 use jwks::{Algorithm, BASE64, Key, Signed};
 use serde_json::{Map as Object, Value};
 
-/// Longest token, bytes.
+/// Maximum token size.
 const TOKEN_BYTES_MAX: usize = 64 << 10;
 /// Assumed lifetime of a token that lacks `exp` or `nbf`, in seconds.
 const LEEWAY_DEFAULT_S: i64 = 150;
@@ -58,8 +58,8 @@ fn part(text: &str) -> Option<Object<String, Value>> {
     }
 }
 
-fn parse_error(what: &str) -> String {
-    format!("error parsing token: {what}")
+fn parse_error(reason: &str) -> String {
+    format!("error parsing token: {reason}")
 }
 
 /// The parts of a token with any algorithm.
@@ -87,9 +87,9 @@ impl<'a> Parts<'a> {
             return Err(parse_error("compact JWS format must have three parts"));
         };
         let message = &text[..head.len() + 1 + claims.len()];
-        let head = part(head).ok_or_else(|| parse_error("its head is no JSON object in base64"))?;
-        let claims = part(claims).ok_or_else(|| parse_error("its claims are no JSON object in base64"))?;
-        let signature = BASE64.decode(signature).map_err(|_e| parse_error("its signature is no base64"))?;
+        let head = part(head).ok_or_else(|| parse_error("its header is not a base64-encoded JSON object"))?;
+        let claims = part(claims).ok_or_else(|| parse_error("its claims are not a base64-encoded JSON object"))?;
+        let signature = BASE64.decode(signature).map_err(|_e| parse_error("its signature is not base64"))?;
         Ok(Self { message, head, claims, signature })
     }
 }
@@ -112,7 +112,7 @@ impl<'a> Token<'a> {
         Ok(Self { message, algorithm, key_id, signature, claims })
     }
 
-    /// Whether one of these keys has signed it.
+    /// Whether any of `keys` verifies the token's signature.
     pub(crate) fn is_signed_by(&self, keys: &[Key]) -> bool {
         let signed = Signed {
             algorithm: self.algorithm,
@@ -146,7 +146,7 @@ impl<'a> Token<'a> {
 }
 
 impl<'a> RegisteredClaims<'a> {
-    /// `None` if one has the wrong type.
+    /// Returns `None` if a registered claim has the wrong type.
     fn read(claims: &'a Object<String, Value>) -> Option<Self> {
         let given = |name: &str| claims.get(name).filter(|value| !value.is_null());
         let time = |name: &str| match given(name) {
@@ -193,7 +193,7 @@ impl<'a> RegisteredClaims<'a> {
         }
         let skew = leeway(expected.clock_skew, CLOCK_SKEW_DEFAULT_S);
         let (early, late) = (now_s.saturating_sub(skew), now_s.saturating_add(skew));
-        let refuse = |what: &str| Err(format!("error validating claims: {what}"));
+        let refuse = |reason: &str| Err(format!("error validating claims: {reason}"));
         if !expected.issuer.is_empty() && expected.issuer != self.issuer {
             return refuse("go-jose/go-jose/jwt: validation failed, invalid issuer claim (iss)");
         }

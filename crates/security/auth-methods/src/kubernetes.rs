@@ -1,30 +1,30 @@
-//! Service accounts of Kubernetes: its API server says whose a token is.
+//! The `kubernetes` auth method, which verifies service account tokens with the `TokenReview` API.
 
 use crate::{Identity, jwt::Parts, method::Kubernetes};
 use cloud_credentials::{Answer, Fetch, Request, quoted};
 use serde_json::{Value, json};
 use types::Str;
 
-/// By which a service account has another name here.
+/// The annotation that overrides a service account's name.
 const ANNOTATION: &str = "consul.hashicorp.com/service-name";
 
-/// Asks whose a token is. Answers, too, the namespace that the new token is in, if the method says so.
+/// Verifies a service account token. Returns its identity and, with `MapNamespaces`, the namespace for the new ACL token.
 ///
 /// # Errors
-/// The texts that clients know.
+/// The login is rejected.
 pub(crate) async fn identify(
     method: &Kubernetes,
     bearer: &str,
     fetch: &dyn Fetch,
 ) -> Result<(Identity, Option<String>), String> {
-    // TokenReview decides whether it is valid, whatever its header says.
+    // Check only the JWT's structure. TokenReview decides validity, whatever the algorithm.
     Parts::read(bearer).map_err(|e| format!("failed to parse and validate JWT: {e}"))?;
     let review = json!({
         "apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": {"token": bearer},
     });
     let path = "/apis/authentication.k8s.io/v1/tokenreviews";
     let failed = |e: String| format!("lookup failed: {e}");
-    let review = ask(method, fetch, "POST", path, review.to_string()).await.map_err(failed)?;
+    let review = call_api(method, fetch, "POST", path, review.to_string()).await.map_err(failed)?;
     let status = &review["status"];
     if let Some(error) = status["error"].as_str().filter(|e| !e.is_empty()) {
         return Err(failed(quoted(error)));
@@ -36,17 +36,17 @@ pub(crate) async fn identify(
     let ["system", "serviceaccount", namespace, account] = user[..] else {
         return Err(failed("username returned is not a service account".to_owned()));
     };
-    // They become part of a path.
+    // Validate both names, because they are interpolated into a URL path.
     if ![namespace, account].iter().all(|name| is_name(name)) {
         return Err(failed("username returned is not a service account".to_owned()));
     }
     let path = format!("/api/v1/namespaces/{namespace}/serviceaccounts/{account}");
-    let found = ask(method, fetch, "GET", &path, String::new()).await;
+    let found = call_api(method, fetch, "GET", &path, String::new()).await;
     let found = found.map_err(|e| format!("annotation lookup failed: {e}"))?;
-    let named = found["metadata"]["annotations"][ANNOTATION].as_str().filter(|name| !name.is_empty());
+    let name_override = found["metadata"]["annotations"][ANNOTATION].as_str().filter(|name| !name.is_empty());
     let uid = status["user"]["uid"].as_str().unwrap_or_default();
-    let known = [("namespace", namespace), ("name", named.unwrap_or(account)), ("uid", uid)];
-    let texts = known.map(|(name, value)| (Str::from(format!("serviceaccount.{name}")), Str::new(value)));
+    let attributes = [("namespace", namespace), ("name", name_override.unwrap_or(account)), ("uid", uid)];
+    let texts = attributes.map(|(name, value)| (Str::from(format!("serviceaccount.{name}")), Str::new(value)));
     let bound = method.map_namespaces.then(|| format!("{}{namespace}", method.namespace_prefix));
     Ok((Identity { texts: texts.into(), ..Identity::default() }, bound))
 }
@@ -56,8 +56,8 @@ fn is_name(name: &str) -> bool {
     name.starts_with(|c: char| c != '.') && name.bytes().all(is_letter)
 }
 
-/// Asks the API server with the account of the method.
-async fn ask(
+/// Calls the Kubernetes API with the auth method's service account token.
+async fn call_api(
     method: &Kubernetes,
     fetch: &dyn Fetch,
     verb: &'static str,
@@ -75,7 +75,7 @@ async fn ask(
     let read = serde_json::from_str::<Value>(&body);
     if !(200..300).contains(&status) {
         let message = read.ok().and_then(|v| v["message"].as_str().map(quoted)).unwrap_or_default();
-        return Err(format!("the Kubernetes API answers {status} {message}").trim_end().to_owned());
+        return Err(format!("the Kubernetes API returned status {status} {message}").trim_end().to_owned());
     }
-    read.map_err(|e| format!("the Kubernetes API sends no JSON: {e}"))
+    read.map_err(|e| format!("the Kubernetes API returned invalid JSON: {e}"))
 }

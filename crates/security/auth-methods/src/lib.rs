@@ -1,11 +1,12 @@
-//! Auth methods: who somebody is by the word of others, and the token that they get for it.
+//! Auth methods: exchange an externally verified identity for an ACL token.
 //!
-//! - [`Logins`] answers [`types::login::LoginRequest`], on a server. It reaches the replicated state through [`State`], and whom a method
-//!   trusts through [`cloud_credentials::Fetch`].
-//! - `method` reads the settings of a method, and says what it will tell of somebody; `jwt`, `kubernetes`, `aws` and `oidc` each ask
-//!   one kind of proof; `binding` makes permissions of what is known.
+//! - [`Logins`] handles [`types::login::LoginRequest`] on a server. It accesses the replicated state through [`State`], and identity
+//!   providers through [`cloud_credentials::Fetch`].
+//! - `method` parses a method's settings and lists the identity attributes that it provides. `jwt`, `kubernetes`, `aws` and `oidc`
+//!   each verify one type of credential. `binding` maps attributes to grants.
 //!
-//! What decides is pure: the time is an argument. The HTTP client and the AWS credential chain are in `cloud-credentials`.
+//! The decision logic is pure and takes the time as an argument. The HTTP client and the AWS credential chain are in
+//! `cloud-credentials`.
 
 mod arn;
 mod aws;
@@ -25,5 +26,5 @@ mod tests;
 pub use aws::{AwsLogin, AwsLoginError};
 pub use logins::{AuthorizerError, AutoConfigAuthorizer, Deps, Logins, State, StoredMethodError};
 
-/// What is known of somebody, by the names that selectors and templates have for it.
+/// The attributes of an authenticated identity, under the names that selectors and templates use.
 type Identity = filter::Named;

@@ -1,4 +1,4 @@
-//! What a server does about auth methods: look at new ones, recognise people, and make their tokens.
+//! The server side of auth methods: validates methods and binding rules, verifies logins and issues tokens.
 
 mod auto_config;
 
@@ -6,11 +6,11 @@ pub use auto_config::{AuthorizerError, AutoConfigAuthorizer};
 
 use crate::{
     Identity, aws,
-    binding::{self, Bound, fits},
+    binding::{self, Bindings, selector_matches},
     documents::Documents,
     kubernetes,
     method::{self, KeySource, Method},
-    oidc::{self, Begun},
+    oidc::{self, PendingLogin},
     template::fill,
 };
 use cloud_credentials::Fetch;
@@ -30,25 +30,25 @@ use types::{
     record::Map,
 };
 
-/// How long others may take to say who somebody is.
-const LIMIT: Duration = Duration::from_secs(20);
+/// Timeout for verification with an identity provider.
+const PROVIDER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The replicated state, as a server may read it for itself.
+/// Access to the replicated state with the server's own permissions.
 pub trait State: Sync {
-    /// Reads.
+    /// Runs an ACL query.
     ///
     /// # Errors
-    /// There is no answer.
+    /// The query fails.
     fn ask(&self, query: AclQuery) -> BoxFuture<'_, Result<AclAnswer, RequestError>>;
-    /// Whether there is such a namespace.
+    /// Whether the namespace exists.
     ///
     /// # Errors
-    /// There is no answer.
+    /// The query fails.
     fn has_namespace<'a>(&'a self, tenancy: &'a Tenancy) -> BoxFuture<'a, Result<bool, RequestError>>;
-    /// Writes with the permissions of a token, or with those of the server itself.
+    /// Submits a write with the permissions of `token`, or the server's own if it is `None`.
     ///
     /// # Errors
-    /// As for any write.
+    /// The write fails.
     fn write<'a>(
         &'a self,
         token: Option<&'a SecretToken>,
@@ -56,37 +56,37 @@ pub trait State: Sync {
     ) -> BoxFuture<'a, Result<(), RequestError>>;
 }
 
-/// What [`Logins`] needs.
+/// The dependencies of [`Logins`].
 pub struct Deps {
-    /// The way to those whom methods trust.
+    /// The HTTP client for identity providers.
     pub fetch: Arc<dyn Fetch>,
     /// Wall time.
     pub clock: Arc<dyn WallClock>,
-    /// For ids and secrets.
+    /// Seed for generating IDs and secrets.
     pub seed: RngSeed,
-    /// The own datacenter.
+    /// The local datacenter.
     pub datacenter: Str,
-    /// It is the primary one, in which tokens can be made that count everywhere.
+    /// Whether this is the primary datacenter, where global tokens can be created.
     pub primary: bool,
 }
 
-/// Why a stored auth method would not work. The messages are those with which a write is refused.
+/// A validation error of a stored auth method. The messages are the same as for a rejected write.
 #[derive(Debug, thiserror::Error)]
 pub enum StoredMethodError {
     /// The method's own settings are invalid.
     #[error("{0}")]
     Method(String),
-    /// One of its binding rules is invalid.
+    /// One of the method's binding rules is invalid.
     #[error("{reason}")]
     Rule {
         /// The rule's ID.
         id: Str,
-        /// What is wrong with it.
+        /// The validation error.
         reason: String,
     },
 }
 
-/// Auth methods at work.
+/// Handles logins, and writes of auth methods and binding rules.
 pub struct Logins {
     documents: Documents,
     clock: Arc<dyn WallClock>,
@@ -100,20 +100,19 @@ fn refused(text: impl Into<Str>) -> RequestError {
 }
 
 fn unexpected() -> RequestError {
-    RequestError::Malformed("access control expected".into())
+    RequestError::Malformed("ACL result expected".into())
 }
 
-/// Waits for others no longer than it is worth.
-async fn limited<T>(asking: impl Future<Output = Result<T, String>>) -> Result<T, RequestError> {
-    let answer = timeout(LIMIT, asking).await;
-    answer.unwrap_or_else(|_elapsed| Err(format!("no answer within {} s", LIMIT.as_secs()))).map_err(refused)
+async fn with_provider_timeout<T>(call: impl Future<Output = Result<T, String>>) -> Result<T, RequestError> {
+    let result = timeout(PROVIDER_TIMEOUT, call).await;
+    result.unwrap_or_else(|_elapsed| Err(format!("no response within {} s", PROVIDER_TIMEOUT.as_secs()))).map_err(refused)
 }
 
 impl Logins {
-    /// Checks a method that another cluster stored, with its rules, without contacting its identity provider.
+    /// Validates a method and its rules from another cluster, without contacting the identity provider.
     ///
     /// # Errors
-    /// Why logins would not work as configured.
+    /// The method or one of its rules is invalid.
     pub fn check_stored(method: &AuthMethod, rules: &[BindingRule]) -> Result<(), StoredMethodError> {
         method::check(method, None, true).map_err(StoredMethodError::Method)?;
         let settings = Method::read(method).map_err(StoredMethodError::Method)?;
@@ -123,7 +122,7 @@ impl Logins {
         })
     }
 
-    /// Asks nobody yet.
+    /// Creates the handler without contacting any provider.
     pub fn new(deps: Deps) -> Self {
         Self {
             documents: Documents::new(deps.fetch),
@@ -134,10 +133,10 @@ impl Logins {
         }
     }
 
-    /// Answers a request. `token` is that of who asks; nobody needs one to log in.
+    /// Handles a request. `token` is the caller's ACL token, which a login does not need.
     ///
     /// # Errors
-    /// The texts that clients know.
+    /// The request is invalid or denied, or a read or write fails.
     pub async fn handle(
         &self,
         state: &dyn State,
@@ -157,7 +156,7 @@ impl Logins {
             }
             LoginRequest::Login(login) => self.login(state, *login).await,
             LoginRequest::OidcStart(start) => self.start(state, *start).await,
-            LoginRequest::OidcReturn(back) => self.come_back(state, *back).await,
+            LoginRequest::OidcReturn(callback) => self.oidc_callback(state, *callback).await,
         }
     }
 
@@ -171,10 +170,10 @@ impl Logins {
         }
         let bad = |e: String| format!("Invalid Auth Method: {e}");
         match Method::read(method).map_err(refused)? {
-            Method::Jwt(jwt) => limited(async { self.documents.check(&jwt.source).await.map_err(bad) }).await,
+            Method::Jwt(jwt) => with_provider_timeout(async { self.documents.check(&jwt.source).await.map_err(bad) }).await,
             Method::Oidc(oidc) => {
                 let source = KeySource::Provider(oidc.provider.clone());
-                limited(async { self.documents.check(&source).await.map_err(bad) }).await
+                with_provider_timeout(async { self.documents.check(&source).await.map_err(bad) }).await
             }
             Method::Kubernetes(k) if k.map_namespaces && method.tenancy.namespace() != "default" => {
                 Err(refused("Invalid Auth Method: MapNamespaces is for methods in the default namespace"))
@@ -186,10 +185,10 @@ impl Logins {
     async fn login(&self, state: &dyn State, login: Login) -> Result<LoginAnswer, RequestError> {
         let method = existing(state, &login.tenancy, &login.method).await?;
         let (bearer, fetch) = (login.bearer.expose(), self.documents.fetch());
-        let (known, namespace) = match Method::read(&method).map_err(refused)? {
+        let (identity, namespace) = match Method::read(&method).map_err(refused)? {
             Method::Jwt(jwt) => (self.verify_jwt(&jwt, bearer).await?, None),
-            Method::Kubernetes(settings) => limited(kubernetes::identify(&settings, bearer, fetch)).await?,
-            Method::Aws(settings) => (limited(aws::identify(&settings, bearer, fetch)).await?, None),
+            Method::Kubernetes(settings) => with_provider_timeout(kubernetes::identify(&settings, bearer, fetch)).await?,
+            Method::Aws(settings) => (with_provider_timeout(aws::identify(&settings, bearer, fetch)).await?, None),
             Method::Oidc(_) => {
                 let text = format!(
                     "auth method {:?} is of type \"oidc\": log in with a browser",
@@ -198,21 +197,21 @@ impl Logins {
                 return Err(refused(text));
             }
         };
-        let description = described("token created via login", &login.meta);
-        self.token(state, &method, &known, namespace, description).await
+        let description = description_with_meta("token created via login", &login.meta);
+        self.token(state, &method, &identity, namespace, description).await
     }
 
     async fn verify_jwt(&self, jwt: &method::Jwt, bearer: &str) -> Result<Identity, RequestError> {
         let now_s = self.now_s();
-        let verified = limited(async {
+        let verified = with_provider_timeout(async {
             let token = crate::jwt::Token::read(bearer)?;
             let keys = self.documents.keys_for(&jwt.source, &token).await?;
             let mut expected = jwt.expected.clone();
-            if let KeySource::Provider(place) = &jwt.source
+            if let KeySource::Provider(endpoint) = &jwt.source
                 && expected.issuer.is_empty()
             {
-                // Several issuers may sign with the same keys.
-                expected.issuer = self.documents.issuer(place).await?;
+                // Require the provider's issuer, because several issuers may share signing keys.
+                expected.issuer = self.documents.issuer(endpoint).await?;
             }
             jwt.mappings.identity(&token.claims(&keys, &expected, now_s)?)
         });
@@ -221,12 +220,12 @@ impl Logins {
 
     async fn start(&self, state: &dyn State, start: OidcStart) -> Result<LoginAnswer, RequestError> {
         let method = existing(state, &start.tenancy, &start.method).await?;
-        let oidc = of_provider(&method)?;
+        let oidc = oidc_settings(&method)?;
         let (random, nonce) = {
             let mut rng = self.random.lock();
             (rng.random(), format!("{:016x}{:016x}", rng.next_u64(), rng.next_u64()))
         };
-        let begun = Begun {
+        let pending = PendingLogin {
             redirect_uri: start.redirect_uri.to_string(),
             client_nonce: start.client_nonce.expose().to_owned(),
             nonce,
@@ -234,21 +233,21 @@ impl Logins {
             meta: start.meta,
         };
         let (name, now_ms) = (full_name(&method), self.clock.unix_ms());
-        let url = limited(oidc::begin(&oidc, &name, &begun, &self.documents, random, now_ms)).await?;
+        let url = with_provider_timeout(oidc::begin(&oidc, &name, &pending, &self.documents, random, now_ms)).await?;
         Ok(LoginAnswer::Url(url.into()))
     }
 
-    async fn come_back(&self, state: &dyn State, back: OidcReturn) -> Result<LoginAnswer, RequestError> {
-        let method = existing(state, &back.tenancy, &back.method).await?;
-        let oidc = of_provider(&method)?;
+    async fn oidc_callback(&self, state: &dyn State, callback: OidcReturn) -> Result<LoginAnswer, RequestError> {
+        let method = existing(state, &callback.tenancy, &callback.method).await?;
+        let oidc = oidc_settings(&method)?;
         let (name, now_ms) = (full_name(&method), self.clock.unix_ms());
-        let mut begun = oidc::resume(&oidc, &name, back.state.expose(), back.client_nonce.expose(), now_ms)
+        let mut pending = oidc::resume(&oidc, &name, callback.state.expose(), callback.client_nonce.expose(), now_ms)
             .map_err(refused)?;
-        let asked = oidc::identify(&oidc, &begun, back.code.expose(), &self.documents, self.now_s());
-        let known = limited(asked).await?;
-        begun.meta.extend(back.meta);
-        let description = described("token created via OIDC login", &begun.meta);
-        self.token(state, &method, &known, None, description).await
+        let verification = oidc::identify(&oidc, &pending, callback.code.expose(), &self.documents, self.now_s());
+        let identity = with_provider_timeout(verification).await?;
+        pending.meta.extend(callback.meta);
+        let description = description_with_meta("token created via OIDC login", &pending.meta);
+        self.token(state, &method, &identity, None, description).await
     }
 
     fn now_s(&self) -> i64 {
@@ -260,33 +259,33 @@ impl Logins {
         uuid::Builder::from_random_bytes(bytes).into_uuid().to_string()
     }
 
-    /// Makes the token of somebody who was recognised.
+    /// Applies the binding rules to a verified identity and creates its ACL token.
     async fn token(
         &self,
         state: &dyn State,
         method: &AuthMethod,
-        known: &Identity,
+        identity: &Identity,
         namespace: Option<String>,
         description: String,
     ) -> Result<LoginAnswer, RequestError> {
-        let tenancy = owner(state, method, known, namespace).await?;
+        let tenancy = token_tenancy(state, method, identity, namespace).await?;
         let query =
             AclQuery::BindingRules { tenancy: method.tenancy.clone(), auth_method: method.name.clone() };
         let AclAnswer::BindingRules(rules) = state.ask(query).await? else { return Err(unexpected()) };
-        let mut bound = Bound::default();
-        for rule in rules.iter().filter(|rule| fits(&rule.selector, known)) {
-            bound.add(rule, known, &self.datacenter).map_err(refused)?;
+        let mut bound = Bindings::default();
+        for rule in rules.iter().filter(|rule| selector_matches(&rule.selector, identity)) {
+            bound.add(rule, identity, &self.datacenter).map_err(refused)?;
         }
-        let Bound { services, nodes, templated, roles, policies } = bound;
+        let Bindings { services, nodes, templated, roles, policies } = bound;
         let policies = policy_links(state, &tenancy, policies).await?;
         let roles = role_links(state, &tenancy, roles).await?;
         let grants = AclGrants { policies, services, nodes, templated };
         if grants == AclGrants::default() && roles.is_empty() {
-            tracing::info!(auth_method = %method.name, "somebody was recognised to whom no binding rule gives anything");
+            tracing::info!(auth_method = %method.name, "login denied: no binding rule grants anything to this identity");
             return Err(RequestError::PermissionDenied("Permission denied".into()));
         }
         let accessor = Str::from(self.fresh_id());
-        let elsewhere = tenancy != method.tenancy;
+        let in_other_namespace = tenancy != method.tenancy;
         let token = AclToken {
             accessor: accessor.clone(),
             secret: SecretToken::new(self.fresh_id()),
@@ -295,21 +294,21 @@ impl Logins {
             roles,
             local: method.token_locality != "global",
             auth_method: method.name.clone(),
-            auth_method_namespace: Str::new(if elsewhere { method.tenancy.namespace() } else { "" }),
+            auth_method_namespace: Str::new(if in_other_namespace { method.tenancy.namespace() } else { "" }),
             tenancy,
             ..AclToken::default()
         };
         let ttl_ns = i64::try_from(method.max_token_ttl_ns).unwrap_or(i64::MAX);
         let write = TokenWrite { token, purpose: TokenPurpose::Login, ttl_ns };
         state.write(None, AclCommand::TokenSet(Box::new(write))).await?;
-        let AclAnswer::Tokens(made) = state.ask(AclQuery::Token { accessor }).await? else {
+        let AclAnswer::Tokens(created) = state.ask(AclQuery::Token { accessor }).await? else {
             return Err(unexpected());
         };
-        // It may be gone already, with its method.
-        let made =
-            made.into_iter().next().ok_or_else(|| RequestError::PermissionDenied("ACL not found".into()))?;
-        tracing::debug!(auth_method = %method.name, accessor = %made.accessor, "somebody has logged in");
-        Ok(LoginAnswer::Token(made))
+        // The token may already have been deleted together with its auth method.
+        let created =
+            created.into_iter().next().ok_or_else(|| RequestError::PermissionDenied("ACL not found".into()))?;
+        tracing::debug!(auth_method = %method.name, accessor = %created.accessor, "login succeeded");
+        Ok(LoginAnswer::Token(created))
     }
 }
 
@@ -331,7 +330,7 @@ async fn existing(state: &dyn State, tenancy: &Tenancy, name: &Str) -> Result<Ar
     })
 }
 
-fn of_provider(method: &AuthMethod) -> Result<Box<method::Oidc>, RequestError> {
+fn oidc_settings(method: &AuthMethod) -> Result<Box<method::Oidc>, RequestError> {
     match Method::read(method).map_err(refused)? {
         Method::Oidc(oidc) => Ok(oidc),
         _ => Err(refused(format!("auth method {:?} is not of type \"oidc\"", method.name.as_str()))),
@@ -342,12 +341,12 @@ fn full_name(method: &AuthMethod) -> String {
     format!("{}/{}/{}", method.tenancy.partition(), method.tenancy.namespace(), method.name)
 }
 
-fn described(what: &str, meta: &Map) -> String {
+fn description_with_meta(prefix: &str, meta: &Map) -> String {
     if meta.is_empty() {
-        return what.to_owned();
+        return prefix.to_owned();
     }
     let meta: serde_json::Map<_, _> = meta.iter().map(|(k, v)| (k.to_string(), v.as_str().into())).collect();
-    format!("{what}: {}", serde_json::Value::Object(meta))
+    format!("{prefix}: {}", serde_json::Value::Object(meta))
 }
 
 async fn check_rule(state: &dyn State, rule: &BindingRule, create: bool) -> Result<(), RequestError> {
@@ -371,9 +370,9 @@ async fn check_rule(state: &dyn State, rule: &BindingRule, create: bool) -> Resu
     let method = find(state, &rule.tenancy, &rule.auth_method).await?.ok_or_else(|| {
         refused(format!("cannot find auth method with name {:?}", rule.auth_method.as_str()))
     })?;
-    let of_node = rule.bind_type == "node"
+    let binds_node = rule.bind_type == "node"
         || (rule.bind_type == "templated-policy" && rule.bind_name == "builtin/node");
-    if of_node && rule.tenancy.namespace() != "default" {
+    if binds_node && rule.tenancy.namespace() != "default" {
         return Err(refused(
             "Invalid Binding Rule: node identities are allowed only in the default namespace",
         ));
@@ -381,22 +380,22 @@ async fn check_rule(state: &dyn State, rule: &BindingRule, create: bool) -> Resu
     binding::check(rule, &Method::read(&method).map_err(refused)?).map_err(refused)
 }
 
-/// The namespace of a new token: what the method's kind says, then the first of its rules that fits, then that of the method.
-async fn owner(
+/// Selects a new token's namespace: `namespace` if given, else the first matching namespace rule, else the method's own.
+async fn token_tenancy(
     state: &dyn State,
     method: &AuthMethod,
-    known: &Identity,
+    identity: &Identity,
     namespace: Option<String>,
 ) -> Result<Tenancy, RequestError> {
     let namespace = match namespace {
         Some(namespace) => namespace,
-        None => match method.namespace_rules.iter().find(|(selector, _)| fits(selector, known)) {
-            Some((_, template)) => fill(template, &known.texts).map_err(refused)?,
+        None => match method.namespace_rules.iter().find(|(selector, _)| selector_matches(selector, identity)) {
+            Some((_, template)) => fill(template, &identity.texts).map_err(refused)?,
             None => return Ok(method.tenancy.clone()),
         },
     };
     let tenancy = Tenancy::new(method.tenancy.partition(), &namespace);
-    // Earlier releases stored such methods.
+    // Writes reject such methods, but earlier releases stored them.
     if tenancy != method.tenancy && method.tenancy.namespace() != "default" {
         return Err(refused(format!(
             "auth method {:?} of namespace {:?} cannot create tokens in namespace {namespace:?}",
@@ -410,7 +409,7 @@ async fn owner(
     Err(refused(format!("namespace {namespace:?} of the new token does not exist")))
 }
 
-/// Links to those policies that exist.
+/// Resolves policy names to links, skipping unknown names.
 async fn policy_links(
     state: &dyn State,
     tenancy: &Tenancy,
@@ -420,7 +419,7 @@ async fn policy_links(
     for name in names {
         let query = AclQuery::Policy { tenancy: tenancy.clone(), id: Str::default(), name: Str::new(&name) };
         let AclAnswer::Policies(found) = state.ask(query).await? else { return Err(unexpected()) };
-        // A claim in another letter case may belong to another identity.
+        // Require an exact match, because a claim that differs in case may belong to another identity.
         links.extend(
             found
                 .first()
@@ -431,7 +430,7 @@ async fn policy_links(
     Ok(links)
 }
 
-/// Links to those roles that exist.
+/// Resolves role names to links, skipping unknown names.
 async fn role_links(
     state: &dyn State,
     tenancy: &Tenancy,

@@ -1,4 +1,4 @@
-//! What an auth method is: its settings, read and checked, and what it will tell of somebody.
+//! Parses and validates an auth method's settings, and lists the identity attributes that it provides.
 
 use crate::{
     Identity, aws,
@@ -13,12 +13,12 @@ use serde_json::Value;
 use types::{SecretToken, Str, acl::AuthMethod};
 use x509_parser::pem::Pem;
 
-/// Longest name.
+/// Maximum length of an auth method name.
 const NAME_MAX: usize = 128;
-/// Shortest life of its tokens, nanoseconds.
+/// Minimum value of `MaxTokenTTL`.
 const TTL_MIN_NS: u64 = 60_000_000_000;
 
-/// Settings by kind.
+/// The parsed `Config` of each auth method type.
 pub(crate) enum Method {
     Jwt(Box<Jwt>),
     Oidc(Box<Oidc>),
@@ -26,32 +26,32 @@ pub(crate) enum Method {
     Aws(Box<aws::Settings>),
 }
 
-/// Tokens that somebody brings along.
+/// Settings of a `jwt` auth method.
 pub(crate) struct Jwt {
     pub(crate) source: KeySource,
     pub(crate) expected: Expected,
     pub(crate) mappings: Mappings,
 }
 
-/// Where the keys are that have signed them.
+/// The source of the keys that verify JWT signatures.
 pub(crate) enum KeySource {
-    Here(Vec<Key>),
-    /// A document of keys.
-    Document(Place),
-    /// What a provider says of itself.
-    Provider(Place),
+    Static(Vec<Key>),
+    /// A JWKS URL.
+    Document(ProviderUrl),
+    /// An OIDC discovery URL.
+    Provider(ProviderUrl),
 }
 
-/// A URL, and the authorities by which its server is known; those of the host when empty.
+/// A URL and the PEM CAs that verify its server. If there are none, the host's CAs are used.
 #[derive(Clone, Default)]
-pub(crate) struct Place {
+pub(crate) struct ProviderUrl {
     pub(crate) url: String,
     pub(crate) authorities: String,
 }
 
-/// A provider where somebody logs in with a browser.
+/// Settings of an `oidc` auth method, for browser logins.
 pub(crate) struct Oidc {
-    pub(crate) provider: Place,
+    pub(crate) provider: ProviderUrl,
     pub(crate) client_id: String,
     pub(crate) client_secret: SecretToken,
     pub(crate) redirects: Vec<String>,
@@ -59,30 +59,30 @@ pub(crate) struct Oidc {
     pub(crate) acr_values: Vec<String>,
     /// Use PKCE (RFC 7636).
     pub(crate) pkce: bool,
-    /// Log which claims came.
+    /// Log the names of received claims.
     pub(crate) verbose: bool,
     pub(crate) expected: Expected,
     pub(crate) mappings: Mappings,
 }
 
-/// Service accounts of a Kubernetes cluster.
+/// Settings of a `kubernetes` auth method.
 #[derive(Default)]
 pub(crate) struct Kubernetes {
     pub(crate) host: String,
     pub(crate) authorities: String,
-    /// Of the account that may ask about others.
+    /// The JWT of the service account that performs token reviews.
     pub(crate) account: SecretToken,
-    /// Tokens are in the namespace of this name, after the prefix.
+    /// Whether to create tokens in the namespace named `namespace_prefix` plus the Kubernetes namespace.
     pub(crate) map_namespaces: bool,
     pub(crate) namespace_prefix: String,
 }
 
-/// What a method of kind `jwt` or `oidc` may have.
+/// The raw settings of a `jwt` or `oidc` method, before validation.
 #[derive(Default)]
-struct Claimed {
+struct RawJwtConfig {
     keys: Vec<String>,
-    document: Place,
-    provider: Place,
+    document: ProviderUrl,
+    provider: ProviderUrl,
     algorithms: Vec<String>,
     client_id: String,
     client_secret: SecretToken,
@@ -95,12 +95,12 @@ struct Claimed {
     mappings: Mappings,
 }
 
-/// Checks what every method has to keep, whatever its kind. `stored` is the one that has its name already.
+/// Validates the fields common to all method types. `stored` is the existing method with the same name.
 ///
 /// # Errors
-/// The texts that clients know.
+/// The method is invalid. The messages match Consul's.
 pub(crate) fn check(method: &AuthMethod, stored: Option<&AuthMethod>, primary: bool) -> Result<(), String> {
-    let bad = |what: &str| Err(format!("Invalid Auth Method: {what}"));
+    let bad = |reason: &str| Err(format!("Invalid Auth Method: {reason}"));
     let is_word = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_');
     if method.name.is_empty() {
         return bad("no Name is set");
@@ -112,7 +112,7 @@ pub(crate) fn check(method: &AuthMethod, stored: Option<&AuthMethod>, primary: b
         return Err("the Type field of an Auth Method is immutable".to_owned());
     }
     if !matches!(method.kind.as_str(), "jwt" | "oidc" | "kubernetes" | "aws-iam") {
-        // Clients compare it; `oidc` is one, too.
+        // Clients match this exact text, so it omits `oidc`, which is also valid.
         return bad("Type should be one of: [aws-iam jwt kubernetes]");
     }
     if (1..TTL_MIN_NS).contains(&method.max_token_ttl_ns) {
@@ -130,11 +130,11 @@ pub(crate) fn check(method: &AuthMethod, stored: Option<&AuthMethod>, primary: b
 impl Jwt {
     /// Reads the `Config` of a method of type `jwt`.
     pub(crate) fn read(config: &Value) -> Result<Self, String> {
-        claimed(config).and_then(Claimed::jwt)
+        decode_jwt_config(config).and_then(RawJwtConfig::jwt)
     }
 }
 
-/// What a name in a selector over claims stands for.
+/// Returns the type of a claim selector such as `value.NAME` or `list.NAME`.
 pub(crate) fn claim_shape(name: &str) -> Option<Shape> {
     match name.split_once('.') {
         Some(("value", _)) => Some(Shape::Text),
@@ -145,49 +145,49 @@ pub(crate) fn claim_shape(name: &str) -> Option<Shape> {
 }
 
 impl Method {
-    /// Reads the settings.
+    /// Parses and validates a method's `Config`.
     ///
     /// # Errors
-    /// The texts that clients know.
+    /// The configuration is invalid.
     pub(crate) fn read(method: &AuthMethod) -> Result<Self, String> {
         let config = method.config.as_ref().map_or(Value::Null, |config| config.to_json());
         let read = match method.kind.as_str() {
             "jwt" => Jwt::read(&config).map(|jwt| Self::Jwt(Box::new(jwt))),
-            "oidc" => claimed(&config).and_then(Claimed::oidc).map(|oidc| Self::Oidc(Box::new(oidc))),
+            "oidc" => decode_jwt_config(&config).and_then(RawJwtConfig::oidc).map(|oidc| Self::Oidc(Box::new(oidc))),
             "kubernetes" => kubernetes(&config).map(Self::Kubernetes),
             "aws-iam" => aws::Settings::read(&config).map(|aws| Self::Aws(Box::new(aws))),
             other => Err(format!("unknown Type {other:?}")),
         };
-        read.map_err(|what| format!("Invalid Auth Method: {what}"))
+        read.map_err(|reason| format!("Invalid Auth Method: {reason}"))
     }
 
-    /// What will be known of anybody, without values.
-    pub(crate) fn blank(&self) -> Identity {
+    /// Returns an identity with all attributes that this method provides, set to empty values.
+    pub(crate) fn empty_identity(&self) -> Identity {
         let texts = |names: &[&str]| Identity {
             texts: names.iter().map(|name| (Str::new(name), Str::default())).collect(),
             ..Identity::default()
         };
         match self {
-            Self::Jwt(jwt) => jwt.mappings.blank(),
-            Self::Oidc(oidc) => oidc.mappings.blank(),
+            Self::Jwt(jwt) => jwt.mappings.empty_identity(),
+            Self::Oidc(oidc) => oidc.mappings.empty_identity(),
             Self::Kubernetes(_) => {
                 texts(&["serviceaccount.namespace", "serviceaccount.name", "serviceaccount.uid"])
             }
-            Self::Aws(aws) => aws.blank(),
+            Self::Aws(aws) => aws.empty_identity(),
         }
     }
 
-    /// What a name in a selector stands for. Claims may get their names later than the selectors that use them.
+    /// Returns the type of a selector name. Any claim name is accepted, because its mapping may be added after the binding rule.
     pub(crate) fn shape(&self, name: &str) -> Option<Shape> {
         match self {
             Self::Jwt(_) | Self::Oidc(_) => claim_shape(name),
-            Self::Kubernetes(_) | Self::Aws(_) => self.blank().shape(name),
+            Self::Kubernetes(_) | Self::Aws(_) => self.empty_identity().shape(name),
         }
     }
 }
 
-fn claimed(config: &Value) -> Result<Claimed, String> {
-    let mut c = Claimed::default();
+fn decode_jwt_config(config: &Value) -> Result<RawJwtConfig, String> {
+    let mut c = RawJwtConfig::default();
     decode(
         config,
         &mut [
@@ -216,35 +216,35 @@ fn claimed(config: &Value) -> Result<Claimed, String> {
     Ok(c)
 }
 
-/// Refuses settings that belong to another kind.
-fn none_of(kind: &str, settings: &[(&str, bool)]) -> Result<(), String> {
+/// Rejects settings that belong to another method type.
+fn reject_if_set(kind: &str, settings: &[(&str, bool)]) -> Result<(), String> {
     match settings.iter().find(|(_, set)| *set) {
         Some((name, _)) => Err(format!("'{name}' must not be set for type {kind:?}")),
         None => Ok(()),
     }
 }
 
-impl Claimed {
-    /// What both kinds have in common.
+impl RawJwtConfig {
+    /// Validates the settings shared by `jwt` and `oidc`.
     fn common(&mut self) -> Result<(), String> {
         for name in &self.algorithms {
-            let known =
+            let algorithm =
                 Algorithm::of_name(name).ok_or_else(|| format!("Invalid supported algorithm: {name}"))?;
-            self.expected.algorithms.push(known);
+            self.expected.algorithms.push(algorithm);
         }
         self.mappings.check()
     }
 
     fn jwt(mut self) -> Result<Jwt, String> {
-        let given = |place: &Place| !place.url.is_empty();
-        let sources = [!self.keys.is_empty(), given(&self.document), given(&self.provider)];
+        let is_set = |endpoint: &ProviderUrl| !endpoint.url.is_empty();
+        let sources = [!self.keys.is_empty(), is_set(&self.document), is_set(&self.provider)];
         if sources.iter().filter(|set| **set).count() != 1 {
             return Err(
                 "exactly one of 'JWTValidationPubKeys', 'JWKSURL', or 'OIDCDiscoveryURL' must be set for type \"jwt\""
                     .to_owned(),
             );
         }
-        none_of(
+        reject_if_set(
             "jwt",
             &[
                 ("OIDCClientID", !self.client_id.is_empty()),
@@ -256,16 +256,16 @@ impl Claimed {
                 ("VerboseOIDCLogging", self.verbose),
             ],
         )?;
-        let source = if given(&self.document) {
+        let source = if is_set(&self.document) {
             KeySource::Document(self.document.clone())
-        } else if given(&self.provider) {
+        } else if is_set(&self.provider) {
             KeySource::Provider(self.provider.clone())
         } else {
             let keys = self.keys.iter().enumerate().map(|(at, pem)| {
                 Key::of_pem(pem)
                     .map_err(|e| format!("error parsing public key JWTValidationPubKeys[{at}]: {e}"))
             });
-            KeySource::Here(keys.collect::<Result<_, _>>()?)
+            KeySource::Static(keys.collect::<Result<_, _>>()?)
         };
         self.common()?;
         Ok(Jwt { source, expected: self.expected, mappings: self.mappings })
@@ -283,7 +283,7 @@ impl Claimed {
             }
         }
         let e = &self.expected;
-        none_of(
+        reject_if_set(
             "oidc",
             &[
                 ("JWTValidationPubKeys", !self.keys.is_empty()),
@@ -339,7 +339,7 @@ fn kubernetes(config: &Value) -> Result<Kubernetes, String> {
     if !blocks.next().is_some_and(|block| block.is_ok_and(|block| block.parse_x509().is_ok())) {
         return Err("Config.CACert holds no PEM certificate".to_owned());
     }
-    // Only the cluster that gave it out checks it, so it may be signed in any way.
+    // Accept any signature algorithm, because only the issuing Kubernetes cluster verifies this token.
     Parts::read(k.account.expose())
         .map_err(|e| format!("Config.ServiceAccountJWT is not a valid JWT: {e}"))?;
     Ok(k)

@@ -1,13 +1,13 @@
-//! Names with `${…}`, where what is known of somebody comes in.
+//! Interpolates identity attributes into `${…}` templates.
 
 use types::record::Map;
 
-/// Fills in a template. What comes in is lower-cased, so that `Bob` gets what is for `bob`; what stands there already stays.
-/// `$${` is a `${` that means itself.
+/// Interpolates a template. Substituted values are lower-cased, so `Bob` binds to `bob`; literal text keeps its case. `$${` is an
+/// escaped `${`.
 ///
 /// # Errors
-/// Where it cannot be read, or names something that is not known, with line and column.
-pub(crate) fn fill(template: &str, known: &Map) -> Result<String, String> {
+/// A syntax error or an unknown variable, with its line and column.
+pub(crate) fn fill(template: &str, variables: &Map) -> Result<String, String> {
     let mut out = String::with_capacity(template.len());
     let mut rest = template;
     while let Some(at) = rest.find("${") {
@@ -19,21 +19,21 @@ pub(crate) fn fill(template: &str, known: &Map) -> Result<String, String> {
             continue;
         }
         out.push_str(before);
-        let wrong = |skipped: usize, what: &str| {
+        let error_at = |skipped: usize, reason: &str| {
             let read = &template[..template.len() - after.len() + skipped];
             let line = read.matches('\n').count() + 1;
             let column = read.rsplit('\n').next().unwrap_or_default().chars().count() + 1;
-            format!("error interpreting template: {line}:{column}: {what}")
+            format!("error interpreting template: {line}:{column}: {reason}")
         };
-        let Some(end) = after.find('}') else { return Err(wrong(after.len(), "expected \"}\"")) };
+        let Some(end) = after.find('}') else { return Err(error_at(after.len(), "expected \"}\"")) };
         let name = after[..end].trim();
         let blanks = after.len() - after.trim_start().len();
         let is_name = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-' | b'/' | b':');
         if name.is_empty() || !name.bytes().all(is_name) {
-            return Err(wrong(blanks.min(end), "expected the name of a variable"));
+            return Err(error_at(blanks.min(end), "expected the name of a variable"));
         }
         let value =
-            known.get(name).ok_or_else(|| wrong(blanks, &format!("unknown variable accessed: {name}")))?;
+            variables.get(name).ok_or_else(|| error_at(blanks, &format!("unknown variable accessed: {name}")))?;
         out.push_str(&value.to_lowercase());
         rest = &after[end + 1..];
     }
@@ -46,8 +46,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn templates_are_filled_in_or_say_where_they_are_wrong() {
-        let known = Map::from([("value.name".into(), "BoB".into()), ("a".into(), "".into())]);
+    fn templates_interpolate_or_report_the_error_position() {
+        let variables = Map::from([("value.name".into(), "BoB".into()), ("a".into(), "".into())]);
         for (template, wanted) in [
             ("Plain", Ok("Plain")),
             ("svc-${value.name}-X", Ok("svc-bob-X")),
@@ -61,7 +61,7 @@ mod tests {
             ("${a + 1}", Err("1:3: expected the name of a variable")),
         ] {
             let wanted = wanted.map(str::to_owned).map_err(|e| format!("error interpreting template: {e}"));
-            assert_eq!(fill(template, &known), wanted, "{template}");
+            assert_eq!(fill(template, &variables), wanted, "{template}");
         }
     }
 }

@@ -1,9 +1,9 @@
-//! Whole logins against mocks of the state and of those whom methods trust; nothing of it leaves the process.
+//! End-to-end login tests against in-process mocks of the state and the identity providers.
 
 mod auto_config;
 mod aws;
 mod logins;
 mod methods;
-mod others;
+mod kubernetes_and_aws;
 mod support;
 mod tokens;

@@ -1,4 +1,4 @@
-//! What the leader does by itself.
+//! The leader's background CA tasks: pruning old roots, and replicating the primary's roots in a secondary datacenter.
 
 use crate::{
     ca_server::{CertificateAuthority, Stored, refused},
@@ -23,9 +23,9 @@ use types::{
 };
 
 const NO_ROOT: &str = "it has no certificate authority yet";
-/// How often old roots are looked for.
+/// Interval between checks for roots to prune.
 const PRUNE_PERIOD: Duration = Duration::from_secs(3600);
-/// How the primary's roots are followed. After each wait the own authority is looked at again.
+/// Timing of the watch on the primary's roots. The local CA is rechecked whenever the query returns.
 const PACE: Pace = Pace {
     wait: Duration::from_secs(300),
     pause: Duration::from_secs(1),
@@ -33,13 +33,13 @@ const PACE: Pace = Pace {
     gap: Duration::from_secs(1),
 };
 
-/// The way to the primary datacenter. The references are weak because the RPC service owns the authority.
+/// RPC handles for the primary datacenter. The references are weak because the RPC service owns the CA.
 pub(crate) struct Primary {
     query: Weak<dyn Reader>,
     ca: Weak<dyn rpc::Authority>,
 }
 
-/// Duties of the authority while its server leads.
+/// Runs the CA's background tasks while this server is the leader.
 #[derive(Clone, Copy, Debug)]
 pub struct CaRotation;
 
@@ -61,15 +61,15 @@ impl CaRotation {
             // Keeps `Primary::ca` alive.
             let _remote = remote;
             loop {
-                let leads = leadership.borrow_and_update().is_some();
+                let is_leader = leadership.borrow_and_update().is_some();
                 let duties = async {
-                    match (leads, authority.config.is_primary()) {
+                    match (is_leader, authority.config.is_primary()) {
                         (false, _) => std::future::pending().await,
                         (true, true) => tokio::join!(prune(&authority), upkeep::run(&authority)),
                         (true, false) => tokio::join!(follow(&authority, &*query), upkeep::run(&authority)),
                     }
                 };
-                // Dropping the duties midway is harmless: every change is one write.
+                // Cancelling the tasks is safe, because every change is a single Raft write.
                 tokio::select! {
                     biased;
                     () = stop.wait() => return,
@@ -81,20 +81,20 @@ impl CaRotation {
     }
 }
 
-/// Forgets roots under which no leaf lives any more.
+/// Periodically removes rotated-out roots whose leaves have all expired.
 async fn prune(authority: &CertificateAuthority) {
     let mut ticks = interval(PRUNE_PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         if let Err(error) = prune_once(authority).await {
-            tracing::warn!(%error, "cannot forget old roots, trying again later");
+            tracing::warn!(%error, "cannot prune old CA roots, trying again later");
         }
     }
 }
 
 pub(crate) async fn prune_once(authority: &CertificateAuthority) -> Result<(), RequestError> {
-    let _one = authority.changing.lock().await;
+    let _guard = authority.changing.lock().await;
     let Some(mut stored) = authority.stored().await? else { return Ok(()) };
     let settings = Settings::of(&stored.config).map_err(refused)?;
     let keep_s = i64::try_from(settings.leaf_ttl.as_secs()).unwrap_or(i64::MAX).saturating_mul(2);
@@ -102,50 +102,50 @@ pub(crate) async fn prune_once(authority: &CertificateAuthority) -> Result<(), R
     let before = stored.roots.len();
     stored.roots.retain(|r| r.active || now.saturating_sub(r.rotated_out_at) <= keep_s);
     if stored.roots.len() < before {
-        tracing::info!(count = before - stored.roots.len(), "forgetting roots that were rotated out");
+        tracing::info!(count = before - stored.roots.len(), "pruning rotated-out CA roots");
         let expect = stored.config.index.modify;
         authority.store(expect, stored).await?;
     }
     Ok(())
 }
 
-/// Follows the primary until leadership ends.
+/// Keeps a secondary's CA in sync with the primary's roots until leadership ends.
 pub(crate) async fn follow(authority: &CertificateAuthority, query: &dyn Reader) {
-    let new = || Follower::new(Query::CaRoots, authority.primary_options(), PACE, authority.chance());
+    let new = || Follower::new(Query::CaRoots, authority.primary_options(), PACE, authority.jitter_seed());
     let mut roots = new();
     loop {
-        // Dropping a look midway is harmless: it ends in one write.
-        let looked = tokio::select! {
-            looked = look(authority, query, &mut roots) => looked,
+        // Cancelling a sync is safe, because it ends in a single Raft write.
+        let synced = tokio::select! {
+            synced = sync_once(authority, query, &mut roots) => synced,
             () = authority.reconfigured.notified() => {
                 roots = new();
                 continue;
             }
         };
-        if let Err(error) = looked
+        if let Err(error) = synced
             && authority.set_problem(&error.to_string())
         {
-            tracing::warn!(%error, "certificate authority cannot follow the primary datacenter, trying again");
+            tracing::warn!(%error, "cannot sync the CA with the primary datacenter, trying again");
         }
     }
 }
 
-/// One look at the primary's roots, once there are new ones or the own authority is to be looked at again.
-async fn look(
+/// Waits until the primary's roots change or the query times out, then reconciles the local CA.
+async fn sync_once(
     authority: &CertificateAuthority,
     query: &dyn Reader,
     roots: &mut Follower,
 ) -> Result<(), RequestError> {
-    let told = roots.next(query).await.map_err(|error| authority.primary_error(error))?;
-    let QueryResult::CaRoots(primary) = told.response.result else {
+    let update = roots.next(query).await.map_err(|error| authority.primary_error(error))?;
+    let QueryResult::CaRoots(primary) = update.response.result else {
         roots.failed();
         return Err(RequestError::Malformed("roots expected".into()));
     };
-    take_over(authority, primary).await.inspect_err(|_error| roots.failed())
+    reconcile(authority, primary).await.inspect_err(|_error| roots.failed())
 }
 
-/// Does what the primary's roots ask for. It does not take `changing`, so that an operator can replace a Vault that does not respond.
-async fn take_over(authority: &CertificateAuthority, primary: CaRoots) -> Result<(), RequestError> {
+/// Reconciles the local CA with the primary's roots. Does not lock `changing`, so that an operator can replace an unresponsive Vault.
+async fn reconcile(authority: &CertificateAuthority, primary: CaRoots) -> Result<(), RequestError> {
     let config = &authority.config;
     let stored = authority.stored().await?;
     let provider = match &stored {
@@ -157,7 +157,7 @@ async fn take_over(authority: &CertificateAuthority, primary: CaRoots) -> Result
         (Step::NoRoot, _) => return Err(authority.primary_error(refused(NO_ROOT))),
         (Step::Roots(roots), Some(stored)) => {
             authority.store(expect, Stored { roots, ..stored }).await?;
-            tracing::info!("roots of the primary datacenter taken over");
+            tracing::info!("replicated the CA roots of the primary datacenter");
         }
         (Step::Intermediate(why), _) => {
             authority.check_format(&provider)?;
@@ -168,7 +168,7 @@ async fn take_over(authority: &CertificateAuthority, primary: CaRoots) -> Result
         (Step::Wait | Step::Roots(_), _) => {}
     }
     if authority.set_problem("") {
-        tracing::info!("certificate authority follows the primary");
+        tracing::info!("the CA is in sync with the primary datacenter");
     }
     Ok(())
 }
@@ -186,7 +186,7 @@ impl CertificateAuthority {
         }
     }
 
-    /// Says that `error` comes from the primary datacenter.
+    /// Attributes `error` to the primary datacenter.
     fn primary_error(&self, error: RequestError) -> RequestError {
         let primary = &self.config.primary;
         refused(match error {
@@ -202,25 +202,25 @@ impl CertificateAuthority {
     pub(crate) async fn primary_roots(&self) -> Result<CaRoots, RequestError> {
         let query =
             self.primary.get().and_then(|primary| primary.query.upgrade()).ok_or(RequestError::NotLeader)?;
-        let told = query.query(Query::CaRoots, self.primary_options()).await;
-        match told.map_err(|error| self.primary_error(error))?.result {
+        let response = query.query(Query::CaRoots, self.primary_options()).await;
+        match response.map_err(|error| self.primary_error(error))?.result {
             QueryResult::CaRoots(roots) => Ok(roots),
             _ => Err(RequestError::Malformed("roots expected".into())),
         }
     }
 
-    async fn ask_primary(&self, csr: String) -> Result<String, RequestError> {
+    async fn request_intermediate(&self, csr: String) -> Result<String, RequestError> {
         let ca =
             self.primary.get().and_then(|primary| primary.ca.upgrade()).ok_or(RequestError::NotLeader)?;
         let request = CaRequest::SignIntermediate { csr: Str::from(csr) };
-        let answer = ca.authority(Some(&self.config.primary), &self.config.token, request).await;
-        match answer.map_err(|error| self.primary_error(error))? {
+        let response = ca.authority(Some(&self.config.primary), &self.config.token, request).await;
+        match response.map_err(|error| self.primary_error(error))? {
             CaAnswer::Intermediate(pem) => Ok(pem.into()),
-            _ => Err(RequestError::Malformed("intermediate authority expected".into())),
+            _ => Err(RequestError::Malformed("intermediate CA expected".into())),
         }
     }
 
-    /// A new intermediate of `provider` that the primary signed, ready to be stored.
+    /// Creates an intermediate with `provider`, has the primary sign it, and returns the CA state to store.
     pub(crate) async fn signed_by_primary(
         &self,
         primary: &CaRoots,
@@ -235,12 +235,12 @@ impl CertificateAuthority {
             let cert = self
                 .vault
                 .open(settings)
-                .new_intermediate(&ca, kind, &root, |csr| self.ask_primary(csr))
+                .new_intermediate(&ca, kind, &root, |csr| self.request_intermediate(csr))
                 .await?;
             (cert.key_id().to_owned(), settings.state(&cert.pem()))
         } else {
             let key = runtime::beside(kind.rsa, move || new_key(kind)).await.map_err(refused)?;
-            let pem = self.ask_primary(intermediate_csr(&key, id, &self.name_id()).map_err(refused)?).await?;
+            let pem = self.request_intermediate(intermediate_csr(&key, id, &self.name_id()).map_err(refused)?).await?;
             let now = unix_s(&*self.clock);
             let (signer, state) =
                 take_intermediate(&pem, &key, &trust_domain(id), &root.root_cert, now).map_err(refused)?;

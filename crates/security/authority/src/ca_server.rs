@@ -1,4 +1,4 @@
-//! What the leader does for others.
+//! The leader's handling of CA requests: signing leaves and intermediates, and configuration changes.
 
 use crate::{
     ca_rotation::Primary,
@@ -26,48 +26,48 @@ use types::{
     command::{Command, CommandResponse},
 };
 
-/// Characters that tell authorities apart by name.
+/// Length of the random ID that makes a CA certificate's name unique.
 const NAME_ID_CHARS: usize = 8;
 
-/// Settings of the authority. No `Debug`: `ca_config` may hold secrets.
+/// CA settings. No `Debug`: `ca_config` may hold secrets.
 #[derive(Clone)]
 pub struct AuthorityConfig {
-    /// Own datacenter.
+    /// The local datacenter.
     pub datacenter: DatacenterName,
-    /// The one whose root all trust.
+    /// The primary datacenter, which owns the root CA.
     pub primary: DatacenterName,
     /// `connect.enabled`
     pub enabled: bool,
     /// `connect.ca_provider`
     pub ca_provider: Str,
-    /// `connect.ca_config`, with which an authority begins.
+    /// `connect.ca_config`, the CA's initial configuration.
     pub ca_config: Option<Opaque>,
     /// Token of the leader's own requests to the primary.
     pub token: SecretToken,
 }
 
 impl AuthorityConfig {
-    /// Whether the root is made here.
+    /// Whether the local datacenter is the primary, and so owns the root.
     pub fn is_primary(&self) -> bool {
         self.datacenter == self.primary
     }
 }
 
-/// What the authority is given.
+/// The dependencies of the CA.
 pub struct Deps {
     /// The state of this server.
     pub hub: Arc<ViewHub>,
-    /// Writes, and whether this server leads.
+    /// Proposes writes and confirms leadership.
     pub consensus: Arc<dyn Consensus>,
-    /// Times of certificates.
+    /// The clock for certificate validity periods.
     pub clock: Arc<dyn WallClock>,
-    /// Names of authorities.
+    /// Seed for CA names, the cluster ID and jitter.
     pub seed: RngSeed,
-    /// Verify Vault, unless the configuration names its CAs.
+    /// The host's CAs, which verify Vault's certificate unless the configuration specifies others.
     pub host_cas: HostAuthorities,
 }
 
-/// The certificate authority of a server; only the leader's acts.
+/// A server's mesh CA. It is active only on the leader.
 pub struct CertificateAuthority {
     pub(crate) config: AuthorityConfig,
     hub: Arc<ViewHub>,
@@ -75,22 +75,22 @@ pub struct CertificateAuthority {
     pub(crate) clock: Arc<dyn WallClock>,
     rng: Mutex<ChaCha8Rng>,
     limit: Limit,
-    /// One change at a time.
+    /// Serializes CA changes.
     pub(crate) changing: tokio::sync::Mutex<()>,
-    /// Why there is no authority yet.
+    /// The error that currently prevents CA initialization, if any.
     problem: Mutex<Str>,
-    /// Told when new settings are stored in a secondary datacenter.
+    /// Notified when a secondary datacenter stores a new CA configuration.
     pub(crate) reconfigured: tokio::sync::Notify,
-    /// Wakes the upkeep of Vault, after a change or a failure.
+    /// Wakes the Vault maintenance task after a change or a failure.
     pub(crate) check_vault: tokio::sync::Notify,
     pub(crate) vault: Connections,
-    /// Set when the duties start.
+    /// Set when `CaRotation` starts.
     pub(crate) primary: OnceLock<Primary>,
-    /// The cluster ID if this server creates the first CA; the same in each attempt, because a root in Vault names it.
+    /// The cluster ID to use if this server creates the first CA. It is stable across attempts, because a root in Vault embeds it.
     pub(crate) new_cluster_id: Str,
 }
 
-/// Whom a request may ask a leaf for.
+/// The type of identity that a request may obtain a leaf for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Subject {
     Workload,
@@ -98,7 +98,7 @@ enum Subject {
     Server,
 }
 
-/// The authority as it is stored.
+/// The CA's replicated state.
 #[derive(Clone, PartialEq)]
 pub(crate) struct Stored {
     pub(crate) config: CaConfig,
@@ -130,18 +130,18 @@ impl Stored {
         CaCert::read(&self.state.root_pem)
     }
 
-    /// That certificate with its key, which only the built-in provider has.
+    /// The signing certificate with its private key, which only the built-in provider stores.
     pub(crate) fn signer(&self) -> Result<Signer, CaError> {
         Signer::read(&self.state.root_pem, &self.state.private_key_pem)
     }
 }
 
-pub(crate) fn refused(why: impl std::fmt::Display) -> RequestError {
-    RequestError::Refused(Str::from(why.to_string()))
+pub(crate) fn refused(reason: impl std::fmt::Display) -> RequestError {
+    RequestError::Refused(Str::from(reason.to_string()))
 }
 
 impl CertificateAuthority {
-    /// An authority that acts while its server leads.
+    /// Creates the CA.
     pub fn new(config: AuthorityConfig, deps: Deps) -> Arc<Self> {
         let Deps { hub, consensus, clock, seed, host_cas } = deps;
         let new_cluster_id = config.ca_config.as_ref().and_then(configured_cluster_id).unwrap_or_else(|| {
@@ -164,9 +164,9 @@ impl CertificateAuthority {
         })
     }
 
-    /// The stored authority, as of now.
+    /// Reads the CA's state linearizably.
     pub(crate) async fn stored(&self) -> Result<Option<Stored>, RequestError> {
-        // A leader of a fresh term may not have applied all that the one before did.
+        // A new leader may not have applied all entries from the previous term yet.
         self.consensus.read_point().await?;
         Ok(Stored::of(&self.hub.load()))
     }
@@ -184,31 +184,31 @@ impl CertificateAuthority {
             let problem = self.problem.lock();
             match problem.as_str() {
                 "" => refused("the certificate authority is not initialized yet, try again later"),
-                why => refused(format!("the certificate authority is not initialized yet: {why}")),
+                reason => refused(format!("the certificate authority is not initialized yet: {reason}")),
             }
         })
     }
 
-    /// Remembers why there is no authority; the text is shown to those who need one. True when it is news.
-    pub(crate) fn set_problem(&self, why: &str) -> bool {
+    /// Records the initialization error that is returned to clients. Returns whether it changed.
+    pub(crate) fn set_problem(&self, reason: &str) -> bool {
         let mut problem = self.problem.lock();
-        let news = problem.as_str() != why;
-        *problem = Str::new(why);
-        news
+        let changed = problem.as_str() != reason;
+        *problem = Str::new(reason);
+        changed
     }
 
-    /// A random number, to spread pauses.
-    pub(crate) fn chance(&self) -> u64 {
+    /// Returns a random seed for jitter.
+    pub(crate) fn jitter_seed(&self) -> u64 {
         self.rng.lock().random()
     }
 
-    /// Letters and digits that tell authorities apart.
+    /// Returns a random alphanumeric ID for a CA certificate's name.
     pub(crate) fn name_id(&self) -> String {
         let mut rng = self.rng.lock();
         (0..NAME_ID_CHARS).map(|_| char::from_digit(rng.random_range(0..36), 36).unwrap_or('0')).collect()
     }
 
-    /// A serial number, and the index at which it was taken.
+    /// Allocates a serial number. Returns the Raft index of the allocation, and the number.
     pub(crate) async fn serial(&self) -> Result<(u64, u64), RequestError> {
         match self.consensus.propose(Command::CaSerial).await? {
             (index, CommandResponse::Number(serial)) => Ok((index, serial)),
@@ -216,7 +216,7 @@ impl CertificateAuthority {
         }
     }
 
-    /// Stores everything in one step, if nothing was stored since `expect` was read.
+    /// Stores the CA's state atomically, with check-and-set on the index `expect`.
     pub(crate) async fn store(&self, expect: u64, new: Stored) -> Result<(), RequestError> {
         let Stored { config, state, roots } = new;
         let command = Command::CaSet { expect_index: expect, config, state, roots };
@@ -237,21 +237,21 @@ impl CertificateAuthority {
         let domain = trust_domain(&stored.config.cluster_id);
         let id = self.identity(&csr, &domain, subject)?;
         let Provider { settings, vault, .. } = stored.provider()?;
-        let Some(_place) = self.limit.admit(&settings).await else { return Err(refused(CSR_RATE_LIMITED)) };
+        let Some(_permit) = self.limit.admit(&settings).await else { return Err(refused(CSR_RATE_LIMITED)) };
         let signer = stored.signing_cert().map_err(refused)?;
         let active = stored.active_root()?;
         let now = unix_s(&*self.clock);
-        for (what, end) in [("root", active.not_after), ("intermediate", signer.not_after())] {
+        for (kind, end) in [("root", active.not_after), ("intermediate", signer.not_after())] {
             if end <= now {
-                return Err(refused(format!("{what} expired: it ended at {end} (Unix time)")));
+                return Err(refused(format!("{kind} expired: it ended at {end} (Unix time)")));
             }
         }
         let (leaf, index) = if let Some(vault) = &vault {
             let ttl = ttl_within(&signer, settings.leaf_ttl, now);
             let leaf =
-                self.vault.open(vault).sign_leaf(&signer, (text, &csr), &id, ttl).await.map_err(|why| {
+                self.vault.open(vault).sign_leaf(&signer, (text, &csr), &id, ttl).await.map_err(|reason| {
                     self.check_vault.notify_one();
-                    refused(format!("cannot sign the certificate: {why}"))
+                    refused(format!("cannot sign the certificate: {reason}"))
                 })?;
             // Vault chose the serial number, but blocking queries need a new index.
             (leaf, self.serial().await?.0)
@@ -275,10 +275,10 @@ impl CertificateAuthority {
         })
     }
 
-    /// Whom a leaf is for, if that is ours to say.
+    /// Validates that this CA may issue a leaf for the CSR, and returns its SPIFFE ID.
     fn identity(&self, csr: &Csr, domain: &str, subject: Subject) -> Result<SpiffeId, RequestError> {
         let id = &csr.id;
-        let (fits, expected) = match subject {
+        let (is_allowed, expected) = match subject {
             Subject::Workload => (
                 matches!(id.who, Identity::Service { .. } | Identity::MeshGateway { .. }),
                 "a service or a mesh gateway",
@@ -286,16 +286,16 @@ impl CertificateAuthority {
             Subject::Agent => (matches!(id.who, Identity::Agent { .. }), "an agent"),
             Subject::Server => (matches!(id.who, Identity::Server { .. }), "a server"),
         };
-        if !fits {
+        if !is_allowed {
             return Err(refused(format!("SPIFFE ID in CSR must be {expected}: {id}")));
         }
-        let (asked, own) = (id.datacenter().unwrap_or_default(), self.config.datacenter.as_str());
-        if !asked.eq_ignore_ascii_case(own) {
+        let (requested, local) = (id.datacenter().unwrap_or_default(), self.config.datacenter.as_str());
+        if !requested.eq_ignore_ascii_case(local) {
             return Err(refused(format!(
-                "SPIFFE ID in CSR from a different datacenter: {asked}, we are {own}"
+                "SPIFFE ID in CSR from a different datacenter: {requested}, we are {local}"
             )));
         }
-        // What servers show each other must not be had for the asking.
+        // Reserve the DNS names that servers authenticate with, so that other callers cannot impersonate a server.
         let peering = format!(".peering.{domain}");
         let is_reserved =
             |name: &str| name.starts_with("server.") || name.trim_end_matches('.').ends_with(&peering);
@@ -308,7 +308,7 @@ impl CertificateAuthority {
             return Err(refused(format!("CSR SAN must not carry the name of a server: {name}")));
         }
         if matches!(id.who, Identity::Agent { .. }) {
-            // Agents ask before they know the trust domain.
+            // Agents send their CSR before they know the trust domain, so fill it in.
             return Ok(SpiffeId { trust_domain: domain.to_owned(), who: id.who.clone() });
         }
         if id.trust_domain != domain {
@@ -324,7 +324,7 @@ impl CertificateAuthority {
         let csr = Csr::parse(text).map_err(refused)?;
         if !self.config.is_primary() {
             return Err(refused(format!(
-                "only the primary datacenter signs the authorities of others, and that is {}, not {}: primary_datacenter of the one that asks is wrong",
+                "only the primary datacenter signs intermediate CAs, and that is {}, not {}: check primary_datacenter in the requesting datacenter",
                 self.config.primary, self.config.datacenter
             )));
         }

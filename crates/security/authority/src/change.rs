@@ -1,4 +1,4 @@
-//! Changes of configuration, root and intermediate. Each is prepared in full and then stored in one write, which fails if another came first.
+//! Changes to the CA's configuration, root and intermediate. Each is fully prepared, then stored in one check-and-set write.
 
 use crate::{
     ca_server::{CertificateAuthority, Stored, refused},
@@ -54,7 +54,7 @@ impl CertificateAuthority {
         Ok(())
     }
 
-    /// Refuses, before Vault is touched, what an older server could not apply.
+    /// Rejects a provider that an older server could not apply, before anything is changed in Vault.
     pub(crate) fn check_format(&self, wanted: &Provider) -> Result<(), RequestError> {
         let refusal = wanted.vault.as_ref().and_then(|_| self.consensus.refusal(wanted.config.format()));
         refusal.map_or(Ok(()), |why| Err(refused(format!("Vault cannot be the CA provider yet: {why}"))))
@@ -94,7 +94,7 @@ impl CertificateAuthority {
                 }
                 root.intermediate_certs = cross_signed(active, now);
             }
-            // Below the same company CA, the new root's own certificate links it to what is trusted already.
+            // If both roots chain to the same external CA, the new root is already trusted and needs no cross-signing.
             Some((_, active)) if vault.is_some() && verify_chain(&own, [&*active.root_cert], now).is_ok() => {
                 root.intermediate_certs = vec![Str::from(own)];
             }
@@ -131,7 +131,7 @@ impl CertificateAuthority {
         runtime::beside(makes_rsa, move || new_root(&params, &settings)).await.map_err(refused)
     }
 
-    /// Has the `active` root sign `new`.
+    /// Cross-signs `new` with the `active` root.
     async fn cross_sign(
         &self,
         stored: &Stored,
@@ -151,7 +151,7 @@ impl CertificateAuthority {
         let request = old.cross_signing_request(&new.root_cert, serial, now).map_err(refused)?;
         let settings = VaultSettings::of(&stored.config, &stored.state).map_err(refused)?;
         let mut signed = self.vault.open(&settings).root()?.sign_self_issued(&request).await;
-        // The change may bring the token that has `sudo`.
+        // The new configuration may supply the Vault token with the `sudo` capability that cross-signing needs.
         if let Some(next) = &wanted.vault
             && signed.is_err()
             && next.server.address == settings.server.address
@@ -180,7 +180,7 @@ impl CertificateAuthority {
         Ok(vault.settings.state(&cert.pem()))
     }
 
-    /// Replaces the intermediate in Vault, under the stored root whatever the root mount holds now.
+    /// Renews the intermediate in Vault under the stored root, even if the root mount has changed since.
     pub(crate) async fn renew(
         &self,
         vault: &VaultCa<'_>,
@@ -208,7 +208,7 @@ impl CertificateAuthority {
                 self.config.primary
             )));
         }
-        // Refused now rather than at the next renewal.
+        // Reject an unsupported key type here, instead of failing at the next renewal.
         connect_ca::can_make(settings.key).map_err(refused)?;
         let kept = match (stored, &wanted.vault) {
             (Some(stored), Some(vault)) => {
@@ -232,7 +232,8 @@ impl CertificateAuthority {
     }
 }
 
-/// `stored` with the `wanted` configuration, if its intermediate is valid, in the wanted mount, and has the wanted kind of key.
+/// Returns `stored` with the `wanted` configuration if its intermediate can be reused: still valid, with the wanted mount and key
+/// type.
 async fn keep_intermediate(
     vault: &VaultCa<'_>,
     stored: &Stored,
@@ -259,7 +260,7 @@ fn cross_signed(root: &CaRoot, now: i64) -> Vec<Str> {
 
 /// The stored roots, with `root` as the active one.
 fn with_active(stored: Option<&Stored>, root: CaRoot, now: i64) -> Vec<CaRoot> {
-    // One that was rotated out may come back.
+    // A rotated-out root may be reactivated, so drop its old record.
     let others = stored.iter().flat_map(|stored| &stored.roots).filter(|old| old.id != root.id);
     let mut roots: Vec<_> = others.cloned().collect();
     for old in roots.iter_mut().filter(|old| old.active) {

@@ -1,4 +1,4 @@
-//! What a secondary datacenter does next. Pure: state and time are arguments.
+//! Decides how a secondary datacenter reconciles its CA with the primary's roots. Pure: state and time are arguments.
 
 use crate::ca_server::Stored;
 use connect_ca::{Settings, trust_domain};
@@ -7,29 +7,29 @@ use types::{
     ca::{CaRoot, CaRoots},
 };
 
-/// What to do next.
+/// The next reconciliation step.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
-    /// Nothing.
+    /// The local CA is up to date.
     Wait,
-    /// The primary has no authority yet.
+    /// The primary has no CA yet.
     NoRoot,
     /// Store these roots.
     Roots(Vec<CaRoot>),
-    /// Ask the primary to sign a new intermediate authority, because of this.
+    /// Request a new intermediate from the primary, for the given reason.
     Intermediate(&'static str),
 }
 
-/// The id of the trust domain that the primary's roots are of.
+/// Extracts the cluster ID from the primary's trust domain.
 pub(crate) fn cluster_id(primary: &CaRoots) -> &str {
     primary.trust_domain.strip_suffix(".consul").unwrap_or(&primary.trust_domain)
 }
 
 pub(crate) fn next_step(stored: Option<&Stored>, primary: &CaRoots, settings: &Settings, now: i64) -> Step {
     let Some(active) = primary.roots.iter().find(|r| r.active) else { return Step::NoRoot };
-    let Some(stored) = stored else { return Step::Intermediate("there is none yet") };
+    let Some(stored) = stored else { return Step::Intermediate("there is no intermediate yet") };
     if stored.config.cluster_id != cluster_id(primary) {
-        return Step::Intermediate("the primary is another cluster than before");
+        return Step::Intermediate("the primary's cluster ID changed");
     }
     if stored.active().is_none_or(|own| own.id != active.id) {
         return Step::Intermediate("the primary has a new root");
@@ -37,17 +37,17 @@ pub(crate) fn next_step(stored: Option<&Stored>, primary: &CaRoots, settings: &S
     let domain = trust_domain(&stored.config.cluster_id);
     let has_key = stored.config.is_vault() || stored.signer().is_ok();
     let Some(signer) = stored.signing_cert().ok().filter(|cert| has_key && cert.is_of(&domain)) else {
-        return Step::Intermediate("the stored one is not usable");
+        return Step::Intermediate("the stored intermediate is not usable");
     };
     if signer.key_id() == active.signing_key_id {
         return Step::Intermediate("this datacenter has signed with a root of its own");
     }
     if signer.key_kind() != settings.key {
-        return Step::Intermediate("the settings ask for another kind of key");
+        return Step::Intermediate("the configured key type changed");
     }
-    // With Vault, `upkeep` renews it.
+    // With Vault, `upkeep` renews the intermediate.
     if signer.is_past_half(now) && !stored.config.is_vault() {
-        return Step::Intermediate("half of its life is over");
+        return Step::Intermediate("half of its lifetime has passed");
     }
     let wanted = local_roots(primary, &stored.state.root_pem, signer.key_id());
     let differs = |(a, b): (&CaRoot, &CaRoot)| CaRoot { index: b.index, ..a.clone() } != *b;
@@ -58,7 +58,7 @@ pub(crate) fn next_step(stored: Option<&Stored>, primary: &CaRoots, settings: &S
     }
 }
 
-/// The primary's roots, the active one with our intermediate authority below it.
+/// Returns the primary's roots, with the local intermediate attached to the active one.
 pub(crate) fn local_roots(primary: &CaRoots, intermediate_pem: &str, key_id: &str) -> Vec<CaRoot> {
     let mut roots = primary.roots.clone();
     for root in roots.iter_mut().filter(|r| r.active) {
@@ -109,24 +109,24 @@ mod tests {
     }
 
     #[test]
-    fn the_first_intermediate_is_asked_for_once_there_is_a_root() {
+    fn the_first_intermediate_is_requested_once_there_is_a_root() {
         let step = |roots: &CaRoots| next_step(None, roots, &settings(), NOW);
         assert_eq!(step(&CaRoots::default()), Step::NoRoot);
         assert!(matches!(step(&primary(1).0), Step::Intermediate(_)));
     }
 
     #[test]
-    fn the_primary_is_followed() {
+    fn changes_in_the_primary_are_replicated() {
         let (mut roots, by) = primary(1);
         let stored = secondary(&roots, &by);
         let step = |roots: &CaRoots, now| next_step(Some(&stored), roots, &settings(), now);
         assert_eq!(step(&roots, NOW), Step::Wait);
         assert_eq!(stored.roots[0].intermediate_certs.len(), 1);
         assert_ne!(stored.roots[0].signing_key_id, roots.roots[0].signing_key_id);
-        // Indexes of another datacenter are no change.
+        // A change in only the primary's Raft indexes needs no write.
         roots.roots[0].index.modify = 99;
         assert_eq!(step(&roots, NOW), Step::Wait);
-        assert_eq!(step(&roots, NOW + YEAR / 2 + 60), Step::Intermediate("half of its life is over"));
+        assert_eq!(step(&roots, NOW + YEAR / 2 + 60), Step::Intermediate("half of its lifetime has passed"));
 
         let old = CaRoot { active: false, rotated_out_at: NOW, id: "old".into(), ..roots.roots[0].clone() };
         roots.roots.push(old);
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_root_of_its_own_is_given_up() {
+    fn a_local_root_is_replaced() {
         let params = RootParams { cluster_id: "c1".into(), name_id: "x".into(), serial_number: 1, now: NOW };
         let (root, state) = new_root(&params, &settings()).unwrap();
         let roots =

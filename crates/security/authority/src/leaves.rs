@@ -26,77 +26,77 @@ use types::{
     query::{Query, QueryOptions, QueryResult},
 };
 
-/// Leaves that one agent keeps: one for each gRPC connection that it accepts.
+/// Maximum number of cached leaves per agent: one for each gRPC connection that it accepts.
 const LEAVES_MAX: usize = 16_384;
-/// How long a leaf that nobody asks for is kept.
+/// How long an unused leaf stays cached.
 const UNUSED_MAX: Duration = Duration::from_secs(72 * 3600);
-/// How often the wall clock is looked at while nothing is due.
-const LOOK: Duration = Duration::from_secs(600);
-/// Pause after a failure, doubled up to the second value.
-const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
-/// How the roots are followed.
+/// Interval for rechecking the wall clock while no renewal is due.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(600);
+/// Initial and maximum exponential backoff after a failure.
+const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+/// Timing of the watch on the CA roots.
 const ROOTS: Pace =
-    Pace { wait: Duration::from_secs(300), pause: RETRY.0, pause_max: RETRY.1, gap: Duration::from_secs(1) };
+    Pace { wait: Duration::from_secs(300), pause: BACKOFF.0, pause_max: BACKOFF.1, gap: Duration::from_secs(1) };
 
-/// What the leaves are given.
+/// The dependencies of `Leaves`.
 pub struct LeavesDeps {
-    /// Own datacenter.
+    /// The local datacenter.
     pub datacenter: DatacenterName,
-    /// Reads of the roots.
+    /// Queries the CA roots.
     pub query: Arc<dyn Reader>,
-    /// Who signs.
+    /// The CA that signs CSRs.
     pub authority: Arc<dyn rpc::Authority>,
-    /// Times of certificates.
+    /// The clock for certificate validity periods.
     pub clock: Arc<dyn WallClock>,
-    /// Spreads renewals.
+    /// Seed for renewal jitter.
     pub seed: RngSeed,
     /// Owner of the tasks that renew the leaves.
     pub tasks: Tasks,
 }
 
-/// Owner and name of a service, and the names of hosts that callers outside the mesh know it by. An empty name is the partition's
-/// mesh gateway.
-type Name = (Tenancy, Str, Vec<Str>);
+/// The cache key: tenancy, service name, and DNS SANs for callers outside the mesh. An empty service name means the partition's mesh
+/// gateway.
+type CacheKey = (Tenancy, Str, Vec<Str>);
 
-/// Leaf certificates by service: made when first asked for, kept current while they are used.
+/// A cache of leaf certificates by service. They are issued on first use and renewed while in use.
 pub struct Leaves {
     deps: LeavesDeps,
     rng: Mutex<ChaCha8Rng>,
-    entries: Mutex<HashMap<Name, Arc<Entry>>>,
-    /// Key id of the authority that signs now.
+    entries: Mutex<HashMap<CacheKey, Arc<Entry>>>,
+    /// Key ID of the active signing certificate.
     signing: watch::Sender<Str>,
-    /// Entries whose renewal is to start; unset until the first leaf. Each is sent once, so [`LEAVES_MAX`] bounds the queue.
-    to_keep: OnceLock<mpsc::UnboundedSender<Arc<Entry>>>,
+    /// Queue of entries for the renewal task; unset until the first leaf. Each is sent once, so [`LEAVES_MAX`] bounds the queue.
+    renewal_queue: OnceLock<mpsc::UnboundedSender<Arc<Entry>>>,
 }
 
 struct Entry {
-    name: Name,
+    name: CacheKey,
     current: watch::Sender<Option<Arc<ServiceLeaf>>>,
-    /// Held by the one who asks for a leaf.
-    asking: tokio::sync::Mutex<()>,
+    /// Serializes signing requests for this entry.
+    signing_lock: tokio::sync::Mutex<()>,
     used: Mutex<Instant>,
-    /// Of whoever asked last, who was allowed to have it: it is renewed for them.
+    /// The ACL token of the last authorized caller, which is used for renewals.
     token: Mutex<SecretToken>,
-    kept: AtomicBool,
+    is_renewing: AtomicBool,
 }
 
 impl Leaves {
-    /// None yet.
+    /// Creates an empty cache.
     pub fn new(deps: LeavesDeps) -> Arc<Self> {
         Arc::new(Self {
             rng: Mutex::new(deps.seed.fork("leaf renewal")),
             deps,
             entries: Mutex::default(),
             signing: watch::channel(Str::default()).0,
-            to_keep: OnceLock::new(),
+            renewal_queue: OnceLock::new(),
         })
     }
 
-    /// The leaf of a service, and whether it was there already, for a caller who may write the service. With `min_index`, waits for one
-    /// that is newer, at most `wait`; else the leaf is one of the authority that signs now, if the servers can be asked.
+    /// Returns a service's leaf and whether it was cached, for a caller with `service:write`. With `min_index`, blocks up to `wait`
+    /// for a newer leaf. Otherwise the leaf is from the active CA, provided that the servers are reachable.
     ///
     /// # Errors
-    /// When there is no leaf yet and none can be had; [`RequestError::Overloaded`] when there are too many.
+    /// No leaf is cached and signing fails, or [`RequestError::Overloaded`] if the cache is full.
     pub async fn get(
         self: &Arc<Self>,
         owner: &Tenancy,
@@ -108,7 +108,7 @@ impl Leaves {
         self.get_for(owner, service, &[], token, min_index, wait).await
     }
 
-    /// The same with names of hosts, for callers outside the mesh.
+    /// Like `get`, with additional DNS SANs for callers outside the mesh.
     ///
     /// # Errors
     /// As [`Self::get`].
@@ -150,33 +150,33 @@ impl Leaves {
         min_index: u64,
         wait: Duration,
     ) -> Result<(Arc<ServiceLeaf>, bool), RequestError> {
-        let known = entry.current.borrow().clone();
-        let (leaf, hit) = match known {
+        let cached = entry.current.borrow().clone();
+        let (leaf, hit) = match cached {
             Some(leaf) if min_index > 0 => (leaf, true),
-            // Boxed so that a caller who waits for a renewal holds no room for signing.
+            // Boxed so that the futures of blocked callers do not include the large signing future.
             _ => match Box::pin(self.ensure(&entry, token)).await {
                 Ok(found) => found,
                 Err(error) => {
-                    // A name that never had a leaf is not remembered.
-                    self.forget_if(&entry, || entry.current.borrow().is_none());
+                    // Do not cache an entry that never got a leaf.
+                    self.evict_if(&entry, || entry.current.borrow().is_none());
                     return Err(error);
                 }
             },
         };
         entry.token.lock().clone_from(token);
-        self.keep(&entry);
+        self.start_renewal(&entry);
         if min_index == 0 || leaf.cert.index > min_index {
             return Ok((leaf, hit));
         }
         let mut updates = entry.current.subscribe();
         let newer = updates.wait_for(|l| l.as_ref().is_some_and(|l| l.cert.index > min_index));
-        // Nothing newer in time is an answer too: what there is.
+        // On a timeout, return the current leaf.
         let _ = tokio::time::timeout(wait, newer).await;
         let now = entry.current.borrow().clone().unwrap_or(leaf);
         Ok((now, true))
     }
 
-    fn entry(&self, name: Name) -> Result<Arc<Entry>, RequestError> {
+    fn entry(&self, name: CacheKey) -> Result<Arc<Entry>, RequestError> {
         let mut entries = self.entries.lock();
         if let Some(entry) = entries.get(&name) {
             *entry.used.lock() = Instant::now();
@@ -188,19 +188,19 @@ impl Leaves {
         let entry = Arc::new(Entry {
             name: name.clone(),
             current: watch::channel(None).0,
-            asking: tokio::sync::Mutex::default(),
+            signing_lock: tokio::sync::Mutex::default(),
             used: Mutex::new(Instant::now()),
             token: Mutex::default(),
-            kept: AtomicBool::new(false),
+            is_renewing: AtomicBool::new(false),
         });
         entries.insert(name, entry.clone());
         Ok(entry)
     }
 
     /// Removes an entry, unless another one has taken its name. `condition` is evaluated under the lock.
-    fn forget_if(&self, entry: &Arc<Entry>, condition: impl FnOnce() -> bool) {
+    fn evict_if(&self, entry: &Arc<Entry>, condition: impl FnOnce() -> bool) {
         let mut entries = self.entries.lock();
-        if entries.get(&entry.name).is_some_and(|known| Arc::ptr_eq(known, entry)) && condition() {
+        if entries.get(&entry.name).is_some_and(|cached| Arc::ptr_eq(cached, entry)) && condition() {
             entries.remove(&entry.name);
         }
     }
@@ -213,36 +213,36 @@ impl Leaves {
         }
     }
 
-    /// A leaf of the authority that signs now; one of an older authority while the servers cannot be asked.
+    /// Returns a leaf from the active CA, or falls back to an unexpired cached leaf if none can be obtained.
     async fn ensure(
         &self,
         entry: &Entry,
         token: &SecretToken,
     ) -> Result<(Arc<ServiceLeaf>, bool), RequestError> {
-        let _one = entry.asking.lock().await;
+        let _guard = entry.signing_lock.lock().await;
         let now = unix_s(&*self.deps.clock);
-        let known = entry.current.borrow().clone().filter(|l| l.cert.valid_before > now);
+        let cached = entry.current.borrow().clone().filter(|l| l.cert.valid_before > now);
         let fresh = async {
             let roots = self.roots(token).await?;
             let Some(active) = roots.roots.iter().find(|r| r.active) else {
-                // The leader's refusal says why, for example that Vault is sealed.
-                let why = match self.ask(entry, "uninitialized.consul", token).await {
-                    Err(RequestError::Refused(why)) => why,
+                // Send a CSR anyway, because the leader's error gives the cause, such as a sealed Vault.
+                let reason = match self.issue(entry, "uninitialized.consul", token).await {
+                    Err(RequestError::Refused(reason)) => reason,
                     _ => "the certificate authority is not initialized yet, try again later".into(),
                 };
-                return Err(refused(format!("Failed to find the active CA root: {why}")));
+                return Err(refused(format!("Failed to find the active CA root: {reason}")));
             };
-            match &known {
+            match &cached {
                 Some(leaf)
                     if leaf.cert.signing_key_id == active.signing_key_id
                         && !schedule::is_overdue(leaf.cert.valid_after, leaf.cert.valid_before, now) =>
                 {
                     Ok((leaf.clone(), true))
                 }
-                _ => self.ask(entry, &roots.trust_domain, token).await.map(|leaf| (leaf, false)),
+                _ => self.issue(entry, &roots.trust_domain, token).await.map(|leaf| (leaf, false)),
             }
         };
-        match (fresh.await, &known) {
+        match (fresh.await, &cached) {
             (Ok(found), _) => Ok(found),
             (Err(error), Some(leaf)) => {
                 tracing::debug!(service = %entry.name.1, %error, "leaf certificate not renewed now");
@@ -252,8 +252,8 @@ impl Leaves {
         }
     }
 
-    /// Has a fresh key certified.
-    async fn ask(
+    /// Generates a key and requests a certificate for it.
+    async fn issue(
         &self,
         entry: &Entry,
         trust_domain: &str,
@@ -277,7 +277,7 @@ impl Leaves {
         let CaAnswer::Leaf(cert) = self.deps.authority.authority(None, token, request).await? else {
             return Err(RequestError::Malformed("leaf certificate expected".into()));
         };
-        let private_key_pem = key_pem(&key).ok_or_else(|| refused("the key has no text form"))?;
+        let private_key_pem = key_pem(&key).ok_or_else(|| refused("the key has no PEM form"))?;
         let leaf = Arc::new(ServiceLeaf {
             service: service.clone(),
             cert,
@@ -287,57 +287,57 @@ impl Leaves {
         Ok(leaf)
     }
 
-    /// Starts what keeps a leaf current, once.
-    fn keep(self: &Arc<Self>, entry: &Arc<Entry>) {
-        if entry.kept.swap(true, Ordering::Relaxed) {
+    /// Starts background renewal of a leaf, unless it is already running.
+    fn start_renewal(self: &Arc<Self>, entry: &Arc<Entry>) {
+        if entry.is_renewing.swap(true, Ordering::Relaxed) {
             return;
         }
-        let to_keep = self.to_keep.get_or_init(|| {
-            let (to_keep, entries) = mpsc::unbounded_channel();
-            self.deps.tasks.spawn("roots of leaves", self.clone().follow_roots());
-            self.deps.tasks.spawn("leaf certificates", self.clone().keep_all_current(entries));
-            to_keep
+        let renewal_queue = self.renewal_queue.get_or_init(|| {
+            let (renewal_queue, entries) = mpsc::unbounded_channel();
+            self.deps.tasks.spawn("roots of leaves", self.clone().watch_roots());
+            self.deps.tasks.spawn("leaf certificates", self.clone().run_renewals(entries));
+            renewal_queue
         });
         // The receiver is gone only after shutdown.
-        let _ = to_keep.send(entry.clone());
+        let _ = renewal_queue.send(entry.clone());
     }
 
-    /// Renews all leaves in one task, because a task for each would be as large as the leaf.
-    async fn keep_all_current(self: Arc<Self>, mut entries: mpsc::UnboundedReceiver<Arc<Entry>>) {
+    /// Renews all leaves in one task, because a task per leaf would use as much memory as the leaf itself.
+    async fn run_renewals(self: Arc<Self>, mut entries: mpsc::UnboundedReceiver<Arc<Entry>>) {
         let mut renewals = FuturesUnordered::new();
         loop {
             tokio::select! {
                 () = self.deps.tasks.shutdown().wait() => return,
-                Some(entry) = entries.recv() => renewals.push(self.keep_current(entry)),
+                Some(entry) = entries.recv() => renewals.push(self.renew_while_used(entry)),
                 Some(()) = renewals.next() => {}
             }
         }
     }
 
-    /// Publishes which authority signs.
-    pub(crate) async fn follow_roots(self: Arc<Self>) {
+    /// Watches the CA roots and publishes the active signing key ID.
+    pub(crate) async fn watch_roots(self: Arc<Self>) {
         let stop = self.deps.tasks.shutdown().clone();
         let seed = self.rng.lock().random();
         let mut roots = Follower::new(Query::CaRoots, QueryOptions::default(), ROOTS, seed);
         loop {
-            let told = tokio::select! {
+            let update = tokio::select! {
                 () = stop.wait() => return,
-                told = roots.next(&*self.deps.query) => told,
+                update = roots.next(&*self.deps.query) => update,
             };
-            match told.map(|told| told.response.result) {
+            match update.map(|update| update.response.result) {
                 Ok(QueryResult::CaRoots(roots)) => {
                     if let Some(active) = roots.roots.into_iter().find(|r| r.active) {
                         let id = active.signing_key_id;
                         self.signing.send_if_modified(|old| {
-                            let news = *old != id;
+                            let is_changed = *old != id;
                             *old = id;
-                            news
+                            is_changed
                         });
                     }
                 }
                 Ok(_) => {}
                 Err(error) => {
-                    tracing::debug!(%error, "roots of the certificate authority cannot be followed");
+                    tracing::debug!(%error, "cannot watch the CA roots");
                 }
             }
         }
@@ -348,26 +348,26 @@ impl Leaves {
         self.signing.borrow().clone()
     }
 
-    fn chance(&self) -> f64 {
+    fn jitter(&self) -> f64 {
         self.rng.lock().random()
     }
 
-    /// Renews a leaf until nobody uses it.
-    async fn keep_current(&self, entry: Arc<Entry>) {
+    /// Keeps renewing a leaf until it is no longer used.
+    async fn renew_while_used(&self, entry: Arc<Entry>) {
         let mut signing = self.signing.subscribe();
         let mut updates = entry.current.subscribe();
-        let mut pause = RETRY.0;
+        let mut pause = BACKOFF.0;
         loop {
             let Some(leaf) = updates.borrow_and_update().clone() else { return };
             let cert = &leaf.cert;
-            let renew_at = schedule::renew_at(cert.valid_after, cert.valid_before, self.chance());
+            let renew_at = schedule::renew_at(cert.valid_after, cert.valid_before, self.jitter());
             let received = Instant::now();
             let mut replaced_at: Option<Instant> = None;
             let mut window = Instant::now();
             let mut retry_at: Option<Instant> = None;
             while !updates.has_changed().unwrap_or(true) {
                 if entry.used.lock().elapsed() > UNUSED_MAX {
-                    self.forget_if(&entry, || true);
+                    self.evict_if(&entry, || true);
                     return;
                 }
                 let active = signing.borrow_and_update().clone();
@@ -378,10 +378,10 @@ impl Leaves {
                     unix_s(&*self.deps.clock),
                     received.elapsed(),
                 );
-                let due = Instant::now() + left.min(LOOK);
+                let due = Instant::now() + left.min(CLOCK_CHECK_INTERVAL);
                 if is_old && replaced_at.is_none() {
-                    // Soon, though not by all agents at once.
-                    replaced_at = Some(Instant::now() + schedule::WINDOW.mul_f64(self.chance()));
+                    // Renew soon, with jitter so that agents do not all send CSRs at the same time.
+                    replaced_at = Some(Instant::now() + schedule::WINDOW.mul_f64(self.jitter()));
                 }
                 let replaced_at = replaced_at.filter(|_| is_old);
                 let due = retry_at.or(replaced_at).unwrap_or(due);
@@ -390,20 +390,20 @@ impl Leaves {
                     _ = signing.changed() => continue,
                     _ = updates.changed() => break,
                 }
-                if left > LOOK && !is_old && retry_at.is_none() {
+                if left > CLOCK_CHECK_INTERVAL && !is_old && retry_at.is_none() {
                     continue;
                 }
                 match Box::pin(self.renew(&entry)).await {
-                    Ok(()) => pause = RETRY.0,
+                    Ok(()) => pause = BACKOFF.0,
                     Err(error) if Denial::of(&error) == Some(Denial::CaBusy) => {
-                        let wait = schedule::next_window(window.elapsed(), self.chance());
+                        let wait = schedule::next_window(window.elapsed(), self.jitter());
                         window += schedule::WINDOW;
                         retry_at = Some(Instant::now() + wait);
                     }
                     Err(error) => {
                         tracing::warn!(service = %entry.name.1, %error, "cannot renew a leaf certificate, trying again");
                         retry_at = Some(Instant::now() + pause);
-                        pause = (pause * 2).min(RETRY.1);
+                        pause = (pause * 2).min(BACKOFF.1);
                     }
                 }
             }
@@ -411,9 +411,9 @@ impl Leaves {
     }
 
     async fn renew(&self, entry: &Entry) -> Result<(), RequestError> {
-        let _one = entry.asking.lock().await;
+        let _guard = entry.signing_lock.lock().await;
         let token = entry.token.lock().clone();
         let roots = self.roots(&token).await?;
-        self.ask(entry, &roots.trust_domain, &token).await.map(drop)
+        self.issue(entry, &roots.trust_domain, &token).await.map(drop)
     }
 }

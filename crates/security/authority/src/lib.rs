@@ -1,13 +1,13 @@
-//! The certificate authority at work.
+//! The mesh CA server and an agent's leaf certificates.
 //!
-//! - [`CertificateAuthority`]: what the leader does for others: sign leaves and the authorities of secondary datacenters, change
-//!   settings, rotate the root (`ca_server.rs` and `change.rs`, with the limits of `limit.rs`; `vault_ca.rs` for Vault).
-//! - [`CaRotation`]: what the leader does by itself: forget old roots, and in a secondary datacenter follow the primary
-//!   (`ca_rotation.rs`; what to do next is a pure decision, `follow.rs`). With Vault it also renews the token and the intermediate
-//!   (`upkeep.rs`).
-//! - [`Leaves`]: leaf certificates of this agent, whose keys never leave it (`leaves.rs`; when to renew is pure, `schedule.rs`).
+//! - [`CertificateAuthority`] handles requests on the leader: it signs leaves and the intermediates of secondary datacenters, changes
+//!   the configuration and rotates the root (`ca_server.rs` and `change.rs`; `limit.rs` for rate limits, `vault_ca.rs` for Vault).
+//! - [`CaRotation`] runs the leader's background tasks: it prunes old roots and, in a secondary datacenter, replicates the primary's
+//!   (`ca_rotation.rs`, with the pure logic in `follow.rs`). With Vault it also renews the token and the intermediate (`upkeep.rs`).
+//! - [`Leaves`] caches and renews this agent's leaf certificates, whose keys never leave it (`leaves.rs`, with the pure renewal
+//!   schedule in `schedule.rs`).
 //!
-//! It refuses to know HTTP and consensus. How certificates look is `connect-ca`'s.
+//! This crate implements neither HTTP nor consensus. Certificate formats are in `connect-ca`.
 
 mod ca_rotation;
 mod ca_server;

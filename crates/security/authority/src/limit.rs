@@ -1,4 +1,4 @@
-//! How many leaves are signed.
+//! Rate and concurrency limits for signing leaves.
 
 use connect_ca::Settings;
 use parking_lot::Mutex;
@@ -8,40 +8,40 @@ use tokio::{
     time::Instant,
 };
 
-/// How long a request waits for its turn.
-const PATIENCE: Duration = Duration::from_millis(500);
+/// How long a request may wait for admission.
+const ADMISSION_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// One request at a time, `rate` a second. Pure: the time is an argument.
+/// A rate limiter with a burst of one. Pure: the time is an argument.
 #[derive(Default, Debug)]
 struct Bucket {
     free_at: Option<Instant>,
 }
 
 impl Bucket {
-    /// How long to wait for the turn that is taken; `None` when that is too long, and nothing is taken.
+    /// Reserves the next slot and returns the delay until it. Returns `None` without reserving if the delay is too long.
     fn take(&mut self, now: Instant, rate: f64) -> Option<Duration> {
         let at = self.free_at.unwrap_or(now).max(now);
         let wait = at - now;
-        if wait > PATIENCE {
+        if wait > ADMISSION_TIMEOUT {
             return None;
         }
-        // A rate close to 0 would be a time out of range.
+        // A rate close to 0 would overflow `Duration`.
         let pause = Duration::try_from_secs_f64(1.0 / rate).unwrap_or(Duration::from_secs(86_400));
         self.free_at = Some(at + pause);
         Some(wait)
     }
 }
 
-/// Both limits of the settings.
+/// Enforces `CSRMaxPerSecond` and `CSRMaxConcurrent`.
 #[derive(Default, Debug)]
 pub(crate) struct Limit {
     bucket: Mutex<Bucket>,
-    /// How many at a time, and their places.
-    places: Mutex<Option<(usize, Arc<Semaphore>)>>,
+    /// The concurrency limit and its semaphore.
+    permits: Mutex<Option<(usize, Arc<Semaphore>)>>,
 }
 
 impl Limit {
-    /// Waits for the turn of a request. Its place is held by what comes back; `None` when it takes too long.
+    /// Waits until a request is admitted and returns its concurrency permit, if any. Returns `None` on a timeout.
     pub(crate) async fn admit(&self, settings: &Settings) -> Option<Option<OwnedSemaphorePermit>> {
         if settings.csr_per_second > 0.0 {
             let wait = self.bucket.lock().take(Instant::now(), settings.csr_per_second)?;
@@ -54,19 +54,19 @@ impl Limit {
         if max == 0 {
             return Some(None);
         }
-        let places = {
-            let mut places = self.places.lock();
-            match &*places {
+        let permits = {
+            let mut permits = self.permits.lock();
+            match &*permits {
                 Some((of, open)) if *of == max => open.clone(),
                 _ => {
                     let open = Arc::new(Semaphore::new(max));
-                    *places = Some((max, open.clone()));
+                    *permits = Some((max, open.clone()));
                     open
                 }
             }
         };
-        match tokio::time::timeout(PATIENCE, places.acquire_owned()).await {
-            Ok(Ok(place)) => Some(Some(place)),
+        match tokio::time::timeout(ADMISSION_TIMEOUT, permits.acquire_owned()).await {
+            Ok(Ok(permit)) => Some(Some(permit)),
             // The semaphore is never closed.
             Ok(Err(_)) | Err(_) => None,
         }
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn turns_come_at_their_rate_and_patience_ends() {
+    fn requests_are_paced_until_the_timeout() {
         let mut bucket = Bucket::default();
         let now = Instant::now();
         let ms = Duration::from_millis;
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn places_are_bounded() {
+    async fn concurrency_is_bounded() {
         let (_, mut settings) = connect_ca::default_config("id", None).unwrap();
         settings.csr_per_second = 0.0;
         let limit = Limit::default();

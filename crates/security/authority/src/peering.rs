@@ -16,9 +16,9 @@ use types::{
     ca::{CaAnswer, CaRequest},
 };
 
-/// How often the local state is compared with the certificate, and the longest pause after a failed request.
+/// The interval for checking the certificate against the local CA state, and the maximum backoff after a failed request.
 const PERIOD: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
-/// Set in the random serial numbers, to keep them apart from the CA's counter.
+/// A bit that is set in random serial numbers, so that they cannot collide with the CA's counter.
 const SERIAL_MARK: u64 = 1 << 62;
 
 /// Issues and renews this server's peering certificate.
@@ -33,7 +33,7 @@ pub struct PeeringLeaf {
 struct Issued {
     chain: Str,
     key: SecretToken,
-    /// The CA certificate that signed it.
+    /// The CA certificate that signed the leaf.
     issuer: Str,
     /// Unix seconds.
     renew_at: i64,

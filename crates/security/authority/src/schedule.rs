@@ -1,35 +1,36 @@
-//! When a leaf is renewed. Pure: times and chances are arguments.
+//! The renewal schedule of leaf certificates. Pure: time and randomness are arguments.
 
 use std::time::Duration;
 
-/// Time over which agents spread what they ask for after a change of the root.
+/// The period over which agents spread their CSRs after a root rotation.
 pub(crate) const WINDOW: Duration = Duration::from_secs(30);
-/// Part of its life after which a leaf may be renewed, and the one after which it must be, in tenths.
+/// The earliest and latest renewal time, in tenths of a leaf's lifetime.
 const TENTHS: (i64, i64) = (6, 9);
 
-/// When to renew a leaf, Unix seconds: `chance` (0 to 1) picks an instant between 60 and 90 % of its life.
-pub fn renew_at(valid_after: i64, valid_before: i64, chance: f64) -> i64 {
-    let life = valid_before.saturating_sub(valid_after).max(0);
-    let (from, to) = (life / 10 * TENTHS.0, life / 10 * TENTHS.1);
-    valid_after.saturating_add(from).saturating_add(((to - from) as f64 * chance.clamp(0.0, 1.0)) as i64)
+/// Returns the renewal time in Unix seconds. `jitter` (0 to 1) selects a point between 60% and 90% of the lifetime.
+pub fn renew_at(valid_after: i64, valid_before: i64, jitter: f64) -> i64 {
+    let lifetime = valid_before.saturating_sub(valid_after).max(0);
+    let (from, to) = (lifetime / 10 * TENTHS.0, lifetime / 10 * TENTHS.1);
+    valid_after.saturating_add(from).saturating_add(((to - from) as f64 * jitter.clamp(0.0, 1.0)) as i64)
 }
 
-/// How long until a certificate that was issued `age` ago is renewed. A wall clock that is behind cannot delay that beyond its planned
-/// age, and one that is ahead cannot make renewals follow each other without a pause.
+/// Returns the delay before renewing a certificate issued `age` ago. It is clamped, so that a wall clock that is behind cannot
+/// postpone the renewal, and one that is ahead cannot cause back-to-back renewals.
 pub fn renewal_wait(valid_after: i64, renew_at: i64, now: i64, age: Duration) -> Duration {
     let seconds_after = |from: i64| Duration::from_secs(renew_at.saturating_sub(from).max(0).unsigned_abs());
     let planned = seconds_after(valid_after);
     seconds_after(now).clamp(WINDOW.min(planned / 10).saturating_sub(age), planned.saturating_sub(age))
 }
 
-/// Whether a leaf is so old that it is renewed before anybody gets it.
+/// Whether a leaf is past its latest renewal time and must be renewed before it is served.
 pub(crate) fn is_overdue(valid_after: i64, valid_before: i64, now: i64) -> bool {
     now >= renew_at(valid_after, valid_before, 1.0)
 }
 
-/// How long to wait after the authority was asked too much, `elapsed` after the begin of a window: to a point of the next one.
-pub(crate) fn next_window(elapsed: Duration, chance: f64) -> Duration {
-    WINDOW.saturating_sub(elapsed) + WINDOW.mul_f64(chance.clamp(0.0, 1.0))
+/// Returns the backoff after the CA rate-limits a CSR: a random point in the next window. `elapsed` is the time since the current
+/// window began.
+pub(crate) fn next_window(elapsed: Duration, jitter: f64) -> Duration {
+    WINDOW.saturating_sub(elapsed) + WINDOW.mul_f64(jitter.clamp(0.0, 1.0))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Two datacenters and an agent, without a network: consensus is a store that applies at once.
+//! Tests with two datacenters and an agent, without a network. A mock consensus applies commands immediately.
 
 use crate::{
     AuthorityConfig, CaRotation, CertificateAuthority, Deps, Leaves, LeavesDeps, ca_rotation::prune_once,
@@ -30,7 +30,7 @@ use types::{
 const ID: &str = "6f6a0c1e-0000-4000-8000-000000000001";
 const BEGIN: i64 = 1_760_000_000;
 
-/// Wall time that goes with tokio's.
+/// A wall clock that advances with Tokio's clock.
 struct Clock(Instant);
 
 impl WallClock for Clock {
@@ -104,15 +104,15 @@ impl Consensus for Log {
     }
 }
 
-/// One datacenter of one server.
+/// A single-server datacenter.
 struct Dc {
     log: Arc<Log>,
     ca: Arc<CertificateAuthority>,
-    /// The primary, or itself.
+    /// The primary datacenter; `None` if this is the primary.
     primary: Option<Arc<Self>>,
     cut_off: AtomicBool,
     signed: AtomicU32,
-    /// With what the last leaf was asked for.
+    /// The ACL token of the last signing request.
     token: Mutex<SecretToken>,
 }
 
@@ -275,7 +275,7 @@ async fn leaves_are_signed_with_serial_and_index() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_must_not_be_signed_is_refused() {
+async fn invalid_csrs_are_rejected() {
     let dc = Dc::new("dc1", None).await;
     let key = KeyPair::generate().unwrap();
     let sign = |uri: &str, names: &[String]| {
@@ -321,7 +321,7 @@ async fn what_must_not_be_signed_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn too_many_requests_are_told_so() {
+async fn excess_csrs_are_rate_limited() {
     let dc = Dc::new("dc1", None).await;
     dc.configure(r#"{"CSRMaxPerSecond": 1}"#, false).await.unwrap();
     assert!(dc.sign("dc1").await.is_ok());
@@ -331,7 +331,7 @@ async fn too_many_requests_are_told_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_root_is_rotated_and_the_old_one_forgotten() {
+async fn a_root_is_rotated_and_the_old_one_pruned() {
     let dc = Dc::new("dc1", None).await;
     let before = dc.roots();
     dc.configure(r#"{"LeafCertTTL":"48h"}"#, false).await.unwrap();
@@ -364,7 +364,7 @@ async fn a_root_is_rotated_and_the_old_one_forgotten() {
     assert!(why.starts_with("error configuring provider: leaf cert TTL"), "{why}");
 }
 
-/// Waits on paused time until something holds.
+/// Advances Tokio's paused clock until `ready` returns true.
 async fn until(what: &str, mut ready: impl FnMut() -> bool) {
     for _ in 0..10_000 {
         if ready() {
@@ -403,7 +403,7 @@ async fn a_secondary_follows_its_primary() {
     assert!(good(&newer, &one.trusted()[..1]) && good(&newer, &one.trusted()[1..]), "old and new trust");
     assert!(good(&leaf, &two.trusted()));
 
-    // Half a year later, also while nothing changes.
+    // The intermediate is renewed after half a year, even if the primary's roots do not change.
     let key = two.roots().roots[1].signing_key_id.clone();
     tokio::time::advance(Duration::from_secs(4400 * 3600)).await;
     until("a new intermediate", || two.roots().roots[1].signing_key_id != key).await;
@@ -450,7 +450,7 @@ async fn an_agent_keeps_its_leaves_current() {
     let (same, _) = get(first.cert.index, 60).await;
     assert_eq!(same, first, "nothing newer in time");
 
-    // A new root: whoever asks gets a new leaf at once, whoever waits within the window.
+    // After a root rotation, a new request gets a new leaf immediately, and a blocked one within the jitter window.
     dc.configure(r#"{"PrivateKeyBits":384}"#, false).await.unwrap();
     let begun = Instant::now();
     let (second, _) = get(first.cert.index, 600).await;
@@ -459,7 +459,7 @@ async fn an_agent_keeps_its_leaves_current() {
     let (third, hit) = get(0, 0).await;
     assert!(!hit && third.cert.index > second.cert.index);
 
-    // Renewed by itself between six and nine tenths of its life.
+    // The leaf is renewed in the background between 60% and 90% of its lifetime.
     let (begun, life) = (Instant::now(), third.cert.valid_before - third.cert.valid_after);
     let (fourth, _) = get(third.cert.index, 400_000).await;
     assert!(fourth.cert.index > third.cert.index);
@@ -467,7 +467,7 @@ async fn an_agent_keeps_its_leaves_current() {
     assert!((5..=9).contains(&tenths), "{tenths}");
     assert_eq!(*dc.token.lock(), token, "nobody else may have it");
 
-    // Forgotten when unused.
+    // An unused leaf is evicted.
     let asked = dc.signed.load(Ordering::SeqCst);
     tokio::time::sleep(Duration::from_secs(2000 * 3600)).await;
     assert!(dc.signed.load(Ordering::SeqCst) <= asked + 2);
@@ -490,7 +490,7 @@ async fn the_first_leaf_fails_plainly_and_an_old_one_is_kept() {
     dc.configure(r#"{"CSRMaxPerSecond": 0.001, "PrivateKeyBits": 384}"#, false).await.unwrap();
     let (kept, hit) = get("web").await.unwrap();
     assert!(hit && kept == web, "no better one can be had now");
-    // It comes once the authority has time.
+    // The new leaf arrives once the CA's rate limit allows it.
     let newer = leaves
         .get(&types::Tenancy::default(), "web", &token, web.cert.index, Duration::from_secs(7200))
         .await;
@@ -518,12 +518,12 @@ async fn roots_are_followed_through_failures_and_a_restored_state() {
         tasks: tasks.clone(),
     });
     tokio::select! {
-        () = leaves.clone().follow_roots() => {}
+        () = leaves.clone().watch_roots() => {}
         asked = script.played() => assert_eq!(asked, [0, 9, 0, 9, 4]),
     }
     assert_eq!(leaves.signing(), "c");
 
-    // A secondary datacenter follows those of the primary in the same way.
+    // A secondary datacenter's watch on the primary's roots recovers in the same way.
     let two = Dc::new("dc2", Some(one.clone())).await;
     let roots = |index| Ok((index, QueryResult::CaRoots(one.roots())));
     let empty = Ok((4, QueryResult::CaRoots(CaRoots::default())));

@@ -1,4 +1,4 @@
-//! What the leader does while Vault is the provider: initialize the CA, and renew the token and the intermediate.
+//! The leader's Vault maintenance: initializes the CA, and renews the Vault token and the intermediate.
 
 use crate::{
     ca_server::{CertificateAuthority, Stored, refused},
@@ -10,17 +10,17 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 use types::{RequestError, ca::VAULT};
 
-/// Longest time between two checks.
+/// Maximum interval between checks.
 const PERIOD: Duration = Duration::from_secs(60);
-/// Shortest time between two checks, and the first pause after a failure.
+/// Minimum interval between checks, and the initial backoff.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Longest pause after a failure while no leaf can be signed without the next check.
+/// Maximum backoff while signing is blocked until a check succeeds.
 const URGENT_PAUSE: Duration = Duration::from_secs(4);
 
 /// The outcome of one check.
 struct Checked {
     result: Result<(), RequestError>,
-    /// When the next one is due; `None` if only after a change.
+    /// When the next check is due; `None` to wait for a CA change.
     next: Option<Instant>,
 }
 
@@ -61,7 +61,8 @@ pub(crate) async fn run(authority: &CertificateAuthority) {
     }
 }
 
-/// Creates the first CA of a primary datacenter. The built-in one is `leader`'s to create, and a secondary's follows the primary's roots.
+/// Creates the first Vault CA of a primary datacenter. The `leader` crate creates a built-in CA, and a secondary's CA is derived from
+/// the primary's roots.
 async fn initialize(authority: &CertificateAuthority) -> Checked {
     let config = &authority.config;
     if config.ca_provider != VAULT || !config.is_primary() {
@@ -101,11 +102,11 @@ async fn keep_intermediate(
 ) -> Result<Duration, RequestError> {
     let now = unix_s(&*authority.clock);
     let why = match stored.signing_cert() {
-        Err(_) => "the stored one is not usable",
+        Err(_) => "the stored intermediate is not usable",
         Ok(cert) if !vault.has_issuer(&cert).await.map_err(refused)? => "it was deleted or revoked in Vault",
         Ok(cert) => match renewal_in(&cert, stored.active_root()?.not_after, now) {
             Some(wait) => return Ok(wait),
-            None => "half of its life is over",
+            None => "half of its lifetime has passed",
         },
     };
     let new = authority.renew(vault, stored, provider).await?;
@@ -117,9 +118,9 @@ async fn keep_intermediate(
     Ok(PERIOD)
 }
 
-/// How long `intermediate` needs no attention; `None` if it is to be renewed.
+/// Returns the time until `intermediate` must be checked again, or `None` if it is due for renewal.
 fn renewal_in(intermediate: &CaCert, root_not_after: i64, now: i64) -> Option<Duration> {
-    // A new one could not last longer.
+    // Renewing is pointless if the intermediate already lasts as long as the root.
     if intermediate.not_after() >= root_not_after.saturating_sub(2 * SKEW_S) {
         return Some(PERIOD);
     }

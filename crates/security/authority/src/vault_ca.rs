@@ -1,7 +1,7 @@
-//! Vault as the provider.
+//! The Vault CA provider.
 //!
-//! The replicated state says which intermediate signs; Vault's default issuer is not used. A change only adds to Vault before its one
-//! Raft write, so one that fails, or loses its leader, leaves the CA working as before.
+//! The replicated state selects the signing intermediate; Vault's default issuer is not used. Before its single Raft write, a change
+//! only adds objects to Vault, so a failure or a lost leadership leaves the CA working as before.
 
 use crate::ca_server::refused;
 use connect_ca::{CaCert, Csr, Identity, KeyKind, Leaf, SpiffeId, VaultMount, VaultSettings};
@@ -12,14 +12,14 @@ use tokio::time::{Instant, timeout};
 use types::RequestError;
 use vault::{Client, Error, Issuer, NewCa, Pki, TIMEOUT, is_host_name};
 
-/// Logins that are kept: the stored configuration's, and those of recent changes.
+/// Maximum number of cached Vault logins: for the stored configuration and for recent changes.
 const CONNECTIONS_MAX: usize = 4;
 /// Maximum TTL of a new intermediate mount: the longest valid `LeafCertTTL`.
 const MOUNT_TTL: Duration = Duration::from_secs(8760 * 3600);
 /// How far Vault's clock may be ahead, in seconds, without a certificate outliving its issuer.
 pub(crate) const SKEW_S: i64 = 60;
 
-/// The most recently used connections. A secret ID may be valid for a single login, so a change reuses the one it was tested with.
+/// An LRU cache of Vault connections. A secret ID may be single-use, so a new configuration reuses the login that validated it.
 pub(crate) struct Connections {
     host_cas: HostAuthorities,
     recent: Mutex<VecDeque<Arc<Connection>>>,
@@ -29,7 +29,7 @@ struct Connection {
     client: Client,
     /// The issuer that was last looked up. Held during a lookup, so that concurrent requests share it.
     issuer: tokio::sync::Mutex<Option<KnownIssuer>>,
-    /// Set by a timeout. Requests then fail at once, until [`VaultCa::has_issuer`] gets a response.
+    /// Set after a timeout. Requests then fail immediately, until [`VaultCa::has_issuer`] gets a response.
     outage: Mutex<Option<Error>>,
 }
 
@@ -83,7 +83,7 @@ impl VaultCa<'_> {
         self.connection.outage.lock().is_some()
     }
 
-    /// The root and the certificates above it. It is generated as `new` if the mount has none.
+    /// Returns the root and its issuer chain. Generates the root from `new` if the mount has none.
     pub(crate) async fn root_chain(&self, new: &NewCa, key: KeyKind) -> Result<String, RequestError> {
         let root = self.root()?;
         if let Some(chain) = root.ca_chain().await.map_err(refused)? {
@@ -124,7 +124,7 @@ impl VaultCa<'_> {
         let pki = self.intermediate();
         let (key_id, csr) = pki.generate_intermediate(ca, key, MOUNT_TTL).await.map_err(refused)?;
         let added = async {
-            // A policy that would not let us sign leaves fails here.
+            // Fail early if the Vault policy does not allow signing leaves.
             pki.write_leaf_role().await.map_err(refused)?;
             pki.issuer_ids().await.map_err(refused)?;
             let parsed = Csr::parse(&csr).map_err(refused)?;
@@ -199,7 +199,8 @@ impl VaultCa<'_> {
         let signed = timeout(TIMEOUT, signed).await.unwrap_or(Err(Error::Timeout(TIMEOUT.as_secs())));
         match &signed {
             Err(error @ Error::Timeout(_)) => *self.connection.outage.lock() = Some(error.clone()),
-            // The issuer or the role may have been changed in Vault. Whoever holds the lock is looking them up already.
+            // Invalidate the cached issuer, because it or the role may have changed in Vault. If the lock is held, a lookup is
+            // already running.
             Err(Error::Status { .. } | Error::Malformed(_)) => {
                 if let Ok(mut known) = self.connection.issuer.try_lock() {
                     *known = None;
@@ -210,8 +211,8 @@ impl VaultCa<'_> {
         signed
     }
 
-    /// Returns the certificate and the names that it must have. Vault accepts a name that is not a host name, such as one with an
-    /// underscore, only from the CSR. If that fails too, only such names are left out.
+    /// Returns the certificate and the SANs that it must have. Vault accepts an invalid host name, such as one with an underscore,
+    /// only from the CSR. If that fails too, the invalid names are omitted.
     async fn request_leaf(
         &self,
         issuer: &str,

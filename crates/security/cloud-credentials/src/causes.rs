@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-/// An error of a library with its causes, which it may or may not have included.
+/// Formats an error with its source chain, without repeating causes that its message already includes.
 pub fn with_causes(error: &dyn Error) -> String {
     let mut text = error.to_string();
     for cause in std::iter::successors(error.source(), |&cause| cause.source()).map(ToString::to_string) {

@@ -8,17 +8,17 @@ use runtime::BoxFuture;
 pub struct Request {
     /// `GET`, `POST` or `PUT`.
     pub method: &'static str,
-    /// Where to; `http` or `https`.
+    /// An `http` or `https` URL.
     pub url: String,
-    /// Names and values.
+    /// Header names and values.
     pub headers: Vec<(String, String)>,
-    /// What is sent.
+    /// The request body.
     pub body: String,
-    /// PEM of the authorities by which the server is known; empty for those that the host trusts.
+    /// PEM CAs that verify the server; empty to use the host's CAs.
     pub authorities: String,
 }
 
-/// The whole answer to a [`Request`].
+/// The complete response to a [`Request`].
 #[derive(Clone, Default, Debug)]
 pub struct Answer {
     /// Status code.
@@ -27,7 +27,7 @@ pub struct Answer {
     pub content_type: String,
     /// `Location`, empty without one.
     pub location: String,
-    /// What came, in UTF-8.
+    /// The response body.
     pub body: String,
 }
 
@@ -42,16 +42,16 @@ pub enum FetchError {
     Transport(String),
 }
 
-/// Sends requests. Implementations follow no redirects, and bound both the time and the size of an answer.
+/// An HTTP client. Implementations do not follow redirects, and enforce a timeout and a response size limit.
 pub trait Fetch: Send + Sync + 'static {
     /// Sends a request.
     ///
     /// # Errors
-    /// Why there is no whole answer, without secrets.
+    /// No complete response was received.
     fn fetch(&self, request: Request) -> BoxFuture<'_, Result<Answer, FetchError>>;
 }
 
-/// A body as it is quoted in errors: short, and of one line.
+/// Truncates a response body to one short line for error messages.
 pub fn quoted(body: &str) -> String {
     let line: String = body.chars().map(|c| if c.is_control() { ' ' } else { c }).take(200).collect();
     line.trim().to_owned()

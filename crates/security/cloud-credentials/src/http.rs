@@ -9,7 +9,7 @@ use std::time::Duration;
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// Timeout of one request, including its response body.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The same for a metadata service, which is either near or absent.
+/// Timeout of a metadata request. It is shorter, because the service is either local or absent.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends requests through the environment's proxies. Trusts the host's CAs unless a request brings its own.

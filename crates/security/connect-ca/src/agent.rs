@@ -1,4 +1,4 @@
-//! Certificates of agents and the authority that signs them: what the commands `tls ca create` and `tls cert create` make.
+//! Generates agent TLS certificates and their CA, for `tls ca create` and `tls cert create`.
 
 use crate::{issuer::Authority, key_text, root::CaError};
 use rcgen::{
@@ -12,9 +12,9 @@ use time::OffsetDateTime;
 use types::SecretToken;
 
 const DAY_S: i64 = 86_400;
-/// 2.5.4.9
+/// OID of the `streetAddress` attribute.
 const STREET: [u64; 4] = [2, 5, 4, 9];
-/// 2.5.4.17
+/// OID of the `postalCode` attribute.
 const POSTAL_CODE: [u64; 4] = [2, 5, 4, 17];
 
 /// A certificate and its key, both PEM.
@@ -26,16 +26,16 @@ pub struct Issued {
     pub key_pem: SecretToken,
 }
 
-/// An authority to be made.
+/// Parameters for a new agent CA.
 #[derive(Clone, Copy, Debug)]
 pub struct AgentCa<'a> {
-    /// Domain of the datacenters, `consul`.
+    /// The cluster's DNS domain, such as `consul`.
     pub domain: &'a str,
-    /// Common name; a name with the serial number when empty.
+    /// The common name. If it is empty, one is generated from the serial number.
     pub common_name: &'a str,
-    /// Adds the name `spiffe://<id>.<domain>` unless empty.
+    /// Adds the URI SAN `spiffe://<id>.<domain>` unless empty.
     pub cluster_id: &'a str,
-    /// Allow only the domain, `localhost` and these names.
+    /// If set, adds name constraints that permit only the domain, `localhost` and these names.
     pub name_constraints: Option<&'a [String]>,
     /// Days of validity.
     pub days: i64,
@@ -45,7 +45,7 @@ pub struct AgentCa<'a> {
     pub now: i64,
 }
 
-/// Whom a certificate is for.
+/// The role of a certificate's holder.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
     /// A server.
@@ -57,7 +57,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// First label of its name.
+    /// The first DNS label of the certificate's name.
     pub fn label(self) -> &'static str {
         match self {
             Self::Server => "server",
@@ -67,10 +67,10 @@ impl Role {
     }
 }
 
-/// A certificate to be made.
+/// Parameters for a new agent certificate.
 #[derive(Clone, Copy, Debug)]
 pub struct AgentCert<'a> {
-    /// For whom.
+    /// The holder's role.
     pub role: Role,
     /// Datacenter.
     pub datacenter: &'a str,
@@ -78,9 +78,9 @@ pub struct AgentCert<'a> {
     pub domain: &'a str,
     /// Node name of a server, adds `<node>.server.<dc>.<domain>` unless empty.
     pub node: &'a str,
-    /// Further names; none of them for the command line.
+    /// Additional DNS SANs; not used for CLI certificates.
     pub dns_names: &'a [String],
-    /// Further addresses; none of them for the command line.
+    /// Additional IP SANs; not used for CLI certificates.
     pub addresses: &'a [String],
     /// Days of validity.
     pub days: i64,
@@ -90,27 +90,27 @@ pub struct AgentCert<'a> {
     pub now: i64,
 }
 
-/// Why there is no certificate. Nothing was changed.
+/// An error in creating an agent certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentCertError {
-    /// The key file.
+    /// The CA's key file cannot be parsed.
     #[error("failed to parse the CA key: no EC, RSA or Ed25519 private key in PEM form")]
     Key,
-    /// The certificate file.
+    /// The CA's certificate file cannot be parsed.
     #[error("failed to parse the CA: no certificate in PEM form")]
     Ca,
-    /// The two do not belong together.
-    #[error("failed to create certificate: the CA's certificate is of another key than the one given")]
+    /// The CA's key does not match its certificate.
+    #[error("failed to create certificate: the CA's certificate does not match its key")]
     Pair,
-    /// A name that we could not repeat to the byte.
+    /// The CA's subject cannot be reproduced byte for byte as the issuer name.
     #[error(
         "failed to create certificate: the CA's name has parts that are not UTF-8, printable or IA5 text"
     )]
     CaName,
-    /// An address that is none.
+    /// An invalid IP address.
     #[error("failed to parse certificate: additional IP address {0:?} is not an address")]
     Address(String),
-    /// Library and times.
+    /// `rcgen` failed, or a time is out of range.
     #[error("failed to create certificate: {0}")]
     Certificate(#[from] CaError),
 }
@@ -121,12 +121,12 @@ impl From<rcgen::Error> for AgentCertError {
     }
 }
 
-/// Makes an authority with `key`, which is of P-256.
+/// Creates a self-signed CA with the P-256 `key`.
 ///
 /// # Errors
-/// [`CaError`] for a time out of range, a domain that is no name, a key of another kind.
+/// [`CaError`] for a time out of range, an invalid domain or another key type.
 pub fn agent_ca(key: &KeyPair, ca: &AgentCa<'_>) -> Result<Issued, CaError> {
-    let mut params = frame(key, ca.now, ca.days, ca.serial)?;
+    let mut params = base_params(key, ca.now, ca.days, ca.serial)?;
     let mut name = DistinguishedName::new();
     name.push(DnType::CountryName, DnValue::PrintableString("US".try_into()?));
     name.push(DnType::StateOrProvinceName, "CA");
@@ -157,10 +157,10 @@ pub fn agent_ca(key: &KeyPair, ca: &AgentCa<'_>) -> Result<Issued, CaError> {
     issued(&params.self_signed(key)?, key)
 }
 
-/// Makes a certificate of an agent with `key`, which is of P-256, signed by the authority of the two PEM texts.
+/// Creates an agent certificate for the P-256 `key`, signed with the given PEM CA certificate and key.
 ///
 /// # Errors
-/// [`AgentCertError`], whose texts are for the operator.
+/// [`AgentCertError`], with a message for the operator.
 pub fn agent_cert(
     key: &KeyPair,
     ca_pem: &str,
@@ -170,7 +170,7 @@ pub fn agent_cert(
     let authority = Authority::read(ca_pem, ca_key_pem)?;
     let AgentCert { role, datacenter, domain, node, .. } = *cert;
     let own = format!("{}.{datacenter}.{domain}", role.label());
-    let mut params = frame(key, cert.now, cert.days, cert.serial)?;
+    let mut params = base_params(key, cert.now, cert.days, cert.serial)?;
     params.use_authority_key_identifier_extension = true;
     let mut name = DistinguishedName::new();
     name.push(DnType::CommonName, own.as_str());
@@ -205,15 +205,15 @@ pub fn agent_cert(
     Ok(issued(&made, key)?)
 }
 
-/// Times, serial number and key id, which all have.
-fn frame(key: &KeyPair, now: i64, days: i64, serial: u128) -> Result<CertificateParams, CaError> {
+/// The parameters common to all agent certificates: validity, serial number and key ID.
+fn base_params(key: &KeyPair, now: i64, days: i64, serial: u128) -> Result<CertificateParams, CaError> {
     let time = |s: i64| {
         OffsetDateTime::from_unix_timestamp(s).map_err(|e| CaError::Config(format!("time out of range: {e}")))
     };
     let mut params = CertificateParams::default();
     params.not_before = time(now)?;
     params.not_after = time(now.saturating_add(days.saturating_mul(DAY_S)))?;
-    // RFC 5280 takes four digits of a year. `time` refuses more only without its feature `large-dates`.
+    // RFC 5280 allows only four-digit years. The `time` crate does not enforce that if its `large-dates` feature is enabled.
     if params.not_after.year() > 9999 {
         return Err(CaError::Config("time out of range: it ends after the year 9999".into()));
     }
@@ -224,7 +224,7 @@ fn frame(key: &KeyPair, now: i64, days: i64, serial: u128) -> Result<Certificate
 
 fn issued(cert: &rcgen::Certificate, key: &KeyPair) -> Result<Issued, CaError> {
     let key_pem = key_text::write(key)
-        .ok_or_else(|| CaError::Config("keys of agents are of the curve P-256".into()))?;
+        .ok_or_else(|| CaError::Config("agent keys must use the curve P-256".into()))?;
     Ok(Issued { cert_pem: key_text::pem("CERTIFICATE", cert.der()), key_pem: SecretToken::new(key_pem) })
 }
 

@@ -22,7 +22,7 @@ pub struct CaCert {
     facts: CertFacts,
     key_id: String,
     kind: KeyKind,
-    /// Its path length constraint.
+    /// The path length constraint.
     path_len: Option<u32>,
 }
 
@@ -36,7 +36,7 @@ impl CaCert {
         let facts = CertFacts::read(&der).map_err(|e| CaError::Config(e.to_string()))?;
         if !facts.is_ca {
             return Err(CaError::Config(
-                "cannot use the authority: its certificate may not sign others".into(),
+                "cannot use the CA: its certificate is not a CA certificate".into(),
             ));
         }
         let path_len =
@@ -49,27 +49,27 @@ impl CaCert {
         pem("CERTIFICATE", &self.der)
     }
 
-    /// Its key id, pairs of hexadecimal digits.
+    /// The key ID, as colon-separated hex.
     pub fn key_id(&self) -> &str {
         &self.key_id
     }
 
-    /// End of its validity, Unix seconds.
+    /// The expiry time, in Unix seconds.
     pub fn not_after(&self) -> i64 {
         self.facts.not_after
     }
 
-    /// The middle of its validity, Unix seconds.
+    /// The midpoint of the validity period, in Unix seconds.
     pub fn half_life(&self) -> i64 {
         self.facts.not_before.midpoint(self.facts.not_after)
     }
 
-    /// Whether half of its life is over, or all of it.
+    /// Whether the certificate is past the midpoint of its validity period.
     pub fn is_past_half(&self, now: i64) -> bool {
         now >= self.half_life()
     }
 
-    /// Kind of its key.
+    /// The key's type and size.
     pub fn key_kind(&self) -> KeyKind {
         self.kind
     }
@@ -80,7 +80,7 @@ impl CaCert {
         id == Some(SpiffeId::signing(trust_domain))
     }
 
-    /// Refuses to put `levels` of CAs below this one if every TLS peer would reject their certificates.
+    /// Checks that the path length constraint allows `levels` of CAs below this one. TLS peers would reject a longer chain.
     ///
     /// # Errors
     /// [`CaError::Config`], which names the constraint.
@@ -93,7 +93,7 @@ impl CaCert {
         }
     }
 
-    /// Refuses to cross-sign a root that, with its own intermediates, adds `levels` of CAs.
+    /// Checks that this CA can cross-sign a root that, with its intermediates, adds `levels` of CAs to the chain.
     ///
     /// # Errors
     /// [`CaError::Config`] when this CA has expired or its path length forbids it.
@@ -139,7 +139,7 @@ impl CaCert {
         let intermediate = Self::read(cert_pem)?;
         self.check_issued(&parse(&intermediate.der)?, csr)?;
         if !intermediate.is_of(trust_domain) {
-            return Err(unexpected(&format!("it is not of the trust domain {trust_domain}")));
+            return Err(unexpected(&format!("it is not for the trust domain {trust_domain}")));
         }
         Ok(intermediate)
     }
@@ -196,14 +196,14 @@ impl CaCert {
     }
 }
 
-/// Refuses a CSR that is not for an intermediate CA of `trust_domain`.
+/// Checks that a CSR is for an intermediate CA of `trust_domain`.
 ///
 /// # Errors
-/// [`CaError::Config`], for the caller.
+/// [`CaError::Config`], with a message for the requester.
 pub fn check_intermediate_csr(csr: &Csr, trust_domain: &str) -> Result<(), CaError> {
     if csr.id.who != Identity::Signing || csr.id.trust_domain != trust_domain {
         return Err(CaError::Config(format!(
-            "the intermediate authority must be of the trust domain {trust_domain}, the request is for {}",
+            "the intermediate CA must be for the trust domain {trust_domain}, the request is for {}",
             csr.id
         )));
     }

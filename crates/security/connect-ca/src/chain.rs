@@ -1,12 +1,12 @@
-//! Whether a certificate leads to a root that is trusted.
+//! Verifies that a certificate chains to a trusted root.
 
 use crate::signature::is_signed_by;
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-/// Longest way from a leaf to a root.
+/// Maximum chain depth.
 const DEPTH_MAX: u32 = 8;
-/// Certificates that are looked at.
+/// Maximum number of certificates to consider.
 const CERTS_MAX: usize = 64;
 
 /// Why a certificate is not trusted.
@@ -15,16 +15,16 @@ pub enum ChainError {
     /// The bundle does not begin with a certificate.
     #[error("no certificate in PEM form")]
     Pem,
-    /// More than anybody needs.
+    /// There are too many certificates.
     #[error("more than {CERTS_MAX} certificates")]
     Many,
-    /// No way to a root at this time.
-    #[error("the certificate {0} leads to none of the trusted roots")]
+    /// No chain to a trusted root is valid at the given time.
+    #[error("the certificate {0} chains to none of the trusted roots")]
     Untrusted(String),
 }
 
-/// Checks that the first certificate of `bundle` leads over the others to one of `roots` at `now` (Unix seconds). All texts are
-/// PEM and may hold several certificates. Names of leaves are not looked at.
+/// Checks that the first certificate of `bundle` chains through the others to one of `roots` at `now` (Unix seconds). All inputs are
+/// PEM and may hold several certificates. The leaf's names are not verified.
 ///
 /// # Errors
 /// [`ChainError`].
@@ -43,7 +43,7 @@ pub fn verify_chain<'a>(
     let roots: Vec<_> =
         roots.iter().filter_map(|d| X509Certificate::from_der(d).ok()).map(|(_, c)| c).collect();
     let Some((first, others)) = given.split_first() else { return Err(ChainError::Pem) };
-    if leads(first, others, &roots, now) {
+    if chains_to_root(first, others, &roots, now) {
         Ok(())
     } else {
         Err(ChainError::Untrusted(first.tbs_certificate.raw_serial_as_string()))
@@ -68,7 +68,7 @@ fn path_length(cert: &X509Certificate<'_>) -> Option<u32> {
 /// Searches breadth first. Trying every path would take exponential time on CAs that sign each other.
 ///
 /// Like Go and rustls, and unlike RFC 5280, it counts self-issued certificates against a path length constraint.
-fn leads(
+fn chains_to_root(
     first: &X509Certificate<'_>,
     others: &[X509Certificate<'_>],
     roots: &[X509Certificate<'_>],

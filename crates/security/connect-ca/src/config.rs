@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 use std::time::Duration;
 use types::{Opaque, SecretToken, Str, ca::CaConfig};
 
-/// Leaves that are signed in a second where nothing is said. Consul signs 50, which thousands of proxies that start at once wait for.
+/// Default of `CSRMaxPerSecond`. Consul's default of 50 delays thousands of proxies that start at the same time.
 const CSR_PER_SECOND: f64 = 500.0;
 /// Name of the built-in provider.
 const PROVIDER: &str = "consul";
@@ -16,7 +16,7 @@ pub fn trust_domain(cluster_id: &str) -> String {
     format!("{cluster_id}.consul")
 }
 
-/// Keys of the settings as the API writes them; configuration files may write them in snake case.
+/// The setting names in the API's spelling. Configuration files may also use snake case.
 pub(crate) const KEYS: [&str; 10] = [
     "LeafCertTTL",
     "IntermediateCertTTL",
@@ -30,13 +30,13 @@ pub(crate) const KEYS: [&str; 10] = [
     "RootCert",
 ];
 const PRIVATE_KEY: &str = "PrivateKey";
-/// Fixes the trust domain; never shown.
+/// The setting that determines the trust domain. It is omitted from the visible configuration.
 const CLUSTER_ID: &str = "clusterid";
 
-/// The built-in provider's settings, with `overrides` (an object with the keys of API or files) on top.
+/// Returns the built-in provider's defaults merged with `overrides`, whose keys may use the API or file spelling.
 ///
 /// # Errors
-/// [`CaError::Config`] when a setting breaks a rule; the text is the public one.
+/// [`CaError::Config`] if a setting is invalid, with the message for clients.
 pub fn default_config(cluster_id: &str, overrides: Option<&Opaque>) -> Result<(CaConfig, Settings), CaError> {
     config_of(cluster_id, PROVIDER, with_defaults(overrides)?)
 }
@@ -55,14 +55,14 @@ pub(crate) fn with_defaults(overrides: Option<&Opaque>) -> Result<Map<String, Va
     }
     if let Some(overrides) = overrides {
         let Value::Object(given) = overrides.to_json() else {
-            return Err(CaError::Config("the authority's configuration must be an object".into()));
+            return Err(CaError::Config("the CA configuration must be an object".into()));
         };
         map.extend(canonical(given));
     }
     Ok(map)
 }
 
-/// The built-in provider's settings that a request brings; they replace the stored ones whole.
+/// Validates the built-in provider's settings from a request. They replace the stored settings entirely.
 ///
 /// # Errors
 /// [`CaError::Config`], as [`default_config`].
@@ -92,7 +92,7 @@ pub fn given_config(
     config_of(cluster_id, provider, map)
 }
 
-/// A key without what its spellings differ in.
+/// Normalizes a key, so that its camel case and snake case spellings compare equal.
 pub(crate) fn plain(key: &str) -> String {
     key.replace('_', "").to_ascii_lowercase()
 }
@@ -102,7 +102,7 @@ pub(crate) fn canonical(given: Map<String, Value>) -> Map<String, Value> {
         .into_iter()
         .filter(|(key, _)| plain(key) != CLUSTER_ID)
         .filter_map(|(key, value)| match KEYS.iter().find(|k| k.to_ascii_lowercase() == plain(&key)) {
-            // Without a value it is as if it was not there, also to those who read what is stored.
+            // Drop null values, so that they count as unset and are not stored.
             Some(_) if value.is_null() => None,
             Some(known) => Some(((*known).to_owned(), value)),
             None => Some((key, value)),
@@ -110,7 +110,7 @@ pub(crate) fn canonical(given: Map<String, Value>) -> Map<String, Value> {
         .collect()
 }
 
-/// What is stored never holds a private key: that has its place beside the authority's own.
+/// Builds the configuration to store. It never includes a private key, which is kept in the provider state.
 pub(crate) fn config_of(
     cluster_id: &str,
     provider: &str,
@@ -119,7 +119,7 @@ pub(crate) fn config_of(
     let settings = Settings::read(&map)?;
     map.remove(PRIVATE_KEY);
     if provider == PROVIDER {
-        // Left over from a configuration for Vault.
+        // Drop credentials left over from a Vault configuration.
         map.retain(|key, _| !matches!(plain(key).as_str(), "token" | "authmethod"));
     }
     let config = CaConfig {
@@ -134,9 +134,9 @@ pub(crate) fn config_of(
 /// Kind and size of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeyKind {
-    /// RSA; else a curve.
+    /// Whether the key is RSA instead of EC.
     pub rsa: bool,
-    /// Bits.
+    /// Key size in bits.
     pub bits: u32,
 }
 
@@ -150,33 +150,33 @@ impl KeyKind {
 /// Validated settings that all providers have, and those of the built-in one.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Life of a leaf.
+    /// Lifetime of a leaf certificate.
     pub leaf_ttl: Duration,
-    /// Life of an intermediate authority.
+    /// Lifetime of an intermediate CA.
     pub intermediate_ttl: Duration,
-    /// Life of a root.
+    /// Lifetime of a root CA.
     pub root_ttl: Duration,
-    /// Requests to sign that are taken a second; 0 is no limit.
+    /// Maximum number of CSRs signed per second; 0 means no limit.
     pub csr_per_second: f64,
-    /// Requests to sign at a time, where there is no limit per second; 0 is no limit.
+    /// Maximum number of concurrent CSRs, used only without a per-second limit; 0 means no limit.
     pub csr_concurrent: usize,
-    /// Kind of keys that are made.
+    /// Type and size of generated keys.
     pub key: KeyKind,
-    /// PEM of the key to sign with, empty if one is to be made.
+    /// The PEM signing key; empty to generate one.
     pub private_key: SecretToken,
-    /// PEM of the root to use, empty if one is to be made.
+    /// The PEM root certificate; empty to generate one.
     pub root_cert: String,
 }
 
 impl Settings {
-    /// The settings of a stored configuration.
+    /// Parses the settings of a stored configuration.
     ///
     /// # Errors
-    /// [`CaError::Config`] when one breaks a rule.
+    /// [`CaError::Config`] if a setting is invalid.
     pub fn of(config: &CaConfig) -> Result<Self, CaError> {
         match config.config.as_ref().map(Opaque::to_json) {
             Some(Value::Object(mut map)) => {
-                // Its key is stored elsewhere.
+                // Skip `RootCert`, because its private key is not stored in the configuration.
                 map.remove("RootCert");
                 Self::read(&map)
             }
@@ -200,7 +200,7 @@ impl Settings {
         let text = |key: &str| match map.get(key) {
             None => Ok(String::new()),
             Some(Value::String(s)) => Ok(s.clone()),
-            Some(_) => Err(refuse(&format!("{key} must be a text"))),
+            Some(_) => Err(refuse(&format!("{key} must be a string"))),
         };
         let settings = Self {
             leaf_ttl: ttl("LeafCertTTL", 72)?,
@@ -263,7 +263,7 @@ impl Settings {
 }
 
 impl KeyKind {
-    /// Fills in the size that each kind has unless told otherwise.
+    /// Applies the key type's default size if none is set.
     fn or_default(self) -> Self {
         match self {
             Self { rsa: true, bits: 0 } => Self { rsa: true, bits: 2048 },
@@ -277,7 +277,7 @@ pub(crate) fn refuse(text: &str) -> CaError {
     CaError::Config(format!("error configuring provider: {text}"))
 }
 
-/// A duration as Go writes whole seconds.
+/// Formats a whole number of seconds in Go's duration syntax.
 fn go_text(d: Duration) -> String {
     let s = d.as_secs();
     format!("{}h{}m{}s", s / HOUR, s % HOUR / 60, s % 60)

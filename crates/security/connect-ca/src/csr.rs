@@ -1,4 +1,4 @@
-//! Requests for a certificate: made here, and read from others.
+//! Creates and parses certificate signing requests (CSRs).
 
 use crate::{
     issuer::name,
@@ -22,33 +22,33 @@ use x509_parser::{
     x509::SubjectPublicKeyInfo,
 };
 
-/// Longest request that is looked at, bytes of PEM.
+/// Maximum size of a CSR in PEM.
 pub const CSR_BYTES_MAX: usize = 64 << 10;
-/// Most names that a request may ask for.
+/// Maximum number of SANs in a CSR.
 const NAMES_MAX: usize = 1024;
 
-/// Why a request is not signed.
+/// An invalid CSR.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CsrError {
-    /// Not a request, or damaged.
+    /// The CSR is malformed.
     #[error("failed to parse CSR: {0}")]
     Parse(String),
-    /// The one who asks does not have the key.
+    /// The CSR's signature does not match its public key.
     #[error("CSR is not signed by its own key")]
     Signature,
-    /// A kind of key that we do not certify.
-    #[error("CSR has a key of a kind that is not supported: EC P-256 and P-384, RSA and Ed25519 are")]
+    /// The key type is not supported.
+    #[error("CSR key type is not supported: use EC P-256, EC P-384, RSA or Ed25519")]
     Key,
-    /// None or several.
+    /// The CSR has this many URI SANs instead of exactly one.
     #[error("CSR SAN contains an invalid number of URIs: {0}")]
     Uris(usize),
-    /// Never allowed.
+    /// Email SANs are not allowed.
     #[error("CSR SAN does not allow specifying email addresses")]
     Email,
-    /// More than anybody needs.
+    /// The CSR has too many SANs.
     #[error("CSR SAN has more than {NAMES_MAX} names")]
     Names,
-    /// Not an identity of ours.
+    /// The URI SAN is not a supported SPIFFE ID.
     #[error(transparent)]
     Spiffe(#[from] SpiffeError),
 }
@@ -58,7 +58,7 @@ pub enum CsrError {
 pub struct PublicKey {
     bits: Vec<u8>,
     algorithm: &'static SignatureAlgorithm,
-    /// DER of the whole, whose digest names the key.
+    /// The DER `SubjectPublicKeyInfo`, whose digest is the key ID.
     info: Vec<u8>,
 }
 
@@ -84,7 +84,7 @@ impl PublicKey {
         Some(Self { bits: info.subject_public_key.data.to_vec(), algorithm, info: info.raw.to_vec() })
     }
 
-    /// Its key id: SHA-256 of its DER.
+    /// The key ID: SHA-256 of the key's DER encoding.
     pub(crate) fn id(&self) -> Vec<u8> {
         key_id(&self.info)
     }
@@ -99,36 +99,36 @@ impl PublicKeyData for PublicKey {
     }
 }
 
-/// Key id of the DER of a public key.
+/// Computes the key ID of a DER public key.
 pub(crate) fn key_id(info: &[u8]) -> Vec<u8> {
     Sha256::digest(info).to_vec()
 }
 
-/// A request that was read: its signature fits, and it asks for one identity.
+/// A parsed CSR with a valid signature and exactly one SPIFFE ID.
 #[derive(Clone, Debug)]
 pub struct Csr {
     /// The identity.
     pub id: SpiffeId,
-    /// DNS names without ports, each once.
+    /// DNS SANs, deduplicated and without ports.
     pub dns_names: Vec<String>,
-    /// Addresses.
+    /// IP SANs.
     pub addresses: Vec<IpAddr>,
     pub(crate) key: PublicKey,
     pub(crate) subject: DistinguishedName,
-    /// Whether the fields above are its SANs exactly as written.
+    /// Whether the fields above equal the CSR's SANs without any normalization.
     verbatim: bool,
 }
 
 impl Csr {
-    /// Whether a CA that copies its SANs would issue exactly `id`, [`Self::dns_names`] and [`Self::addresses`].
+    /// Whether a CA that copies the CSR's SANs would issue exactly `id`, [`Self::dns_names`] and [`Self::addresses`].
     pub fn has_only_names_of(&self, id: &SpiffeId) -> bool {
         self.verbatim && self.id == *id
     }
 
-    /// Reads a request. Hostile bytes do not panic.
+    /// Parses and validates a CSR. Never panics on malformed input.
     ///
     /// # Errors
-    /// [`CsrError`]; the text is for the one who asks.
+    /// [`CsrError`], with a message for the requester.
     pub fn parse(text: &str) -> Result<Self, CsrError> {
         let bad = |what: &str| CsrError::Parse(what.to_owned());
         if text.len() > CSR_BYTES_MAX {
@@ -139,12 +139,12 @@ impl Csr {
         let (rest, csr) =
             X509CertificationRequest::from_der(&der).map_err(|_der| bad("malformed request"))?;
         if !rest.is_empty() {
-            return Err(bad("there are bytes after its end"));
+            return Err(bad("it has trailing data"));
         }
         let info = &csr.certification_request_info;
         let key = PublicKey::read(&info.subject_pki).ok_or(CsrError::Key)?;
         csr.verify_signature().map_err(|_signature| CsrError::Signature)?;
-        let subject = name(&info.subject).map_err(|_name| bad("its subject has parts of an odd kind"))?;
+        let subject = name(&info.subject).map_err(|_name| bad("its subject uses an unsupported string type"))?;
         let (mut uris, mut dns_names, mut addresses) = (Vec::new(), Vec::new(), Vec::new());
         let (mut count, mut verbatim) = (0, true);
         for extension in csr.requested_extensions().into_iter().flatten() {
@@ -176,10 +176,10 @@ impl Csr {
     }
 }
 
-/// A request for a leaf, in PEM.
+/// Creates a PEM CSR for a leaf.
 ///
 /// # Errors
-/// [`CaError`] for a name that cannot stand in a certificate.
+/// [`CaError`] if a name is not a valid SAN.
 pub fn leaf_csr(
     key: &KeyPair,
     id: &SpiffeId,
@@ -196,10 +196,10 @@ pub fn leaf_csr(
     Ok(pem("CERTIFICATE REQUEST", params.serialize_request(key)?.der()))
 }
 
-/// A request for an intermediate authority of a trust domain, in PEM; `name_id` tells authorities apart.
+/// Creates a PEM CSR for an intermediate CA of a trust domain. `name_id` makes the CA's name unique.
 ///
 /// # Errors
-/// [`CaError`] for a defect of the key.
+/// [`CaError`] if the key is unusable.
 pub fn intermediate_csr(key: &KeyPair, cluster_id: &str, name_id: &str) -> Result<String, CaError> {
     let mut params = CertificateParams::default();
     let mut name = DistinguishedName::new();
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_made_is_read() {
+    fn generated_csrs_round_trip() {
         for algorithm in [&PKCS_ECDSA_P256_SHA256, &PKCS_ECDSA_P384_SHA384, &PKCS_ED25519] {
             let key = KeyPair::generate_for(algorithm).unwrap();
             let names = ["a.example".to_owned(), "a.example".to_owned()];

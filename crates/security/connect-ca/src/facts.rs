@@ -1,22 +1,22 @@
-//! What can be read off a certificate.
+//! Extracts names and validity from a certificate.
 
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 use std::net::IpAddr;
 use x509_parser::prelude::{FromDer as _, GeneralName, ParsedExtension, X509Certificate};
 
-/// The bytes are no certificate.
+/// The input is not a valid certificate.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("not an X.509 certificate: {0}")]
 pub struct FactsError(String);
 
-/// What we want to know of a certificate. Nothing here is verified.
+/// Selected fields of a certificate. Nothing here is verified.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct CertFacts {
-    /// `CN=server.dc1.consul`
+    /// The subject, such as `CN=server.dc1.consul`.
     pub subject: String,
     /// The subject's common name.
     pub common_name: Option<String>,
-    /// Name of the authority.
+    /// The issuer's name.
     pub issuer: String,
     /// DNS names, in order.
     pub dns_names: Vec<String>,
@@ -28,21 +28,21 @@ pub struct CertFacts {
     pub not_before: i64,
     /// Unix seconds.
     pub not_after: i64,
-    /// Whether it may sign others.
+    /// Whether this is a CA certificate.
     pub is_ca: bool,
 }
 
 impl CertFacts {
-    /// The names that a TLS server chooses it for, in lower case: its DNS names, else its common name (RFC 6125).
+    /// The lower-case names to match against SNI: the DNS SANs, or the common name if there are none (RFC 6125).
     pub fn server_names(&self) -> Vec<String> {
         let names = if self.dns_names.is_empty() { self.common_name.as_slice() } else { &self.dns_names };
         names.iter().map(|name| name.to_lowercase()).collect()
     }
 
-    /// Reads a DER certificate.
+    /// Parses a DER certificate. Never panics on malformed input.
     ///
     /// # Errors
-    /// [`FactsError`] for anything else. Hostile bytes do not panic.
+    /// [`FactsError`] if it is not a valid certificate.
     pub fn read(der: &[u8]) -> Result<Self, FactsError> {
         let (_, cert) = X509Certificate::from_der(der).map_err(|e| FactsError(e.to_string()))?;
         let mut facts = Self {
@@ -79,12 +79,12 @@ impl CertFacts {
         Self::read(&der)
     }
 
-    /// Whether `name` is among its DNS names, without regard to case. Wildcards do not count: roles are named in full.
+    /// Whether `name` is a DNS SAN, ignoring case. Wildcards do not match, because an agent's role must be named explicitly.
     pub fn carries(&self, name: &str) -> bool {
         self.dns_names.iter().any(|n| n.eq_ignore_ascii_case(name))
     }
 
-    /// Its names for people: DNS names, or the subject when it has none.
+    /// The certificate's names for messages: its DNS SANs, or the subject if there are none.
     pub fn shown(&self) -> String {
         if self.dns_names.is_empty() { self.subject.clone() } else { self.dns_names.join(", ") }
     }

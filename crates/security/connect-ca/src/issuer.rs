@@ -1,4 +1,4 @@
-//! An authority from its files, ready to sign.
+//! Loads a signing CA from its PEM certificate and key.
 
 use crate::{agent::AgentCertError, key_text};
 use rcgen::{
@@ -11,10 +11,10 @@ use x509_parser::{
     prelude::{FromDer as _, ParsedExtension, X509Certificate, X509Name},
 };
 
-/// The authority's name as it stands in its certificate, and its key.
+/// A CA's subject name and private key.
 pub(crate) struct Authority {
     pub(crate) issuer: Issuer<'static, KeyPair>,
-    /// DER of its name, which every certificate that it signs must repeat.
+    /// The DER subject, which must appear unchanged as the issuer of every certificate that this CA signs.
     subject: Vec<u8>,
 }
 
@@ -38,12 +38,12 @@ impl Authority {
         Ok(Self { subject: cert.subject().as_raw().to_vec(), issuer: Issuer::new(params, key) })
     }
 
-    /// A CA with the DER name `subject` and a new key, which nobody trusts.
+    /// Creates a temporary, untrusted CA with the DER name `subject` and a new key.
     pub(crate) fn throwaway(subject: Vec<u8>) -> Result<Self, rcgen::Error> {
         Ok(Self { subject, issuer: Issuer::new(CertificateParams::default(), KeyPair::generate()?) })
     }
 
-    /// Whether `der` names this authority as its issuer, to the byte.
+    /// Whether the issuer of `der` equals this CA's subject byte for byte.
     pub(crate) fn is_named_by(&self, der: &[u8]) -> bool {
         X509Certificate::from_der(der).is_ok_and(|(_, cert)| cert.issuer().as_raw() == self.subject)
     }
@@ -82,16 +82,16 @@ fn sequence(elements: &[&[u8]]) -> Option<Vec<u8>> {
     Sequence::new(elements.concat().into()).to_der_vec().ok()
 }
 
-/// The name in the signature library's words. It must come out as the same bytes, so each text keeps its kind.
+/// Converts a name to `rcgen`'s type. Each attribute keeps its ASN.1 string type, so that the name encodes to the same bytes.
 pub(crate) fn name(given: &X509Name<'_>) -> Result<DistinguishedName, AgentCertError> {
     let mut out = DistinguishedName::new();
     for attribute in given.iter_attributes() {
         let oid: Vec<u64> = attribute.attr_type().iter().ok_or(AgentCertError::CaName)?.collect();
         let text = attribute.as_str().map_err(|_kind| AgentCertError::CaName)?;
-        let odd = |_e| AgentCertError::CaName;
+        let invalid = |_e| AgentCertError::CaName;
         let value = match attribute.attr_value().tag() {
-            Tag::PrintableString => DnValue::PrintableString(text.try_into().map_err(odd)?),
-            Tag::Ia5String => DnValue::Ia5String(text.try_into().map_err(odd)?),
+            Tag::PrintableString => DnValue::PrintableString(text.try_into().map_err(invalid)?),
+            Tag::Ia5String => DnValue::Ia5String(text.try_into().map_err(invalid)?),
             Tag::Utf8String => DnValue::Utf8String(text.to_owned()),
             _ => return Err(AgentCertError::CaName),
         };

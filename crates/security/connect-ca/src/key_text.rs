@@ -1,29 +1,30 @@
-//! Keys as the text that openssl and every agent read: `EC PRIVATE KEY` (SEC 1, RFC 5915) out, that, PKCS #1 and PKCS #8 in.
+//! PEM private keys. Writes `EC PRIVATE KEY` (SEC 1, RFC 5915), which OpenSSL and all agents accept. Reads SEC 1, PKCS #1 and PKCS
+//! #8.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData as _};
 use rustls_pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer, pem::PemObject as _};
 
-/// Characters of a line of PEM.
+/// PEM line length.
 const LINE: usize = 64;
 /// Bytes of a P-256 scalar.
 const SCALAR: usize = 32;
-/// What stands before the scalar in the signature library's PKCS #8 form of a P-256 key.
+/// The bytes that precede the private scalar in `rcgen`'s PKCS #8 encoding of a P-256 key.
 const BEFORE_SCALAR: &[u8] = &[
     0x30, 0x81, 0x87, 0x02, 0x01, 0x00, 0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01,
     0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07, 0x04, 0x6d, 0x30, 0x6b, 0x02, 0x01, 0x01,
     0x04, 0x20,
 ];
-/// 1.2.840.10045.2.1, a key on an elliptic curve.
+/// OID 1.2.840.10045.2.1, `ecPublicKey`.
 const EC_KEY: &[u8] = &[0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01];
-/// 1.2.840.113549.1.1.1, an RSA key, and its empty parameters.
+/// OID 1.2.840.113549.1.1.1, `rsaEncryption`, with its null parameters.
 const RSA_KEY: &[u8] = &[0x06, 0x09, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01, 0x05, 0x00];
 /// 1.2.840.10045.3.1.7
 const P256: &[u8] = &[0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
 /// 1.3.132.0.34
 const P384: &[u8] = &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x22];
 
-/// Text of a P-256 key; `None` for any other kind.
+/// Encodes a P-256 key as PEM; `None` for any other key type.
 pub fn write(key: &KeyPair) -> Option<String> {
     if key.algorithm() != &PKCS_ECDSA_P256_SHA256 {
         return None;
@@ -42,7 +43,7 @@ pub fn write(key: &KeyPair) -> Option<String> {
     Some(pem("EC PRIVATE KEY", &tagged(0x30, &body)))
 }
 
-/// A key for signing from PEM text: SEC 1 on P-256 or P-384, PKCS #1, or PKCS #8 of any kind that the signature library knows.
+/// Parses a PEM signing key: SEC 1 on P-256 or P-384, PKCS #1, or PKCS #8 of any type that `rcgen` supports.
 pub(crate) fn read(text: &str) -> Option<KeyPair> {
     let key = PrivateKeyDer::from_pem_slice(text.as_bytes()).ok()?;
     let as_pkcs8 = |algorithm: &[&[u8]], der: &[u8]| {
@@ -58,7 +59,7 @@ pub(crate) fn read(text: &str) -> Option<KeyPair> {
     }
 }
 
-/// DER: tag, length, content (of less than 64 KiB).
+/// Encodes a DER tag, length and content. The content must be below 64 KiB.
 fn tagged(tag: u8, content: &[u8]) -> Vec<u8> {
     let [high, low] = u16::try_from(content.len()).unwrap_or(u16::MAX).to_be_bytes();
     let mut out = match content.len() {
@@ -70,7 +71,7 @@ fn tagged(tag: u8, content: &[u8]) -> Vec<u8> {
     out
 }
 
-/// PEM text with plain line ends.
+/// Encodes DER as PEM with LF line endings.
 pub fn pem(label: &str, der: &[u8]) -> String {
     let text = STANDARD.encode(der);
     let mut out = format!("-----BEGIN {label}-----\n");

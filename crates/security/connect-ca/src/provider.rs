@@ -14,13 +14,13 @@ use types::{
 /// A validated configuration.
 #[derive(Clone, Debug)]
 pub struct Provider {
-    /// What is stored and shown. It holds no secret.
+    /// The configuration that is stored and returned by the API. It holds no secret.
     pub config: CaConfig,
     /// The settings that all providers have.
     pub settings: Settings,
     /// `None` for the built-in provider.
     pub vault: Option<VaultSettings>,
-    /// One for each key that has no effect.
+    /// A warning for each key that has no effect.
     pub warnings: Vec<String>,
 }
 
@@ -28,7 +28,7 @@ impl Provider {
     /// The configuration of a new CA, from `connect.ca_provider` and `connect.ca_config`. Anything but Vault gives the built-in provider.
     ///
     /// # Errors
-    /// [`CaError::Config`] when a setting breaks a rule.
+    /// [`CaError::Config`] if a setting is invalid.
     pub fn initial(provider: &str, overrides: Option<&Opaque>, primary: bool) -> Result<Self, CaError> {
         if provider == VAULT {
             return Self::vault(with_defaults(overrides)?, None, primary);
@@ -36,11 +36,11 @@ impl Provider {
         default_config("", overrides).map(Self::built_in)
     }
 
-    /// The configuration that a request brings to replace `stored`. A Vault credential that it omits is kept, if it would go to the
-    /// same place.
+    /// Validates a request's configuration, which replaces `stored`. An omitted Vault credential is carried over if the server and
+    /// login settings are unchanged.
     ///
     /// # Errors
-    /// [`CaError::Config`] when a setting breaks a rule.
+    /// [`CaError::Config`] if a setting is invalid.
     pub fn given(
         provider: &str,
         given: &Opaque,
@@ -98,7 +98,7 @@ pub fn check_provider(
 ) -> Result<Vec<String>, CaError> {
     let given = Opaque::from_json(&Value::Object(ca_config.clone()));
     match provider {
-        // Only a warning, because a datacenter that has its CA does not use these settings.
+        // Only warn, because a datacenter whose CA is already initialized ignores these settings.
         "" | "consul" => {
             let usable = default_config("", Some(&given)).map(|(_, settings)| can_make(settings.key));
             let why = usable.ok().and_then(Result::err);

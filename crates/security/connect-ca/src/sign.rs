@@ -1,4 +1,4 @@
-//! An authority that signs: leaves, intermediate authorities, and the root that takes its place.
+//! Signs leaves and intermediate CAs, and cross-signs a new root.
 
 use crate::{
     agent::AgentCertError,
@@ -20,29 +20,29 @@ use std::time::Duration;
 use types::{Str, ca::CaProviderState};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-/// What an authority may do with its key.
+/// The key usages of a CA certificate.
 pub(crate) const CA_USAGES: [KeyUsagePurpose; 3] =
     [KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-/// Life of a cross-signed root, seconds: long enough for everyone to learn of the new one.
+/// Lifetime of a cross-signed root: long enough for the new root to reach all clients.
 const CROSS_SIGNED_S: i64 = 7 * 86_400;
 
-/// Serial number and time of a signature.
+/// The serial number and validity of a certificate to sign.
 #[derive(Clone, Copy, Debug)]
 pub struct Signing {
-    /// Never used before by this authority.
+    /// The serial number, which must be unique for this CA.
     pub serial: u64,
     /// Unix seconds.
     pub now: i64,
-    /// Life of what is signed.
+    /// The certificate's lifetime.
     pub ttl: Duration,
 }
 
-/// A leaf.
+/// A signed leaf certificate.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Leaf {
     /// PEM.
     pub cert_pem: String,
-    /// Pairs of hexadecimal digits.
+    /// The serial number, as colon-separated hex.
     pub serial_number: String,
     /// Unix seconds.
     pub not_before: i64,
@@ -50,7 +50,7 @@ pub struct Leaf {
     pub not_after: i64,
 }
 
-/// An authority with its key, ready to sign. `Debug` shows neither.
+/// A CA certificate with its private key. `Debug` shows only the key ID.
 pub struct Signer {
     authority: Authority,
     cert: CaCert,
@@ -71,22 +71,22 @@ impl std::fmt::Debug for Signer {
 }
 
 impl Signer {
-    /// An authority from its two texts.
+    /// Loads a CA from its PEM certificate and key.
     ///
     /// # Errors
-    /// [`CaError::Config`] when they do not belong together or are no authority.
+    /// [`CaError::Config`] if they do not match, or the certificate is not a CA.
     pub fn read(cert_pem: &str, key_pem: &str) -> Result<Self, CaError> {
-        let odd = |e: AgentCertError| CaError::Config(format!("cannot use the authority: {e}"));
-        let authority = Authority::read(cert_pem, key_pem).map_err(odd)?;
+        let invalid = |e: AgentCertError| CaError::Config(format!("cannot use the CA: {e}"));
+        let authority = Authority::read(cert_pem, key_pem).map_err(invalid)?;
         Ok(Self { authority, cert: CaCert::read(cert_pem)? })
     }
 
-    /// Signs a leaf for `id`, which stands in place of the one that was asked for.
+    /// Signs a leaf for `id`, which overrides the SPIFFE ID in the CSR.
     ///
     /// # Errors
-    /// [`CaError`] for defects of library and times.
+    /// [`CaError`] if `rcgen` fails or a time is out of range.
     pub fn leaf(&self, csr: &Csr, id: &SpiffeId, signing: Signing) -> Result<Leaf, CaError> {
-        let mut params = frame(csr.key.id(), signing, self.not_after())?;
+        let mut params = base_params(csr.key.id(), signing, self.not_after())?;
         params.distinguished_name = DistinguishedName::new();
         params.subject_alt_names.push(SanType::URI(id.to_string().try_into()?));
         for name in &csr.dns_names {
@@ -113,14 +113,14 @@ impl Signer {
         })
     }
 
-    /// Signs an intermediate CA of the cluster's `trust_domain`, in PEM. An operator's root need not name the trust domain itself.
+    /// Signs an intermediate CA for `trust_domain` and returns it as PEM. An operator-supplied root need not name the trust domain.
     ///
     /// # Errors
-    /// [`CaError::Config`] when something else was asked for; the text is for the one who asks.
+    /// [`CaError::Config`] if the CSR is not for such an intermediate, with a message for the requester.
     pub fn intermediate(&self, csr: &Csr, trust_domain: &str, signing: Signing) -> Result<String, CaError> {
         self.check_path_length(1)?;
         check_intermediate_csr(csr, trust_domain)?;
-        let mut params = frame(csr.key.id(), signing, self.not_after())?;
+        let mut params = base_params(csr.key.id(), signing, self.not_after())?;
         params.distinguished_name = csr.subject.clone();
         params.subject_alt_names.push(SanType::URI(csr.id.to_string().try_into()?));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -128,21 +128,21 @@ impl Signer {
         self.sign(&params, &csr.key)
     }
 
-    /// Signs another root, so that who trusts only this authority trusts what that one signs.
+    /// Cross-signs another root, so that clients that trust only this CA also accept that root's certificates.
     ///
     /// # Errors
-    /// [`CaError`] when the other is no certificate, or this authority has ended.
+    /// [`CaError`] if `root_pem` is not a certificate, or this CA has expired.
     pub fn cross_sign(&self, root_pem: &str, serial: u64, now: i64) -> Result<String, CaError> {
         self.check_cross_signing(1, now)?;
         cross_sign(&self.authority, self.not_after(), root_pem, serial, now)
     }
 
     fn sign(&self, params: &CertificateParams, key: &PublicKey) -> Result<String, CaError> {
-        let made = params.signed_by(key, &self.authority.issuer)?;
-        if !self.authority.is_named_by(made.der()) {
-            return with_exact_names(&self.authority, made.der(), None);
+        let issued = params.signed_by(key, &self.authority.issuer)?;
+        if !self.authority.is_named_by(issued.der()) {
+            return with_exact_names(&self.authority, issued.der(), None);
         }
-        Ok(pem("CERTIFICATE", made.der()))
+        Ok(pem("CERTIFICATE", issued.der()))
     }
 }
 
@@ -157,15 +157,15 @@ pub(crate) fn cross_sign(
     let bytes = der(root_pem)?;
     let cert = parse(&bytes)?;
     let ttl = Duration::from_secs(CROSS_SIGNED_S.unsigned_abs());
-    let mut params = frame(raw_key_id(&cert), Signing { serial, now, ttl }, end)?;
+    let mut params = base_params(raw_key_id(&cert), Signing { serial, now, ttl }, end)?;
     for uri in CertFacts::read(&bytes).map_err(|e| CaError::Config(e.to_string()))?.uris {
         params.subject_alt_names.push(SanType::URI(uri.try_into()?));
     }
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = CA_USAGES.to_vec();
     // `rcgen` cannot encode a P-521 key, so the issuer's key stands in until the certificate is signed again.
-    let made = params.signed_by(by.issuer.key(), &by.issuer)?;
-    with_exact_names(by, made.der(), Some(&cert))
+    let issued = params.signed_by(by.issuer.key(), &by.issuer)?;
+    with_exact_names(by, issued.der(), Some(&cert))
 }
 
 fn with_exact_names(
@@ -177,24 +177,24 @@ fn with_exact_names(
     Ok(pem("CERTIFICATE", &der.ok_or_else(|| CaError::Config(AgentCertError::CaName.to_string()))?))
 }
 
-/// What all have; nothing outlives its authority, which expires at `end`.
-fn frame(key_id: Vec<u8>, signing: Signing, end: i64) -> Result<CertificateParams, CaError> {
-    let life = i64::try_from(signing.ttl.as_secs()).unwrap_or(i64::MAX);
+/// The parameters common to all signed certificates. Validity is capped at `end`, the issuer's expiry.
+fn base_params(key_id: Vec<u8>, signing: Signing, end: i64) -> Result<CertificateParams, CaError> {
+    let lifetime = i64::try_from(signing.ttl.as_secs()).unwrap_or(i64::MAX);
     let mut params = CertificateParams::default();
     let not_before = signing.now.saturating_sub(BACKDATE_S);
     params.not_before = unix_time(not_before)?;
-    params.not_after = unix_time(not_before.saturating_add(life).min(end))?;
+    params.not_after = unix_time(not_before.saturating_add(lifetime).min(end))?;
     params.serial_number = Some(SerialNumber::from(signing.serial));
     params.key_identifier_method = KeyIdMethod::PreSpecified(key_id);
     params.use_authority_key_identifier_extension = true;
     Ok(params)
 }
 
-/// Takes an intermediate authority that another one signed for our `key`, after a look at it: its key, its trust domain, and
-/// that it leads to `root_pem`.
+/// Validates an intermediate that another CA signed for `key`: its public key, its trust domain and its chain to `root_pem`. Returns
+/// its signer and the state to store.
 ///
 /// # Errors
-/// [`CaError::Config`] says what is wrong with it.
+/// [`CaError::Config`] names the check that failed.
 pub fn take_intermediate(
     cert_pem: &str,
     key: &rcgen::KeyPair,
@@ -202,11 +202,11 @@ pub fn take_intermediate(
     root_pem: &str,
     now: i64,
 ) -> Result<(Signer, CaProviderState), CaError> {
-    let refuse = |why: String| CaError::Config(format!("the intermediate authority is not usable: {why}"));
+    let refuse = |reason: String| CaError::Config(format!("the intermediate CA is not usable: {reason}"));
     let key_pem = key.serialize_pem().replace("\r\n", "\n");
     let signer = Signer::read(cert_pem, &key_pem)?;
     if !signer.is_of(trust_domain) {
-        return Err(refuse(format!("it is not of the trust domain {trust_domain}")));
+        return Err(refuse(format!("it is not for the trust domain {trust_domain}")));
     }
     verify_chain(cert_pem, [root_pem], now).map_err(|e| refuse(e.to_string()))?;
     let state = CaProviderState {
@@ -229,22 +229,22 @@ pub(crate) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, CaError> {
     X509Certificate::from_der(der).map(|(_, cert)| cert).map_err(|_der| not_a_certificate())
 }
 
-/// Key id that a certificate carries, else that of its key.
+/// Returns a certificate's subject key identifier, or computes one from its public key.
 fn raw_key_id(cert: &X509Certificate<'_>) -> Vec<u8> {
     use x509_parser::prelude::ParsedExtension::SubjectKeyIdentifier;
-    let carried = cert.extensions().iter().find_map(|e| match e.parsed_extension() {
+    let from_extension = cert.extensions().iter().find_map(|e| match e.parsed_extension() {
         SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
         _ => None,
     });
-    carried.unwrap_or_else(|| crate::csr::key_id(cert.public_key().raw))
+    from_extension.unwrap_or_else(|| crate::csr::key_id(cert.public_key().raw))
 }
 
-/// Key id of a certificate, pairs of hexadecimal digits.
+/// Returns a certificate's key ID as colon-separated hex.
 pub(crate) fn key_id_of(der: &[u8]) -> Result<String, CaError> {
     Ok(colon_hex(&raw_key_id(&parse(der)?)))
 }
 
-/// Whether a key, PEM, is the one that a certificate, PEM, speaks of.
+/// Whether `key` matches the public key of a PEM certificate.
 pub(crate) fn is_pair(cert_pem: &str, key: &rcgen::KeyPair) -> bool {
     let Ok(bytes) = der(cert_pem) else { return false };
     X509Certificate::from_der(&bytes).is_ok_and(|(_, c)| c.public_key().raw == key.subject_public_key_info())

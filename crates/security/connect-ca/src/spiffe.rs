@@ -1,10 +1,10 @@
-//! Identities as URIs: who a certificate speaks for.
+//! SPIFFE IDs, the URIs that identify the holders of mesh certificates.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use std::fmt;
 use types::{Tenancy, names::DEFAULT};
 
-/// What may stand in a component as it is.
+/// The percent-encoding set for a path component. The removed characters stay unescaped.
 const PLAIN: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
@@ -17,21 +17,21 @@ const PLAIN: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'=')
     .remove(b'@');
 
-/// A name as it stands in the URI of an identity.
+/// Percent-encodes a name for use in a SPIFFE ID.
 pub fn encode_component(name: &str) -> String {
     utf8_percent_encode(name, PLAIN).to_string()
 }
 
-/// The trust domain of an identity, and who it is there. Components are decoded.
+/// A parsed SPIFFE ID: a trust domain and an identity within it. Components are percent-decoded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SpiffeId {
     /// `<uuid>.consul`, in lower case.
     pub trust_domain: String,
-    /// Who.
+    /// The identity within the trust domain.
     pub who: Identity,
 }
 
-/// Who an identity is.
+/// The entity that a SPIFFE ID names.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "fields say what they are")]
 pub enum Identity {
@@ -53,39 +53,39 @@ pub enum Identity {
         partition: String,
         datacenter: String,
     },
-    /// The authority itself.
+    /// The trust domain's CA.
     Signing,
 }
 
-/// The text is no identity.
+/// An invalid SPIFFE ID.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SpiffeError {
-    /// Another scheme.
+    /// The scheme is not `spiffe`.
     #[error("SPIFFE ID must have 'spiffe' scheme")]
     Scheme,
-    /// None of the known forms.
+    /// The URI matches no known identity format.
     #[error("SPIFFE ID is not in the expected format: {0}")]
     Format(String),
 }
 
 impl SpiffeId {
-    /// A service of an owner.
-    pub fn service(trust_domain: &str, owner: &Tenancy, datacenter: &str, service: &str) -> Self {
+    /// Creates the ID of a service.
+    pub fn service(trust_domain: &str, tenancy: &Tenancy, datacenter: &str, service: &str) -> Self {
         let who = Identity::Service {
-            partition: owner.partition().into(),
-            namespace: owner.namespace().into(),
+            partition: tenancy.partition().into(),
+            namespace: tenancy.namespace().into(),
             datacenter: datacenter.into(),
             service: service.into(),
         };
         Self { trust_domain: trust_domain.to_ascii_lowercase(), who }
     }
 
-    /// The authority of a trust domain.
+    /// Creates the ID of a trust domain's CA.
     pub fn signing(trust_domain: &str) -> Self {
         Self { trust_domain: trust_domain.to_ascii_lowercase(), who: Identity::Signing }
     }
 
-    /// Reads an identity. Hostile text is an error.
+    /// Parses a SPIFFE ID from untrusted input.
     ///
     /// # Errors
     /// [`SpiffeError`].
@@ -110,7 +110,7 @@ impl SpiffeId {
             ["ap", partition, rest @ ..] => (Some(decode(partition)?), rest),
             all => (None, all),
         };
-        let named = partition.is_some();
+        let has_partition = partition.is_some();
         let partition = partition.unwrap_or_else(|| DEFAULT.into());
         let who = match parts {
             ["ns", namespace, "dc", datacenter, "svc", service] => Identity::Service {
@@ -122,13 +122,13 @@ impl SpiffeId {
             ["agent", "client", "dc", datacenter, "id", node] => {
                 Identity::Agent { partition, datacenter: decode(datacenter)?, node: decode(node)? }
             }
-            ["agent", "server", "dc", datacenter] if !named => {
+            ["agent", "server", "dc", datacenter] if !has_partition => {
                 Identity::Server { datacenter: decode(datacenter)? }
             }
             ["gateway", "mesh", "dc", datacenter] => {
                 Identity::MeshGateway { partition, datacenter: decode(datacenter)? }
             }
-            [] if !named && path.is_empty() && host.contains('.') => Identity::Signing,
+            [] if !has_partition && path.is_empty() && host.contains('.') => Identity::Signing,
             _ => return Err(bad()),
         };
         if host.is_empty() {
@@ -137,7 +137,7 @@ impl SpiffeId {
         Ok(Self { trust_domain: host.to_ascii_lowercase(), who })
     }
 
-    /// The datacenter of the identity; the authority has none.
+    /// The identity's datacenter; `None` for the CA.
     pub fn datacenter(&self) -> Option<&str> {
         match &self.who {
             Identity::Service { datacenter, .. }
@@ -225,12 +225,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_name_survives(service in "[^\u{0}]{1,20}", dc in "[a-z0-9-]{1,8}") {
+        fn every_name_round_trips(service in "[^\u{0}]{1,20}", dc in "[a-z0-9-]{1,8}") {
             let id = SpiffeId::service("a.consul", &Tenancy::default(), &dc, &service);
             prop_assert_eq!(SpiffeId::parse(&id.to_string()), Ok(id));
         }
         #[test]
-        fn any_text_is_safe(text in ".{0,80}") {
+        fn parsing_never_panics(text in ".{0,80}") {
             let _ = SpiffeId::parse(&text);
             let _ = SpiffeId::parse(&format!("spiffe://{text}"));
         }

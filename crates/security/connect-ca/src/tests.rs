@@ -1,4 +1,4 @@
-//! Authorities and what they sign, as others read it.
+//! Checks mesh CAs and the certificates that they sign by parsing them back.
 
 use crate::{
     CertFacts, Csr, FirstCa, KeyPair, RootParams, Settings, Signer, Signing, SpiffeId, default_config,
@@ -126,7 +126,7 @@ fn an_intermediate_signs_for_its_own_datacenter() {
         by.intermediate(&foreign, DOMAIN, year)
             .unwrap_err()
             .to_string()
-            .contains("must be of the trust domain")
+            .contains("must be for the trust domain")
     );
     let no_authority = Csr::parse(&leaf_csr(&key, &web(), &[], &[]).unwrap()).unwrap();
     assert!(by.intermediate(&no_authority, DOMAIN, year).is_err());
@@ -198,7 +198,7 @@ fn settings_say_whether_the_root_changes() {
     assert!(words.contains("not supported") && words.contains("521"), "{words}");
 }
 
-/// A root as an operator makes it: without a trust domain, with its own key ID, and with an attribute type twice in its name.
+/// A typical operator-supplied root: no trust domain, a custom key ID, and a repeated attribute type in its subject.
 fn operator_root(constraint: rcgen::BasicConstraints) -> (String, Signer) {
     let key = KeyPair::generate().unwrap();
     let mut params = rcgen::CertificateParams::default();

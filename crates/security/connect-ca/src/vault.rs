@@ -1,4 +1,4 @@
-//! Settings of the Vault provider. Its one credential is stored apart from the rest, which the API shows.
+//! Settings of the Vault provider. The credential is stored separately from the other settings, which the API returns.
 
 use crate::{
     ca_cert::CaCert,
@@ -26,17 +26,17 @@ const VAULT_KEYS: [&str; 12] = [
     "TLSSkipVerify",
 ];
 const AUTH_METHOD: &str = "AuthMethod";
-/// The supported auth methods, each with its secret parameter and its other ones.
+/// The supported auth methods, each with its secret parameter and its non-secret parameters.
 const METHODS: [(&str, &str, &[&str]); 3] = [
     ("approle", "secret_id", &["role_id", "role_id_file_path", "secret_id_file_path"]),
     ("jwt", "jwt", &["role", "path"]),
     ("kubernetes", "jwt", &["role", "token_path"]),
 ];
 const SERVICE_ACCOUNT_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
-/// What APIs show in place of a secret.
+/// Placeholders that APIs return for a redacted secret.
 const PLACEHOLDERS: [&str; 3] = ["hidden", "<hidden>", "[hidden]"];
 
-/// Where Vault is, and how it is authenticated. An empty text is an unset key.
+/// Vault's address and TLS settings. An empty string means unset.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct VaultServer {
     /// `http://` or `https://`, without a trailing slash.
@@ -49,7 +49,7 @@ pub struct VaultServer {
     pub ca_path: String,
     /// Client certificate.
     pub cert_file: String,
-    /// Its key.
+    /// The client certificate's key.
     pub key_file: String,
     /// The name to expect in place of the address's host.
     pub tls_server_name: String,
@@ -57,10 +57,10 @@ pub struct VaultServer {
     pub tls_skip_verify: bool,
 }
 
-/// A value for a login.
+/// The source of a login credential.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Credential {
-    /// Part of the configuration.
+    /// Set inline in the configuration.
     Given(SecretToken),
     /// In a file on each server, read at every login.
     File(String),
@@ -107,10 +107,10 @@ pub struct VaultSettings {
 }
 
 impl VaultSettings {
-    /// The stored settings.
+    /// Parses the stored settings.
     ///
     /// # Errors
-    /// [`CaError::Config`] when one breaks a rule.
+    /// [`CaError::Config`] if a setting is invalid.
     pub fn of(config: &CaConfig, state: &CaProviderState) -> Result<Self, CaError> {
         let public = config.config.as_ref().map(Opaque::to_json).and_then(object).unwrap_or_default();
         Self::read(&public, state.vault_credential.clone(), None)
@@ -134,7 +134,7 @@ impl VaultSettings {
         }
     }
 
-    /// Without a `secret`, that of `stored` is used if the server and the rest of the login are the same.
+    /// Parses the settings. Without a `secret`, reuses the one in `stored` if the server and the other login settings are unchanged.
     pub(crate) fn read(
         public: &Map<String, Value>,
         secret: SecretToken,
@@ -190,7 +190,7 @@ pub fn import_vault(cluster_id: &str, config: &Opaque, roots: &[CaRoot]) -> (CaC
     (config, CaProviderState { vault_credential, root_pem, ..CaProviderState::default() })
 }
 
-/// A configuration, divided into what may be shown and what may not.
+/// A configuration split into its public and secret parts.
 pub(crate) struct Split {
     /// Only known keys, in the API's spelling: an unknown one may be a misspelled secret.
     pub(crate) public: Map<String, Value>,
@@ -255,7 +255,7 @@ impl Split {
             match shown.iter().find(|name| plain(name) == plain(&key)) {
                 Some(name) => drop(params.insert((*name).to_owned(), value)),
                 None if plain(&key) == plain(hidden) => found = secret(hidden, Some(&value)),
-                // The file is never removed.
+                // The secret ID file is never removed, so `false` matches the actual behaviour.
                 None if key == "remove_secret_id_file_after_reading" && value == false => {
                     drop(params.insert(key, value));
                 }
@@ -268,7 +268,7 @@ impl Split {
     }
 }
 
-/// Those of `keys` that are set to `""`. They mean nothing, but Terraform plans a change for each key that does not come back.
+/// Returns the `keys` that are set to `""`. They have no effect, but Terraform plans a change for each key that is not echoed back.
 fn empty_texts<'a>(
     given: &Map<String, Value>,
     keys: impl IntoIterator<Item = &'a str>,
@@ -306,7 +306,7 @@ fn text(map: &Map<String, Value>, key: &str) -> Result<String, CaError> {
     }
 }
 
-/// A mount path or a namespace, which cannot address anything outside itself.
+/// Validates a mount path or namespace, and rejects path traversal.
 fn path(key: &str, given: &str) -> Result<String, CaError> {
     let path = given.trim_matches('/');
     let is_plain = |part: &str| {
@@ -320,7 +320,7 @@ fn path(key: &str, given: &str) -> Result<String, CaError> {
 
 fn server(public: &Map<String, Value>) -> Result<VaultServer, CaError> {
     let address = text(public, "Address")?.trim().trim_end_matches('/').to_owned();
-    // The address is not quoted: it might hold a password.
+    // Errors omit the address, because it might contain a password.
     match address.split_once("://") {
         _ if address.is_empty() => return Err(refuse("must provide a Vault address (Address)")),
         Some((scheme, rest))

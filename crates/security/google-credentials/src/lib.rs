@@ -29,7 +29,7 @@ pub enum GoogleError {
     File {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         error: FileError,
     },
     /// The client of the metadata server cannot be built.
@@ -46,19 +46,19 @@ pub enum GoogleError {
 /// Why a credentials file gave no token.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("{0}")]
     Read(io::Error),
-    /// Its encoding is not supported.
+    /// The file's encoding is not supported.
     #[error("{0}")]
     Encoding(NotText),
-    /// It is not JSON.
+    /// The file is not valid JSON.
     #[error("invalid JSON: {0}")]
     Json(serde_json::Error),
-    /// Its type of credentials is unknown.
+    /// The credential type is unknown.
     #[error("\"type\" is missing or not a supported type of credentials")]
     UnsupportedType,
-    /// Its fields do not match its type.
+    /// The fields do not match the credential type.
     #[error("{}", with_causes(.0))]
     Invalid(BuildError),
     /// The credentials could not be exchanged for a token.

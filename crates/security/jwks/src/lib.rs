@@ -25,7 +25,7 @@ use x509_parser::{
     x509::SubjectPublicKeyInfo,
 };
 
-/// Most keys read from one JWKS.
+/// Maximum number of keys read from one JWKS.
 const KEYS_MAX: usize = 256;
 /// Accepted sizes of an RSA modulus: 2048 to 8192 bits.
 const RSA_MODULUS_BYTES: RangeInclusive<usize> = 256..=1024;
@@ -41,13 +41,13 @@ pub const BASE64: GeneralPurpose = GeneralPurpose::new(
 /// A signature algorithm.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Algorithm {
-    /// One that `jsonwebtoken` implements.
+    /// An algorithm that `jsonwebtoken` implements.
     Common(jsonwebtoken::Algorithm),
     /// ECDSA with P-521.
     Es512,
 }
 
-/// Why a text has no usable key.
+/// An error in parsing a PEM key or a JWKS.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct KeyError(String);
@@ -59,7 +59,7 @@ impl Algorithm {
             .filter(|found| !matches!(found, Self::Common(a) if a.family() == AlgorithmFamily::Hmac))
     }
 
-    /// Also accepts HMAC, which only the keys of [`Key::with_secrets`] verify.
+    /// Like `of_name`, but also accepts HMAC, which only keys from [`Key::with_secrets`] can verify.
     pub fn with_hmac(name: &str) -> Option<Self> {
         if name == "ES512" { Some(Self::Es512) } else { name.parse().ok().map(Self::Common) }
     }
@@ -175,7 +175,7 @@ impl Key {
         Self { material, id: None, algorithm: None }
     }
 
-    /// Parses a PEM block with a public key or a certificate. As in Consul, its contents decide and its label does not.
+    /// Parses a PEM public key or certificate. As in Consul, the type is detected from the contents and the PEM label is ignored.
     ///
     /// # Errors
     /// The text contains no supported key.
@@ -197,7 +197,7 @@ impl Key {
             ));
         };
         Ok(Self::unnamed(
-            material.ok_or("it is no RSA key, and on none of the curves P-256, P-384, P-521, Ed25519")?,
+            material.ok_or("unsupported key type: expected RSA, P-256, P-384, P-521 or Ed25519")?,
         ))
     }
 
@@ -209,7 +209,7 @@ impl Key {
         Self::read_document(document, false)
     }
 
-    /// The same, including shared secrets for HMAC.
+    /// Parses a JWKS, including shared secrets for HMAC.
     ///
     /// # Errors
     /// The document has no `keys` array.

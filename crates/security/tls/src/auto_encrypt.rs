@@ -1,7 +1,7 @@
 //! Certificates and CAs that an agent receives at run time through `auto_encrypt` or `auto_config`, in addition to its configured files.
 
 use crate::{
-    load::{Fault, LocalIdentity, add, certified},
+    load::{ErrorContext, LocalIdentity, add, certified},
     settings::LoadError,
 };
 use connect_ca::CertFacts;
@@ -42,7 +42,7 @@ pub(crate) fn with(roots: Option<RootCertStore>, more: &[Str]) -> Result<Option<
     }
     let mut store = roots.unwrap_or_else(RootCertStore::empty);
     for pem in more {
-        add(&mut store, Path::new(SOURCE), pem.as_bytes()).map_err(|e| Fault(SOURCE).plain(e))?;
+        add(&mut store, Path::new(SOURCE), pem.as_bytes()).map_err(|e| ErrorContext(SOURCE).plain(e))?;
     }
     Ok(Some(store))
 }
@@ -53,15 +53,15 @@ pub(crate) fn own(
     key: &SecretToken,
     provider: &CryptoProvider,
 ) -> Result<LocalIdentity, LoadError> {
-    let fail = |e: &str| Fault(SOURCE).plain(format!("the certificate of the servers is not usable: {e}"));
+    let fail = |e: &str| ErrorContext(SOURCE).plain(format!("the certificate issued by the servers is not usable: {e}"));
     let chain: Vec<_> = CertificateDer::pem_slice_iter(chain.as_bytes())
         .collect::<Result<_, _>>()
         .map_err(|e| fail(&e.to_string()))?;
-    let first = chain.first().ok_or_else(|| fail("there is none"))?;
+    let first = chain.first().ok_or_else(|| fail("the chain is empty"))?;
     let facts = CertFacts::read(first).map_err(|e| fail(&e.to_string()))?;
     let key = PrivateKeyDer::from_pem_slice(key.expose().as_bytes()).map_err(|_pem| fail("no key"))?;
     let key =
-        provider.key_provider.load_private_key(key).map_err(|_key| fail("its key is of an odd kind"))?;
-    let key = certified(chain, key).map_err(|_other| fail("it is of another key"))?;
+        provider.key_provider.load_private_key(key).map_err(|_key| fail("its key type is not supported"))?;
+    let key = certified(chain, key).map_err(|_other| fail("it does not match the private key"))?;
     Ok(LocalIdentity { key, facts, file: SOURCE.into() })
 }

@@ -1,4 +1,4 @@
-//! Clients that follow nobody's configuration file: probes of checks, and the command line.
+//! TLS client configurations for health checks and the CLI, which do not follow the `tls` stanza.
 
 use crate::{
     load,
@@ -12,21 +12,22 @@ use rustls::{
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use std::sync::Arc;
 
-/// A client that verifies by `roots`, or not at all when there are none, and shows `own` if asked.
+/// Builds a client that verifies servers against `roots`, or skips verification if that is `None`. `own` is the optional client
+/// certificate and key.
 ///
 /// # Errors
-/// The library's, for a key that does not fit its certificate.
+/// The key is unsupported or does not match its certificate.
 pub fn plain_client(
     roots: Option<Arc<RootCertStore>>,
     own: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
 ) -> Result<ClientConfig, Error> {
-    let builder = verifying(roots)?;
+    let builder = builder_with_verifier(roots)?;
     let Some((chain, key)) = own else { return Ok(builder.with_no_client_auth()) };
     let key = load::certified(chain, suites::all().key_provider.load_private_key(key)?)?;
     Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))))
 }
 
-fn verifying(
+fn builder_with_verifier(
     roots: Option<Arc<RootCertStore>>,
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Error> {
     let provider = Arc::new(suites::all());
@@ -43,17 +44,17 @@ fn verifying(
 }
 
 impl Tls {
-    /// The authorities of `internal_rpc`, by which probes may verify, too; `None` when the agent names none.
+    /// The CAs of `internal_rpc`, which health checks may also use; `None` if none are configured.
     pub fn authorities(&self) -> Option<Arc<RootCertStore>> {
         self.material().roots.clone()
     }
 
-    /// A client for probes of checks, which verifies like [`plain_client`] and shows the certificate of `internal_rpc`.
+    /// Builds a client for health checks that verifies like [`plain_client`] and presents the `internal_rpc` certificate.
     ///
     /// # Errors
-    /// The library's.
+    /// rustls rejects the configuration.
     pub fn probe_client(&self, roots: Option<Arc<RootCertStore>>) -> Result<ClientConfig, Error> {
-        let builder = verifying(roots)?;
+        let builder = builder_with_verifier(roots)?;
         Ok(match self.material().key.clone() {
             Some(key) => builder.with_client_cert_resolver(key),
             None => builder.with_no_client_auth(),

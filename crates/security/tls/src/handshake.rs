@@ -1,7 +1,7 @@
-//! Connections between agents: who speaks TLS, and who is let in.
+//! TLS handshakes and peer authentication on connections between agents.
 
 use crate::{
-    reason::{no_way_on, not_a_server, refusal},
+    reason::{gateway_failure, not_a_server, refusal},
     settings::server_name,
     state::Tls,
     stream::{Prefixed, Secure},
@@ -17,16 +17,16 @@ use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, TlsConnector};
 /// First byte of a TLS hello.
 pub(crate) const TLS_HELLO: u8 = 0x16;
 
-/// First bytes of a connection of a client that has no certificate yet and wants one; a TLS hello follows.
+/// The preamble that a client without a certificate sends before its TLS hello, to request one.
 pub(crate) const ENROLL: [u8; 8] = *b"praetor\x02";
 
-/// Why there can be no tunnel through mesh gateways.
+/// The error for TLS settings that do not support tunnels through mesh gateways.
 pub(crate) const NO_TUNNELS: &str = "tls.internal_rpc needs ca_file (or ca_path), cert_file and key_file";
 
-/// A connection that does not come about.
+/// A failed or rejected handshake.
 #[derive(Debug, thiserror::Error)]
 pub enum Refused {
-    /// By the rules of TLS; the text says who and why.
+    /// A TLS failure. The message says which side rejected the handshake, and why.
     #[error("{0}")]
     Tls(String),
     /// The network failed.
@@ -40,24 +40,23 @@ impl Refused {
     }
 }
 
-/// What a connection between servers of two datacenters carries when it goes through mesh gateways. Gateways see the name of the
-/// server alone; what is inside is told by the application protocol of the handshake (RFC 7301). The names are our own: a
-/// program that speaks another protocol of this kind is refused in the handshake.
+/// The traffic type of a tunnel between servers through mesh gateways. Gateways see only the SNI; the type is negotiated with ALPN
+/// (RFC 7301). The protocol names are specific to Praetor, so an incompatible implementation fails in the handshake.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Lane {
-    /// Requests, as on any connection to the server port.
+    /// RPCs, as on any connection to the server port.
     Requests,
-    /// Gossip packets, each behind its length.
+    /// Length-prefixed gossip packets.
     Packets,
-    /// One exchange of gossip.
+    /// One stream-based gossip exchange.
     Exchange,
 }
 
 impl Lane {
-    /// All of them.
+    /// All lanes.
     pub const ALL: [Self; 3] = [Self::Requests, Self::Packets, Self::Exchange];
 
-    /// Name of the protocol.
+    /// The ALPN protocol name.
     pub fn alpn(self) -> &'static [u8] {
         match self {
             Self::Requests => b"praetor/requests",
@@ -71,22 +70,22 @@ impl Lane {
     }
 }
 
-/// Who is on the other side of an accepted connection.
+/// The remote side of an accepted connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Peer {
     /// The session is encrypted.
     pub secure: bool,
-    /// What it carries; [`Lane::Requests`] also for those that do not come through gateways.
+    /// The traffic type; [`Lane::Requests`] for a connection that is not a tunnel.
     pub lane: Lane,
-    /// Why it may not act as a server; `None` when it may.
+    /// The reason that the peer may not act as a server of this datacenter; `None` if it may.
     pub not_server: Option<String>,
-    /// Why it may not act as a server of any datacenter; `None` when it may.
+    /// The reason that the peer may not act as a server of any datacenter; `None` if it may.
     pub no_server: Option<String>,
-    /// It has no certificate and may ask for one, and for nothing else.
+    /// The peer has no certificate yet, and may only request one.
     pub enrolls: bool,
 }
 
-/// Whether the server port tells servers from client agents by their certificates.
+/// Whether the server port distinguishes servers from client agents by their certificate names.
 fn checks_names(settings: &crate::Settings) -> bool {
     settings.federates || (settings.internal_rpc.verify_incoming && settings.verify_server_hostname)
 }
@@ -97,11 +96,11 @@ impl Tls {
         peer.secure && peer.no_server.is_none() && checks_names(&self.material().settings)
     }
 
-    /// Looks at the first bytes (`head`, at least one) of a connection to the server port and makes a session of it, or turns it
-    /// away. The caller sets the deadline.
+    /// Accepts a connection to the server port. Its first bytes, `head` (at least one), select plaintext, TLS or enrollment. The
+    /// caller sets the deadline.
     ///
     /// # Errors
-    /// [`Refused::Tls`] for a plain connection where certificates are demanded, and for a certificate that is not acceptable.
+    /// [`Refused::Tls`] for plaintext when certificates are required, or for an unacceptable certificate.
     pub async fn accept_rpc(
         &self,
         stream: Box<dyn Stream>,
@@ -113,15 +112,15 @@ impl Tls {
         if head == ENROLL {
             let config = material.rpc_enroll.clone().ok_or_else(|| {
                 Refused::Tls(
-                    "it asks for a certificate, but auto_encrypt.allow_tls is not set here, nor auto_config.authorization.enabled, or tls.internal_rpc has no cert_file and key_file"
+                    "it requests a certificate, but auto_encrypt.allow_tls is not set here, nor auto_config.authorization.enabled, or tls.internal_rpc has no cert_file and key_file"
                         .to_owned(),
                 )
             })?;
             let session = TlsAcceptor::from(config).accept(stream).await.map_err(Refused::from_handshake)?;
             let none = || Some("it has no certificate yet".to_owned());
             let (not_server, no_server) = (none(), none());
-            let who = Peer { secure: true, lane: Lane::Requests, not_server, no_server, enrolls: true };
-            return Ok((Box::new(Secure { session, peer }), who));
+            let remote = Peer { secure: true, lane: Lane::Requests, not_server, no_server, enrolls: true };
+            return Ok((Box::new(Secure { session, peer }), remote));
         }
         if head.first() != Some(&TLS_HELLO) {
             if settings.internal_rpc.verify_incoming {
@@ -157,40 +156,40 @@ impl Tls {
         let config = config
             .ok_or_else(|| Refused::Tls(format!("it came through a mesh gateway, but {NO_TUNNELS} here")))?;
         let session = hello.into_stream(config).await.map_err(Refused::from_handshake)?;
-        let chosen = session.get_ref().1.alpn_protocol().and_then(Lane::of);
-        if chosen.is_some() {
-            let shown = session.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-            let facts = shown.and_then(|cert| CertFacts::read(cert).ok());
-            // The authority has signed it, or the handshake had failed; here it is only asked whether it is a server's.
-            if !facts.as_ref().is_some_and(|f| is_of_a_server(f, &settings.domain)) {
+        let negotiated = session.get_ref().1.alpn_protocol().and_then(Lane::of);
+        if negotiated.is_some() {
+            let presented = session.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+            let facts = presented.and_then(|cert| CertFacts::read(cert).ok());
+            // The handshake has verified the chain, so only check that this is a server certificate.
+            if !facts.as_ref().is_some_and(|f| is_server_certificate(f, &settings.domain)) {
                 let wanted = server_name("<datacenter>", &settings.domain);
                 return Err(Refused::Tls(not_a_server(facts.as_ref(), &wanted)));
             }
         }
-        let looks_at_names = chosen.is_some() || checks_names(settings);
-        let (not_server, no_server) = if looks_at_names {
-            let shown = session.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-            let facts = shown.and_then(|cert| CertFacts::read(cert).ok());
-            let carries = facts.as_ref().is_some_and(|f| f.carries(&settings.server_name));
-            let elsewhere = facts.as_ref().is_some_and(|f| is_of_a_server(f, &settings.domain));
-            let why = (!carries).then(|| not_a_server(facts.as_ref(), &settings.server_name));
-            (why.clone(), why.filter(|_| !elsewhere))
+        let verifies_names = negotiated.is_some() || checks_names(settings);
+        let (not_server, no_server) = if verifies_names {
+            let presented = session.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+            let facts = presented.and_then(|cert| CertFacts::read(cert).ok());
+            let is_local_server = facts.as_ref().is_some_and(|f| f.carries(&settings.server_name));
+            let is_any_server = facts.as_ref().is_some_and(|f| is_server_certificate(f, &settings.domain));
+            let reason = (!is_local_server).then(|| not_a_server(facts.as_ref(), &settings.server_name));
+            (reason.clone(), reason.filter(|_| !is_any_server))
         } else {
             (None, None)
         };
-        let lane = chosen.unwrap_or(Lane::Requests);
+        let lane = negotiated.unwrap_or(Lane::Requests);
         Ok((
             Box::new(Secure { session, peer }),
             Peer { secure: true, lane, not_server, no_server, enrolls: false },
         ))
     }
 
-    /// Makes a session of a connection to the server port of a server of `datacenter` (`None` = the own one), when `verify_outgoing` asks for one; says whether it did.
-    /// The caller sets the deadline.
+    /// Starts TLS to a server of `datacenter` (`None` for the local one) if `verify_outgoing` requires it. Also returns whether TLS
+    /// is used. The caller sets the deadline.
     ///
     /// # Errors
-    /// [`Refused::Tls`] when the certificate of the server is not acceptable. That ours is not shows later: reads fail then,
-    /// see [`refusal`].
+    /// [`Refused::Tls`] if the server's certificate is unacceptable. If the server rejects the client certificate, a later read fails
+    /// instead; see [`refusal`].
     pub async fn connect_rpc(
         &self,
         stream: Box<dyn Stream>,
@@ -202,15 +201,14 @@ impl Tls {
         let name =
             datacenter.map_or_else(|| settings.server_name.clone(), |dc| server_name(dc, &settings.domain));
         let name = ServerName::try_from(name.clone())
-            .map_err(|e| Refused::Tls(format!("{name:?} cannot be a server's name: {e}")))?;
+            .map_err(|e| Refused::Tls(format!("{name:?} is not a valid server name: {e}")))?;
         let peer = stream.peer_addr();
         let session =
             TlsConnector::from(config).connect(name, stream).await.map_err(Refused::from_handshake)?;
         Ok((Box::new(Secure { session, peer }), true))
     }
 
-    /// Makes a session with a server of the own datacenter to ask it for a certificate, with none to show. The caller sets the
-    /// deadline.
+    /// Starts TLS to a local server without a client certificate, in order to request one. The caller sets the deadline.
     ///
     /// # Errors
     /// [`Refused::Tls`] when `auto_encrypt.tls` is not set, or the certificate of the server is not acceptable.
@@ -220,7 +218,7 @@ impl Tls {
         let config = config.ok_or_else(|| Refused::Tls("auto_encrypt.tls is not set".to_owned()))?;
         let name = material.settings.server_name.clone();
         let name = ServerName::try_from(name.clone())
-            .map_err(|e| Refused::Tls(format!("{name:?} cannot be a server's name: {e}")))?;
+            .map_err(|e| Refused::Tls(format!("{name:?} is not a valid server name: {e}")))?;
         let peer = stream.peer_addr();
         stream.write_all(&ENROLL).await?;
         let session =
@@ -228,15 +226,16 @@ impl Tls {
         Ok(Box::new(Secure { session, peer }))
     }
 
-    /// Whether this agent has what [`Self::connect_tunnel`] and its other side need.
+    /// Checks that this agent has the CA and certificate that both sides of [`Self::connect_tunnel`] need.
     ///
     /// # Errors
-    /// What is missing, in words for the log.
+    /// A log message that names the missing settings.
     pub fn can_tunnel(&self) -> Result<(), &'static str> {
         self.material().tunnel_clients.as_ref().map(|_both_sides| ()).ok_or(NO_TUNNELS)
     }
 
-    /// What to do if servers of other datacenters would refuse this server's certificate when they dial `name` through a gateway.
+    /// Returns a warning with a remedy if this server's certificate is not valid for `name`, which remote servers dial through a
+    /// gateway.
     pub fn missing_tunnel_name(&self, name: &str) -> Option<String> {
         let wildcard = name.split_once('.').map(|(_, parent)| format!("*.{parent}")).unwrap_or_default();
         let covers = |own: &str| own.eq_ignore_ascii_case(name) || own.eq_ignore_ascii_case(&wildcard);
@@ -244,12 +243,11 @@ impl Tls {
         (!covered).then(|| format!("the certificate is not valid for {name}; {}", node_name_hint(name)))
     }
 
-    /// Makes a session with a server called `name` over a connection to a mesh gateway, which reads that name and passes everything
-    /// else on. The caller sets the deadline.
+    /// Starts TLS to the server `name` over a connection to a mesh gateway, which routes by SNI. The caller sets the deadline.
     ///
     /// # Errors
-    /// [`Refused::Tls`] when the server's certificate is not acceptable or we have none to show, [`Refused::Io`] when the
-    /// gateway ends the connection.
+    /// [`Refused::Tls`] if the server's certificate is unacceptable or this agent has none; [`Refused::Io`] if the gateway closes the
+    /// connection.
     pub async fn connect_tunnel(
         &self,
         stream: Box<dyn Stream>,
@@ -260,12 +258,12 @@ impl Tls {
         let config = material.tunnel_clients.as_ref().and_then(|all| all.get(lane as usize)).cloned();
         let config = config.ok_or_else(|| Refused::Tls(NO_TUNNELS.to_owned()))?;
         let server = ServerName::try_from(name.to_owned())
-            .map_err(|e| Refused::Tls(format!("{name:?} cannot be a server's name: {e}")))?;
+            .map_err(|e| Refused::Tls(format!("{name:?} is not a valid server name: {e}")))?;
         let peer = stream.peer_addr();
         let session = TlsConnector::from(config).connect(server, stream).await.map_err(|e| {
-            match no_way_on(&e) {
-                // The gateway says so, not the server; another gateway may know the way.
-                Some(why) => Refused::Io(io::Error::new(io::ErrorKind::NotFound, why)),
+            match gateway_failure(&e) {
+                // This alert comes from the gateway, not the server. Report an I/O error, because another gateway may have a route.
+                Some(reason) => Refused::Io(io::Error::new(io::ErrorKind::NotFound, reason)),
                 None if crate::reason::is_wrong_name(&e) => {
                     Refused::Tls(format!("{}; {}", Refused::from_handshake(e), node_name_hint(name)))
                 }
@@ -289,7 +287,7 @@ fn node_name_hint(name: &str) -> String {
 }
 
 /// Whether a certificate carries `server.<some datacenter>.<domain>`.
-fn is_of_a_server(facts: &CertFacts, domain: &str) -> bool {
+fn is_server_certificate(facts: &CertFacts, domain: &str) -> bool {
     let tail = format!(".{}", domain.trim_matches('.')).to_ascii_lowercase();
     facts.dns_names.iter().any(|name| {
         let name = name.to_ascii_lowercase();

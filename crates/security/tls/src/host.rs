@@ -29,7 +29,7 @@ const FILES: [&str; 6] = [
 ];
 /// Default CA directories, read in addition to the bundle.
 const DIRECTORIES: [&str; 2] = ["/etc/ssl/certs", "/etc/pki/tls/certs"];
-/// Most certificates taken from inline or re-encoded PEM text.
+/// Maximum number of certificates read from inline or re-encoded PEM text.
 const COUNT_MAX: usize = 4096;
 
 /// The CAs that the host trusts, loaded on first use and then cached.
@@ -56,7 +56,7 @@ impl HostAuthorities {
     /// `file` and `directories` are the values of `SSL_CERT_FILE` and `SSL_CERT_DIR`.
     pub fn at(file: Option<&str>, directories: Option<&str>) -> Self {
         let given = |text: Option<&str>| text.filter(|t| !t.is_empty()).map(str::to_owned);
-        // On Windows, any user could create these paths.
+        // Skip the default Unix paths where the OS has a certificate store. On Windows, any user could create them.
         let has_store = Os::CURRENT != Os::Linux;
         let defaults = |all: &[&str]| all.iter().filter(|_| !has_store).map(PathBuf::from).collect();
         Self(Arc::new(Locations {

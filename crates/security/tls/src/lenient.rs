@@ -64,7 +64,7 @@ fn check_constraints(cert: &X509Certificate<'_>, role: Role, now: UnixTime) -> R
             ParsedExtension::BasicConstraints(_)
             | ParsedExtension::KeyUsage(_)
             | ParsedExtension::SubjectAlternativeName(_)
-            // Applies only to certificates that this one issues.
+            // Name constraints apply only to certificates that this one issues.
             | ParsedExtension::NameConstraints(_) => {}
             _ if extension.critical => return Err(CertificateError::UnhandledCriticalExtension),
             _ => {}

@@ -1,12 +1,12 @@
-//! TLS of listeners and of connections between agents.
+//! TLS for listeners and for connections between agents.
 //!
-//! Owns: reading authorities, certificates and keys from files, with errors that name setting and file; what rustls is told
-//! for each part of the `tls` stanza; who is let in on the server port and why not; the swap to new files while running.
-//! Refuses to know HTTP, the messages of the server port and where settings come from.
+//! This crate loads CAs, certificates and keys, with errors that name the setting and file. It builds the rustls configuration for
+//! each section of the `tls` stanza, authenticates peers on the server port, and reloads files at run time. It knows nothing about
+//! HTTP, RPC messages or configuration sources.
 //!
-//! Start with [`Tls`]: one per agent, shared by every listener and by the connection pool. It holds one immutable value of all
-//! material; [`Tls::prepare`] makes the next one and [`Tls::install`] swaps it, so that a handshake sees the old files or the
-//! new ones and never a mix. Connections that are open stay as they are.
+//! Start with [`Tls`]: one per agent, shared by every listener and the connection pool. It holds an immutable snapshot of all TLS
+//! material. [`Tls::prepare`] loads the next snapshot and [`Tls::install`] swaps it in atomically, so a handshake never sees a mix of
+//! old and new files. Open connections are unaffected.
 
 mod auto_encrypt;
 mod client;

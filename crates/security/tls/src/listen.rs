@@ -1,4 +1,4 @@
-//! Listeners of the APIs.
+//! TLS handshakes for the HTTPS and gRPC listeners.
 
 use crate::{
     handshake::{Refused, TLS_HELLO},
@@ -12,24 +12,24 @@ use std::{io, sync::Arc, time::Duration};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
 
-/// How long, and for how many bytes, a refused client is listened to.
+/// Time and byte limits for draining a rejected client's input.
 const LINGER: Duration = Duration::from_millis(500);
 const LINGER_BYTES: usize = 64 << 10;
 
-/// What a client of a TLS listener turned out to be.
+/// The result of accepting a connection on a TLS listener.
 #[derive(Debug)]
 pub enum Accepted<S> {
-    /// A session.
+    /// An established TLS session.
     Session(Box<TlsStream<Prefixed<S>>>),
-    /// Something that does not speak TLS.
+    /// The client did not start a TLS handshake.
     Plain(S),
 }
 
 impl Tls {
-    /// The handshake of a client of the HTTPS API. The caller sets the deadline.
+    /// Performs the server handshake for the HTTPS API. The caller sets the deadline.
     ///
     /// # Errors
-    /// [`Refused`] when there is no certificate to show, or the client's is not acceptable.
+    /// [`Refused`] if the agent has no certificate, or the client's is unacceptable.
     pub async fn accept_https<S>(&self, stream: S) -> Result<Accepted<S>, Refused>
     where
         S: AsyncRead + AsyncWrite + Send + Unpin,
@@ -41,10 +41,10 @@ impl Tls {
         accept(stream, |_name| Ok(config)).await
     }
 
-    /// The handshake of a client of the gRPC port with TLS. The caller sets the deadline.
+    /// Performs the server handshake for the gRPC TLS port. The caller sets the deadline.
     ///
     /// # Errors
-    /// [`Refused`] when there is no certificate to show, or the client's is not acceptable.
+    /// [`Refused`] if the agent has no certificate, or the client's is unacceptable.
     pub async fn accept_grpc<S>(&self, stream: S) -> Result<Accepted<S>, Refused>
     where
         S: AsyncRead + AsyncWrite + Send + Unpin,
@@ -55,7 +55,7 @@ impl Tls {
                 material.grpc.clone().ok_or_else(|| no_certificate("grpc"))
             }
             Some(source) => peering::server_config(&**source, &material.settings.grpc, &self.clock)
-                .map_err(|why| Refused::Tls(format!("there is no certificate for peers: {why}"))),
+                .map_err(|reason| Refused::Tls(format!("there is no certificate for peers: {reason}"))),
             None => {
                 Err(Refused::Tls("a peer connected, but peering is not enabled on this agent".to_owned()))
             }
@@ -65,7 +65,7 @@ impl Tls {
 }
 
 impl<S> Accepted<S> {
-    /// Whether the client asked for the peering server name. Such a client was not verified, whatever `verify_incoming` says.
+    /// Whether the client's SNI is the peering server name. Such a client is not verified, regardless of `verify_incoming`.
     pub fn is_peer(&self) -> bool {
         matches!(self, Self::Session(session) if session.get_ref().1.server_name().is_some_and(is_peering_name))
     }
@@ -103,8 +103,8 @@ where
     }
 }
 
-/// Ends a connection after the last word to a client that is turned away. What the client has sent already is taken, within a
-/// bound of time and bytes: closing over unread bytes would reset the connection, and lose that word.
+/// Closes a rejected client's connection after draining its input, within time and size limits. Closing with unread data would send a
+/// TCP reset, and the client could lose the final alert or response.
 pub async fn linger<S: AsyncRead + AsyncWrite + Unpin>(mut io: S) {
     let drained = async {
         io.shutdown().await?;
@@ -118,6 +118,6 @@ pub async fn linger<S: AsyncRead + AsyncWrite + Unpin>(mut io: S) {
         }
         io::Result::Ok(())
     };
-    // The client is turned away in any case.
-    let _either = tokio::time::timeout(LINGER, drained).await;
+    // Ignore errors and timeouts, because the connection is closed either way.
+    let _ignored = tokio::time::timeout(LINGER, drained).await;
 }

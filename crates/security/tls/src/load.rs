@@ -1,4 +1,4 @@
-//! Files to authorities, chains and keys.
+//! Loads CAs, certificate chains and keys from files.
 
 use crate::{
     lenient,
@@ -18,16 +18,16 @@ use std::{
 };
 use types::Str;
 
-/// Largest file that is taken for PEM, bytes.
+/// Maximum size of a PEM file.
 const FILE_BYTES_MAX: u64 = 8 << 20;
-/// Files of a `ca_path`.
+/// Maximum number of files under `ca_path`.
 const CA_FILES_MAX: usize = 4096;
 const NO_PEM: &str = "tls: failed to find any PEM data in certificate input";
 
-/// Error maker for one part.
-pub(crate) struct Fault(pub(crate) &'static str);
+/// Builds load errors for one section of the `tls` stanza.
+pub(crate) struct ErrorContext(pub(crate) &'static str);
 
-impl Fault {
+impl ErrorContext {
     pub(crate) fn plain(&self, what: impl Into<String>) -> LoadError {
         LoadError { what: what.into(), part: self.0, file: None }
     }
@@ -36,8 +36,8 @@ impl Fault {
     }
 }
 
-/// The words of the system as scripts know them.
-fn words(e: &io::Error) -> String {
+/// Formats an OS error in Go's wording, which scripts match.
+fn os_error_text(e: &io::Error) -> String {
     let text = e.to_string();
     let text = text.split(" (os error").next().unwrap_or(&text);
     let mut chars = text.chars();
@@ -45,7 +45,7 @@ fn words(e: &io::Error) -> String {
 }
 
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, String> {
-    let fail = |e: &io::Error| format!("open {}: {}", path.display(), words(e));
+    let fail = |e: &io::Error| format!("open {}: {}", path.display(), os_error_text(e));
     let facts = fs::metadata(path).map_err(|e| fail(&e))?;
     if facts.len() > FILE_BYTES_MAX {
         return Err(format!("{} is larger than {FILE_BYTES_MAX} bytes", path.display()));
@@ -58,9 +58,9 @@ fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     CertificateDer::pem_slice_iter(bytes).collect::<Result<Vec<_>, _>>().map_err(|e| e.to_string())
 }
 
-/// The authorities of a part; `None` when it names none.
+/// Loads the CAs of a `tls` section; `None` if none are configured.
 pub(crate) fn authorities(part: &Part) -> Result<Option<RootCertStore>, LoadError> {
-    let fault = Fault(part.name);
+    let fault = ErrorContext(part.name);
     let mut store = RootCertStore::empty();
     if let Some(file) = &part.ca_file {
         read(file)
@@ -83,7 +83,7 @@ pub(crate) fn authorities(part: &Part) -> Result<Option<RootCertStore>, LoadErro
 
 pub(crate) fn add(store: &mut RootCertStore, file: &Path, pem: &[u8]) -> Result<(), String> {
     let found = certificates(pem).map_err(|e| format!("failed to parse PEM {}: {e}", file.display()))?;
-    // Like Consul, skip a block that is no certificate. That never adds trust.
+    // Like Consul, skip blocks that are not valid certificates. Skipping never adds trust.
     match store.add_parsable_certificates(found) {
         (0, _) => return Err(format!("failed to parse PEM {}", file.display())),
         (_, 0) => {}
@@ -94,13 +94,13 @@ pub(crate) fn add(store: &mut RootCertStore, file: &Path, pem: &[u8]) -> Result<
     Ok(())
 }
 
-/// The authorities of a part as text.
+/// Returns the CAs of a `tls` section as PEM.
 pub(crate) fn authority_texts(part: &Part) -> Vec<Str> {
     let files = match (&part.ca_file, &part.ca_path) {
         (Some(file), _) => vec![file.clone()],
         (None, Some(dir)) => {
             let mut files = Vec::new();
-            // Whoever reads the same for use says what is wrong with it.
+            // Ignore errors here, because `authorities` reads the same files and reports them.
             let _unreadable = walk(dir, &mut files);
             files
         }
@@ -111,7 +111,7 @@ pub(crate) fn authority_texts(part: &Part) -> Vec<Str> {
 
 /// All files below `dir`, sorted.
 pub(crate) fn walk(dir: &Path, out: &mut Vec<PathBuf>) -> Result<(), String> {
-    let fail = |e: &io::Error| format!("open {}: {}", dir.display(), words(e));
+    let fail = |e: &io::Error| format!("open {}: {}", dir.display(), os_error_text(e));
     let mut entries: Vec<_> = fs::read_dir(dir)
         .and_then(|entries| entries.map(|e| e.map(|e| e.path())).collect::<io::Result<_>>())
         .map_err(|e| fail(&e))?;
@@ -120,7 +120,7 @@ pub(crate) fn walk(dir: &Path, out: &mut Vec<PathBuf>) -> Result<(), String> {
         if out.len() >= CA_FILES_MAX {
             return Err(format!("more than {CA_FILES_MAX} files below {}", dir.display()));
         }
-        // A link to a directory is not followed, so that there is no way around in circles.
+        // Do not follow symlinks to directories, to avoid cycles.
         match fs::symlink_metadata(&path) {
             Ok(facts) if facts.is_dir() => walk(&path, out)?,
             _ => out.push(path),
@@ -129,17 +129,17 @@ pub(crate) fn walk(dir: &Path, out: &mut Vec<PathBuf>) -> Result<(), String> {
     Ok(())
 }
 
-/// A part's own certificate.
+/// The agent's certificate and key for one `tls` section.
 pub(crate) struct LocalIdentity {
     pub(crate) key: CertifiedKey,
     pub(crate) facts: CertFacts,
     pub(crate) file: PathBuf,
 }
 
-/// The certificate and key of a part; `None` unless both are named.
+/// Loads the certificate and key of a `tls` section; `None` unless both are configured.
 pub(crate) fn own(part: &Part, provider: &CryptoProvider) -> Result<Option<LocalIdentity>, LoadError> {
     let (Some(cert_file), Some(key_file)) = (&part.cert_file, &part.key_file) else { return Ok(None) };
-    let fault = Fault(part.name);
+    let fault = ErrorContext(part.name);
     let fail = |e: &str, setting: &str, path: &Path| {
         fault.of(format!("Failed to load cert/key pair: {e}"), setting, path)
     };
@@ -171,27 +171,27 @@ pub fn key_pair(
     certified(chain, crate::suites::all().key_provider.load_private_key(key)?)
 }
 
-/// A chain with its key.
+/// Pairs a chain with its private key.
 ///
 /// # Errors
-/// They do not belong together.
+/// The key does not match the first certificate.
 pub(crate) fn certified(
     chain: Vec<CertificateDer<'static>>,
     key: Arc<dyn SigningKey>,
 ) -> Result<CertifiedKey, Error> {
     let first = chain.first().ok_or(Error::NoCertificatesPresented)?;
-    if key.public_key().is_some_and(|own| lenient::public_key(first).is_ok_and(|shown| own != shown)) {
+    if key.public_key().is_some_and(|own| lenient::public_key(first).is_ok_and(|certified_key| own != certified_key)) {
         return Err(InconsistentKeys::KeyMismatch.into());
     }
     Ok(CertifiedKey::new(chain, key))
 }
 
-/// The files that settings name, for a look at whether they changed; directories with what is in them.
+/// Lists the configured files, including those under `ca_path`, for change detection.
 pub(crate) fn files(part: &Part) -> Vec<PathBuf> {
     let mut out: Vec<PathBuf> =
         [&part.ca_file, &part.cert_file, &part.key_file].into_iter().flatten().cloned().collect();
     if let (None, Some(dir)) = (&part.ca_file, &part.ca_path) {
-        // What cannot be read now is noticed when it can.
+        // Ignore errors: the fingerprint changes once the directory becomes readable.
         let _unreadable = walk(dir, &mut out);
     }
     out

@@ -1,9 +1,9 @@
-//! Everything that was read from the files, in the form that handshakes need.
+//! The rustls configurations built from the agent's TLS files.
 
 use crate::{
     auto_encrypt::{self, Enrollment, Learned},
     handshake::Lane,
-    load::{self, Fault, LocalIdentity},
+    load::{self, ErrorContext, LocalIdentity},
     requirements,
     settings::{LoadError, Part, Settings},
     suites,
@@ -21,11 +21,11 @@ use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 /// One of the agent's own certificates.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OwnCertificate {
-    /// Part of the stanza.
+    /// The section of the `tls` stanza.
     pub part: &'static str,
     /// `cert_file`
     pub file: PathBuf,
-    /// Names that it carries.
+    /// The certificate's names, comma-separated.
     pub names: String,
     /// Unix seconds.
     pub not_before: i64,
@@ -33,39 +33,39 @@ pub struct OwnCertificate {
     pub not_after: i64,
 }
 
-/// The value that [`crate::Tls`] swaps as a whole.
+/// A snapshot of all TLS configurations, which [`crate::Tls`] swaps atomically.
 #[derive(Default)]
 pub struct Material {
     pub(crate) settings: Settings,
     pub(crate) rpc_server: Option<Arc<ServerConfig>>,
     pub(crate) rpc_client: Option<Arc<ClientConfig>>,
-    /// For those who may have come through a mesh gateway: demands a certificate, whatever the settings say. `None` without a
-    /// certificate to show or authorities to ask.
+    /// Server configuration for connections that may come through a mesh gateway. It always requires a client certificate. `None` if
+    /// the agent has no certificate or no CAs.
     pub(crate) rpc_tunnel: Option<Arc<ServerConfig>>,
-    /// The other side of it, one for each [`Lane`]; verifies and looks at names, whatever the settings say.
+    /// Client configurations for tunnels, one per [`Lane`]. They always verify the server's certificate and name.
     pub(crate) tunnel_clients: Option<[Arc<ClientConfig>; Lane::ALL.len()]>,
-    /// For clients that have no certificate yet, where they may ask for one.
+    /// Server configuration for clients that request their first certificate, if that is enabled.
     pub(crate) rpc_enroll: Option<Arc<ServerConfig>>,
-    /// The other side of it, where this agent asks for one.
+    /// Client configuration with which this agent requests its own certificate, if that is enabled.
     pub(crate) rpc_enroll_client: Option<Arc<ClientConfig>>,
-    /// What such clients are told.
+    /// The trust settings sent to enrolling clients.
     pub(crate) enrollment: Enrollment,
     pub(crate) https: Option<Arc<ServerConfig>>,
     pub(crate) grpc: Option<Arc<ServerConfig>>,
-    /// Authorities and certificate of `internal_rpc`, for probes.
+    /// The CAs and certificate of `internal_rpc`, for health checks.
     pub(crate) roots: Option<Arc<RootCertStore>>,
     pub(crate) key: Option<Arc<SingleCertAndKey>>,
     pub(crate) own: Vec<OwnCertificate>,
 }
 
 impl fmt::Debug for Material {
-    /// Without keys.
+    /// Omits private keys.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Material").field("own", &self.own).finish_non_exhaustive()
     }
 }
 
-/// The agent's clock for validity of certificates, so that simulated time counts.
+/// Adapts the agent's clock for rustls, so that certificate validity follows simulated time.
 pub(crate) struct Clock(pub(crate) Arc<dyn WallClock>);
 
 impl fmt::Debug for Clock {
@@ -80,18 +80,19 @@ impl TimeProvider for Clock {
     }
 }
 
-/// What the files of one part hold.
+/// The loaded CAs and certificate of one `tls` section.
 struct Loaded {
     roots: Option<Arc<RootCertStore>>,
-    /// Those of clients.
+    /// The CAs that verify client certificates.
     client_roots: Option<Arc<RootCertStore>>,
     own: Option<LocalIdentity>,
-    /// Its certificate comes from the servers, or will.
+    /// Whether the certificate is issued by the servers, through `auto_encrypt` or `auto_config`.
     learns: bool,
 }
 
 impl Loaded {
-    /// An API listener. With `auto_cert` it falls back to the `auto_encrypt` certificate; it always trusts only its configured CAs.
+    /// Loads an API listener's section. With `auto_cert` it falls back to the `auto_encrypt` certificate. It trusts only its
+    /// configured CAs.
     fn read(part: &Part, learned: &Learned, learns: bool, auto_cert: bool) -> Result<Self, LoadError> {
         let own = learned.own.clone().filter(|_| auto_cert);
         Self::read_with(part, &Learned { own, ..Learned::default() }, learns)
@@ -115,10 +116,10 @@ impl Loaded {
         Some(Arc::new(SingleCertAndKey::from(CertifiedKey::new(own.key.cert.clone(), own.key.key.clone()))))
     }
 
-    /// The listening side; `None` without a certificate.
+    /// Builds the server configuration; `None` without a certificate.
     fn server(&self, part: &Part, clock: &Arc<Clock>) -> Result<Option<Arc<ServerConfig>>, LoadError> {
         let Some(resolver) = self.resolver() else { return Ok(None) };
-        let fail = |e: &dyn fmt::Display| Fault(part.name).plain(format!("TLS cannot be set up: {e}"));
+        let fail = |e: &dyn fmt::Display| ErrorContext(part.name).plain(format!("TLS cannot be set up: {e}"));
         let provider = Arc::new(suites::provider(part)?);
         let builder = ServerConfig::builder_with_details(provider.clone(), clock.clone())
             .with_protocol_versions(suites::versions(part))
@@ -133,7 +134,7 @@ impl Loaded {
         Ok(Some(Arc::new(builder.with_cert_resolver(resolver))))
     }
 
-    /// The connecting side; `None` unless it is to verify.
+    /// Builds the client configuration; `None` if outgoing connections do not use TLS.
     fn client(
         &self,
         part: &Part,
@@ -142,7 +143,7 @@ impl Loaded {
     ) -> Result<Option<Arc<ClientConfig>>, LoadError> {
         let secured = part.verify_outgoing || (self.learns && self.own.is_some());
         let Some(roots) = self.roots.clone().filter(|_| secured) else { return Ok(None) };
-        let fail = |e: &dyn fmt::Display| Fault(part.name).plain(format!("TLS cannot be set up: {e}"));
+        let fail = |e: &dyn fmt::Display| ErrorContext(part.name).plain(format!("TLS cannot be set up: {e}"));
         let provider = Arc::new(suites::provider(part)?);
         let algorithms = provider.signature_verification_algorithms;
         let builder = ClientConfig::builder_with_details(provider, clock.clone())
@@ -154,14 +155,14 @@ impl Loaded {
             Some(resolver) => builder.with_client_cert_resolver(resolver),
             None => builder.with_no_client_auth(),
         };
-        // A resumed session would not look at the certificates again, which may have been replaced.
+        // A resumed session would skip verifying the certificates, which may have been replaced.
         config.resumption = rustls::client::Resumption::disabled();
         Ok(Some(Arc::new(config)))
     }
 }
 
 impl Material {
-    /// Reads all files; what was learned counts beside them.
+    /// Loads all configured files, and adds the material received at run time.
     pub(crate) fn load(settings: Settings, clock: &Arc<Clock>, learned: &Learned) -> Result<Self, LoadError> {
         let names = settings.verify_server_hostname || learned.verify_server_hostname;
         let (rpc, https, grpc) = (
@@ -183,15 +184,15 @@ impl Material {
                 not_after: o.facts.not_after,
             }));
         }
-        let speaking = |config: Option<Arc<ServerConfig>>, protocols: &[&[u8]]| {
+        let with_alpn = |config: Option<Arc<ServerConfig>>, protocols: &[&[u8]]| {
             config.map(|config| {
                 let mut config = ServerConfig::clone(&config);
                 config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
                 Arc::new(config)
             })
         };
-        let https = speaking(https.server(&settings.https, clock)?, &[b"h2", b"http/1.1"]);
-        let grpc = speaking(grpc.server(&settings.grpc, clock)?, &[b"h2"]);
+        let https = with_alpn(https.server(&settings.https, clock)?, &[b"h2", b"http/1.1"]);
+        let grpc = with_alpn(grpc.server(&settings.grpc, clock)?, &[b"h2"]);
         let tunnel = Part { verify_incoming: true, verify_outgoing: true, ..settings.internal_rpc.clone() };
         let (rpc_tunnel, tunnel_clients) = match (&rpc.own, &rpc.roots) {
             (Some(_), Some(_)) => (rpc.server(&tunnel, clock)?, rpc.client(&tunnel, true, clock)?),
@@ -210,10 +211,10 @@ impl Material {
             })
         });
         let open = Part { verify_incoming: false, ..settings.internal_rpc.clone() };
-        let accepts_newcomers = settings.enrolls || settings.auto_config_server;
-        let rpc_enroll = if accepts_newcomers { rpc.server(&open, clock)? } else { None };
+        let accepts_enrollment = settings.enrolls || settings.auto_config_server;
+        let rpc_enroll = if accepts_enrollment { rpc.server(&open, clock)? } else { None };
         let rpc_enroll_client =
-            if settings.learns { Some(first_client(&settings, &rpc, names, clock)?) } else { None };
+            if settings.learns { Some(enrollment_client(&settings, &rpc, names, clock)?) } else { None };
         let enrollment = Enrollment {
             authorities: load::authority_texts(&settings.internal_rpc),
             verify_server_hostname: settings.verify_server_hostname,
@@ -236,15 +237,15 @@ impl Material {
     }
 }
 
-/// A client that has no certificate to show; it verifies the server if the settings want servers verified.
-fn first_client(
+/// Builds the client configuration for enrollment. It has no client certificate, and verifies the server only with `verify_outgoing`.
+fn enrollment_client(
     settings: &Settings,
     rpc: &Loaded,
     names: bool,
     clock: &Arc<Clock>,
 ) -> Result<Arc<ClientConfig>, LoadError> {
     let part = &settings.internal_rpc;
-    let fail = |e: &dyn fmt::Display| Fault(part.name).plain(format!("TLS cannot be set up: {e}"));
+    let fail = |e: &dyn fmt::Display| ErrorContext(part.name).plain(format!("TLS cannot be set up: {e}"));
     let provider = Arc::new(suites::provider(part)?);
     let algorithms = provider.signature_verification_algorithms;
     let builder = ClientConfig::builder_with_details(provider, clock.clone())
@@ -254,7 +255,7 @@ fn first_client(
     let names = names || settings.auto_config_client;
     let builder = match rpc.roots.clone().filter(|_| part.verify_outgoing) {
         None if settings.auto_config_client => {
-            return Err(Fault(part.name).plain("auto_config requires verify_outgoing and a CA"));
+            return Err(ErrorContext(part.name).plain("auto_config requires verify_outgoing and a CA"));
         }
         Some(roots) => {
             builder.with_custom_certificate_verifier(Arc::new(ServerVerifier { roots, algorithms, names }))

@@ -1,4 +1,4 @@
-//! The curve P-521, which the library has not: keys of our own on it, and what others signed with theirs.
+//! P-521 signing and signature verification, which `ring` lacks.
 
 use p521::{
     SecretKey,
@@ -25,19 +25,19 @@ use std::{
 
 const SCHEME: SignatureScheme = SignatureScheme::ECDSA_NISTP521_SHA512;
 
-/// One hash that signatures with such keys are made over.
-struct Verifies {
+/// Verifies ECDSA P-521 signatures with one hash function.
+struct P521Verifier {
     id: AlgorithmIdentifier,
     hash: fn(&[u8]) -> Vec<u8>,
 }
 
-impl fmt::Debug for Verifies {
+impl fmt::Debug for P521Verifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("P521").field(&self.id).finish()
     }
 }
 
-impl SignatureVerificationAlgorithm for Verifies {
+impl SignatureVerificationAlgorithm for P521Verifier {
     fn verify_signature(&self, key: &[u8], message: &[u8], signature: &[u8]) -> Result<(), InvalidSignature> {
         let key = VerifyingKey::from_sec1_bytes(key).map_err(|_e| InvalidSignature)?;
         let signature = Signature::from_der(signature).map_err(|_e| InvalidSignature)?;
@@ -51,21 +51,21 @@ impl SignatureVerificationAlgorithm for Verifies {
     }
 }
 
-static SHA256: Verifies = Verifies { id: alg_id::ECDSA_SHA256, hash: |m| Sha256::digest(m).to_vec() };
-static SHA384: Verifies = Verifies { id: alg_id::ECDSA_SHA384, hash: |m| Sha384::digest(m).to_vec() };
-static SHA512: Verifies = Verifies { id: alg_id::ECDSA_SHA512, hash: |m| Sha512::digest(m).to_vec() };
+static SHA256: P521Verifier = P521Verifier { id: alg_id::ECDSA_SHA256, hash: |m| Sha256::digest(m).to_vec() };
+static SHA384: P521Verifier = P521Verifier { id: alg_id::ECDSA_SHA384, hash: |m| Sha384::digest(m).to_vec() };
+static SHA512: P521Verifier = P521Verifier { id: alg_id::ECDSA_SHA512, hash: |m| Sha512::digest(m).to_vec() };
 
 type Algorithm = &'static dyn SignatureVerificationAlgorithm;
 
-/// What signatures are verified with: all that the library has, and this curve.
+/// Returns all of `ring`'s signature verification algorithms, plus P-521.
 pub fn algorithms() -> WebPkiSupportedAlgorithms {
-    // The library wants them for ever; they are made once.
+    // rustls needs `'static` slices, so they are built and leaked once.
     static ALL: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
         let library = ring::default_provider().signature_verification_algorithms;
         let mut all: Vec<Algorithm> = library.all.to_vec();
         all.extend([&SHA256 as Algorithm, &SHA384, &SHA512]);
-        // In TLS 1.2 a scheme names a hash and leaves the curve open; for 1.3 the first of each counts.
-        let more = |scheme| match scheme {
+        // In TLS 1.2, a scheme fixes the hash but not the curve. TLS 1.3 uses only the first algorithm of each scheme.
+        let p521_for = |scheme| match scheme {
             SignatureScheme::ECDSA_NISTP256_SHA256 => Some(&SHA256 as Algorithm),
             SignatureScheme::ECDSA_NISTP384_SHA384 => Some(&SHA384 as Algorithm),
             _ => None,
@@ -74,7 +74,7 @@ pub fn algorithms() -> WebPkiSupportedAlgorithms {
             .mapping
             .iter()
             .map(|(scheme, known)| {
-                (*scheme, &*known.iter().copied().chain(more(*scheme)).collect::<Vec<_>>().leak())
+                (*scheme, &*known.iter().copied().chain(p521_for(*scheme)).collect::<Vec<_>>().leak())
             })
             .collect();
         mapping.push((SCHEME, vec![&SHA512 as Algorithm].leak()));
@@ -83,7 +83,7 @@ pub fn algorithms() -> WebPkiSupportedAlgorithms {
     *ALL
 }
 
-/// Reads private keys of all kinds that the library knows, and of this one.
+/// Loads private keys of all types that `ring` supports, plus P-521.
 #[derive(Debug)]
 pub(crate) struct Keys;
 
@@ -104,7 +104,7 @@ fn load_as(der: PrivateKeyDer<'static>) -> Result<Arc<dyn sign::SigningKey>, Err
     }
 }
 
-/// A private key on the curve.
+/// A P-521 private key.
 #[derive(Clone)]
 struct Key {
     key: Arc<SigningKey>,
@@ -143,7 +143,7 @@ impl sign::SigningKey for Key {
 
 impl Signer for Key {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
-        // Over SHA-512, as the scheme says.
+        // `try_sign` hashes with SHA-512, as the scheme requires.
         let signed: Result<Signature, _> = self.key.try_sign(message);
         Ok(signed.map_err(|e| Error::General(e.to_string()))?.to_der().as_bytes().to_vec())
     }

@@ -22,7 +22,7 @@ pub trait PeeringCertificate: Send + Sync + fmt::Debug {
     /// The current chain and its key, as PEM.
     ///
     /// # Errors
-    /// Why there is none.
+    /// No certificate is available.
     fn current(&self) -> Result<(Str, SecretToken), String>;
 }
 

@@ -1,15 +1,15 @@
-//! One log line for a refused connection, however often the other side tries.
+//! Deduplicates log lines for rejected connections.
 
 use parking_lot::Mutex;
 use std::{collections::HashMap, hash::Hash, time::Duration};
 use tokio::time::Instant;
 
-/// A refusal for the same reason is told again after this time.
-const AGAIN: Duration = Duration::from_secs(60);
-/// Reasons that are remembered, of all others together.
+/// Minimum interval between log lines for the same peer and reason.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// Maximum number of tracked (peer, reason) pairs.
 const REASONS_MAX: usize = 1024;
 
-/// Who was refused, and why, with the time at which it was told.
+/// The time at which each (peer, reason) pair was last logged.
 #[derive(Debug)]
 pub struct Refusals<K>(Mutex<HashMap<(K, String), Instant>>);
 
@@ -20,27 +20,27 @@ impl<K> Default for Refusals<K> {
 }
 
 impl<K: Eq + Hash> Refusals<K> {
-    /// Whether this refusal is news.
-    pub fn is_news(&self, other: K, why: &str) -> bool {
+    /// Records a rejection, and returns whether it should be logged.
+    pub fn is_news(&self, peer: K, reason: &str) -> bool {
         let now = Instant::now();
-        let key = (other, why.to_owned());
-        let mut told = self.0.lock();
-        if told.get(&key).is_some_and(|at| now.duration_since(*at) < AGAIN) {
+        let key = (peer, reason.to_owned());
+        let mut logged = self.0.lock();
+        if logged.get(&key).is_some_and(|at| now.duration_since(*at) < LOG_INTERVAL) {
             return false;
         }
-        if told.len() >= REASONS_MAX {
-            told.retain(|_, at| now.duration_since(*at) < AGAIN);
-            if told.len() >= REASONS_MAX {
-                told.clear();
+        if logged.len() >= REASONS_MAX {
+            logged.retain(|_, at| now.duration_since(*at) < LOG_INTERVAL);
+            if logged.len() >= REASONS_MAX {
+                logged.clear();
             }
         }
-        told.insert(key, now);
+        logged.insert(key, now);
         true
     }
 
-    /// It was let in: the next refusal is news.
-    pub fn forget(&self, other: &K) {
-        self.0.lock().retain(|(known, _), _| known != other);
+    /// Clears a peer's history after a successful handshake, so that its next rejection is logged.
+    pub fn forget(&self, peer: &K) {
+        self.0.lock().retain(|(known, _), _| known != peer);
     }
 }
 
@@ -49,17 +49,17 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn told_once_a_minute_and_when_the_reason_changes() {
+    async fn logged_once_a_minute_and_when_the_reason_changes() {
         let refusals = Refusals::default();
         assert!(refusals.is_news(1, "expired"));
         assert!(!refusals.is_news(1, "expired"));
         assert!(refusals.is_news(1, "wrong authority") && refusals.is_news(2, "expired"));
-        tokio::time::advance(AGAIN).await;
+        tokio::time::advance(LOG_INTERVAL).await;
         assert!(refusals.is_news(2, "expired"));
         refusals.forget(&2);
         assert!(refusals.is_news(2, "expired"));
-        for other in 0..10_000 {
-            refusals.is_news(other, "x");
+        for peer in 0..10_000 {
+            refusals.is_news(peer, "x");
         }
         assert!(refusals.0.lock().len() <= REASONS_MAX);
     }

@@ -1,14 +1,14 @@
-//! What settings require, told apart by whether the answer depends on the host's files.
+//! Validates TLS settings. Checks that read the host's files are separate from those that do not.
 
 use crate::{
     handshake::NO_TUNNELS,
-    load::{self, Fault},
+    load::{self, ErrorContext},
     settings::{LoadError, Part, Settings},
     suites,
 };
 use std::collections::BTreeSet;
 
-/// Checks that a part has what its `verify_*` settings need.
+/// Checks that a `tls` section has the CA and certificate that its `verify_*` settings need.
 pub(crate) fn verification(part: &Part, has_ca: bool, has_certificate: bool) -> Result<(), LoadError> {
     let problem = if part.verify_incoming && !has_ca {
         "VerifyIncoming set but no CA certificates were provided"
@@ -19,7 +19,7 @@ pub(crate) fn verification(part: &Part, has_ca: bool, has_certificate: bool) -> 
     } else {
         return Ok(());
     };
-    Err(Fault(part.name).plain(problem))
+    Err(ErrorContext(part.name).plain(problem))
 }
 
 impl Part {
@@ -40,7 +40,7 @@ impl Settings {
     /// Checks the settings without opening a file.
     ///
     /// # Errors
-    /// No contents of the named files could satisfy them.
+    /// The settings are invalid regardless of the files' contents.
     pub fn check(&self) -> Result<(), LoadError> {
         for part in self.parts() {
             suites::provider(part)?;

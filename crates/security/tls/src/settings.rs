@@ -1,32 +1,32 @@
-//! What the configuration says about TLS.
+//! The agent's TLS settings.
 
 use std::path::PathBuf;
 use types::Str;
 
-/// One part of the `tls` stanza, `defaults` already applied.
+/// One section of the `tls` stanza, with `defaults` applied.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Part {
     /// `internal_rpc`, `https` or `grpc`, for messages.
     pub name: &'static str,
-    /// PEM bundle of authorities; wins over `ca_path`.
+    /// PEM bundle of CAs; takes precedence over `ca_path`.
     pub ca_file: Option<PathBuf>,
-    /// Directory of PEM files, read with everything below it.
+    /// Directory of PEM CA files, read recursively.
     pub ca_path: Option<PathBuf>,
-    /// Certificate chain, own certificate first.
+    /// Certificate chain, leaf first.
     pub cert_file: Option<PathBuf>,
-    /// Its key.
+    /// The certificate's private key.
     pub key_file: Option<PathBuf>,
-    /// `TLSv1_2`, `TLSv1_3`; older ones count as 1.2, below which the library does not go.
+    /// `TLSv1_2` or `TLSv1_3`. Older versions are treated as 1.2, the minimum that rustls supports.
     pub min_version: Str,
-    /// Cipher suites of TLS 1.2 by their names in Go; empty = all that the library has.
+    /// TLS 1.2 cipher suites by their Go names; empty for all that rustls supports.
     pub cipher_suites: Vec<Str>,
-    /// Demand a certificate of clients.
+    /// Require client certificates.
     pub verify_incoming: bool,
     /// Connect with TLS and verify the server.
     pub verify_outgoing: bool,
 }
 
-/// TLS of an agent.
+/// All TLS settings of an agent.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Settings {
     /// Connections between agents.
@@ -35,15 +35,15 @@ pub struct Settings {
     pub https: Part,
     /// gRPC.
     pub grpc: Part,
-    /// Servers must show [`Self::server_name`], both when they are connected to and when they connect as servers.
+    /// Require servers to present a certificate for [`Self::server_name`], on both incoming and outgoing connections.
     pub verify_server_hostname: bool,
-    /// The name that servers of this datacenter carry, see [`server_name`].
+    /// The name in the certificates of this datacenter's servers; see [`server_name`].
     pub server_name: String,
-    /// The domain in it, for the names of servers of other datacenters.
+    /// The DNS domain, used to build the server names of other datacenters.
     pub domain: String,
     /// The servers give this client its certificate (`auto_encrypt.tls` or `auto_config`), see [`crate::Learned`].
     pub learns: bool,
-    /// The gRPC port may use that certificate (`tls.grpc.use_auto_cert`).
+    /// The gRPC port may use the certificate issued by the servers (`tls.grpc.use_auto_cert`).
     pub grpc_auto_cert: bool,
     /// Clients without a certificate may ask this server for one (`auto_encrypt.allow_tls`).
     pub enrolls: bool,
@@ -51,8 +51,8 @@ pub struct Settings {
     pub auto_config_client: bool,
     /// Clients without a certificate may send this server an `auto_config` request.
     pub auto_config_server: bool,
-    /// Mesh gateways lead to this server (`connect.enable_mesh_gateway_wan_federation`): who comes with TLS may come from
-    /// outside, so it must show a certificate, whatever `verify_incoming` says.
+    /// This server is reachable through mesh gateways (`connect.enable_mesh_gateway_wan_federation`). TLS clients may then be
+    /// external, so they must present a certificate regardless of `verify_incoming`.
     pub federates: bool,
 }
 
@@ -61,13 +61,13 @@ pub fn server_name(datacenter: &str, domain: &str) -> String {
     format!("server.{datacenter}.{}", domain.trim_matches('.')).to_ascii_lowercase()
 }
 
-/// The files do not give what the settings ask for. Nothing was changed: what was in force stays so.
+/// The TLS files cannot be loaded or do not satisfy the settings. The previous configuration stays in effect.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{what} (tls.{part}{})", .file.as_ref().map(|f| format!(", {f}")).unwrap_or_default())]
 pub struct LoadError {
-    /// What is wrong, in words that operators know.
+    /// The error message for operators.
     pub what: String,
-    /// Which part of the stanza.
+    /// The section of the `tls` stanza.
     pub part: &'static str,
     /// Setting and path, when one file is at fault.
     pub file: Option<String>,

@@ -1,4 +1,4 @@
-//! The agent's one holder of TLS material.
+//! Holds and reloads the agent's TLS material.
 
 use crate::{
     auto_encrypt::{Enrollment, Learned},
@@ -15,16 +15,16 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-/// TLS of an agent; see the head of the crate.
+/// An agent's TLS state; see the crate documentation.
 #[derive(Debug)]
 pub struct Tls {
-    now: ArcSwap<Material>,
+    current: ArcSwap<Material>,
     pub(crate) clock: Arc<Clock>,
     learned: Mutex<Learned>,
     pub(crate) peering: OnceLock<Box<dyn PeeringCertificate>>,
 }
 
-/// What can be seen of files from outside.
+/// The metadata of the TLS files, for change detection.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Fingerprint(Vec<(PathBuf, Option<[u64; 4]>)>);
 
@@ -37,24 +37,24 @@ impl Tls {
         let clock = Arc::new(Clock(clock));
         let material = Material::load(settings, &clock, &Learned::default())?;
         Ok(Self {
-            now: ArcSwap::from_pointee(material),
+            current: ArcSwap::from_pointee(material),
             clock,
             learned: Mutex::default(),
             peering: OnceLock::new(),
         })
     }
 
-    /// No TLS at all: plain connections out and in.
+    /// Disables TLS for both incoming and outgoing connections.
     pub fn off(clock: Arc<dyn WallClock>) -> Self {
         Self {
-            now: ArcSwap::from_pointee(Material::default()),
+            current: ArcSwap::from_pointee(Material::default()),
             clock: Arc::new(Clock(clock)),
             learned: Mutex::default(),
             peering: OnceLock::new(),
         }
     }
 
-    /// Reads files for [`Self::install`]; what is in force stays so.
+    /// Loads files for [`Self::install`] without changing the active configuration.
     ///
     /// # Errors
     /// [`LoadError`].
@@ -62,14 +62,14 @@ impl Tls {
         Material::load(settings, &self.clock, &self.learned.lock().clone())
     }
 
-    /// Takes over what was learned, in place of what was learned before.
+    /// Replaces the material received through `auto_encrypt` or `auto_config`.
     ///
     /// # Errors
-    /// [`LoadError`]; nothing changes then.
+    /// [`LoadError`]; the active configuration is unchanged.
     pub fn learn(&self, learned: Learned) -> Result<(), LoadError> {
-        let mut now = self.learned.lock();
+        let mut current = self.learned.lock();
         let material = Material::load(self.material().settings.clone(), &self.clock, &learned)?;
-        *now = learned;
+        *current = learned;
         self.install(material);
         Ok(())
     }
@@ -79,23 +79,23 @@ impl Tls {
         self.peering.get_or_init(|| certificate);
     }
 
-    /// What clients that ask for a certificate are told; `None` where they must not ask.
+    /// The trust settings for clients that request a certificate; `None` unless `auto_encrypt.allow_tls` is set.
     pub fn enrollment(&self) -> Option<Enrollment> {
         let material = self.material();
         material.settings.enrolls.then(|| material.enrollment.clone())
     }
 
-    /// How clients are to verify the servers.
+    /// The settings with which clients should verify servers.
     pub fn server_trust(&self) -> Enrollment {
         self.material().enrollment.clone()
     }
 
     /// Handshakes that begin from now on use `material`.
     pub fn install(&self, material: Material) {
-        self.now.store(Arc::new(material));
+        self.current.store(Arc::new(material));
     }
 
-    /// Reads the same files again and takes over what they hold.
+    /// Reloads and installs the configured files.
     ///
     /// # Errors
     /// [`LoadError`]; the old material stays in force.
@@ -105,7 +105,7 @@ impl Tls {
     }
 
     pub(crate) fn material(&self) -> Arc<Material> {
-        self.now.load_full()
+        self.current.load_full()
     }
 
     /// Whether the HTTPS API has a certificate.
@@ -118,23 +118,23 @@ impl Tls {
         self.material().own.clone()
     }
 
-    /// What the files look like now; it differs once one is written or replaced.
+    /// Returns a fingerprint that changes when a TLS file is written or replaced.
     pub fn fingerprint(&self) -> Fingerprint {
         let material = self.material();
         let parts = [&material.settings.internal_rpc, &material.settings.https, &material.settings.grpc];
         let mut files: Vec<PathBuf> = parts.into_iter().flat_map(load::files).collect();
         files.sort();
         files.dedup();
-        let look = |path: PathBuf| {
-            let seen = std::fs::metadata(&path).ok().map(|file| platform::fs::version(&file));
-            (path, seen)
+        let stat = |path: PathBuf| {
+            let file_version = std::fs::metadata(&path).ok().map(|file| platform::fs::version(&file));
+            (path, file_version)
         };
-        Fingerprint(files.into_iter().map(look).collect())
+        Fingerprint(files.into_iter().map(stat).collect())
     }
 }
 
 impl Fingerprint {
-    /// No files at all.
+    /// Whether no TLS files are configured.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -1,4 +1,5 @@
-//! Streams around streams. They pass vectored writes on: a session writes its last alert in one such write or not at all.
+//! Stream wrappers. They forward vectored writes, because a TLS session sends its final alert in a single vectored write or not at
+//! all.
 
 use runtime::Stream;
 use std::{
@@ -18,7 +19,7 @@ pub struct Prefixed<S> {
 }
 
 impl<S> Prefixed<S> {
-    /// Gives `head` out first.
+    /// Creates a stream that yields `head` before reading from `inner`.
     pub fn new(head: Vec<u8>, inner: S) -> Self {
         Self { head, at: 0, inner }
     }

@@ -1,7 +1,7 @@
 //! Versions and cipher suites.
 
 use crate::{
-    load::Fault,
+    load::ErrorContext,
     p521,
     settings::{LoadError, Part},
 };
@@ -11,7 +11,7 @@ use rustls::{
     version::{TLS12, TLS13},
 };
 
-/// The library with all that it has, and a curve more.
+/// The full `ring` provider, extended with P-521.
 pub(crate) fn all() -> CryptoProvider {
     CryptoProvider {
         signature_verification_algorithms: p521::algorithms(),
@@ -22,11 +22,11 @@ pub(crate) fn all() -> CryptoProvider {
 
 /// Makes ring the process-wide provider, unless there is one. The client libraries of Kubernetes and cloud providers panic without it.
 pub fn install_default_provider() {
-    // It fails only if one is installed already.
+    // Installing fails only if a provider is already installed.
     let _ = ring::default_provider().install_default();
 }
 
-/// The library with the suites that the part allows. Suites of TLS 1.3 are not subject to choice.
+/// Returns a provider limited to the section's cipher suites. TLS 1.3 suites are not configurable.
 pub(crate) fn provider(part: &Part) -> Result<CryptoProvider, LoadError> {
     let mut provider = all();
     if part.cipher_suites.is_empty() {
@@ -37,7 +37,7 @@ pub(crate) fn provider(part: &Part) -> Result<CryptoProvider, LoadError> {
         suite.version().version == ProtocolVersion::TLSv1_3 || suite.suite().as_str().is_some_and(wanted)
     });
     if !provider.cipher_suites.iter().any(|s| s.version().version == ProtocolVersion::TLSv1_2) {
-        return Err(Fault(part.name).plain(
+        return Err(ErrorContext(part.name).plain(
             "tls_cipher_suites: none of the suites is supported (CBC suites are not; name a GCM or CHACHA20 suite)",
         ));
     }
@@ -47,7 +47,7 @@ pub(crate) fn provider(part: &Part) -> Result<CryptoProvider, LoadError> {
 static NEW: &[&SupportedProtocolVersion] = &[&TLS13];
 static ALL: &[&SupportedProtocolVersion] = &[&TLS13, &TLS12];
 
-/// Versions that the part allows.
+/// The TLS versions that the section allows.
 pub(crate) fn versions(part: &Part) -> &'static [&'static SupportedProtocolVersion] {
     if part.min_version == "TLSv1_3" { NEW } else { ALL }
 }

@@ -1,4 +1,4 @@
-//! Handshakes between agents in memory, and mistakes in files.
+//! Tests of in-memory handshakes between agents, and of invalid TLS files.
 
 mod lenient;
 
@@ -58,7 +58,7 @@ impl AsyncWrite for Pipe {
     }
 }
 
-/// A directory with authorities `a` and `b`, and certificates of both for every role: `a-server.pem`, `a-server-key.pem`.
+/// A directory with the CAs `a` and `b`, and a certificate from each for every role: `a-server.pem`, `a-server-key.pem`.
 struct Files(TempDir);
 
 fn put(dir: &Path, name: &str, made: &Issued) {
@@ -105,7 +105,7 @@ impl Files {
         self.0.path().join(name)
     }
 
-    /// Everything verified, authority `ca`, certificate `own`.
+    /// Settings with full verification, the CA `ca` and the certificate `own`.
     fn strict(&self, ca: &str, own: &str) -> Settings {
         let part = Part {
             name: "internal_rpc",
@@ -136,7 +136,7 @@ fn tls(settings: Settings) -> Tls {
     Tls::load(settings, clock()).unwrap()
 }
 
-/// What the accepting side says, and what the connecting side says after it waited for a byte.
+/// Runs a handshake. Returns the server's result, and the client's result after it has tried to read a byte.
 async fn meet(server: &Tls, client: &Tls) -> (Result<Peer, String>, Result<bool, String>) {
     let (a, b) = tokio::io::duplex(64 << 10);
     let accept = async {
@@ -164,7 +164,7 @@ async fn meet(server: &Tls, client: &Tls) -> (Result<Peer, String>, Result<bool,
 }
 
 #[tokio::test]
-async fn servers_and_clients_of_one_authority_meet() {
+async fn servers_and_clients_with_the_same_ca_connect() {
     let files = Files::new();
     let server = tls(files.strict("a", "a-server"));
     let (peer, client) = meet(&server, &tls(files.strict("a", "a-server"))).await;
@@ -182,28 +182,28 @@ async fn servers_and_clients_of_one_authority_meet() {
 }
 
 #[tokio::test]
-async fn each_refusal_says_why_on_both_sides() {
+async fn both_sides_report_the_rejection_reason() {
     let files = Files::new();
     let server = tls(files.strict("a", "a-server"));
     let ask = async |client: Settings| {
         let (server, client) = meet(&server, &tls(client)).await;
         (server.unwrap_err(), client.unwrap_err())
     };
-    // Its authority has the name of ours, so that the signature decides.
+    // Both CAs have the same name, so verification fails on the signature.
     let mut other = files.strict("a", "b-client");
     let (here, there) = ask(other.clone()).await;
-    assert!(here.contains("authority"), "{here}");
+    assert!(here.contains(" CA"), "{here}");
     assert!(there.contains("it refuses our certificate"), "{there}");
     (other.internal_rpc.cert_file, other.internal_rpc.verify_incoming) = (None, false);
     let (here, there) = ask(other.clone()).await;
-    assert!(here.contains("shows no certificate"), "{here}");
-    assert!(there.contains("we show none"), "{there}");
+    assert!(here.contains("presented no certificate"), "{here}");
+    assert!(there.contains("we presented none"), "{there}");
     (other.internal_rpc.verify_outgoing, other.verify_server_hostname) = (false, false);
     let (here, _) = ask(other).await;
     assert_eq!(here, "Non-TLS connection attempted with VerifyIncoming set");
     let (here, there) = ask(files.strict("b", "a-client")).await;
     assert!(here.contains("refuses our certificate"), "{here}");
-    assert!(there.contains("authority"), "{there}");
+    assert!(there.contains(" CA"), "{there}");
 }
 
 #[tokio::test]
@@ -222,7 +222,7 @@ async fn a_client_certificate_does_not_make_a_server() {
     assert_eq!(meet(&impostor, &tls(lenient)).await.1, Ok(true));
 }
 
-/// A tunnel from `client` to `server`, with what each side says.
+/// Opens a tunnel from `client` to `server`, and returns both sides' results.
 async fn tunnel(server: &Tls, client: &Tls, lane: Lane) -> (Result<Peer, String>, Result<(), String>) {
     let (a, b) = tokio::io::duplex(64 << 10);
     let accept = async {
@@ -264,26 +264,26 @@ async fn tunnels_verify_both_sides_whatever_the_settings_say() {
             }
         }
     }
-    // Another authority, a client's certificate, a server that is none.
+    // Rejected: a certificate from another CA, and a client agent's certificate on either side.
     let (here, there) = tunnel(&server, &tls(lax("a", "b-server")), Lane::Requests).await;
-    assert!(here.unwrap_err().contains("authority") && there.is_err());
+    assert!(here.unwrap_err().contains(" CA") && there.is_err());
     let (here, _) = tunnel(&server, &tls(lax("a", "a-client")), Lane::Packets).await;
     assert!(here.unwrap_err().contains("not for server.<datacenter>.consul"));
     let (_, there) = tunnel(&tls(lax("a", "a-client")), &server, Lane::Requests).await;
     assert!(there.unwrap_err().contains("not server.dc1.consul"));
 
-    // Gateways pass on everything with the right name: without a certificate nobody gets further, tunnel or not.
+    // Gateways forward any connection with the right SNI, so a client certificate is required even outside a tunnel.
     let mut anonymous = lax("a", "a-server");
     (anonymous.internal_rpc.cert_file, anonymous.internal_rpc.verify_outgoing) = (None, true);
     let anonymous = tls(anonymous);
     assert!(anonymous.can_tunnel().unwrap_err().contains("cert_file"));
     let (here, there) = meet(&server, &anonymous).await;
-    assert!(here.unwrap_err().contains("shows no certificate") && there.is_err());
+    assert!(here.unwrap_err().contains("presented no certificate") && there.is_err());
     let mut outgoing = files.strict("a", "a-client");
     outgoing.internal_rpc.verify_incoming = false;
     let (peer, _) = meet(&server, &tls(outgoing)).await;
     assert!(peer.unwrap().not_server.is_some(), "a client's certificate makes no server");
-    // Where no gateway leads, settings decide as ever.
+    // Without federation through gateways, `verify_incoming` applies as usual.
     let alone = tls(Settings { federates: false, ..lax("a", "a-server") });
     assert_eq!(meet(&alone, &anonymous).await.1, Ok(true));
 }
@@ -309,7 +309,7 @@ async fn a_certificate_without_the_node_name_names_the_flag() {
 }
 
 #[tokio::test]
-async fn certificates_end_by_the_agents_clock() {
+async fn expiry_uses_the_agents_clock() {
     let files = Files::new();
     let time = clock();
     let server = Tls::load(files.strict("a", "a-server"), time.clone()).unwrap();
@@ -357,7 +357,7 @@ async fn without_settings_connections_are_plain_and_tls_is_named() {
 }
 
 #[test]
-fn mistakes_name_setting_and_file() {
+fn load_errors_name_the_setting_and_file() {
     let files = Files::new();
     std::fs::write(files.path("text"), "nope\n").unwrap();
     std::fs::create_dir(files.path("empty")).unwrap();
@@ -403,7 +403,7 @@ fn mistakes_name_setting_and_file() {
     assert_eq!(tls(settings).own().len(), 2);
 }
 
-/// What both sides say when `client` asks `server` for a certificate.
+/// Opens an enrollment connection from `client` to `server`, and returns both sides' results.
 async fn enroll(server: &Tls, client: &Tls) -> (Result<Peer, String>, Result<(), String>) {
     let (a, b) = tokio::io::duplex(64 << 10);
     let accept = async {
@@ -423,7 +423,7 @@ async fn enroll(server: &Tls, client: &Tls) -> (Result<Peer, String>, Result<(),
 }
 
 #[tokio::test]
-async fn a_client_without_a_certificate_asks_and_then_shows_what_it_got() {
+async fn a_client_enrolls_and_then_presents_its_certificate() {
     let files = Files::new();
     let mut gives = files.strict("a", "a-server");
     gives.enrolls = true;
@@ -441,7 +441,7 @@ async fn a_client_without_a_certificate_asks_and_then_shows_what_it_got() {
     let told = server.enrollment().unwrap();
     assert!(told.verify_server_hostname && told.authorities.len() == 1);
 
-    // Without one it is not let in otherwise; with one of an authority that the server learned of, it is.
+    // Ordinary connections fail until the client has a certificate from a CA that the server received at run time.
     assert!(meet(&server, &client).await.0.is_err());
     let text = |name: &str| types::Str::from(std::fs::read_to_string(files.path(name)).unwrap());
     let key = types::SecretToken::new(text("b-client-key.pem"));
@@ -464,7 +464,7 @@ async fn a_client_without_a_certificate_asks_and_then_shows_what_it_got() {
         .learn(Learned { own: Some(("x".into(), types::SecretToken::new("SECRET"))), ..Learned::default() });
     assert!(!bad.unwrap_err().to_string().contains("SECRET"));
 
-    // A server of another authority is not asked, and one that gives none says so.
+    // The client rejects a server from another CA, and a server with enrollment disabled reports that.
     let (_, asked) = enroll(&tls(Settings { enrolls: true, ..files.strict("b", "b-server") }), &client).await;
     assert!(asked.is_err());
     let (refused, _) = enroll(&tls(files.strict("a", "a-server")), &client).await;

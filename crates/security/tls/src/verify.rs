@@ -1,4 +1,4 @@
-//! Who is taken for whom.
+//! Certificate verifiers for rustls.
 
 use crate::lenient::{self, Role};
 use rustls::{
@@ -46,7 +46,7 @@ macro_rules! signature_methods {
     };
 }
 
-/// Demands a certificate of one of the authorities, and the name that was asked for when told so.
+/// Verifies a server's chain against `roots` and, if `names` is set, its host name.
 #[derive(Debug)]
 pub(crate) struct ServerVerifier {
     pub(crate) roots: Arc<RootCertStore>,
@@ -66,7 +66,7 @@ impl ServerCertVerifier for ServerVerifier {
     ) -> Result<ServerCertVerified, Error> {
         verify_server_chain(end_entity, intermediates, &self.roots, &self.algorithms, now)?;
         if self.names {
-            // Version 1 has no place for names.
+            // An X.509 v1 certificate has no SANs, so it fails name verification.
             let cert =
                 ParsedCertificate::try_from(end_entity).map_err(|_e| CertificateError::NotValidForName)?;
             verify_server_name(&cert, server_name)?;
@@ -94,7 +94,7 @@ pub fn verify_server_chain(
     verify_server_cert_signed_by_trust_anchor(&leaf, roots, intermediates, now, algorithms.all)
 }
 
-/// Demands a certificate of a client. One that a root has signed may be of X.509 version 1, or marked as a CA.
+/// Requires and verifies a client certificate. A leaf signed directly by a root may be X.509 v1, or marked as a CA.
 #[derive(Debug)]
 pub struct ClientVerifier {
     strict: Arc<dyn ClientCertVerifier>,
@@ -103,10 +103,10 @@ pub struct ClientVerifier {
 }
 
 impl ClientVerifier {
-    /// Trusts these roots.
+    /// Creates a verifier that trusts `roots`.
     ///
     /// # Errors
-    /// There is none.
+    /// `roots` is empty.
     pub fn new(
         roots: &Arc<RootCertStore>,
         provider: &Arc<CryptoProvider>,
@@ -163,12 +163,12 @@ pub fn signed_tls13(
     verify_tls13_signature_with_raw_key(message, &lenient::public_key(cert)?, signed, algorithms)
 }
 
-/// For those who asked not to verify: anyone will do. A signature is not looked at either: it would only show that whoever answers has
-/// the key of the certificate that nobody looks at, and old devices sign in ways that the library does not know.
+/// Accepts any server, for when verification is disabled. Handshake signatures are skipped too: they would only prove possession of
+/// an unverified certificate's key, and old devices use schemes that rustls does not support.
 #[derive(Debug)]
 pub(crate) struct AcceptAny;
 
-/// All that a server may sign with; it chooses what its key can do.
+/// All signature schemes are offered, so that the server can choose one that its key supports.
 const ANY_SCHEME: [SignatureScheme; 13] = [
     SignatureScheme::ECDSA_NISTP256_SHA256,
     SignatureScheme::ECDSA_NISTP384_SHA384,

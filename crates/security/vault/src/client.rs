@@ -16,11 +16,11 @@ use tokio::{
 };
 use types::SecretToken;
 
-/// Timeout of a call, with the login that it may need. It is below the time for which an agent waits for the leader.
+/// Timeout of a call, including any login. It is shorter than an agent's timeout for the leader's response.
 pub const TIMEOUT: Duration = Duration::from_secs(5);
-/// Least time between two logins, and between two renewals.
+/// Minimum interval between logins, and between renewals.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Longest time between two renewals.
+/// Maximum interval between renewals.
 const RENEWAL_PERIOD_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// A connection pool and a token for one Vault server.
@@ -34,16 +34,16 @@ pub struct Client {
 #[derive(Default)]
 struct Session {
     token: Option<Token>,
-    /// When the last login ended, and how.
+    /// The completion time of the last login, and its error if it failed.
     last_login: Option<(Instant, Option<Error>)>,
 }
 
 #[derive(Clone)]
 struct Token {
     secret: SecretToken,
-    /// Its TTL at login; zero for a configured token.
+    /// The token's TTL at login; zero for a configured token.
     first_ttl: Duration,
-    /// `None` if it never needs renewal.
+    /// When to renew the token; `None` if it never needs renewal.
     renew_at: Option<Instant>,
 }
 
@@ -54,12 +54,12 @@ impl std::fmt::Debug for Client {
 }
 
 impl Client {
-    /// Reads no file and opens no connection yet. `host_cas` verify the server unless it has CAs of its own.
+    /// Creates a client without any I/O. `host_cas` verify the server unless its settings specify CAs.
     pub fn new(server: VaultServer, login: VaultLogin, host_cas: HostAuthorities) -> Self {
         Self { transport: Transport::new(server, host_cas), login, session: Mutex::default() }
     }
 
-    /// Whether it was created with these settings.
+    /// Whether the client was created with these settings.
     pub fn is_for(&self, server: &VaultServer, login: &VaultLogin) -> bool {
         self.transport.server == *server && self.login == *login
     }
@@ -131,7 +131,7 @@ impl Client {
         .await
     }
 
-    /// A token in place of one that was denied; `None` if that one is valid and its policy is the cause.
+    /// Returns a replacement for a denied token, or `None` if the token is still valid and its policy caused the denial.
     async fn replace(&self, denied: &SecretToken) -> Result<Option<SecretToken>, Error> {
         if self.on_token(Method::GET, "lookup-self", denied).await.is_ok() {
             return Ok(None);
@@ -208,7 +208,7 @@ fn half_time(ttl: Duration) -> Instant {
     Instant::now() + (ttl / 2).clamp(PAUSE, RENEWAL_PERIOD_MAX)
 }
 
-/// A JSON body; `null` for none.
+/// Parses a JSON body. An empty body is `null`.
 pub(crate) fn parse(body: &str) -> Result<Value, Error> {
     if body.is_empty() {
         return Ok(Value::Null);

@@ -1,6 +1,6 @@
 //! Why a call failed.
 
-/// Longest text taken from a response.
+/// Maximum length of an error message copied from a response.
 const TEXT_CHARS_MAX: usize = 500;
 
 /// A failed call. The text is for operators.
@@ -12,7 +12,7 @@ pub enum Error {
     /// No response in time.
     #[error("Vault did not respond within {0} s")]
     Timeout(u64),
-    /// Vault waits for its unseal keys.
+    /// Vault is sealed.
     #[error("Vault is sealed")]
     Sealed,
     /// Any other response that is not a success.
@@ -25,7 +25,7 @@ pub enum Error {
         /// Vault's error messages.
         text: String,
     },
-    /// A response without what the API promises.
+    /// The response does not have the documented format.
     #[error("unexpected response from Vault: {0}")]
     Malformed(String),
     /// A setting, a file or a request cannot be used; nothing was sent.
@@ -34,7 +34,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// The error in a response, without any of `secrets`.
+    /// Builds the error for a failed response, with `secrets` redacted.
     pub(crate) fn of_response(request: String, status: u16, body: &str, secrets: &[&str]) -> Self {
         let body: serde_json::Value = serde_json::from_str(body).unwrap_or_default();
         let errors = body["errors"].as_array().into_iter().flatten().filter_map(|error| error.as_str());

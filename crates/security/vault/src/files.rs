@@ -12,7 +12,7 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Vault generates IDs of 36 bytes, but operators may choose their own.
 const ID_BYTES_MAX: usize = 1024;
 
-/// What a credential file must hold.
+/// The required format of a credential file.
 ///
 /// Its content is sent to Vault, and both its path and Vault's address can be set through the API. Checking its form keeps
 /// configuration files and private keys from being read that way.

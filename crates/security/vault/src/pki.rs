@@ -10,30 +10,30 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// The role for leaves. Consul's `leaf-cert` copies names from the CSR, and is left as it is.
+/// The PKI role for leaves. Consul's `leaf-cert` role copies names from the CSR, so it is neither used nor modified.
 const ROLE: &str = "praetor-leaf";
 /// The role for leaves with a name that Vault accepts only from a CSR.
 const CSR_ROLE: &str = "praetor-leaf-csr";
 /// Timeout of a call that generates a key; RSA keys take seconds.
 const KEY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A mount, through a client.
+/// A handle for calls to one PKI mount.
 #[derive(Clone, Copy, Debug)]
 pub struct Pki<'a> {
-    /// Who calls.
+    /// The Vault client.
     pub client: &'a Client,
-    /// Where.
+    /// The PKI mount.
     pub mount: &'a VaultMount,
 }
 
 /// A CA certificate to create.
 #[derive(Clone, Debug)]
 pub struct NewCa {
-    /// Its whole subject.
+    /// The common name, which is the only subject attribute.
     pub common_name: String,
-    /// Its only SAN.
+    /// The SPIFFE ID, which is the only SAN.
     pub id: SpiffeId,
-    /// Its validity, as far as the mount and the issuer allow.
+    /// The requested lifetime. The mount and the issuer may cap it.
     pub ttl: Duration,
 }
 
@@ -46,7 +46,7 @@ pub struct Issuer {
     pub key_id: String,
     /// PEM.
     pub certificate: String,
-    /// Whether Vault has its key and issues certificates with it. It does not with a revoked issuer.
+    /// Whether Vault can sign with this issuer: it has the key, and the issuer is not revoked.
     pub can_sign: bool,
 }
 
@@ -67,7 +67,7 @@ impl NewCa {
 }
 
 impl Pki<'_> {
-    /// The default issuer and the certificates above it; `None` if the mount has none or does not exist.
+    /// Returns the default issuer's CA chain; `None` if the mount has no issuer or does not exist.
     pub async fn ca_chain(&self) -> Result<Option<String>, Error> {
         let own = match self.call(Method::GET, "ca/pem", None, TIMEOUT).await {
             Err(error) if error.has_status(404) => return Ok(None),
@@ -249,7 +249,7 @@ pub fn is_host_name(name: &str) -> bool {
 }
 
 fn seconds(duration: Duration) -> String {
-    // Vault reads 0 as its default.
+    // Send at least 1 s, because Vault treats 0 as its default TTL.
     format!("{}s", duration.as_secs().max(1))
 }
 
@@ -257,7 +257,7 @@ fn text(data: &Value, field: &str) -> Result<String, Error> {
     data[field].as_str().map(str::to_owned).ok_or_else(|| Error::Malformed(format!("{field} is missing")))
 }
 
-/// An ID, which becomes part of a path.
+/// Validates an ID from a response, because it becomes part of a request path.
 fn id(value: &Value) -> Result<String, Error> {
     let id =
         value.as_str().filter(|id| !id.is_empty() && id.chars().all(|c| c.is_ascii_hexdigit() || c == '-'));

@@ -16,15 +16,15 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-/// Requests in flight, and so connections.
+/// Maximum number of concurrent requests, which also bounds connections.
 const REQUESTS_MAX: usize = 32;
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
-/// Shared among the addresses of a name, so that a dead one leaves time for the next.
+/// The connect timeout is divided among a host's addresses, so that an unreachable one leaves time for the next.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// How long a request is repeated after status 412. It is below a call's timeout, which would count as an outage.
+/// How long to retry after status 412. It is shorter than the call timeout, because a timeout counts as an outage.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(4);
-/// The first and the longest pause between those attempts.
+/// Initial and maximum backoff between retries after status 412.
 const CATCH_UP_PAUSE: (Duration, Duration) = (Duration::from_millis(25), Duration::from_millis(400));
 
 /// One call of Vault's API.
@@ -32,7 +32,7 @@ const CATCH_UP_PAUSE: (Duration, Duration) = (Duration::from_millis(25), Duratio
 pub(crate) struct Request<'a> {
     pub(crate) method: Method,
     pub(crate) namespace: &'a str,
-    /// Below `/v1/`.
+    /// The path after `/v1/`.
     pub(crate) path: String,
     pub(crate) body: Option<Value>,
 }
@@ -50,7 +50,7 @@ struct Pool {
     http: reqwest::Client,
     /// The address, with `TLSServerName` as its host.
     base: String,
-    /// The address's own host and port, where `base` has others.
+    /// The original host and port for the `Host` header, if `base` replaced them.
     host: Option<String>,
 }
 
@@ -69,7 +69,8 @@ impl Transport {
         let (deadline, mut pause) = (Instant::now() + CATCH_UP_TIMEOUT, CATCH_UP_PAUSE.0);
         loop {
             match self.send_once(request, token, secrets).await {
-                // A performance standby does not have a new token or issuer yet, and has not carried out the request.
+                // A performance standby has not replicated a new token or issuer yet. It did not execute the request, so a retry is
+                // safe.
                 Err(error) if error.has_status(412) && Instant::now() < deadline => sleep(pause).await,
                 other => return other,
             }
@@ -82,7 +83,7 @@ impl Transport {
         let _permit = self.in_flight.acquire().await;
         let Pool { http, base, host } = self.pool().await?;
         let mut builder = http.request(request.method.clone(), format!("{base}/v1/{}", request.path));
-        // A Vault proxy may require it.
+        // Vault Proxy may require this header.
         builder = builder.header("X-Vault-Request", "true");
         if let Some(host) = host {
             builder = builder.header(HOST, host);
@@ -151,7 +152,7 @@ impl Pool {
     }
 }
 
-/// A standby server may redirect to the active one. The token goes along, so never from HTTPS to HTTP.
+/// Follows a standby's redirect to the active server, but never from HTTPS to HTTP, because the token is forwarded.
 fn redirects() -> Policy {
     Policy::custom(|attempt| match attempt.previous() {
         [first]

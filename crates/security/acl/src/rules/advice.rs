@@ -11,7 +11,7 @@ fn suggestion(word: Option<&str>) -> String {
     word.map(|word| format!("; did you mean {word:?}?")).unwrap_or_default()
 }
 
-/// What follows the warning about an unknown resource, which is given in lower case.
+/// Returns the hint to append to an unknown-resource warning. `written` is in lower case.
 pub(super) fn resource(written: &str) -> String {
     match written {
         "kv" => suggestion(Some("key")),
@@ -23,7 +23,7 @@ pub(super) fn resource(written: &str) -> String {
     }
 }
 
-/// What follows the warning about an unknown field.
+/// Returns the hint to append to an unknown-field warning.
 pub(super) fn field(written: &str, resource: Resource) -> String {
     match nearest(written, ["policy", "intentions"]) {
         Some("intentions") if resource != Resource::Service => {
@@ -46,7 +46,7 @@ pub(super) fn levels(field: &str, written: &str, resource: Resource) -> String {
     format!("{field} must be \"read\", {list}\"write\" or \"deny\"{found}{}", suggestion(meant))
 }
 
-/// For a rule whose block, on `line`, has no valid `policy` among its `fields`.
+/// Returns the hint for a rule block on `line` that has no valid `policy` field.
 pub(super) fn policy(line: u32, fields: &[&Member], written: &str, resource: Resource) -> String {
     if let Some(field) = fields.iter().rfind(|field| field.key.eq_ignore_ascii_case("policy")) {
         return format!("line {}: {}", field.line, levels("policy", written, resource));
@@ -59,7 +59,7 @@ pub(super) fn policy(line: u32, fields: &[&Member], written: &str, resource: Res
     }
 }
 
-/// How a rule for a resource with names is written.
+/// Shows the syntax of a rule for a labelled resource.
 pub(super) fn form(resource: Resource) -> String {
     format!("a rule has one name and a policy, as in {} \"web\" {{ policy = \"read\" }}", resource.name())
 }
@@ -70,7 +70,7 @@ pub(super) fn label(resource: Resource, label: &str, is_prefix: bool) -> Option<
     let is_key = resource == Resource::Key;
     let name = if is_key { label.trim_start_matches('/') } else { label };
     let problem = if let Some((start, rest)) = name.split_once('*') {
-        // A prefix in place of an inner wildcard would grant more than was meant.
+        // Suggest a prefix rule only for a trailing wildcard. For an inner one, it would grant more than intended.
         if rest.trim_start_matches('*').is_empty() {
             format!("* is not a wildcard; did you mean {word}_prefix {start:?}?")
         } else {

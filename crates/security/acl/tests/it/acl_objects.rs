@@ -1,4 +1,4 @@
-//! Who may read and write tokens, policies, roles, auth methods and binding rules.
+//! Permissions to read and write tokens, policies, roles, auth methods and binding rules.
 
 use crate::{
     reads::{assert_seen, seen},
@@ -66,7 +66,7 @@ fn objects() -> Store {
 const BOTH: &str = "acl write, /shop acl write";
 
 #[test]
-fn a_write_needs_acl_write_where_the_object_is_and_where_it_goes() {
+fn a_write_needs_acl_write_in_the_stored_and_the_target_namespace() {
     let store = objects();
     for (command, rules) in [
         (token("new", "/shop", TokenPurpose::Create), "/shop acl write"),

@@ -47,7 +47,7 @@ fn a_check() -> impl Strategy<Value = HealthCheck> {
     })
 }
 
-/// The registration of a node with the optional fields whose bits are set.
+/// Builds a node registration. The bits of `fields` select the optional fields to set.
 fn node(name: &str, id: &str, fields: u8, tenancy: Tenancy) -> Register {
     let map = || [(Str::from("k"), Str::from("v"))].into_iter().collect();
     Register {
@@ -111,7 +111,8 @@ fn txn(ops: Vec<TxnOp>) -> Command {
     Command::Txn { datacenter: Default::default(), ops }
 }
 
-/// Nodes `a` and `b` in each partition. In each namespace, one has `api` as `x` and `db` as `y`, and the other the reverse.
+/// Nodes `a` and `b` in each partition. In each namespace, one has `api` with the ID `x` and `db` with the ID `y`, and the other has
+/// the IDs swapped.
 fn populated() -> Store {
     let mut store = Store::new();
     store.simulate(&Command::PartitionSet(Box::new(Partition { name: "p".into(), ..Default::default() })));
@@ -156,9 +157,9 @@ fn a_token() -> impl Strategy<Value = String> {
 struct Row {
     tenancy: Tenancy,
     node: Str,
-    /// The service that owns it; `None` if the node does.
+    /// The service that owns the row; `None` if the node owns it.
     service: Option<Str>,
-    /// Its fields, without the node's name and the indexes, which change when a node is renamed.
+    /// The row's fields, without the node name and indexes, which change when a node is renamed.
     content: String,
 }
 
@@ -199,8 +200,8 @@ fn submit(store: &Store, caller: &Caller, mut command: Command) -> Option<Store>
     Some(after)
 }
 
-/// The rows that differ although the caller may not write them. `node:write` may also remove a node's rows, or move them to another
-/// node that it covers.
+/// Returns the changed rows that the caller may not write. `node:write` also allows removing a node's rows, or moving them to another
+/// writable node.
 fn violations(caller: &Caller, before: &BTreeMap<String, Row>, after: &BTreeMap<String, Row>) -> Vec<Row> {
     let writes_node =
         |row: &Row| caller.may(Resource::Node, Level::Write, &row.tenancy.node_scope(), &row.node);

@@ -21,7 +21,7 @@ const RULES: [&str; 4] = [
     "key a/b/2 read, node n2 deny",
 ];
 
-/// The token links the first directly, the second through a role, and the third through its namespace.
+/// The token links the first policy directly, the second through a role, and the third through its namespace defaults.
 const POLICIES: [&str; 3] = ["direct", "of-role", "default"];
 
 fn policy(id: &str, rules: &str, create: bool) -> Command {

@@ -1,4 +1,4 @@
-//! Decisions, held against a model that is written out, for random rule sets.
+//! Checks ACL decisions against a reference model, for random rule sets.
 
 use crate::support::caller_with;
 use acl::{Authorizer, Caller, Defaults, Level, Resource, needs, reads, rules, rules::Rule};
@@ -17,10 +17,10 @@ use types::{
 const NAMES: [&str; 6] = ["", "a", "ab", "abc", "b", "ac"];
 const LEVELS: [&str; 4] = ["deny", "read", "list", "write"];
 
-/// One rule in parts: resource, whether it is for a prefix, label, level.
-type Written = (&'static str, bool, &'static str, &'static str);
+/// A rule as (resource, is prefix, label, level).
+type RuleSpec = (&'static str, bool, &'static str, &'static str);
 
-fn a_rule() -> impl Strategy<Value = Written> {
+fn a_rule() -> impl Strategy<Value = RuleSpec> {
     let resource = prop::sample::select(vec!["key", "service", "node"]);
     (resource, any::<bool>(), prop::sample::select(&NAMES[..]), 0..4usize).prop_map(
         |(resource, prefix, name, level)| {
@@ -30,17 +30,17 @@ fn a_rule() -> impl Strategy<Value = Written> {
     )
 }
 
-fn read(rules: &[Written]) -> Vec<Rule> {
-    let one = |(resource, prefix, name, level): &Written| {
+fn read(rules: &[RuleSpec]) -> Vec<Rule> {
+    let one = |(resource, prefix, name, level): &RuleSpec| {
         format!("{resource}{} {name:?} {{ policy = {level:?} }}\n", if *prefix { "_prefix" } else { "" })
     };
     let text: String = rules.iter().map(one).collect();
     rules::read(&text, &Tenancy::default()).unwrap().rules
 }
 
-/// What the reference says, word for word: the exact label decides alone, then the longest prefix, then the default; of rules for
-/// the same label `deny` holds, then the highest.
-fn model(rules: &[Written], resource: &str, name: &str, wanted: &str, default: bool) -> bool {
+/// The documented precedence: exact label, longest prefix, then default policy. For equal labels, `deny` wins, then the highest
+/// level.
+fn model(rules: &[RuleSpec], resource: &str, name: &str, wanted: &str, default: bool) -> bool {
     let rank = |level: &str| LEVELS.iter().position(|l| *l == level).unwrap();
     let merged = |prefix: bool, label: &str| -> Option<usize> {
         let of = rules.iter().filter(|(r, p, l, _)| *r == resource && *p == prefix && *l == label);
@@ -51,7 +51,7 @@ fn model(rules: &[Written], resource: &str, name: &str, wanted: &str, default: b
     merged(false, name).or_else(longest).map_or(default, |level| level >= rank(wanted))
 }
 
-fn authorizer(rules: &[Written], allow: bool) -> Authorizer {
+fn authorizer(rules: &[RuleSpec], allow: bool) -> Authorizer {
     Authorizer::new(&read(rules), Defaults { allow, lists_keys: false })
 }
 
@@ -69,7 +69,7 @@ fn failing_check(verb: KvVerb, key: &str) -> TxnOp {
 
 proptest! {
     #[test]
-    fn a_decision_is_that_of_the_model(rules in vec(a_rule(), 0..8), default in any::<bool>()) {
+    fn decisions_match_the_model(rules in vec(a_rule(), 0..8), default in any::<bool>()) {
         let rights = authorizer(&rules, default);
         for (resource, word) in [(Resource::Key, "key"), (Resource::Service, "service"), (Resource::Node, "node")] {
             for name in NAMES {
@@ -82,7 +82,7 @@ proptest! {
     }
 
     #[test]
-    fn the_order_of_rules_means_nothing(rules in vec(a_rule(), 0..8)) {
+    fn rule_order_is_irrelevant(rules in vec(a_rule(), 0..8)) {
         let mut turned = rules.clone();
         turned.reverse();
         let (one, other) = (authorizer(&rules, false), authorizer(&turned, false));
@@ -94,9 +94,9 @@ proptest! {
         }
     }
 
-    /// Whoever may write all keys below a prefix may write each of them, whatever it is called.
+    /// Write access to a whole prefix implies write access to every key under it.
     #[test]
-    fn a_prefix_is_all_that_begins_so(rules in vec(a_rule(), 0..8)) {
+    fn prefix_access_covers_every_key_under_it(rules in vec(a_rule(), 0..8)) {
         let (rights, own) = (authorizer(&rules, false), Tenancy::default());
         for prefix in NAMES.into_iter().filter(|p| rights.allows_prefix(Resource::Key, Level::Write, &own, p)) {
             for name in NAMES.into_iter().filter(|n| n.starts_with(prefix)) {
@@ -105,7 +105,7 @@ proptest! {
         }
     }
 
-    /// A list never holds what a single read would refuse, and holds all that it would not.
+    /// A listing contains exactly the rows that individual reads would allow.
     #[test]
     fn lists_and_single_reads_agree(rules in vec(a_rule(), 0..8)) {
         let caller = Caller::named("t".into(), Arc::new(authorizer(&rules, false)));
@@ -177,7 +177,7 @@ proptest! {
     }
 
     #[test]
-    fn any_text_is_read_or_refused(text in ".{0,120}", rulish in "[a-z_\" {}=\\n]{0,120}") {
+    fn any_text_is_parsed_or_rejected(text in ".{0,120}", rulish in "[a-z_\" {}=\\n]{0,120}") {
         for text in [text, rulish] {
             let _ = rules::read(&text, &Tenancy::default());
         }
@@ -185,7 +185,7 @@ proptest! {
 }
 
 #[test]
-fn texts_of_refusals_and_what_is_told_beside() {
+fn error_messages_and_warnings() {
     let own = Tenancy::default();
     let refused = |text: &str| rules::read(text, &own).unwrap_err().to_string();
     for (text, begins) in [
@@ -218,7 +218,7 @@ fn texts_of_refusals_and_what_is_told_beside() {
 }
 
 #[test]
-fn what_one_rule_gives_beside_itself() {
+fn permissions_implied_by_a_rule() {
     let rights = |text: &str, allow| {
         let rules = rules::read(text, &Tenancy::default()).unwrap().rules;
         Authorizer::new(&rules, Defaults { allow, lists_keys: false })
@@ -242,7 +242,7 @@ fn what_one_rule_gives_beside_itself() {
 }
 
 #[test]
-fn a_rule_counts_in_its_own_namespace_and_where_it_says() {
+fn a_rule_applies_in_its_own_namespace_or_its_block() {
     let text =
         "key_prefix \"\" { policy = \"read\" }\nnamespace \"team\" { key \"a\" { policy = \"write\" } }";
     let rules = rules::read(text, &Tenancy::default()).unwrap().rules;
@@ -252,7 +252,7 @@ fn a_rule_counts_in_its_own_namespace_and_where_it_says() {
     assert!(may("", Level::Read) && !may("", Level::Write));
     assert!(may("team", Level::Write) && !may("other", Level::Read));
     let inner = rules::read("operator = \"read\"", &Tenancy::new("", "team")).unwrap_err().to_string();
-    assert!(inner.contains("belongs to more than one"), "{inner}");
+    assert!(inner.contains("not scoped to a namespace"), "{inner}");
 }
 
 #[test]
@@ -266,7 +266,7 @@ fn a_partition_gives_no_right_in_another() {
     let ctx = ApplyCtx { index: 1, proposed_at_ms: 0 };
     store.apply(&ctx, &Command::Register(Box::new(node.clone())), &mut ChangeSet::new());
 
-    // A row is stored in the partition of its request, whatever it says itself.
+    // A row is stored in the request's partition, regardless of its own tenancy field.
     let tenancy = Tenancy::new("mine", "");
     let service = NodeService { service: "web".into(), tenancy: tenancy.clone(), ..NodeService::default() };
     let check = HealthCheck { check_id: "c".into(), tenancy: tenancy.clone(), ..HealthCheck::default() };
@@ -282,7 +282,7 @@ fn a_partition_gives_no_right_in_another() {
         assert_eq!(needs::check(&store, &caller, &own), Ok(()));
     }
 
-    // A gateway answers for the services that it names.
+    // A gateway entry needs permission in the partitions of its linked services.
     for (partition, may) in [("", true), ("mine", true), ("default", false), ("other", false)] {
         let name = ServiceRef { name: "web".into(), partition: partition.into(), ..ServiceRef::default() };
         let services = vec![LinkedService { name, ..LinkedService::default() }];
@@ -296,7 +296,7 @@ fn a_partition_gives_no_right_in_another() {
 }
 
 #[test]
-fn the_rules_of_the_manual_are_taken() {
+fn the_rules_in_the_manual_are_accepted() {
     let page = concat!(
         include_str!("../../../../../docs/how-to/access-control.md"),
         include_str!("../../../../../docs/reference/acl-rules.md")

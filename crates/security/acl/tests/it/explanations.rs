@@ -14,7 +14,7 @@ fn wanted(resource: Resource, level: Level, name: Option<&str>) -> Permission {
     Permission { name: name.map(Into::into), ..Permission::of(resource, level) }
 }
 
-/// `allow` or `deny`, what decided, the rule and the grant.
+/// Formats an explanation: `allow` or `deny`, the basis, the deciding rule and the suggested rule.
 fn explained(home: &str, rules: &str, wanted: &Permission) -> String {
     let sources = resolve::sources(&resolved(home, rules), "dc1", |_, problem| panic!("{problem}"));
     let found = explain(&caller_in(home, rules).rights, &sources, wanted);

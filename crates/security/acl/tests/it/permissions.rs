@@ -1,4 +1,4 @@
-//! Permissions as error messages name them.
+//! The format of permissions in error messages.
 
 use acl::{Level, Permission, Resource};
 use types::Tenancy;

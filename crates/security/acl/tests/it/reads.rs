@@ -1,4 +1,4 @@
-//! What each query returns to a token.
+//! ACL filtering of each query.
 
 use crate::support::*;
 use acl::{Caller, Defaults, Resource, exports, reads};
@@ -103,7 +103,7 @@ pub fn seen(store: &Store, caller: &Caller, query: &Query) -> String {
     }
 }
 
-/// Each case is the rules of a token in the default namespace, and what it gets.
+/// Checks each case: the rules of a token in the default namespace, and the expected result.
 #[track_caller]
 pub fn assert_seen(store: &Store, query: &Query, cases: &[(&str, &str)]) {
     for (rules, expected) in cases {
@@ -348,7 +348,7 @@ fn keys_are_filtered_by_name_and_listed_by_level() {
 }
 
 #[test]
-fn sessions_and_coordinates_go_by_their_node() {
+fn sessions_and_coordinates_are_filtered_by_node() {
     let mut store = catalog();
     for node in ["n1", "n2"] {
         let session = Session { id: node.into(), node: node.into(), ..Session::default() };

@@ -1,10 +1,10 @@
-//! What the text of a policy means, and which texts are refused.
+//! Parsing and validation of policy rules.
 
 use crate::support::*;
 use acl::rules::{RulesError, read};
 use types::acl::RULES_BYTES_MAX;
 
-/// Apostrophes stand for quotes.
+/// Parses a policy that is written with single quotes in place of double quotes.
 fn parse(home: &str, text: &str) -> Result<acl::rules::Rules, RulesError> {
     read(&text.replace('\'', "\""), &at(home))
 }
@@ -40,8 +40,8 @@ fn text_without_effect_grants_nothing() {
 fn blocks_nest_only_from_partition_to_namespace() {
     assert!(parse("", "partition 'a' { namespace 'b' { acl = 'read' } }").unwrap().has_tenancy_blocks);
     for (home, text, error) in [
-        ("", "partition 'a' { partition 'b' { } }", "cannot stand here"),
-        ("", "namespace 'a' { namespace 'b' { } }", "cannot stand here"),
+        ("", "partition 'a' { partition 'b' { } }", "is not allowed here"),
+        ("", "namespace 'a' { namespace 'b' { } }", "is not allowed here"),
         ("", "namespace { a = 'read' }", "a block was expected after \"a\""),
         ("", "namespace 'a' { policy = 'list' }", "Invalid namespace policy"),
         ("", "operator = 'list'", "Invalid operator policy"),

@@ -85,7 +85,7 @@ pub fn caller(rules: &str) -> Caller {
     caller_in("", rules)
 }
 
-/// Asserts that `allows` holds with these rules, and no longer if one is missing or grants less.
+/// Asserts that `allows` holds with these rules, and fails if any one is removed or weakened.
 #[track_caller]
 pub fn assert_needs(rules: &str, what: &dyn std::fmt::Debug, allows: impl Fn(&Caller) -> bool) {
     assert!(allows(&caller(rules)), "denied with {rules:?}: {what:?}");

@@ -24,7 +24,7 @@ fn policy(tenancy: &Tenancy, rules: &str) -> AclPolicy {
     AclPolicy { id: "p".into(), name: "p".into(), rules: rules.into(), tenancy, ..AclPolicy::default() }
 }
 
-/// The permissions of a stored token, which no write has validated.
+/// Builds a stored token's permissions, bypassing write validation.
 fn rights(tenancy: &Tenancy, rules: &str, mut grants: AclGrants, allow: bool) -> Authorizer {
     let mut resolved = resolved_hcl(tenancy.clone(), rules);
     grants.policies.push(link("p"));

@@ -1,4 +1,4 @@
-//! What a token, policy or role must satisfy before it is proposed.
+//! Validation of tokens, policies and roles before they are proposed.
 
 use crate::support::*;
 use acl::objects::{is_uuid, prepare};

@@ -1,4 +1,4 @@
-//! The other side of `aws-iam`: what somebody logs in with whose keys are from AWS.
+//! The client side of `aws-iam`: builds the bearer token for a login from AWS credentials.
 
 use super::signed::{ENTITY, SERVER_ID};
 use crate::arn::Principal;
@@ -15,28 +15,28 @@ use cloud_credentials::{
 use serde_json::{Map, Value, json};
 use url::Url;
 
-const WHO_AM_I: &str = "Action=GetCallerIdentity&Version=2011-06-15";
+const GET_CALLER_IDENTITY: &str = "Action=GetCallerIdentity&Version=2011-06-15";
 
-/// What is asked for on the command line. Empty texts mean what the machine is set to.
+/// Command-line options for an AWS IAM login. Empty fields default to the host's AWS configuration.
 #[derive(Clone, Default)]
 pub struct AwsLogin {
-    /// Id of the keys to sign with.
+    /// The access key ID.
     pub access_key_id: String,
-    /// Their secret.
+    /// The secret access key.
     pub secret_access_key: String,
-    /// Their session.
+    /// The session token of temporary credentials.
     pub session_token: String,
     /// Region of STS.
     pub region: String,
-    /// Where STS is.
+    /// The STS endpoint URL.
     pub sts_endpoint: String,
-    /// What `ServerIDHeaderValue` of the method asks for.
+    /// Must match the auth method's `ServerIDHeaderValue`.
     pub server_id: String,
-    /// Also shows path and tags of the principal (`EnableIAMEntityDetails`).
+    /// Whether to include a request for the principal's path and tags (`EnableIAMEntityDetails`).
     pub include_entity: bool,
 }
 
-/// Why no bearer token was made.
+/// An error in building the bearer token.
 #[derive(Debug, thiserror::Error)]
 pub enum AwsLoginError {
     /// A secret access key was given without its ID.
@@ -46,13 +46,13 @@ pub enum AwsLoginError {
     #[error("-aws-access-key-id needs -aws-secret-access-key")]
     MissingSecret,
     /// This STS endpoint lacks a host or has a path.
-    #[error("{0:?} is no URL of a host")]
+    #[error("{0:?} must be a URL with a host and no path")]
     StsEndpoint(String),
     /// The IAM endpoint of the region is not a URL.
     #[error("{0}")]
     IamEndpoint(url::ParseError),
     /// STS returned this ARN, which is neither a user nor a role.
-    #[error("AWS does not say that these keys belong to a user or a role: {0:?}")]
+    #[error("the AWS credentials belong to neither a user nor a role: {0:?}")]
     UnknownPrincipal(String),
     /// There are no credentials, or a request failed.
     #[error(transparent)]
@@ -73,10 +73,11 @@ impl AwsLogin {
         }
     }
 
-    /// Signs the question who one is. A server sends it on, and AWS answers it: the keys stay here.
+    /// Builds a bearer token from a signed `GetCallerIdentity` request. The server forwards it to AWS, so the secret key never leaves
+    /// this host.
     ///
     /// # Errors
-    /// Where no keys are found, or AWS does not say who they belong to.
+    /// No credentials are found, or AWS does not identify their principal.
     pub async fn bearer_token(&self, machine: &Machine<'_>) -> Result<String, AwsLoginError> {
         let region = if self.region.is_empty() { machine.region() } else { self.region.clone() };
         let mut endpoint = endpoints::sts(&region);
@@ -88,43 +89,43 @@ impl AwsLogin {
             .filter(|url| url.has_host() && url.path() == "/")
             .ok_or_else(|| AwsLoginError::StsEndpoint(endpoint.url.clone()))?;
         let keys = self.keys(machine, &endpoint).await?;
-        let of_sts = Scope { region: &endpoint.region, service: "sts", unix_ms: machine.now_ms };
+        let sts_scope = Scope { region: &endpoint.region, service: "sts", unix_ms: machine.now_ms };
         let mut headers = Vec::new();
         if !self.server_id.is_empty() {
             headers.push((SERVER_ID.to_owned(), self.server_id.clone()));
         }
         if self.include_entity {
-            let question = signed_form(&keys, of_sts, &sts, Vec::new(), WHO_AM_I)?;
-            let form = about(&machine.fetch.fetch(question).await.map_err(AwsError::Fetch)?.body)?;
+            let request = signed_form(&keys, sts_scope, &sts, Vec::new(), GET_CALLER_IDENTITY)?;
+            let form = entity_form(&machine.fetch.fetch(request).await.map_err(AwsError::Fetch)?.body)?;
             let endpoint = endpoints::iam(&region);
-            let of_iam = Scope { region: &endpoint.region, service: "iam", unix_ms: machine.now_ms };
+            let iam_scope = Scope { region: &endpoint.region, service: "iam", unix_ms: machine.now_ms };
             let iam = Url::parse(&endpoint.url).map_err(AwsLoginError::IamEndpoint)?;
-            let question = signed_form(&keys, of_iam, &iam, headers.clone(), &form)?;
+            let request = signed_form(&keys, iam_scope, &iam, headers.clone(), &form)?;
             for (part, value) in [
-                ("Method", question.method.to_owned()),
-                ("URL", question.url.clone()),
-                ("Headers", shown(&question).to_string()),
-                ("Body", question.body),
+                ("Method", request.method.to_owned()),
+                ("URL", request.url.clone()),
+                ("Headers", headers_json(&request).to_string()),
+                ("Body", request.body),
             ] {
                 headers.push((format!("{ENTITY}{part}"), value));
             }
         }
-        let question = signed_form(&keys, of_sts, &sts, headers, WHO_AM_I)?;
+        let request = signed_form(&keys, sts_scope, &sts, headers, GET_CALLER_IDENTITY)?;
         Ok(json!({
-            "iam_http_request_method": question.method,
-            "iam_request_url": STANDARD.encode(&question.url),
-            "iam_request_headers": STANDARD.encode(shown(&question).to_string()),
-            "iam_request_body": STANDARD.encode(&question.body),
+            "iam_http_request_method": request.method,
+            "iam_request_url": STANDARD.encode(&request.url),
+            "iam_request_headers": STANDARD.encode(headers_json(&request).to_string()),
+            "iam_request_body": STANDARD.encode(&request.body),
         })
         .to_string())
     }
 }
 
-/// The question for the path and the tags of whom STS names.
-fn about(answer: &str) -> Result<String, AwsLoginError> {
-    let document = parse(answer)?;
-    let told = find(document.root(), &["GetCallerIdentityResponse", "GetCallerIdentityResult"]);
-    let arn = told.map_or("", |told| text(told, "Arn"));
+/// Builds the `GetUser` or `GetRole` form body for the principal in an STS response.
+fn entity_form(response: &str) -> Result<String, AwsLoginError> {
+    let document = parse(response)?;
+    let result = find(document.root(), &["GetCallerIdentityResponse", "GetCallerIdentityResult"]);
+    let arn = result.map_or("", |result| text(result, "Arn"));
     let principal = Principal::read(arn).ok_or_else(|| AwsLoginError::UnknownPrincipal(arn.to_owned()))?;
     let (action, field) =
         if principal.kind == "user" { ("GetUser", "UserName") } else { ("GetRole", "RoleName") };
@@ -136,8 +137,8 @@ fn about(answer: &str) -> Result<String, AwsLoginError> {
         .finish())
 }
 
-/// Headers as they travel: each name as Go writes it, since servers that read them look for that.
-fn shown(request: &Request) -> Value {
+/// Encodes the headers as JSON with Go's canonical capitalization, which servers expect.
+fn headers_json(request: &Request) -> Value {
     let name = |name: &str| -> String {
         let word = |word: &str| {
             let (first, rest) = word.split_at(usize::from(!word.is_empty()));

@@ -1,4 +1,4 @@
-//! Requests that somebody has signed for AWS (Signature Version 4), and the bounds within which they are sent on.
+//! Parses and validates client-signed AWS requests (Signature Version 4) before they are forwarded.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use cloud_credentials::{Request, aws::endpoints::is_service_host};
@@ -6,40 +6,40 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use url::{Host, Url};
 
-/// By which a request is for this datacenter and no other.
+/// The header that binds a signed request to this cluster, so that it cannot be replayed elsewhere.
 pub(super) const SERVER_ID: &str = "X-Consul-IAM-ServerID";
-/// Headers in which a second request travels.
+/// Prefix of the headers that embed the `GetUser` or `GetRole` request.
 pub(super) const ENTITY: &str = "X-Consul-IAM-GetEntity-";
-/// Headers that any client sends, beside those that begin with `X-Amz-`.
-const USUAL: [&str; 7] =
+/// Headers that are always allowed, in addition to `X-Amz-*`.
+const STANDARD_HEADERS: [&str; 7] =
     ["accept", "accept-encoding", "authorization", "content-length", "content-type", "host", "user-agent"];
 
-/// A part of AWS, and where it is.
+/// An AWS service and its allowed endpoints.
 pub(super) struct Service<'a> {
     pub(super) name: &'static str,
-    /// First parts of its host names.
+    /// The first labels of the service's host names.
     pub(super) hosts: &'static [&'static str],
-    /// Where the operator says that it is; may be empty.
+    /// The configured endpoint override; may be empty.
     pub(super) endpoint: &'a str,
 }
 
 /// A signed request.
 pub(super) struct Signed {
     url: Url,
-    /// By lower-case name.
+    /// Header values by lower-case name.
     headers: BTreeMap<String, String>,
     body: String,
 }
 
 impl Signed {
-    /// Reads what somebody logs in with.
-    pub(super) fn of_bearer(bearer: &str) -> Result<Self, String> {
-        let wrong = |what: &str| format!("invalid login token: {what}");
-        let token: Value = serde_json::from_str(bearer).map_err(|_e| wrong("it is no JSON"))?;
-        let given = |name: &str| token[name].as_str().ok_or_else(|| wrong(&format!("missing {name}")));
+    /// Parses the bearer token of a login.
+    pub(super) fn from_bearer(bearer: &str) -> Result<Self, String> {
+        let invalid = |reason: &str| format!("invalid login token: {reason}");
+        let token: Value = serde_json::from_str(bearer).map_err(|_e| invalid("it is not JSON"))?;
+        let given = |name: &str| token[name].as_str().ok_or_else(|| invalid(&format!("missing {name}")));
         let decoded = |name: &str| {
-            let bytes = STANDARD.decode(given(name)?).map_err(|_e| wrong(&format!("{name} is no base64")))?;
-            String::from_utf8(bytes).map_err(|_e| wrong(&format!("{name} is no text")))
+            let bytes = STANDARD.decode(given(name)?).map_err(|_e| invalid(&format!("{name} is not base64")))?;
+            String::from_utf8(bytes).map_err(|_e| invalid(&format!("{name} is not UTF-8")))
         };
         Self::new(
             given("iam_http_request_method")?,
@@ -49,29 +49,29 @@ impl Signed {
         )
     }
 
-    /// The request in the headers of this one.
+    /// Extracts the IAM request embedded in this request's headers.
     pub(super) fn entity(&self) -> Result<Self, String> {
         let part = |name: &str| self.header(&format!("{ENTITY}{name}"));
         Self::new(part("Method")?, part("URL")?, part("Headers")?, part("Body")?.to_owned())
     }
 
     fn new(method: &str, url: &str, headers: &str, body: String) -> Result<Self, String> {
-        let wrong = |what: &str| format!("invalid login token: {what}");
+        let invalid = |reason: &str| format!("invalid login token: {reason}");
         if method != "POST" {
-            return Err(wrong("its request is no POST"));
+            return Err(invalid("its request method is not POST"));
         }
-        let url = Url::parse(url).map_err(|_e| wrong("its request has no URL"))?;
+        let url = Url::parse(url).map_err(|_e| invalid("its request URL is invalid"))?;
         let given: BTreeMap<String, Value> =
-            serde_json::from_str(headers).map_err(|_e| wrong("its headers are no JSON object"))?;
+            serde_json::from_str(headers).map_err(|_e| invalid("its headers are not a JSON object"))?;
         let mut headers = BTreeMap::new();
         for (name, value) in given {
             let value = match &value {
                 Value::Array(values) if values.len() == 1 => values[0].as_str(),
                 value => value.as_str(),
             };
-            let value = value.ok_or_else(|| wrong(&format!("header {name:?} has not one value")))?;
+            let value = value.ok_or_else(|| invalid(&format!("header {name:?} must have exactly one value")))?;
             if headers.insert(name.to_ascii_lowercase(), value.to_owned()).is_some() {
-                return Err(wrong(&format!("header {name:?} is there twice")));
+                return Err(invalid(&format!("header {name:?} appears twice")));
             }
         }
         Ok(Self { url, headers, body })
@@ -82,15 +82,15 @@ impl Signed {
         value.map(String::as_str).ok_or_else(|| format!("missing header {name:?}"))
     }
 
-    /// Refuses headers that AWS does not need to know who somebody is.
-    pub(super) fn check_headers(&self, more: &[String]) -> Result<(), String> {
+    /// Rejects headers that are neither needed to identify the caller nor listed in `extra`.
+    pub(super) fn check_headers(&self, extra: &[String]) -> Result<(), String> {
         let ours = [SERVER_ID, ENTITY].map(str::to_ascii_lowercase);
         let allowed = |name: &str| {
             name.starts_with("x-amz-")
-                || USUAL.contains(&name)
+                || STANDARD_HEADERS.contains(&name)
                 || name == ours[0]
                 || name.starts_with(&ours[1])
-                || more.iter().any(|allowed| allowed.eq_ignore_ascii_case(name))
+                || extra.iter().any(|allowed| allowed.eq_ignore_ascii_case(name))
         };
         match self.headers.keys().find(|name| !allowed(name)) {
             Some(name) => Err(format!("invalid request header: {name:?}")),
@@ -98,11 +98,11 @@ impl Signed {
         }
     }
 
-    /// Refuses a request without a header of this value, or whose signature leaves it out.
-    pub(super) fn has_signed(&self, name: &str, wanted: &str) -> Result<(), String> {
+    /// Checks that a header has the expected value and is covered by the signature.
+    pub(super) fn check_signed_header(&self, name: &str, expected: &str) -> Result<(), String> {
         let value = self.header(name)?;
-        if value != wanted {
-            return Err(format!("expected {wanted:?} but got {value:?} for header {name:?}"));
+        if value != expected {
+            return Err(format!("expected {expected:?} but got {value:?} for header {name:?}"));
         }
         if self.signed_headers().any(|signed| signed.eq_ignore_ascii_case(name)) {
             Ok(())
@@ -117,26 +117,26 @@ impl Signed {
         parts.filter_map(|part| part.strip_prefix("SignedHeaders=")).flat_map(|names| names.split(';'))
     }
 
-    /// Refuses a request that asks something else, or has more fields than that takes.
-    pub(super) fn asks(&self, actions: &[&str], fields: &[&str]) -> Result<(), String> {
-        let mut asked = false;
+    /// Checks that the request has one of `actions`, and no other parameters than `Version` and `fields`.
+    pub(super) fn check_action(&self, actions: &[&str], fields: &[&str]) -> Result<(), String> {
+        let mut has_action = false;
         for (name, value) in url::form_urlencoded::parse(self.body.as_bytes()) {
             match &*name {
-                "Action" if !asked && actions.contains(&&*value) => asked = true,
+                "Action" if !has_action && actions.contains(&&*value) => has_action = true,
                 "Version" => {}
                 name if fields.contains(&name) => {}
                 name => return Err(format!("invalid request body: unexpected parameter {name:?}")),
             }
         }
-        if asked { Ok(()) } else { Err("invalid request body: missing parameter \"Action\"".to_owned()) }
+        if has_action { Ok(()) } else { Err("invalid request body: missing parameter \"Action\"".to_owned()) }
     }
 
-    /// The request as it is sent on.
+    /// Validates the URL and builds the request to forward to `service`.
     pub(super) fn to(&self, service: &Service<'_>) -> Result<Request, String> {
         let host = self.url.host_str().unwrap_or_default();
         let endpoint = Url::parse(service.endpoint).ok();
-        let named = endpoint.as_ref().is_some_and(|own| own.host_str() == Some(host));
-        if !named && !is_of_aws(&self.url, service.hosts) {
+        let is_configured = endpoint.as_ref().is_some_and(|own| own.host_str() == Some(host));
+        if !is_configured && !is_aws_endpoint(&self.url, service.hosts) {
             return Err(format!("invalid {} hostname: {host:?}", service.name));
         }
         let plain = self.url.username().is_empty()
@@ -150,17 +150,17 @@ impl Signed {
                 service.name
             ));
         }
-        // The signature is for the host that the request was written to, wherever it goes.
+        // The signature covers the original `Host`, so keep it even with an endpoint override.
         let authority = match self.url.port() {
             Some(port) => format!("{host}:{port}"),
             None => host.to_owned(),
         };
         let mut headers = vec![("Host".to_owned(), authority)];
         for (name, value) in &self.headers {
-            let follows = matches!(name.as_str(), "host" | "content-length");
-            // Answers are read as they come.
-            let packs = name == "accept-encoding" && !self.signed_headers().any(|signed| signed == name);
-            if !follows && !packs {
+            let is_derived = matches!(name.as_str(), "host" | "content-length");
+            // Drop an unsigned `Accept-Encoding`, because responses are not decompressed.
+            let is_unsigned_encoding = name == "accept-encoding" && !self.signed_headers().any(|signed| signed == name);
+            if !is_derived && !is_unsigned_encoding {
                 headers.push((name.clone(), value.clone()));
             }
         }
@@ -174,8 +174,8 @@ impl Signed {
     }
 }
 
-/// Whether a URL leads to AWS itself.
-fn is_of_aws(url: &Url, hosts: &[&str]) -> bool {
+/// Whether a URL is an official AWS endpoint of the service.
+fn is_aws_endpoint(url: &Url, hosts: &[&str]) -> bool {
     let Some(Host::Domain(host)) = url.host() else { return false };
     url.scheme() == "https" && url.port().is_none() && is_service_host(host, hosts)
 }
@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_hosts_of_aws_itself_are_asked() {
+    fn only_aws_hosts_are_contacted() {
         for (url, is) in [
             ("https://sts.amazonaws.com/", true),
             ("https://sts.eu-central-1.amazonaws.com/", true),
@@ -203,7 +203,7 @@ mod tests {
             ("https://sts.amazonaws.com:8443/", false),
             ("https://127.0.0.1/", false),
         ] {
-            assert_eq!(is_of_aws(&Url::parse(url).unwrap(), &["sts", "sts-fips"]), is, "{url}");
+            assert_eq!(is_aws_endpoint(&Url::parse(url).unwrap(), &["sts", "sts-fips"]), is, "{url}");
         }
     }
 }

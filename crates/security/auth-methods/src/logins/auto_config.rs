@@ -2,7 +2,7 @@
 
 use super::{Logins, State, refused, unexpected};
 use crate::{
-    binding::fits,
+    binding::selector_matches,
     method::{Jwt, claim_shape},
     template::fill,
 };
@@ -39,7 +39,7 @@ pub enum AuthorizerError {
     Assertion {
         /// The assertion as it was written.
         assertion: String,
-        /// What is wrong with it.
+        /// The validation error.
         reason: String,
     },
 }
@@ -135,7 +135,7 @@ impl Logins {
             ));
         }
         let holds = |assertion: &Str| {
-            expand(assertion, node, partition).is_ok_and(|text| !text.is_empty() && fits(&text, &claims))
+            expand(assertion, node, partition).is_ok_and(|text| !text.is_empty() && selector_matches(&text, &claims))
         };
         if authorizer.assertions.iter().all(holds) {
             Ok(())
@@ -144,7 +144,7 @@ impl Logins {
         }
     }
 
-    /// The local token of an authorized node. The first request creates it, and later ones get the same.
+    /// Returns the local token of an authorized node. The first request creates it, and later ones reuse it.
     ///
     /// # Errors
     /// A read or write failed.
@@ -179,7 +179,7 @@ impl Logins {
         let write = TokenWrite { token, purpose: TokenPurpose::Login, ttl_ns: 0 };
         match state.write(None, AclCommand::TokenSet(Box::new(write))).await {
             Ok(()) => Ok(secret),
-            // A concurrent request may have created it.
+            // A concurrent request may have created the token.
             Err(e) => {
                 stored(state, &accessor).await?.filter(usable).map(|token| token.secret.clone()).ok_or(e)
             }

@@ -1,6 +1,6 @@
-//! What the command signs, the server understands: wherever the keys are found.
+//! The server accepts the AWS login that the CLI signs, for every credential source.
 
-use super::support::{NOW, Server, Web};
+use super::support::{NOW, Server, MockHttp};
 use crate::AwsLogin;
 use cloud_credentials::aws::Machine;
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, io, path::Path};
 const STS: &str = "https://sts.eu-west-1.amazonaws.com/";
 const IAM: &str = "https://iam.amazonaws.com/";
 
-fn identity(web: &Web, sts: &str, iam: &str) {
+fn identity(web: &MockHttp, sts: &str, iam: &str) {
     let told = "<Arn>arn:aws:sts::123:assumed-role/Web/session</Arn><UserId>AROA1:session</UserId><Account>123</Account>";
     let xml = format!(
         "<GetCallerIdentityResponse><GetCallerIdentityResult>{told}</GetCallerIdentityResult></GetCallerIdentityResponse>"
@@ -20,8 +20,8 @@ fn identity(web: &Web, sts: &str, iam: &str) {
     web.on(&format!("POST {iam}"), (200, "text/xml", xml));
 }
 
-/// Signs in with what a machine has: variables of its environment, and files.
-async fn bearer(web: &Web, asked: &AwsLogin, has: &Value, files: &Value) -> Result<String, String> {
+/// Builds a bearer token on a mock host with the given environment variables and files.
+async fn bearer(web: &MockHttp, options: &AwsLogin, has: &Value, files: &Value) -> Result<String, String> {
     let text = |all: &Value, name: &str| all[name].as_str().map(str::to_owned);
     let machine = Machine {
         variable: &|name| text(has, name),
@@ -35,7 +35,7 @@ async fn bearer(web: &Web, asked: &AwsLogin, has: &Value, files: &Value) -> Resu
         near: web,
         now_ms: NOW * 1000,
     };
-    asked.bearer_token(&machine).await.map_err(|e| e.to_string())
+    options.bearer_token(&machine).await.map_err(|e| e.to_string())
 }
 
 fn keys_in_environment() -> Value {
@@ -43,7 +43,7 @@ fn keys_in_environment() -> Value {
 }
 
 #[tokio::test]
-async fn a_server_knows_who_signed() {
+async fn the_server_identifies_the_signer() {
     let server = Server::default();
     identity(&server.web, STS, IAM);
     let config = json!({
@@ -64,7 +64,7 @@ async fn a_server_knows_who_signed() {
     assert_eq!(server.login(&made).await.unwrap_err(), "missing header \"X-Consul-IAM-ServerID\"");
 }
 
-/// The id of the keys that a request was signed with, and their session.
+/// Returns the access key ID and session token that a bearer token was signed with.
 fn signed_by(bearer: &str) -> (String, String) {
     use base64::{Engine as _, engine::general_purpose::STANDARD};
     let token: Value = serde_json::from_str(bearer).unwrap();
@@ -76,8 +76,8 @@ fn signed_by(bearer: &str) -> (String, String) {
 }
 
 #[tokio::test]
-async fn keys_are_found_where_the_tools_of_aws_look() {
-    let web = Web::default();
+async fn credentials_follow_the_aws_provider_chain() {
+    let web = MockHttp::default();
     let lent = |id: &str| json!({"AccessKeyId": id, "SecretAccessKey": "s", "Token": "t"});
     web.on_json("GET http://169.254.170.2/creds", &lent("of container"));
     web.on("PUT http://127.0.0.1:1/latest/api/token", (200, "text/plain", "token".into()));
@@ -175,7 +175,7 @@ credential_process = missing
 
 #[tokio::test]
 async fn profiles_of_the_config_file_provide_credentials() {
-    let web = Web::default();
+    let web = MockHttp::default();
     let keys =
         "<Credentials><AccessKeyId>assumed</AccessKeyId><SecretAccessKey>s</SecretAccessKey></Credentials>";
     let xml = format!("<AssumeRoleResponse><AssumeRoleResult>{keys}</AssumeRoleResult></AssumeRoleResponse>");

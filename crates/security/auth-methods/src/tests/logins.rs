@@ -1,4 +1,4 @@
-//! Logging in by JSON Web Tokens and with a browser.
+//! JWT and OIDC logins.
 
 use super::support::{NOW, Server, Signer, method, token};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -12,7 +12,7 @@ use types::{
 const DENIED: &str = "Permission denied";
 
 #[tokio::test]
-async fn a_token_gets_what_the_rules_give() {
+async fn binding_rules_determine_the_grants() {
     let (server, signer) = (Server::default(), Signer::new("k"));
     let config = json!({
         "JWTValidationPubKeys": [signer.pem()],
@@ -48,7 +48,7 @@ async fn a_token_gets_what_the_rules_give() {
     assert_eq!(made.grants.policies, [AclLink { id: "id-of-read".into(), name: "".into() }]);
     assert_ne!(made.accessor, made.secret.expose());
     assert_eq!(login(json!({"exp": NOW, "sub": "eve", "org": {"team": "B"}})).await.unwrap_err(), DENIED);
-    // A name that can be none fails the whole login.
+    // An invalid bind name fails the whole login.
     server.rule("", "service", "${value.name}").await.unwrap();
     assert_eq!(login(json!({"exp": NOW})).await.unwrap_err(), "invalid bind name: \"\"");
     let other = Signer::new("k").token(&json!({"exp": NOW}));
@@ -88,7 +88,7 @@ async fn selectors_test_whether_a_claim_is_present() {
 }
 
 #[tokio::test]
-async fn the_method_says_where_and_how_long_a_token_counts() {
+async fn the_method_sets_token_scope_and_ttl() {
     let (server, signer) = (Server::default(), Signer::new("k"));
     let config = json!({"JWTValidationPubKeys": [signer.pem()], "ClaimMappings": {"sub": "name"}});
     let set = |rules: &[(&str, &str)]| {
@@ -107,13 +107,13 @@ async fn the_method_says_where_and_how_long_a_token_counts() {
     let bearer = |name: &str| signer.token(&json!({"exp": NOW, "sub": name}));
     let made = server.login(&bearer("ann")).await.unwrap();
     assert!(!made.local && made.tenancy.namespace() == "team" && made.auth_method_namespace == "default");
-    assert_eq!(*server.stored.lives.lock(), [60_000_000_000]);
+    assert_eq!(*server.stored.ttls.lock(), [60_000_000_000]);
     let why = server.login(&bearer("bob")).await.unwrap_err();
     assert_eq!(why, "namespace \"bob\" of the new token does not exist");
 }
 
 #[tokio::test(start_paused = true)]
-async fn published_keys_are_kept_for_a_while_and_asked_for_again() {
+async fn jwks_is_cached_and_refetched() {
     let (server, old, new) = (Server::default(), Signer::new("old"), Signer::new("new"));
     let url = "https://idp.test/keys";
     let publish = |keys: Value| server.web.on_json(&format!("GET {url}"), &json!({"keys": keys}));
@@ -127,7 +127,7 @@ async fn published_keys_are_kept_for_a_while_and_asked_for_again() {
     }
     assert!(server.web.asked().is_empty(), "the keys are known");
     publish(json!([new.jwk()]));
-    // Nobody makes the server ask more often than this.
+    // Tokens with an unknown key cannot force more frequent JWKS fetches.
     server.login(&by(&new)).await.unwrap_err();
     assert!(server.web.asked().is_empty());
     tokio::time::advance(Duration::from_secs(11)).await;
@@ -143,7 +143,7 @@ async fn published_keys_are_kept_for_a_while_and_asked_for_again() {
     assert_eq!(server.web.asked().len(), 1, "a failed refresh is not repeated at once");
     server.method("jwt", &json!({"JWKSURL": url, "JWKSCACert": "ca"})).await.unwrap_err();
     tokio::time::advance(Duration::from_secs(24 * 3600)).await;
-    assert_eq!(server.login(&by(&new)).await.unwrap_err(), format!("{url} answers 500: out of order"));
+    assert_eq!(server.login(&by(&new)).await.unwrap_err(), format!("{url} returned status 500: out of order"));
 }
 
 #[tokio::test]
@@ -196,7 +196,7 @@ async fn userinfo_and_pkce_are_optional() {
     );
     server.web.on(&format!("GET {IDP}/me"), (403, "text/plain", String::new()));
     let made =
-        token(server.ask(LoginRequest::OidcReturn(Box::new(back(&query["state"])))).await.unwrap()).unwrap();
+        token(server.ask(LoginRequest::OidcReturn(Box::new(callback(&query["state"])))).await.unwrap()).unwrap();
     let services: Vec<_> = made.grants.services.iter().map(|s| s.service.as_str()).collect();
     assert_eq!(services, ["bob"], "rules on unknown claims do not match");
     assert!(!query.contains_key("code_challenge"));
@@ -218,7 +218,7 @@ fn provider(server: &Server, signer: &Signer) {
 }
 
 #[tokio::test]
-async fn a_provider_signs_for_itself_alone() {
+async fn a_provider_is_trusted_only_for_its_own_issuer() {
     let (server, signer) = (Server::default(), Signer::new("k"));
     provider(&server, &signer);
     let by = |issuer: &str| signer.token(&json!({"iss": issuer, "exp": NOW}));
@@ -234,7 +234,7 @@ async fn a_provider_signs_for_itself_alone() {
     server.login(&by("https://other.test")).await.unwrap();
 }
 
-fn back(state: &str) -> OidcReturn {
+fn callback(state: &str) -> OidcReturn {
     OidcReturn {
         method: "m".into(),
         state: types::SecretToken::new(state),
@@ -246,7 +246,7 @@ fn back(state: &str) -> OidcReturn {
 }
 
 #[tokio::test]
-async fn somebody_comes_back_from_a_provider() {
+async fn an_oidc_callback_completes_the_login() {
     let (server, signer) = (Server::default(), Signer::new("k"));
     provider(&server, &signer);
     let config = json!({
@@ -272,7 +272,7 @@ async fn somebody_comes_back_from_a_provider() {
         url::Url::parse(&url).unwrap().query_pairs().into_owned().collect();
     assert_eq!((&*query["scope"], &*query["response_type"]), ("openid email", "code"));
 
-    let finish = |back: OidcReturn| server.ask(LoginRequest::OidcReturn(Box::new(back)));
+    let finish = |callback: OidcReturn| server.ask(LoginRequest::OidcReturn(Box::new(callback)));
     let tokens = |claims: Value| {
         let body = json!({"access_token": "acce55", "id_token": signer.token(&claims)});
         server.web.on_json(&format!("POST {IDP}/token"), &body);
@@ -291,14 +291,14 @@ async fn somebody_comes_back_from_a_provider() {
         let mut wrong = claims.clone();
         wrong[field] = value;
         tokens(wrong);
-        assert_eq!(finish(back(state)).await.unwrap_err(), wanted);
+        assert_eq!(finish(callback(state)).await.unwrap_err(), wanted);
     }
     tokens(claims);
     server.web.on_json(&format!("GET {IDP}/me"), &json!({"sub": "Eve", "groups": ["ops"]}));
-    assert_eq!(finish(back(state)).await.unwrap_err(), "userinfo is about somebody else");
+    assert_eq!(finish(callback(state)).await.unwrap_err(), "the userinfo subject does not match the ID token");
     server.web.on_json(&format!("GET {IDP}/me"), &json!({"sub": "Bob", "groups": ["ops"], "nonce": "x"}));
     server.web.asked();
-    let made = token(finish(back(state)).await.unwrap()).unwrap();
+    let made = token(finish(callback(state)).await.unwrap()).unwrap();
     assert_eq!(made.description, "token created via OIDC login: {\"a\":\"1\",\"b\":\"2\"}");
     assert_eq!(made.grants.services[0].service, "bob");
     let asked = server.web.asked();
@@ -313,7 +313,7 @@ async fn somebody_comes_back_from_a_provider() {
     let secret = format!("Basic {}", STANDARD.encode("me:s%2B3"));
     assert!(exchange.headers.contains(&("Authorization".into(), secret)));
 
-    // Any server goes on with it.
+    // Any server can complete the login.
     let second = Server::default();
     provider(&second, &signer);
     second.web.on_json(&format!("GET {IDP}/me"), &json!({"sub": "Bob", "groups": ["ops"]}));
@@ -324,19 +324,19 @@ async fn somebody_comes_back_from_a_provider() {
     );
     second.stored.methods.lock().extend(server.stored.methods.lock().iter().cloned());
     second.stored.rules.lock().extend(server.stored.rules.lock().iter().cloned());
-    let there = second.ask(LoginRequest::OidcReturn(Box::new(back(state)))).await;
+    let there = second.ask(LoginRequest::OidcReturn(Box::new(callback(state)))).await;
     assert_eq!(token(there.unwrap()).unwrap().grants.services[0].service, "bob");
 
     let missing = "Expired or missing OAuth state.";
-    assert_eq!(finish(back("")).await.unwrap_err(), missing);
-    let other = OidcReturn { client_nonce: types::SecretToken::new("x"), ..back(state) };
-    assert!(finish(other).await.unwrap_err().starts_with("the client nonce is not"));
+    assert_eq!(finish(callback("")).await.unwrap_err(), missing);
+    let other = OidcReturn { client_nonce: types::SecretToken::new("x"), ..callback(state) };
+    assert!(finish(other).await.unwrap_err().starts_with("the client nonce does not match"));
     let refused = json!({"error": "invalid_grant", "error_description": "used"}).to_string();
     server.web.on(&format!("POST {IDP}/token"), (400, "application/json", refused));
-    let why = finish(back(state)).await.unwrap_err();
-    assert_eq!(why, "Error exchanging oidc code: the provider answers 400 invalid_grant used");
+    let why = finish(callback(state)).await.unwrap_err();
+    assert_eq!(why, "Error exchanging oidc code: the provider returned status 400 invalid_grant used");
     server.clock.advance_ms(600_000);
-    assert_eq!(finish(back(state)).await.unwrap_err(), missing);
+    assert_eq!(finish(callback(state)).await.unwrap_err(), missing);
     assert_eq!(
         server.login("x").await.unwrap_err(),
         "auth method \"m\" is of type \"oidc\": log in with a browser"

@@ -1,4 +1,4 @@
-//! What is refused when methods and rules are written, in the words that clients know.
+//! Validation of auth methods and binding rules, with Consul's error messages.
 
 use super::support::{Server, Signer, method};
 use crate::method::check;
@@ -12,7 +12,7 @@ const SOURCES: &str =
     "exactly one of 'JWTValidationPubKeys', 'JWKSURL', or 'OIDCDiscoveryURL' must be set for type \"jwt\"";
 
 #[test]
-fn what_every_method_has_to_keep() {
+fn fields_common_to_all_methods_are_validated() {
     let with = |change: fn(&mut AuthMethod)| {
         let mut changed = method("jwt", &json!({}));
         change(&mut changed);
@@ -101,7 +101,7 @@ async fn settings_are_refused_by_name() {
 }
 
 #[tokio::test]
-async fn rules_are_refused_in_words_that_clients_know() {
+async fn invalid_rules_get_consuls_messages() {
     let server = Server::default();
     let absent = server.rule("", "service", "x").await;
     assert_eq!(absent, Err("cannot find auth method with name \"m\"".to_owned()));

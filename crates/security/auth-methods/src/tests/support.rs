@@ -1,4 +1,4 @@
-//! Keys that sign, a web that answers, and a state that remembers.
+//! Test signing keys, a mock HTTP client and a mock state.
 
 use crate::{Deps, Logins, State};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -18,10 +18,10 @@ use types::{
     login::{Login, LoginAnswer, LoginRequest},
 };
 
-/// Unix seconds of all tests.
+/// The fixed current time of all tests, in Unix seconds.
 pub const NOW: i64 = 1_800_000_000;
 
-/// Signs with a key on P-256 that was made for the test.
+/// Signs JWTs with a generated P-256 key.
 pub struct Signer(EcdsaKeyPair, &'static str);
 
 impl Signer {
@@ -49,21 +49,21 @@ impl Signer {
     }
 }
 
-/// A public key behind the bytes that say what it is.
+/// Encodes a public key as PEM, prefixed with the DER header `head` that identifies its algorithm.
 pub fn pem(head: &str, key: &[u8]) -> String {
     let digit = |at| u8::from_str_radix(&head[at..at + 2], 16).unwrap();
     let whole: Vec<u8> = (0..head.len()).step_by(2).map(digit).chain(key.iter().copied()).collect();
     format!("-----BEGIN PUBLIC KEY-----\n{}\n-----END PUBLIC KEY-----\n", STANDARD.encode(whole))
 }
 
-/// Those whom methods trust.
+/// A mock HTTP client that stands in for the identity providers.
 #[derive(Default)]
-pub struct Web {
+pub struct MockHttp {
     answers: Mutex<BTreeMap<String, Answer>>,
     asked: Mutex<Vec<Request>>,
 }
 
-impl Web {
+impl MockHttp {
     pub fn on(&self, what: &str, answer: (u16, &str, String)) {
         let (status, content_type, body) = answer;
         let answer = Answer { status, content_type: content_type.to_owned(), body, ..Answer::default() };
@@ -76,13 +76,13 @@ impl Web {
     pub fn on_json(&self, what: &str, body: &Value) {
         self.on(what, (200, "application/json", body.to_string()));
     }
-    /// What was asked since the last call.
+    /// Returns the requests received since the last call.
     pub fn asked(&self) -> Vec<Request> {
         std::mem::take(&mut *self.asked.lock())
     }
 }
 
-impl Fetch for Web {
+impl Fetch for MockHttp {
     fn fetch(&self, request: Request) -> BoxFuture<'_, Result<Answer, FetchError>> {
         let what = format!("{} {}", request.method, request.url);
         self.asked.lock().push(request);
@@ -93,14 +93,14 @@ impl Fetch for Web {
     }
 }
 
-/// The state, with what was written to it.
+/// A mock state that records writes.
 #[derive(Default)]
 pub struct Stored {
     pub methods: Mutex<Vec<Arc<AuthMethod>>>,
     pub rules: Mutex<Vec<Arc<BindingRule>>>,
     pub tokens: Mutex<Vec<Arc<AclToken>>>,
-    /// Lives of the tokens, nanoseconds.
-    pub lives: Mutex<Vec<i64>>,
+    /// The TTLs of the created tokens, in nanoseconds.
+    pub ttls: Mutex<Vec<i64>>,
 }
 
 impl State for Stored {
@@ -161,7 +161,7 @@ impl State for Stored {
             (Some(_), AclCommand::AuthMethodSet { method }) => self.methods.lock().push(Arc::new(*method)),
             (Some(_), AclCommand::BindingRuleSet { rule, .. }) => self.rules.lock().push(Arc::new(*rule)),
             (None, AclCommand::TokenSet(write)) => {
-                self.lives.lock().push(write.ttl_ns);
+                self.ttls.lock().push(write.ttl_ns);
                 self.tokens.lock().push(Arc::new(write.token));
             }
             other => panic!("{other:?}"),
@@ -173,14 +173,14 @@ impl State for Stored {
 /// A server with its mocks.
 pub struct Server {
     pub logins: Logins,
-    pub web: Arc<Web>,
+    pub web: Arc<MockHttp>,
     pub stored: Stored,
     pub clock: Arc<TestClock>,
 }
 
 impl Default for Server {
     fn default() -> Self {
-        let (web, clock) = (Arc::<Web>::default(), Arc::new(TestClock::at(NOW as u64 * 1000)));
+        let (web, clock) = (Arc::<MockHttp>::default(), Arc::new(TestClock::at(NOW as u64 * 1000)));
         let deps = Deps {
             fetch: web.clone(),
             clock: clock.clone(),
@@ -216,7 +216,7 @@ impl Server {
         self.ask(LoginRequest::SetRule { rule: Box::new(rule), create: true }).await.map(|_| ())
     }
 
-    /// Logs in by the method `m`.
+    /// Logs in with the method `m`.
     pub async fn login(&self, bearer: &str) -> Result<Arc<AclToken>, String> {
         let meta = [(Str::new("pod"), Str::new("p1"))].into();
         let login = Login { method: "m".into(), bearer: SecretToken::new(bearer), meta, ..Login::default() };

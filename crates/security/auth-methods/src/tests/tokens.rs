@@ -12,21 +12,21 @@ use ring::{
 };
 use serde_json::{Value, json};
 
-/// Tokens that `openssl` has signed with one RSA key, in each way; the key came first.
+/// An RSA public key, followed by tokens that `openssl` signed for it with each algorithm.
 const RSA: &str = include_str!("rsa.txt");
 
 fn signed(text: &str, keys: &[Key]) -> bool {
     Token::read(text).unwrap().is_signed_by(keys)
 }
 
-/// The same token with another claim.
+/// Tampers with a token's claims and keeps its signature.
 fn changed(text: &str) -> String {
     let parts: Vec<&str> = text.split('.').collect();
     format!("{}.{}.{}", parts[0], BASE64.encode(r#"{"exp":4102444801}"#), parts[2])
 }
 
 #[test]
-fn rsa_signatures_verify_in_each_way() {
+fn all_rsa_algorithms_verify() {
     let (key, tokens) = RSA.split_once("\n\n").unwrap();
     let keys = [Key::of_pem(key).unwrap()];
     let names = ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"];
@@ -107,7 +107,7 @@ fn curves_verify_as_pem_and_as_json() {
         let half = key.len() / 2 + 1;
         let jwk = match alg {
             "EdDSA" => json!({"kty": "OKP", "crv": curve, "x": BASE64.encode(key)}),
-            // Some leave zeros in front out.
+            // Some providers omit leading zeros.
             _ => {
                 let x: Vec<u8> = key[1..half].iter().copied().skip_while(|b| *b == 0).collect();
                 json!({"kty": "EC", "crv": curve, "x": BASE64.encode(x), "y": BASE64.encode(&key[half..])})
@@ -123,7 +123,7 @@ fn curves_verify_as_pem_and_as_json() {
 }
 
 #[test]
-fn keys_count_for_what_they_say_of_themselves() {
+fn jwk_parameters_restrict_key_use() {
     let signer = Signer::new("one");
     let token = signer.token(&json!({"exp": NOW}));
     let with = |field: &str, value: &str| {
@@ -141,7 +141,7 @@ fn keys_count_for_what_they_say_of_themselves() {
 }
 
 #[test]
-fn claims_are_refused_in_words_that_clients_know() {
+fn invalid_claims_get_consuls_messages() {
     let signer = Signer::new("k");
     let keys = [Key::of_pem(&signer.pem()).unwrap()];
     let expected =
@@ -151,7 +151,7 @@ fn claims_are_refused_in_words_that_clients_know() {
     };
     let invalid = |what: &str| Err(format!("error validating claims: {what}"));
     let jose = |what: &str| invalid(&format!("go-jose/go-jose/jwt: validation failed, {what}"));
-    let nobody = Err("no known key successfully validated the token signature".to_owned());
+    let no_key_error = Err("no known key successfully validated the token signature".to_owned());
     for (claims, wanted) in [
         (json!({"iss": "i", "aud": "b", "exp": NOW}), Ok(())),
         (json!({"iss": "i", "aud": ["x", "a"], "exp": NOW - 60}), Ok(())),
@@ -163,7 +163,7 @@ fn claims_are_refused_in_words_that_clients_know() {
         (json!({"iss": "x", "aud": "b", "exp": 1}), jose("invalid issuer claim (iss)")),
         (json!({"iss": "i", "aud": "x", "exp": NOW}), invalid("aud claim does not match any bound audience")),
         (json!({"iss": "i", "exp": NOW}), invalid("aud claim does not match any bound audience")),
-        // From the other times.
+        // A missing `exp` or `nbf` is derived from the other time claims.
         (json!({"iss": "i", "aud": "b", "iat": NOW - 210}), Ok(())),
         (json!({"iss": "i", "aud": "b", "iat": NOW - 211}), jose("token is expired (exp)")),
         (json!({"iss": "i", "aud": "b", "exp": NOW + 211}), jose("token not valid yet (nbf)")),
@@ -171,13 +171,13 @@ fn claims_are_refused_in_words_that_clients_know() {
             json!({"iss": "i", "aud": "b"}),
             Err("no issue time, notbefore, or expiration time encoded in token".into()),
         ),
-        // Of the wrong type.
-        (json!({"iss": 1, "aud": "b", "exp": NOW}), nobody.clone()),
-        (json!({"iss": "i", "aud": {"a": 1}, "exp": NOW}), nobody.clone()),
-        (json!({"iss": "i", "aud": "b", "exp": "soon"}), nobody.clone()),
+        // Claims with the wrong type.
+        (json!({"iss": 1, "aud": "b", "exp": NOW}), no_key_error.clone()),
+        (json!({"iss": "i", "aud": {"a": 1}, "exp": NOW}), no_key_error.clone()),
+        (json!({"iss": "i", "aud": "b", "exp": "soon"}), no_key_error.clone()),
         (json!({"iss": "i", "aud": "b", "exp": 1e300}), Ok(())),
     ] {
-        // A time far ahead began before it ends, by the leeway.
+        // Without `nbf`, validity starts one leeway before `exp`, so a far-future `exp` alone would not be valid yet.
         let claims = if claims["exp"] == json!(1e300) {
             json!({"iss": "i", "aud": "b", "iat": NOW, "exp": 1e300})
         } else {
@@ -198,11 +198,11 @@ fn claims_are_refused_in_words_that_clients_know() {
     let why = check(json!({"exp": NOW}), &other).unwrap_err();
     assert_eq!(why, "error parsing token: signature algorithm \"ES256\" is not allowed");
     let wrong = Signer::new("k").token(&json!({"exp": NOW}));
-    assert_eq!(Token::read(&wrong).unwrap().claims(&keys, &open, NOW).map(|_| ()), nobody);
+    assert_eq!(Token::read(&wrong).unwrap().claims(&keys, &open, NOW).map(|_| ()), no_key_error);
 }
 
 #[test]
-fn what_is_no_token_is_refused() {
+fn malformed_tokens_are_rejected() {
     let head = |text: &str| format!("{}.e30.", BASE64.encode(text));
     assert_eq!(Token::read("").err().unwrap(), "missing jwt");
     for text in [

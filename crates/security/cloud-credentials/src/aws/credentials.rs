@@ -18,7 +18,7 @@ use runtime::{SystemClock, WallClock as _};
 use serde_json::Value;
 use url::form_urlencoded::Serializer;
 
-/// Most roles assumed one after another through `source_profile`.
+/// Maximum length of a `source_profile` role chain.
 const ROLE_CHAIN_MAX: usize = 8;
 
 /// Configured AWS credentials. Empty fields are unset; with none set, the provider chain decides.
@@ -26,9 +26,9 @@ const ROLE_CHAIN_MAX: usize = 8;
 pub struct AwsSource {
     /// A static access key ID.
     pub access_key_id: String,
-    /// Its secret.
+    /// The secret access key.
     pub secret_access_key: String,
-    /// Its session token.
+    /// The session token of temporary credentials.
     pub session_token: String,
     /// The region of STS.
     pub region: String,
@@ -36,7 +36,7 @@ pub struct AwsSource {
     pub sts_endpoint: String,
     /// A role to assume.
     pub role_arn: String,
-    /// The session name for that role.
+    /// The session name for the assumed role.
     pub role_session_name: String,
     /// Assumes the role with this web identity token instead of other credentials.
     pub web_identity_token_file: String,
@@ -108,9 +108,9 @@ pub async fn default_chain(machine: &Machine<'_>, sts: &Endpoint) -> Result<Keys
     {
         return Ok(keys);
     }
-    match machine.keys_of_container().await? {
+    match machine.container_keys().await? {
         Some(keys) => Ok(keys),
-        None => machine.keys_of_machine().await,
+        None => machine.instance_keys().await,
     }
 }
 
@@ -160,8 +160,8 @@ impl Chain<'_> {
         let source = match (profile.get("source_profile"), profile.get("credential_source")) {
             (Some(source), None) => Box::pin(self.profile(source, depth + 1)).await?,
             (None, Some("Environment")) => self.machine.keys_of_environment(),
-            (None, Some("EcsContainer")) => self.machine.keys_of_container().await?,
-            (None, Some("Ec2InstanceMetadata")) => Some(self.machine.keys_of_machine().await?),
+            (None, Some("EcsContainer")) => self.machine.container_keys().await?,
+            (None, Some("Ec2InstanceMetadata")) => Some(self.machine.instance_keys().await?),
             (None, Some(other)) => return Err(AwsError::UnknownCredentialSource(other.to_owned())),
             _ => return Err(AwsError::AmbiguousRoleSource),
         };

@@ -2,7 +2,7 @@
 
 /// A group of regions with its own domain and its own IAM.
 struct Partition {
-    /// What precedes the direction and number in a region's name.
+    /// The region name prefix, such as `us-gov` in `us-gov-west-1`.
     prefix: &'static str,
     domain: &'static str,
     /// IAM's host name within the domain.
@@ -11,7 +11,7 @@ struct Partition {
     iam_region: &'static str,
 }
 
-/// Its regions begin with any two letters that no other partition uses.
+/// The `aws` partition, for regions with any two-letter prefix that no other partition uses.
 const COMMERCIAL: Partition =
     Partition { prefix: "", domain: "amazonaws.com", iam_host: "iam", iam_region: "us-east-1" };
 const OTHERS: &[Partition] = &[
@@ -81,7 +81,7 @@ pub(super) fn regional(service: &str, region: &str) -> String {
     format!("https://{service}.{region}.{}/", partition(region).unwrap_or(&COMMERCIAL).domain)
 }
 
-/// STS of a region; the global endpoint without one.
+/// Returns a region's STS endpoint, or the global endpoint if `region` is empty.
 pub fn sts(region: &str) -> Endpoint {
     match region {
         "" | "aws-global" => Endpoint {
@@ -92,7 +92,7 @@ pub fn sts(region: &str) -> Endpoint {
     }
 }
 
-/// IAM of a region's partition.
+/// Returns the IAM endpoint of a region's partition.
 pub fn iam(region: &str) -> Endpoint {
     let Partition { domain, iam_host, iam_region, .. } = partition(region).unwrap_or(&COMMERCIAL);
     Endpoint { url: format!("https://{iam_host}.{domain}/"), region: (*iam_region).to_owned() }

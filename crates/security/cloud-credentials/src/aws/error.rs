@@ -20,7 +20,7 @@ pub enum AwsError {
     Profile {
         /// The profile.
         name: String,
-        /// Why.
+        /// The underlying error.
         error: Box<Self>,
     },
     /// Neither shared file has this profile.
@@ -55,7 +55,7 @@ pub enum AwsError {
     #[error("cannot read the web identity token file {0}")]
     WebIdentityFile(String),
     /// STS issued no credentials for a role.
-    #[error("cannot assume role {role}: STS answers {status} {code}")]
+    #[error("cannot assume role {role}: STS returned status {status} {code}")]
     AssumeRole {
         /// The role's ARN.
         role: String,
@@ -72,22 +72,22 @@ pub enum AwsError {
     #[error("no cached SSO token: run `aws sso login`")]
     NoSsoToken,
     /// The SSO portal answered with this status and no credentials.
-    #[error("SSO answers {0}: run `aws sso login`")]
+    #[error("SSO returned status {0}: run `aws sso login`")]
     SsoRefused(u16),
 
     /// The environment forbids requests to the instance metadata service.
     #[error("AWS_EC2_METADATA_DISABLED is set")]
     MetadataDisabled,
     /// A container or instance metadata service refused a request.
-    #[error("{url} answers with status {status}")]
+    #[error("{url} returned status {status}")]
     MetadataStatus {
-        /// What was requested.
+        /// The requested URL.
         url: String,
         /// HTTP status.
         status: u16,
     },
     /// The response of a metadata service contains no credentials.
-    #[error("AWS lends no keys here")]
+    #[error("the metadata service returned no credentials")]
     MetadataWithoutKeys,
     /// The ECS task metadata does not show the region.
     #[error("the ECS task metadata has no TaskARN")]
@@ -101,7 +101,7 @@ pub enum AwsError {
     InvalidEndpoint {
         /// The endpoint.
         url: String,
-        /// Why.
+        /// The parse error.
         error: url::ParseError,
     },
     /// The endpoint that the caller gave is not a URL.
@@ -114,6 +114,6 @@ pub enum AwsError {
     #[error(transparent)]
     Fetch(#[from] FetchError),
     /// A response is not XML.
-    #[error("error parsing the answer of AWS: {0}")]
+    #[error("error parsing the AWS response: {0}")]
     Xml(roxmltree::Error),
 }

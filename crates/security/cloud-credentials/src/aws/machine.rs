@@ -7,25 +7,25 @@ use serde_json::Value;
 use std::{io, path::PathBuf, process::Stdio};
 use url::Url;
 
-/// Lends keys to containers.
+/// The ECS container credentials endpoint.
 const CONTAINERS: &str = "http://169.254.170.2";
-/// Tells a virtual machine about itself.
+/// The EC2 instance metadata service (IMDS).
 const METADATA: &str = "http://169.254.169.254";
 const METADATA_V6: &str = "http://[fd00:ec2::254]";
 
 type Output = BoxFuture<'static, io::Result<String>>;
 
-/// What a machine knows, and what it can ask.
+/// Access to the host's environment, files, processes and network.
 pub struct Machine<'a> {
-    /// A variable of the environment; `None` if it is not set.
+    /// Looks up an environment variable; `None` if it is not set.
     pub variable: &'a (dyn Fn(&str) -> Option<String> + Sync),
-    /// The text of a file; `None` if there is none.
+    /// Reads a text file; `None` if it does not exist.
     pub file: &'a (dyn Fn(&std::path::Path) -> Option<String> + Sync),
     /// Runs a `credential_process` command line and returns its output.
     pub process: &'a (dyn Fn(&str) -> Output + Sync),
-    /// The way to AWS.
+    /// The HTTP client for AWS APIs.
     pub fetch: &'a dyn Fetch,
-    /// The way to what lends keys on this very machine. It goes through no proxy, which would learn them.
+    /// The HTTP client for the local metadata services. It bypasses proxies, which would see the credentials.
     pub near: &'a dyn Fetch,
     /// Unix milliseconds.
     pub now_ms: i64,
@@ -72,7 +72,7 @@ impl<'a> Machine<'a> {
         )
     }
 
-    /// The region that the machine is set to; empty if none.
+    /// The region configured on this host; empty if none.
     pub fn region(&self) -> String {
         self.first_set(&["AWS_REGION", "AWS_DEFAULT_REGION"])
             .or_else(|| Some(self.profiles().profile(&self.profile_name())?.get("region")?.to_owned()))
@@ -88,7 +88,7 @@ impl<'a> Machine<'a> {
     }
 
     /// Credentials of an ECS task or an EKS pod identity; `None` outside of one.
-    pub(super) async fn keys_of_container(&self) -> Result<Option<Keys>, AwsError> {
+    pub(super) async fn container_keys(&self) -> Result<Option<Keys>, AwsError> {
         let relative = self.first_set(&["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"]);
         let full = self.first_set(&["AWS_CONTAINER_CREDENTIALS_FULL_URI"]);
         let Some(url) = relative.map(|path| format!("{CONTAINERS}{path}")).or(full) else { return Ok(None) };
@@ -97,17 +97,17 @@ impl<'a> Machine<'a> {
             file => (self.file)(file.as_ref()).unwrap_or_default().trim().to_owned(),
         };
         let headers = if by.is_empty() { Vec::new() } else { vec![("Authorization", by)] };
-        lent(&self.ask("GET", &url, headers).await?).map(Some)
+        parse_metadata_keys(&self.ask("GET", &url, headers).await?).map(Some)
     }
 
-    /// Keys for the role of the virtual machine.
-    pub(super) async fn keys_of_machine(&self) -> Result<Keys, AwsError> {
+    /// Fetches the credentials of the EC2 instance's role.
+    pub(super) async fn instance_keys(&self) -> Result<Keys, AwsError> {
         let keys = async {
             let (metadata, token) = self.metadata_session().await?;
             let roles = format!("{metadata}/iam/security-credentials/");
             let role = self.ask("GET", &roles, token.clone()).await?;
             let role = role.lines().next().unwrap_or_default().trim();
-            lent(&self.ask("GET", &format!("{roles}{role}"), token).await?)
+            parse_metadata_keys(&self.ask("GET", &format!("{roles}{role}"), token).await?)
         };
         keys.await.map_err(|e| AwsError::NoCredentials(Box::new(e)))
     }
@@ -115,7 +115,7 @@ impl<'a> Machine<'a> {
     /// The region of the environment or profile, or else of this ECS task or EC2 instance.
     ///
     /// # Errors
-    /// None of them gives one.
+    /// No source provides a region.
     pub async fn own_region(&self) -> Result<String, AwsError> {
         let configured = self.region();
         if !configured.is_empty() {
@@ -184,13 +184,13 @@ async fn credential_process(line: String) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Keys as containers and machines get them.
-fn lent(body: &str) -> Result<Keys, AwsError> {
-    let told: Value = serde_json::from_str(body).unwrap_or_default();
-    keys_in(&told, ["AccessKeyId", "SecretAccessKey", "Token"]).ok_or(AwsError::MetadataWithoutKeys)
+/// Parses credentials from a container or instance metadata response.
+fn parse_metadata_keys(body: &str) -> Result<Keys, AwsError> {
+    let document: Value = serde_json::from_str(body).unwrap_or_default();
+    keys_in(&document, ["AccessKeyId", "SecretAccessKey", "Token"]).ok_or(AwsError::MetadataWithoutKeys)
 }
 
-/// Credentials in a JSON object, by the names of its fields for key ID, secret and session token.
+/// Extracts credentials from a JSON object. `fields` names the key ID, secret and session token.
 pub(super) fn keys_in(object: &Value, fields: [&str; 3]) -> Option<Keys> {
     let [id, secret, session] = fields.map(|name| object[name].as_str().unwrap_or_default().to_owned());
     (!id.is_empty() && !secret.is_empty()).then_some(Keys { id, secret, session })

@@ -36,7 +36,7 @@ impl Profiles {
 
     fn add(&mut self, file: &str, identify: fn(&str) -> (&str, &str)) {
         let mut section = None;
-        // Lines that are indented further than a setting without a value are nested in it.
+        // A setting without a value starts a nested block, which contains the following lines with deeper indentation.
         let mut setting_indent = usize::MAX;
         for raw in file.lines() {
             let (line, indent) = (raw.trim(), raw.len() - raw.trim_start().len());

@@ -32,7 +32,7 @@ impl<'a> AwsService<'a> {
         endpoint: Option<&str>,
     ) -> Result<Self, AwsError> {
         let region = source.region.as_str();
-        // It becomes part of a host name.
+        // Validate the region, because it becomes part of a host name.
         if region.is_empty() || !region.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-') {
             return Err(AwsError::InvalidRegion);
         }

@@ -30,7 +30,7 @@ pub struct Keys {
 pub struct Scope<'a> {
     /// The signing region.
     pub region: &'a str,
-    /// `sts`, `iam`.
+    /// The service name, such as `sts` or `iam`.
     pub service: &'a str,
     /// Unix milliseconds.
     pub unix_ms: i64,

@@ -8,11 +8,11 @@ use roxmltree::{Document, Node};
 /// # Errors
 /// [`AwsError::Xml`].
 pub fn parse(text: &str) -> Result<Document<'_>, AwsError> {
-    // The library refuses document types, so nothing in it grows.
+    // `roxmltree` rejects DTDs, so entity expansion attacks are not possible.
     Document::parse(text).map_err(AwsError::Xml)
 }
 
-/// The first element at the end of a path of names.
+/// Returns the first descendant at the given path of element names.
 pub fn find<'a, 'i>(from: Node<'a, 'i>, path: &[&str]) -> Option<Node<'a, 'i>> {
     path.iter().try_fold(from, |node, name| node.children().find(|child| child.tag_name().name() == *name))
 }

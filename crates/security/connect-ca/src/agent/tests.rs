@@ -1,4 +1,4 @@
-//! Authorities and certificates as others read them.
+//! Checks generated agent CAs and certificates by parsing them back.
 
 use super::*;
 use crate::CertFacts;
@@ -40,7 +40,7 @@ fn der(pem: &str) -> Vec<u8> {
 }
 
 #[test]
-fn an_authority_signs_what_it_made_for_each_role() {
+fn a_generated_ca_signs_certificates_for_each_role() {
     let (_, ca) = ca();
     let ca_der = der(&ca.cert_pem);
     let (_, authority) = X509Certificate::from_der(&ca_der).unwrap();
@@ -113,14 +113,14 @@ fn constraints_and_cluster_are_written() {
 }
 
 #[test]
-fn mistakes_have_words() {
+fn invalid_inputs_have_clear_errors() {
     let ((_, ca), (_, other)) = (ca(), ca());
     let key = KeyPair::generate().unwrap();
     let make = |ca_pem: &str, key_pem: &str, wanted: &AgentCert<'_>| {
         agent_cert(&key, ca_pem, key_pem, wanted).unwrap_err().to_string()
     };
     let key_pem = ca.key_pem.expose();
-    assert!(make(&ca.cert_pem, other.key_pem.expose(), &cert(Role::Client)).contains("another key"));
+    assert!(make(&ca.cert_pem, other.key_pem.expose(), &cert(Role::Client)).contains("does not match its key"));
     assert!(make(&ca.cert_pem, "x", &cert(Role::Client)).contains("CA key"));
     assert!(make("x", key_pem, &cert(Role::Client)).contains("parse the CA:"));
     let addresses = ["x".to_owned()];
@@ -134,5 +134,5 @@ fn mistakes_have_words() {
 fn a_certificate_may_end_in_the_year_9999() {
     const LAST_DAY: i64 = 253_402_214_400;
     let key = KeyPair::generate().unwrap();
-    assert_eq!([0, 1].map(|days| frame(&key, LAST_DAY, days, 1).is_ok()), [true, false]);
+    assert_eq!([0, 1].map(|days| base_params(&key, LAST_DAY, days, 1).is_ok()), [true, false]);
 }

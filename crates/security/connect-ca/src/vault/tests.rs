@@ -2,7 +2,7 @@ use super::*;
 use crate::{Provider, check_provider};
 use serde_json::json;
 
-/// A complete configuration but for the login, with `more` on top.
+/// A complete configuration except for the login, merged with `more`.
 fn config(more: Value) -> Opaque {
     let mut map = object(json!({ "address": "https://vault:8200/", "root_pki_path": "root/" })).unwrap();
     map.insert("intermediate_pki_path".into(), "/mesh/dc1".into());
@@ -69,7 +69,7 @@ fn a_secret_is_never_shown_and_follows_no_new_destination() {
     assert!(!format!("{built_in:?}").contains("SECRET"));
 }
 
-/// Terraform compares the two.
+/// Terraform compares the settings that it sent with those that it reads back.
 #[test]
 fn settings_come_back_as_they_were_sent() {
     let vault = json!({

@@ -115,7 +115,7 @@ fn an_error_says_what_is_missing() {
             "-----BEGIN PRIVATE KEY-----\nMAMCAQA=\n-----END PRIVATE KEY-----\n".into(),
             "PRIVATE KEY holds neither",
         ),
-        (text("x25519", "pem"), "none of the curves"),
+        (text("x25519", "pem"), "unsupported key type"),
     ] {
         let found = Key::of_pem(&pem).unwrap_err().to_string();
         assert!(found.contains(error), "{found}");

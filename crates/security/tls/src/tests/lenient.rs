@@ -79,7 +79,7 @@ fn reissue(der: &[u8], key: Option<&[u8]>, extensions: bool, sign: impl Fn(&[u8]
     let from = if extensions { version } else { version + 5 };
     let rest = if extensions { &tbs[at + spki.len()..] } else { &[] };
     let tbs = sequence(&[&tbs[from..at], key.unwrap_or(spki), rest].concat());
-    // ecdsa-with-SHA256, as all keys of these tests sign.
+    // ecdsa-with-SHA256, the signature algorithm of all keys in these tests.
     let algorithm = [0x30, 10, 6, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 2];
     let signature = sign(&tbs);
     let signature = [&[3, signature.len() as u8 + 1, 0], &signature[..]].concat();
@@ -96,7 +96,7 @@ async fn one_self_signed_certificate_serves_as_ca_and_leaf() {
     assert_eq!(files.meet(("a", "a"), ("a", "a"), true).await, Ok(()));
     // Another certificate with the same name is rejected on either side.
     assert!(
-        files.meet(("a", "a"), ("a", "b"), true).await.unwrap_err().contains("not signed by an authority")
+        files.meet(("a", "a"), ("a", "b"), true).await.unwrap_err().contains("not signed by a CA")
     );
     assert!(files.meet(("a", "b"), ("a", "a"), true).await.is_err());
     let mut old = authority();
@@ -143,7 +143,7 @@ async fn certificates_signed_by_the_ca_are_accepted_in_any_form() {
 #[tokio::test]
 async fn keys_on_p521_sign_and_are_verified() {
     let files = Files(tempfile::tempdir().unwrap());
-    // Version, number and curve (RFC 5915).
+    // An `ECPrivateKey`: version, private scalar and curve (RFC 5915).
     let curve = [0xa0, 7, 6, 5, 0x2b, 0x81, 4, 0, 0x23];
     let secret = sequence(&[&[2, 1, 1, 4, 66, 0], &[7; 65][..], &curve].concat());
     let der = PrivateKeyDer::from(PrivateSec1KeyDer::from(secret.clone()));

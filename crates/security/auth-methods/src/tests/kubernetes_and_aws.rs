@@ -1,17 +1,17 @@
-//! Logging in by what Kubernetes and AWS say of somebody.
+//! Kubernetes and AWS IAM logins.
 
 use super::support::{Server, Signer};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 
-/// The certificate of an authority, which nobody verifies by here.
-const AUTHORITY: &str = include_str!("authority.pem");
+/// A CA certificate that only has to parse; these tests verify nothing with it.
+const CA_CERT: &str = include_str!("authority.pem");
 
 #[tokio::test]
 async fn a_service_account_gets_its_service() {
     let (server, signer) = (Server::default(), Signer::new("k"));
     let (account, pod) = (signer.token(&json!({"sub": "reviewer"})), signer.token(&json!({"sub": "pod"})));
-    let config = json!({"Host": "https://k8s.test/", "CACert": AUTHORITY, "ServiceAccountJWT": account});
+    let config = json!({"Host": "https://k8s.test/", "CACert": CA_CERT, "ServiceAccountJWT": account});
     server.method("kubernetes", &config).await.unwrap();
     let unknown = server.rule("serviceaccount.nope == x", "service", "x").await.unwrap_err();
     assert_eq!(
@@ -42,12 +42,12 @@ async fn a_service_account_gets_its_service() {
     let found = "GET https://k8s.test/api/v1/namespaces/team/serviceaccounts/web";
     server.web.on(found, (403, "application/json", json!({"message": "no rights"}).to_string()));
     let why = server.login(&pod).await.unwrap_err();
-    assert_eq!(why, "annotation lookup failed: the Kubernetes API answers 403 no rights");
+    assert_eq!(why, "annotation lookup failed: the Kubernetes API returned status 403 no rights");
     server.web.on_json(found, &json!({"metadata": {"name": "web"}}));
     server.web.asked();
     assert_eq!(server.login(&pod).await.unwrap().grants.services[0].service, "web");
     let asked = server.web.asked();
-    assert!(asked.iter().all(|r| r.authorities == AUTHORITY
+    assert!(asked.iter().all(|r| r.authorities == CA_CERT
         && r.headers.contains(&("Authorization".into(), format!("Bearer {account}")))));
     let sent: Value = serde_json::from_str(&asked[0].body).unwrap();
     assert_eq!(sent["spec"]["token"], pod.as_str());
@@ -109,7 +109,7 @@ fn caller(server: &Server, url: &str, kind: &str) {
 }
 
 #[tokio::test]
-async fn a_role_of_aws_is_known_by_its_signature() {
+async fn an_aws_role_is_identified_by_its_signature() {
     let server = Server::default();
     let config =
         json!({"BoundIAMPrincipalARNs": ["arn:aws:iam::123:role/Web"], "ServerIDHeaderValue": "dc1"});
@@ -146,7 +146,7 @@ async fn a_role_of_aws_is_known_by_its_signature() {
             STS,
             headers(&json!({"x-amz-date": "1"})),
             CALLER,
-            "invalid login token: header \"x-amz-date\" is there twice",
+            "invalid login token: header \"x-amz-date\" appears twice",
         ),
         (
             STS,
@@ -184,7 +184,7 @@ async fn a_role_of_aws_is_known_by_its_signature() {
 }
 
 #[tokio::test]
-async fn details_of_a_role_count_if_they_are_the_callers() {
+async fn entity_details_must_belong_to_the_caller() {
     let server = Server::default();
     let config = json!({
         "BoundIAMPrincipalARNs": ["arn:aws:iam::123:role/shop/*"], "EnableIAMEntityDetails": true, "IAMEntityTags": ["team"],
