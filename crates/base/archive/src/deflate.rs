@@ -26,9 +26,9 @@ pub(crate) fn compress(block: &[u8]) -> io::Result<Vec<u8>> {
     if !is_compressible(block) {
         return Ok(store(block));
     }
-    // Time counts more than size: a state is mostly text and shrinks well at any level.
+    // Speed matters more than size: the state is mostly text and compresses well at any level.
     let mut deflate = Compress::new(Compression::fast(), false);
-    // One call with room to spare, because a flush into a full buffer stays incomplete.
+    // Compress in one call with spare capacity, because a flush into a full buffer is incomplete.
     let mut out = Vec::with_capacity(2 * block.len() + 1024);
     deflate.compress_vec(block, &mut out, FlushCompress::Sync).map_err(io::Error::other)?;
     if deflate.total_in() != block.len() as u64 || !out.ends_with(&SYNC_MARKER) {
@@ -49,17 +49,17 @@ fn store(block: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Judges from 3 % of the block. It is false for encrypted or compressed values, unless they repeat.
+/// Estimates compressibility from a 3 % sample. Returns false for encrypted or compressed values, unless they repeat.
 pub(crate) fn is_compressible(block: &[u8]) -> bool {
     block.len() < SAMPLED_BYTES_MIN || huffman_gain(block) > GAIN_MIN || match_gain(block) > GAIN_MIN
 }
 
-/// Where the samples start.
+/// Returns the start offsets of the samples.
 fn samples(block: &[u8]) -> impl ExactSizeIterator<Item = usize> {
     (SAMPLE_STRIDE..block.len() - SAMPLE_BYTES).step_by(SAMPLE_STRIDE)
 }
 
-/// The share of the samples that an ideal code for single bytes would save.
+/// Estimates the fraction of the samples that an ideal per-byte entropy code would save.
 fn huffman_gain(block: &[u8]) -> f64 {
     let mut counts = [0u32; 256];
     for start in samples(block) {
@@ -70,7 +70,7 @@ fn huffman_gain(block: &[u8]) -> f64 {
     1.0 - shares.map(|share| -share * share.log2()).sum::<f64>() / 8.0
 }
 
-/// The share of the samples that references to earlier data would save.
+/// Estimates the fraction of the samples that back-references would save.
 fn match_gain(block: &[u8]) -> f64 {
     let slot = |at: usize| {
         let word = u32::from_le_bytes([block[at], block[at + 1], block[at + 2], block[at + 3]]);

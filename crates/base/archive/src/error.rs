@@ -1,14 +1,14 @@
-//! What can be wrong with an archive.
+//! Archive errors.
 
 use std::io;
 
-/// Why an archive could not be written or read. Reading changed nothing but the sink it was given.
+/// An error writing or reading an archive. A failed read has modified only the caller's sink.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// The input could not be read, or the output not written. May be tried again.
+    /// Reading the input or writing the output failed. The operation may be retried.
     #[error("{0}")]
     Io(#[source] io::Error),
-    /// The input is not compressed as an archive is: it was never one, or its beginning is damaged.
+    /// The input has no valid gzip header.
     #[error("failed to decompress snapshot: gzip: invalid header")]
     NotGzip,
     /// The compressed data is damaged.
@@ -17,52 +17,52 @@ pub enum ArchiveError {
     /// The input ends before the archive does.
     #[error("the archive is truncated: it ends {0}")]
     Truncated(&'static str),
-    /// The tar inside is no tar, or not one of ours.
+    /// The tar stream is malformed or unsupported.
     #[error("the archive is damaged: {0}")]
     Tar(String),
-    /// A file is not there.
+    /// A required file is missing.
     #[error("the archive has no {0}")]
     Missing(&'static str),
-    /// A file that does not belong there.
+    /// The archive contains an unexpected file.
     #[error("unexpected file \"{0}\" in snapshot")]
     Unexpected(String),
-    /// A file is there twice.
+    /// A file appears twice.
     #[error("the archive has {0} twice")]
     Twice(&'static str),
-    /// A file is larger than we read.
+    /// A file exceeds its size limit.
     #[error("{name} in the archive is too large: {size} bytes, the limit is {limit}")]
     TooLarge {
-        /// Its name.
+        /// File name.
         name: &'static str,
-        /// Bytes it has.
+        /// Size in bytes.
         size: u64,
-        /// Most bytes that are read.
+        /// Limit in bytes.
         limit: u64,
     },
-    /// The facts cannot be read.
+    /// The metadata cannot be decoded.
     #[error("failed to decode snapshot metadata: {0}")]
     Meta(String),
-    /// The facts are of a version that we do not know.
+    /// The metadata has an unknown version.
     #[error("snapshot metadata of unknown version {0}; this program reads version 1")]
     Version(i64),
-    /// A file is not what its checksum says.
+    /// A file does not match its checksum.
     #[error("checksum verification failed: hash check failed for \"{0}\"")]
     Checksum(&'static str),
     /// The list of checksums cannot be read or lacks a file.
     #[error("checksum verification failed: {0}")]
     Sums(String),
-    /// The state has another size than was announced.
-    #[error("the state has {got} bytes where {announced} were announced")]
+    /// The size of the state differs from the size in the metadata.
+    #[error("the state has {got} bytes, expected {announced}")]
     Size {
-        /// As announced.
+        /// Declared size in bytes.
         announced: u64,
-        /// As found.
+        /// Actual size in bytes.
         got: u64,
     },
 }
 
 impl ArchiveError {
-    /// Tells what a failed read of compressed data means.
+    /// Classifies an error from reading compressed data.
     pub(crate) fn of_read(error: io::Error, place: &'static str) -> Self {
         match error.kind() {
             io::ErrorKind::UnexpectedEof => Self::Truncated(place),

@@ -17,7 +17,7 @@ const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 4, 255];
 const FINAL_BLOCK: [u8; 2] = [3, 0];
 /// Uncompressed bytes of a block.
 pub(crate) const BLOCK_BYTES: usize = 256 << 10;
-/// Blocks that a thread is started for.
+/// Number of blocks that each compression thread takes.
 const BLOCKS_PER_THREAD: usize = 4;
 /// zlib's notation for a gzip wrapper around a window of 32 KiB.
 const GZIP_WINDOW_BITS: u8 = 16 + 15;
@@ -27,7 +27,7 @@ pub(crate) struct GzipWriter<W> {
     out: W,
     /// Input that is not compressed yet.
     pending: Vec<u8>,
-    /// Size at which it is compressed: whole blocks.
+    /// Size at which `pending` is compressed; a multiple of the block size.
     batch_bytes: usize,
     crc: u32,
     /// Input size modulo 2^32.
@@ -35,14 +35,14 @@ pub(crate) struct GzipWriter<W> {
 }
 
 impl<W: Write> GzipWriter<W> {
-    /// Writes the header. `threads` includes the caller's; the others exist only during a call.
+    /// Writes the header. `threads` includes the calling thread; the other threads exist only during a call.
     pub(crate) fn new(mut out: W, threads: NonZeroUsize) -> io::Result<Self> {
         out.write_all(&HEADER)?;
         let blocks = if threads.get() == 1 { 1 } else { threads.get() * BLOCKS_PER_THREAD };
         Ok(Self { out, pending: Vec::new(), batch_bytes: blocks * BLOCK_BYTES, crc: 0, size: 0 })
     }
 
-    /// Writes the rest and the trailer.
+    /// Writes the pending input and the trailer.
     pub(crate) fn finish(mut self) -> io::Result<W> {
         self.compress_pending()?;
         self.out

@@ -1,16 +1,14 @@
-//! Archives: the outer form of `snapshot save` and of `debug`.
+//! The archive format of `snapshot save` and `debug`.
 //!
 //! ```text
 //! gzip( tar( meta.json  state.bin  SHA256SUMS ) )
 //! ```
-//! `meta.json` says where in the log the state was taken, `state.bin` is the state (opaque here), `SHA256SUMS` has a line
-//! `<hex>  <name>` for each of the two. This is the outer form that Consul's tools write, too; what is inside `state.bin` differs.
+//! `meta.json` holds the snapshot's position in the Raft log, `state.bin` is the state, and `SHA256SUMS` has a line `<hex>  <name>`
+//! for each of the two. Consul uses the same container, but the content of `state.bin` differs.
 //!
-//! Owns writing and reading as streams over `Read` and `Write`: no more than a buffer is ever held, whatever the size. Refuses to
-//! interpret the state, and to open files.
+//! Archives are streamed over `Read` and `Write` in constant memory. This crate neither interprets the state nor opens files.
 //!
-//! Start with [`SnapshotWriter`] and [`read`]. A reader must not use the state before [`read`] has returned: only then are
-//! the checksums known to hold.
+//! Start with [`SnapshotWriter`] and [`read`]. Do not use the state until [`read`] returns, because the checksums are verified last.
 
 mod deflate;
 mod error;
@@ -27,9 +25,6 @@ pub use meta::{Configuration, ConfigurationServer, Meta, VERSION};
 pub use reader::{Limits, read, read_meta, read_with};
 pub use writer::{SnapshotWriter, write};
 
-/// Name of the file with the facts.
 const META: &str = "meta.json";
-/// Name of the file with the state.
 const STATE: &str = "state.bin";
-/// Name of the file with the checksums.
 const SUMS: &str = "SHA256SUMS";

@@ -1,39 +1,39 @@
-//! The facts about a snapshot.
+//! Snapshot metadata.
 
 use crate::ArchiveError;
 use serde::{Deserialize, Serialize};
 
-/// Version of the facts that is written and read.
+/// The supported metadata version.
 pub const VERSION: i64 = 1;
 
-/// Where in the log a state was taken, in the words of `meta.json`.
+/// The content of `meta.json`: a snapshot's position in the Raft log.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Meta {
-    /// Version of these facts: [`VERSION`].
+    /// Metadata version: [`VERSION`].
     pub version: i64,
     /// `<term>-<index>-<milliseconds since 1970>`.
     #[serde(rename = "ID")]
     pub id: String,
-    /// Index of the last entry of the log that the state holds.
+    /// Index of the last log entry included in the snapshot.
     pub index: u64,
-    /// Its term.
+    /// Term of the entry at `index`.
     pub term: u64,
     /// Always empty here; Consul keeps an old list of servers in it.
     pub peers: Option<String>,
-    /// The servers at that time; informative.
+    /// The Raft configuration at the time of the snapshot. Informational only.
     pub configuration: Configuration,
-    /// Index of the log at which they became the servers.
+    /// Log index of the Raft configuration.
     pub configuration_index: u64,
-    /// Bytes of the state.
+    /// Size of the state in bytes.
     pub size: u64,
 }
 
-/// The servers of a snapshot.
+/// The Raft configuration of a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Configuration {
-    /// In no order.
+    /// The servers, unordered.
     pub servers: Option<Vec<ConfigurationServer>>,
 }
 
@@ -41,7 +41,7 @@ pub struct Configuration {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ConfigurationServer {
-    /// 0 votes, 1 does not.
+    /// 0 for a voter, 1 for a non-voter.
     pub suffrage: u8,
     /// Node id.
     #[serde(rename = "ID")]
@@ -51,7 +51,7 @@ pub struct ConfigurationServer {
 }
 
 impl Meta {
-    /// Facts of a state of `size` bytes at `index`; `millis` since 1970 makes the id unique.
+    /// Builds the metadata for a state of `size` bytes at `index`. The Unix timestamp `millis` makes the ID unique.
     #[must_use]
     pub fn new(index: u64, term: u64, size: u64, millis: u64) -> Self {
         Self {
@@ -73,17 +73,17 @@ impl Meta {
         Ok(meta)
     }
 
-    /// One line of JSON.
+    /// Encodes the metadata as one line of JSON.
     pub(crate) fn encode(&self) -> Result<Vec<u8>, ArchiveError> {
         let mut out = serde_json::to_vec(self).map_err(|e| ArchiveError::Meta(e.to_string()))?;
         out.push(b'\n');
         Ok(out)
     }
 
-    /// Facts from a `meta.json` that lies beside a raw state.
+    /// Parses a `meta.json` that is stored next to a raw state file.
     ///
     /// # Errors
-    /// It cannot be read, or is of another version.
+    /// The JSON is malformed or has an unsupported version.
     pub fn from_json(bytes: &[u8]) -> Result<Self, ArchiveError> {
         Self::decode(bytes)
     }

@@ -4,19 +4,19 @@ use crate::{ArchiveError, META, Meta, STATE, SUMS, gzip::GzipReader, tar::TarRea
 use ring::digest::{Context, SHA256, digest};
 use std::io::{self, BufRead, BufReader, Read, Write};
 
-/// Most bytes of the facts; a thousand servers fit.
+/// Maximum size of the metadata, enough for a thousand servers.
 const META_BYTES_MAX: u64 = 1 << 20;
-/// Most bytes of the list of checksums.
+/// Maximum size of the checksum list.
 const SUMS_BYTES_MAX: u64 = 64 << 10;
-/// Most bytes after the last file; `tar` pads to 10 KiB by default.
+/// Maximum padding after the last file; `tar` pads to 10 KiB by default.
 const PADDING_BYTES_MAX: u64 = 4 << 20;
-/// Bytes that are handed on at a time.
+/// Size of the copy buffer.
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// What a reader takes at most.
+/// Size limits for reading an archive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
-    /// Bytes of the state, uncompressed.
+    /// Maximum size of the uncompressed state.
     pub state_bytes_max: u64,
 }
 
@@ -27,11 +27,11 @@ impl Default for Limits {
     }
 }
 
-/// Reads an archive to its end, hands the state to `state` piece by piece, and verifies all checksums. What `state` was given is
-/// good only if this returns the facts.
+/// Reads a whole archive, streams the state to `state`, and verifies all checksums. The data written to `state` is valid only if this
+/// returns `Ok`.
 ///
 /// # Errors
-/// The archive is truncated, damaged, too large or not one; or `state` fails.
+/// The archive is truncated, corrupt, too large or malformed, or writing to `state` fails.
 pub fn read(input: impl Read, limits: Limits, mut state: impl Write) -> Result<Meta, ArchiveError> {
     let (meta, _bytes) = read_with(input, limits, |file| {
         io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, file), &mut state)
@@ -40,7 +40,7 @@ pub fn read(input: impl Read, limits: Limits, mut state: impl Write) -> Result<M
     Ok(meta)
 }
 
-/// As [`read`], for a caller that reads the state itself. What `state` leaves unread is verified too.
+/// Like [`read`], but `state` pulls the data from a reader. Bytes that it leaves unread are also verified.
 ///
 /// # Errors
 /// As [`read`]. An error of `state` is [`ArchiveError::Io`], unless the archive's damage caused it.
@@ -66,7 +66,7 @@ pub fn read_with<T>(
             return Err(ArchiveError::Twice(name));
         }
     }
-    // The compressed stream has a checksum of its own, behind the last file.
+    // Read past the last file to verify the gzip checksum.
     let padding = io::copy(&mut tar.into_inner().take(PADDING_BYTES_MAX + 1), &mut io::sink())
         .map_err(|e| ArchiveError::of_read(e, "after its files"))?;
     if padding > PADDING_BYTES_MAX {
@@ -83,10 +83,10 @@ pub fn read_with<T>(
     Ok((meta, result))
 }
 
-/// The facts alone, unverified, without reading the state.
+/// Reads only the metadata, without verifying checksums.
 ///
 /// # Errors
-/// The archive is damaged before its facts, or has none in front.
+/// The archive does not start with metadata, or is corrupt up to that point.
 pub fn read_meta(input: impl Read) -> Result<Meta, ArchiveError> {
     let mut tar = TarReader::new(decompress(input)?);
     let entry = tar.next_file()?.ok_or(ArchiveError::Missing(META))?;
@@ -97,7 +97,7 @@ pub fn read_meta(input: impl Read) -> Result<Meta, ArchiveError> {
     }
 }
 
-/// Looks at the first bytes, so that what was never an archive is told from one that is cut.
+/// Checks the gzip header first, to distinguish a non-archive from a truncated archive.
 fn decompress<R: Read>(mut input: R) -> Result<impl Read + use<R>, ArchiveError> {
     let mut start = [0; 4];
     let truncated = |e| ArchiveError::of_read(e, "before it begins");
@@ -122,14 +122,14 @@ fn known(name: &str) -> Result<(&'static str, u64), ArchiveError> {
     }
 }
 
-/// A small file.
+/// Reads a small file into memory.
 fn whole(file: &mut impl Read) -> Result<Vec<u8>, ArchiveError> {
     let mut out = Vec::new();
     file.read_to_end(&mut out).map_err(|e| ArchiveError::of_read(e, "within a file"))?;
     Ok(out)
 }
 
-/// Computes the checksum of what is read, and remembers why reading failed.
+/// A reader that computes a checksum and records its read error.
 struct Checksummed<R> {
     file: R,
     sum: Context,
@@ -170,7 +170,7 @@ fn checksummed<T>(
 
 fn verify(list: &[u8], files: &[(&'static str, String)]) -> Result<(), ArchiveError> {
     let text =
-        std::str::from_utf8(list).map_err(|e| ArchiveError::Sums(format!("{SUMS} is no text: {e}")))?;
+        std::str::from_utf8(list).map_err(|e| ArchiveError::Sums(format!("{SUMS} is not valid UTF-8: {e}")))?;
     let lines: Vec<(&str, &str)> = text.lines().filter_map(|l| l.split_once("  ")).collect();
     if let Some((_, name)) = lines.iter().find(|(_, n)| !files.iter().any(|(f, _)| f == n)) {
         return Err(ArchiveError::Sums(format!("list missing hash for {name:?}")));

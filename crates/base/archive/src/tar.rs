@@ -1,7 +1,7 @@
 //! Streaming tar of regular files. The `tar` crate encodes and decodes the headers.
 //!
 //! Stepping from one entry to the next is done here. `tar::Builder` needs a seekable output to accept data in pieces.
-//! `tar::Archive` takes a missing end marker for a clean end and tells truncation from corruption only in its error text.
+//! `tar::Archive` treats a missing end marker as a clean end and distinguishes truncation from corruption only in its error text.
 //! Long-name and PAX records are rejected unread, so memory use does not depend on the input.
 
 use crate::ArchiveError;
@@ -18,7 +18,7 @@ const MODE: u32 = 0o600;
 /// Writes files one after the other.
 pub struct TarWriter<W: Write> {
     out: W,
-    /// Bytes of the current file that are still to come.
+    /// Unwritten bytes of the current file.
     remaining: u64,
     /// Padding after the current file.
     padding: usize,
@@ -59,7 +59,7 @@ impl<W: Write> TarWriter<W> {
     /// The declared size is exceeded, or writing fails.
     pub fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.remaining = self.remaining.checked_sub(bytes.len() as u64).ok_or_else(|| {
-            io::Error::new(io::ErrorKind::InvalidInput, "a file of the archive is longer than announced")
+            io::Error::new(io::ErrorKind::InvalidInput, "a file of the archive exceeds its declared size")
         })?;
         self.out.write_all(bytes)
     }
@@ -119,9 +119,9 @@ fn has_valid_checksum(header: &Header) -> bool {
 /// A file in an archive.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Entry {
-    /// Its name.
+    /// File name.
     pub name: String,
-    /// Its size in bytes.
+    /// Size in bytes.
     pub size: u64,
 }
 
@@ -186,7 +186,7 @@ impl<R: Read> TarReader<R> {
 }
 
 impl<R: Read> Read for TarReader<R> {
-    /// Bytes of the current file.
+    /// Reads from the current file.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let want = usize::try_from(self.remaining).unwrap_or(usize::MAX).min(buffer.len());
         if want == 0 {
@@ -203,7 +203,7 @@ impl<R: Read> Read for TarReader<R> {
 
 #[cfg(test)]
 impl<W: Write> TarWriter<W> {
-    /// The output as it is, complete or not.
+    /// Returns the output, even if the archive is incomplete.
     pub(crate) fn into_output(self) -> W {
         self.out
     }

@@ -43,7 +43,7 @@ proptest! {
         prop_assert!(back(&bytes[..at]).is_err());
         let mut flipped = bytes.clone();
         flipped[at] ^= 1 << bit;
-        // The gzip header has a time, and blocks end in bits without meaning; nothing that matters may differ.
+        // A flipped bit in the gzip timestamp or in block padding goes undetected, but must not change the content.
         if let Ok(same) = back(&flipped) {
             prop_assert_eq!(same, (meta, state.to_vec()), "byte {}", at);
         }
@@ -78,9 +78,9 @@ fn each_fault_has_its_words() {
     let big = vec![0; (1 << 20) + 1];
     assert!(says(&archive(&big).1).contains("state.bin in the archive is too large"));
     let short = write(Vec::new(), &Meta::new(1, 1, 9, 0), 0, b"x".as_slice()).unwrap_err();
-    assert_eq!(short.to_string(), "the state has 1 bytes where 9 were announced");
+    assert_eq!(short.to_string(), "the state has 1 bytes, expected 9");
     let long = write(Vec::new(), &Meta::new(1, 1, 1, 0), 0, b"xyz".as_slice()).unwrap_err();
-    assert_eq!(long.to_string(), "the state has 3 bytes where 1 were announced");
+    assert_eq!(long.to_string(), "the state has 3 bytes, expected 1");
     let old = br#"{"Version":2}"#;
     assert!(
         read_meta(packed(&[("meta.json", old)]).as_slice()).unwrap_err().to_string().contains("version 2")

@@ -7,10 +7,10 @@ use std::{
     num::NonZeroUsize,
 };
 
-/// Bytes that are handed on at a time.
+/// Size of the copy buffer.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// Writes an archive while its state is being made. The size of the state must be known before: it stands in front of it.
+/// Streams a snapshot into an archive. The size of the state must be known in advance, because it precedes the state.
 pub struct SnapshotWriter<W: Write> {
     tar: TarWriter<GzipWriter<W>>,
     announced: u64,
@@ -26,7 +26,7 @@ impl<W: Write> std::fmt::Debug for SnapshotWriter<W> {
 }
 
 impl<W: Write> SnapshotWriter<W> {
-    /// Writes the facts; `meta.size` bytes of state must follow. Files get the time `seconds` (since 1970).
+    /// Writes the metadata; `meta.size` bytes of state must follow. `seconds` is the files' modification time, in Unix seconds.
     ///
     /// # Errors
     /// The output fails.
@@ -52,10 +52,10 @@ impl<W: Write> SnapshotWriter<W> {
         Ok(Self { tar, announced: meta.size, got: 0, meta_sum, state: Context::new(&SHA256) })
     }
 
-    /// Adds a piece of the state.
+    /// Appends a chunk of the state.
     ///
     /// # Errors
-    /// More state than announced, or the output fails.
+    /// The state exceeds its declared size, or writing fails.
     pub fn put(&mut self, bytes: &[u8]) -> Result<(), ArchiveError> {
         self.got += bytes.len() as u64;
         if self.got > self.announced {
@@ -65,10 +65,10 @@ impl<W: Write> SnapshotWriter<W> {
         self.tar.put(bytes).map_err(ArchiveError::Io)
     }
 
-    /// Writes the checksums and the end; the output comes back.
+    /// Writes the checksums and the trailer, and returns the output.
     ///
     /// # Errors
-    /// Less state than announced, or the output fails.
+    /// The state is shorter than declared, or writing fails.
     pub fn finish(mut self) -> Result<W, ArchiveError> {
         if self.got != self.announced {
             return Err(ArchiveError::Size { announced: self.announced, got: self.got });
@@ -82,7 +82,7 @@ impl<W: Write> SnapshotWriter<W> {
 /// Writes a whole archive; `state` must have exactly `meta.size` bytes.
 ///
 /// # Errors
-/// It has more or less, or input or output fail.
+/// The size differs, or I/O fails.
 pub fn write<W: Write>(out: W, meta: &Meta, seconds: u64, mut state: impl Read) -> Result<W, ArchiveError> {
     let mut writer = SnapshotWriter::begin(out, meta, seconds)?;
     let mut buffer = vec![0; BUFFER_BYTES];

@@ -9,10 +9,10 @@ pub use queue::{Queue, TIMEOUT, Turn, Waiter};
 use std::{io, path::Path, time::Duration};
 pub use transaction::{Transaction, replace};
 
-/// The time between two attempts to write a file that nobody waits for.
+/// Retry interval for background writes.
 pub const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Whether the disk is full, read-only or hung. Unlike a wrong path or missing permissions, that may pass.
+/// Whether the disk is full, read-only or hung. Unlike a wrong path or missing permissions, these errors may be transient.
 pub fn is_unwritable(error: &io::Error) -> bool {
     use io::ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull, TimedOut};
     matches!(error.kind(), StorageFull | QuotaExceeded | ReadOnlyFilesystem | TimedOut)

@@ -1,4 +1,4 @@
-//! Runs blocking file operations one at a time, so that a hung disk holds one thread and no caller.
+//! Runs blocking file operations one at a time, so that a hung disk blocks only one thread while callers time out.
 
 use parking_lot::Mutex;
 use std::{
@@ -12,7 +12,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-/// How long one job may run before its caller, and all that wait behind it, give up.
+/// How long a job may run before its caller and all queued callers time out.
 pub const TIMEOUT: Duration = Duration::from_secs(5);
 
 fn timed_out() -> io::Error {
@@ -40,7 +40,7 @@ enum Outcome {
     Abandoned,
 }
 
-/// The caller of a job. The default one waits for ever.
+/// A job's handle to its waiting caller. The default value never times out.
 #[derive(Clone, Default, Debug)]
 pub struct Waiter(Arc<OnceLock<Outcome>>);
 
@@ -50,19 +50,19 @@ impl Waiter {
         if self.0.get() == Some(&Outcome::Abandoned) { Err(timed_out()) } else { Ok(()) }
     }
 
-    /// The same, but after a success the caller no longer times out. The job must not block afterwards.
+    /// Like `check`, but on success disables the caller's timeout. The job must not block afterwards.
     pub(crate) fn claim(&self) -> io::Result<()> {
         self.decide(Outcome::Delivered);
         self.check()
     }
 
-    /// The first decision stands.
+    /// Sets the outcome unless it is already set, and returns the stored one.
     fn decide(&self, outcome: Outcome) -> Outcome {
         *self.0.get_or_init(|| outcome)
     }
 }
 
-/// Tells the job when its caller is dropped.
+/// Marks the job as abandoned when its caller is dropped.
 struct AbandonOnDrop(Waiter);
 
 impl Drop for AbandonOnDrop {
@@ -72,10 +72,10 @@ impl Drop for AbandonOnDrop {
 }
 
 impl Queue {
-    /// Waits for as long as the jobs ahead make progress.
+    /// Waits for exclusive access, as long as earlier jobs make progress.
     ///
     /// # Errors
-    /// One of them has run for [`TIMEOUT`].
+    /// An earlier job has run for [`TIMEOUT`].
     pub async fn turn(&self) -> io::Result<Turn> {
         let mut lock = pin!(self.lock.clone().lock_owned());
         loop {
@@ -90,10 +90,10 @@ impl Queue {
         }
     }
 
-    /// Runs one job in a turn of its own.
+    /// Acquires exclusive access and runs one job.
     ///
     /// # Errors
-    /// Those of [`Self::turn`] and [`Turn::run`].
+    /// See [`Self::turn`] and [`Turn::run`].
     pub async fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce(&Waiter) -> io::Result<T> + Send + 'static,
@@ -103,10 +103,10 @@ impl Queue {
 }
 
 impl Turn {
-    /// Runs `job` on a thread. After a timeout it keeps running, so the turn must not be used again.
+    /// Runs `job` on a thread. After a timeout the job keeps running, so this `Turn` must not be reused.
     ///
     /// # Errors
-    /// Those of the job, or it has run for [`TIMEOUT`].
+    /// The job fails or exceeds [`TIMEOUT`].
     pub async fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce(&Waiter) -> io::Result<T> + Send + 'static,

@@ -1,4 +1,4 @@
-//! Replaces and removes files, all or none. It blocks.
+//! All-or-nothing replacement and removal of files, using blocking I/O.
 
 use crate::Waiter;
 use platform::fs::Existing;
@@ -9,10 +9,10 @@ use std::{
 };
 use zeroize::Zeroizing;
 
-/// `None` stands for no file. Files may hold secrets.
+/// `None` means that the file is absent. Zeroized because files may hold secrets.
 type Content = Option<Zeroizing<Vec<u8>>>;
 
-/// Changes of files that have one writer. A crash leaves each file as it was or as it should be.
+/// A set of changes to files that have a single writer. After a crash, each file has either its old or its new content.
 pub struct Transaction {
     files: Vec<(PathBuf, Content)>,
     mode: u32,
@@ -22,7 +22,7 @@ pub struct Transaction {
 /// Replaces one file durably.
 ///
 /// # Errors
-/// Those of [`Transaction::commit`].
+/// See [`Transaction::commit`].
 pub fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     Transaction::new(mode).set(path, Some(content.to_vec())).commit(&Waiter::default())
 }
@@ -33,7 +33,7 @@ impl Transaction {
         Self { files: Vec::new(), mode, is_durable: true }
     }
 
-    /// Whether the commit syncs, as it does by default.
+    /// Sets whether the commit calls fsync. The default is true.
     #[must_use]
     pub fn durable(self, is_durable: bool) -> Self {
         Self { is_durable, ..self }
@@ -46,10 +46,10 @@ impl Transaction {
         self
     }
 
-    /// Makes the changes. A file that needs none is not written, and a removal needs no room.
+    /// Applies the changes. Unchanged files are not written, and a removal needs no disk space.
     ///
     /// # Errors
-    /// The disk failed, or `waiter` gave up. What was changed by then is undone, as far as the disk allows.
+    /// The disk failed, or `waiter` gave up. Changes already made are rolled back, as far as the disk allows.
     pub fn commit(self, waiter: &Waiter) -> io::Result<()> {
         let mut changes = Vec::new();
         for (path, new) in &self.files {
@@ -60,7 +60,7 @@ impl Transaction {
         }
         let mut installed = 0;
         let mut attempt = || {
-            // All room is taken before the first file changes.
+            // Stage all files first, so that a full disk fails the commit before any file changes.
             changes.iter().try_for_each(|(path, _, new)| self.stage(path, new))?;
             waiter.check()?;
             for (path, _, new) in &changes {
@@ -78,7 +78,7 @@ impl Transaction {
             }
         }
         for (path, ..) in &changes {
-            // It may not exist, and the next write removes a leftover.
+            // Ignore errors: the temporary file may not exist, and the next write removes a leftover.
             let _ = fs::remove_file(temporary(path));
         }
         Err(error)
@@ -90,7 +90,7 @@ impl Transaction {
         let create = || platform::fs::create(&temporary, Existing::Refuse, self.mode);
         let mut file = create().or_else(|error| {
             match (error.kind(), path.parent()) {
-                // A leftover may have other permissions, which opening it would keep.
+                // Remove a leftover temporary file, because opening it would keep its old permissions.
                 (io::ErrorKind::AlreadyExists, _) => fs::remove_file(&temporary)?,
                 (io::ErrorKind::NotFound, Some(dir)) => {
                     platform::fs::create_dirs(dir, 0o700)?;

@@ -1,6 +1,6 @@
 //! Finds the extensions and the end of a chunked body. hyper decodes and validates it.
 
-/// The part of each chunk's extensions that is ignored. The rest counts towards hyper's limit of 16 KiB for a body.
+/// Bytes of each chunk's extensions that are skipped. Any excess counts towards hyper's limit of 16 KiB per body.
 const EXTENSION_BYTES_MAX: usize = 1 << 10;
 
 /// A position in a chunked body.
@@ -8,13 +8,13 @@ const EXTENSION_BYTES_MAX: usize = 1 << 10;
 pub(super) enum Chunks {
     /// In the digits of a chunk size.
     Size(u64),
-    /// Between those and the first semicolon.
+    /// Between the chunk size and the first semicolon.
     AfterSize(u64),
     /// In the extensions, of which `room` more bytes may be skipped.
     Extension { size: u64, room: usize },
-    /// In the rest of that line.
+    /// In the rest of the chunk size line.
     LineEnd(u64),
-    /// So many bytes before the next size.
+    /// In chunk data, with this many bytes left before the next chunk size.
     Data(u64),
     /// After the last chunk, before a trailer or the empty line.
     Last,
@@ -26,7 +26,7 @@ pub(super) enum Chunks {
     LastLineFeed,
 }
 
-/// What the first `length` bytes were.
+/// Classification of the first `length` bytes of the input.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Scanned {
     /// A part of the body.
@@ -35,7 +35,7 @@ pub(super) enum Scanned {
     Extension { next: Chunks, length: usize },
     /// The end of the body.
     End { length: usize },
-    /// Something malformed.
+    /// Malformed input.
     Unknown,
 }
 
@@ -60,7 +60,7 @@ impl Chunks {
                     if left == taken as u64 { Self::START } else { Self::Data(left - taken as u64) }
                 }
                 (Self::Size(size) | Self::AfterSize(size) | Self::LineEnd(size), b'\n') => {
-                    // A line end follows the data.
+                    // Add 2 for the CRLF after the chunk data.
                     if size == 0 { Self::Last } else { Self::Data(size.saturating_add(2)) }
                 }
                 (Self::Size(size) | Self::AfterSize(size), b';') => {

@@ -1,4 +1,4 @@
-//! Telling heads that hyper takes from others, and making the others smaller.
+//! Detects request heads that hyper would reject, and rewrites them into a form that it accepts.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use memchr::{memchr, memchr_iter};
@@ -6,79 +6,79 @@ use std::borrow::Cow;
 
 /// Longest target that fits into an `http::Uri`.
 const TARGET_MAX: usize = u16::MAX as usize - 1;
-/// Headers that hyper reads without asking for memory.
+/// Number of headers that hyper parses without allocating.
 const HEADERS_PLAIN: usize = 100;
-/// Headers that it gets of a head with more, besides those that say how long the body is.
+/// Number of headers left in a reduced head, in addition to the framing headers.
 const HEADERS_KEPT: usize = 50;
-/// Most headers of a request.
+/// Maximum number of headers in a request.
 pub const HEADERS_MAX: usize = 10_000;
-/// Bytes of a head that hyper reads in any case.
+/// Largest head that is passed to hyper without being reduced.
 const BYTES_PLAIN: usize = 256 << 10;
-/// Longest header that it gets of a longer head, in bytes.
-const HEADER_KEPT: usize = 4096;
+/// Longest header left in a reduced head, in bytes.
+const KEPT_HEADER_BYTES_MAX: usize = 4096;
 
-/// What stands where a head is due.
+/// Classification of the input where a request head is expected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Seen {
-    /// The beginning of a head.
+pub(super) enum HeadKind {
+    /// An incomplete head.
     Part,
-    /// No head, or one that hyper takes as it is.
+    /// Input to pass to hyper unchanged: an acceptable head, or not a head at all.
     Plain { length: usize },
-    /// A head that must be made smaller.
+    /// A head that must be rewritten for hyper.
     Odd { length: usize },
 }
 
-/// What was taken out of a head.
+/// The parts removed from a request head before hyper parsed it, and any anomalies found.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Odd {
-    /// The client greets as if this were HTTPS, and there is no request.
+    /// The client sent a TLS handshake instead of a request.
     pub tls: bool,
     /// The head exceeds a limit, and hyper got a placeholder. See [`crate::Line::report_oversized`].
     pub is_oversized: bool,
-    /// A folded header mentions the length of the body, so another server may have seen the request end elsewhere.
+    /// A folded header mentions `Content-Length` or `Transfer-Encoding`, so another server may have framed the request differently.
     pub has_folded_framing: bool,
-    /// What is asked for, if hyper only got `/`.
+    /// The original request target, if it was replaced with `/`.
     pub(crate) target: Option<Vec<u8>>,
     /// Headers that hyper did not get.
     pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
 }
 
 impl Odd {
-    /// Gives a request its headers back. Returns the target as the client sent it, if hyper got `/` instead.
+    /// Restores the removed headers. Returns the original request target if it was replaced with `/`.
     pub fn restore(self, headers: &mut HeaderMap) -> Option<Vec<u8>> {
         for (name, value) in self.headers {
-            // There are fewer than a map can hold.
+            // Cannot fail: `HEADERS_MAX` is below the capacity of a `HeaderMap`.
             let _ = headers.try_append(name, value);
         }
         self.target
     }
 }
 
-/// Looks at bytes where a head is due; those before `from` were looked at before and had no end of a head.
-pub(super) fn look(bytes: &[u8], from: usize) -> Seen {
-    let plain = Seen::Plain { length: bytes.len() };
+/// Classifies input where a head is expected. The bytes before `from` were already searched for the end of the head.
+pub(super) fn classify(bytes: &[u8], from: usize) -> HeadKind {
+    let plain = HeadKind::Plain { length: bytes.len() };
     if is_tls(bytes) {
-        return Seen::Odd { length: bytes.len() };
+        return HeadKind::Odd { length: bytes.len() };
     }
-    // Empty lines in front are allowed.
+    // Leading empty lines are allowed.
     let Some(start) = bytes.iter().position(|b| !matches!(b, b'\r' | b'\n')) else { return plain };
     let Some(line_end) = memchr(b'\n', &bytes[start..]).map(|n| start + n) else {
-        return if Method::from_bytes(&bytes[start..=start]).is_ok() { Seen::Part } else { plain };
+        return if Method::from_bytes(&bytes[start..=start]).is_ok() { HeadKind::Part } else { plain };
     };
     let Some((_, target, _)) = words(&bytes[start..line_end]) else { return plain };
-    let Some(length) = end(bytes, from.saturating_sub(3).max(line_end)) else { return Seen::Part };
+    let Some(length) = end(bytes, from.saturating_sub(3).max(line_end)) else { return HeadKind::Part };
     let is_odd = (target.len() > TARGET_MAX || target.iter().any(|b| is_odd(*b)))
         && !target.iter().any(u8::is_ascii_control);
     let (lines, folded) = lines(&bytes[line_end..length]);
-    // One of them is empty.
+    // `lines` includes the empty line that ends the head.
     if is_odd || folded || lines > HEADERS_PLAIN + 1 || length > BYTES_PLAIN {
-        Seen::Odd { length }
+        HeadKind::Odd { length }
     } else {
-        Seen::Plain { length }
+        HeadKind::Plain { length }
     }
 }
 
-/// How many lines begin, and whether one goes on where the one before ended.
+/// Returns the number of lines, and whether any is a folded continuation line.
 fn lines(bytes: &[u8]) -> (usize, bool) {
     let (mut lines, mut folded) = (0, false);
     for first in memchr_iter(b'\n', bytes).filter_map(|end| bytes.get(end + 1)) {
@@ -96,11 +96,11 @@ pub(super) fn has_too_many_headers(head: &[u8]) -> bool {
 }
 
 fn is_tls(bytes: &[u8]) -> bool {
-    // A record of the handshake, version 3.x.
+    // A TLS handshake record, version 3.x.
     matches!(bytes, [0x16, 3, ..])
 }
 
-/// Method, target and version of the first line.
+/// Splits the request line into method, target and version.
 fn words(line: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let mut words = line.strip_suffix(b"\r").unwrap_or(line).split(|b| *b == b' ');
     match (words.next(), words.next(), words.next(), words.next()) {
@@ -109,7 +109,7 @@ fn words(line: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     }
 }
 
-/// Where the head ends: behind the first empty line.
+/// Returns the offset after the first empty line, which ends the head.
 fn end(bytes: &[u8], from: usize) -> Option<usize> {
     let mut at = from;
     while let Some(n) = memchr(b'\n', &bytes[at..]) {
@@ -123,12 +123,12 @@ fn end(bytes: &[u8], from: usize) -> Option<usize> {
     None
 }
 
-/// What an `http::Uri` refuses, or takes for the end.
+/// Whether `http::Uri` rejects this byte or treats it as the end of the target.
 pub fn is_odd(byte: u8) -> bool {
     matches!(byte, b'"' | b'<' | b'>' | b'`' | b'#') || !byte.is_ascii()
 }
 
-/// A head that hyper takes in place of `head`, and what it lacks.
+/// Returns a replacement for `head` that hyper accepts, and the parts that were removed.
 pub(super) fn reduce(head: &[u8]) -> (Vec<u8>, Odd) {
     let mut odd = Odd { tls: is_tls(head), ..Odd::default() };
     if odd.tls {
@@ -153,10 +153,10 @@ pub(super) fn reduce(head: &[u8]) -> (Vec<u8>, Odd) {
     let lines = unfolded(lines.take_while(|l| !l.is_empty()));
     odd.has_folded_framing =
         lines.iter().any(|line| matches!(line, Cow::Owned(joined) if mentions_framing(joined)));
-    let takes_out = (lines.len() > HEADERS_PLAIN || head.len() > BYTES_PLAIN) && lines.len() <= HEADERS_MAX;
+    let strips_headers = (lines.len() > HEADERS_PLAIN || head.len() > BYTES_PLAIN) && lines.len() <= HEADERS_MAX;
     for (at, line) in lines.into_iter().enumerate() {
-        if takes_out
-            && (at >= HEADERS_KEPT || line.len() > HEADER_KEPT)
+        if strips_headers
+            && (at >= HEADERS_KEPT || line.len() > KEPT_HEADER_BYTES_MAX)
             && let Some(header) = header(&line)
         {
             odd.headers.push(header);
@@ -174,7 +174,7 @@ fn mentions_framing(line: &[u8]) -> bool {
     line.contains("content-length") || line.contains("transfer-encoding")
 }
 
-/// Headers on a line each; some senders go on in the next line after a blank.
+/// Joins folded headers (obs-fold) into one line each.
 fn unfolded<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Vec<Cow<'a, [u8]>> {
     let mut out: Vec<Cow<'a, [u8]>> = Vec::new();
     for line in lines {
@@ -190,7 +190,7 @@ fn unfolded<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Vec<Cow<'a, [u8]>> {
     out
 }
 
-/// A header that hyper does not need. What concerns the connection, or is none, is hyper's to judge.
+/// Parses a header that can be hidden from hyper. Returns `None` for connection-level and malformed headers, which hyper must see.
 fn header(line: &[u8]) -> Option<(HeaderName, HeaderValue)> {
     let colon = line.iter().position(|b| *b == b':')?;
     let name = HeaderName::from_bytes(&line[..colon]).ok()?;
@@ -207,30 +207,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn heads_are_told_apart() {
+    fn heads_are_classified() {
         let many = format!("GET / HTTP/1.1\r\n{}\r\n", "A: b\r\n".repeat(101));
         let long = format!("GET /{} HTTP/1.1\r\n\r\n", "a".repeat(70_000));
         for (head, seen) in [
-            ("GET /v1/kv/a?raw HTTP/1.1\r\nHost: x\r\n\r\nbody", Seen::Plain { length: 38 }),
-            ("\r\nGET / HTTP/1.1\n\nGET", Seen::Plain { length: 18 }),
-            ("GET /", Seen::Part),
-            ("GET / HTTP/1.1\r\nHost: x\r\n", Seen::Part),
-            ("GET /?a=\"b\" HTTP/1.1\r\n\r\n", Seen::Odd { length: 24 }),
-            ("GET /é HTTP/1.1\r\n\r\n", Seen::Odd { length: 20 }),
-            ("GET /\u{1}\" HTTP/1.1\r\n\r\n", Seen::Plain { length: 20 }),
-            ("GET / HTTP/1.1\r\nA: b\r\n c\r\n\r\n", Seen::Odd { length: 28 }),
-            ("no request\r\n", Seen::Plain { length: 12 }),
-            ("\u{1}\u{2}", Seen::Plain { length: 2 }),
-            ("\u{16}\u{3}\u{1}", Seen::Odd { length: 3 }),
-            (&many, Seen::Odd { length: many.len() }),
-            (&long, Seen::Odd { length: long.len() }),
+            ("GET /v1/kv/a?raw HTTP/1.1\r\nHost: x\r\n\r\nbody", HeadKind::Plain { length: 38 }),
+            ("\r\nGET / HTTP/1.1\n\nGET", HeadKind::Plain { length: 18 }),
+            ("GET /", HeadKind::Part),
+            ("GET / HTTP/1.1\r\nHost: x\r\n", HeadKind::Part),
+            ("GET /?a=\"b\" HTTP/1.1\r\n\r\n", HeadKind::Odd { length: 24 }),
+            ("GET /é HTTP/1.1\r\n\r\n", HeadKind::Odd { length: 20 }),
+            ("GET /\u{1}\" HTTP/1.1\r\n\r\n", HeadKind::Plain { length: 20 }),
+            ("GET / HTTP/1.1\r\nA: b\r\n c\r\n\r\n", HeadKind::Odd { length: 28 }),
+            ("no request\r\n", HeadKind::Plain { length: 12 }),
+            ("\u{1}\u{2}", HeadKind::Plain { length: 2 }),
+            ("\u{16}\u{3}\u{1}", HeadKind::Odd { length: 3 }),
+            (&many, HeadKind::Odd { length: many.len() }),
+            (&long, HeadKind::Odd { length: long.len() }),
         ] {
-            assert_eq!(look(head.as_bytes(), 0), seen, "{:.40}", head);
-            // Wherever it is cut, nothing is taken for a whole head before its end.
+            assert_eq!(classify(head.as_bytes(), 0), seen, "{:.40}", head);
+            // No prefix of a head may be classified as a complete head.
             for cut in 1..head.len().min(60) {
-                let begun = look(&head.as_bytes()[..cut], 0);
-                if begun == Seen::Part {
-                    assert_eq!(look(head.as_bytes(), cut), seen, "{:.40} cut at {cut}", head);
+                let begun = classify(&head.as_bytes()[..cut], 0);
+                if begun == HeadKind::Part {
+                    assert_eq!(classify(head.as_bytes(), cut), seen, "{:.40} cut at {cut}", head);
                 }
             }
         }

@@ -1,10 +1,9 @@
 //! Lets hyper read requests that it has no option to accept: with plain quotes in a query, a target of 70,000 bytes, folded headers,
 //! 150 headers, or more than 16 KiB of chunk extensions. hyper still parses each request, and decides where it ends.
 //!
-//! [`Heads`] stands between a connection and hyper. Most heads pass as they came; of others hyper gets a smaller one, and what
-//! was taken out waits in [`Line`] for the request that hyper makes of it. Hyper gets nothing beyond a head until it has told how long
-//! the body is, so the start of the next head is known also when requests are pipelined. After bytes that are no request,
-//! everything passes as it comes.
+//! [`Heads`] wraps the connection that hyper reads. Most request heads pass through unchanged. The others are reduced, and [`Line`]
+//! holds the removed parts until hyper yields the request. Input after a head is withheld until hyper reports the body length, so the
+//! start of the next head is known even with pipelining. After input that is not a request, everything passes through unchanged.
 
 mod chunks;
 mod lenient;
@@ -13,7 +12,7 @@ pub use lenient::{HEADERS_MAX, Odd, is_odd};
 
 use bytes::{Buf as _, BytesMut};
 use chunks::{Chunks, Scanned};
-use lenient::Seen;
+use lenient::HeadKind;
 use parking_lot::Mutex;
 use std::{
     io,
@@ -24,27 +23,27 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Most bytes of later requests that are read while one waits.
+/// Maximum bytes of pipelined requests that are read ahead while a request is pending.
 const READ_AHEAD_MAX: usize = 64 << 10;
-/// Longest answer that is gathered before it is written: up to here, to copy it costs less than to tell the kernel of its parts.
-const GATHERED: usize = 16 << 10;
+/// Largest response that is copied into one buffer. Up to this size, copying is cheaper than a vectored write.
+const COALESCE_BYTES_MAX: usize = 16 << 10;
 
-/// What comes next on a connection.
+/// The input expected next on a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Next {
     /// A head.
     Head,
-    /// Nothing, until hyper says how long the body is.
+    /// No input, until hyper reports the body length.
     Request,
-    /// So many bytes of a body, then a head.
+    /// This many body bytes, then a head.
     Body(u64),
     /// The rest of a chunked body, then a head.
     Chunked(Chunks),
-    /// Nobody knows.
+    /// Unknown: all input passes through.
     Anything,
 }
 
-/// What the reader of a connection and its requests tell each other.
+/// State shared between a connection's reader and its request handlers.
 pub struct Line(Mutex<State>);
 
 struct State {
@@ -54,17 +53,17 @@ struct State {
     reports_oversized: bool,
 }
 
-/// What to do with the bytes that come next.
+/// The action to take on the next input bytes.
 enum Step {
-    /// Hyper gets so many of them as they are; at least one.
+    /// Pass this many bytes (at least one) to hyper unchanged.
     Pass(usize),
-    /// They are the beginning of a head.
+    /// Wait for the rest of an incomplete head.
     Wait,
-    /// So many of them are a head that must be made smaller.
+    /// Rewrite a head of this length.
     Reduce(usize),
-    /// They are a head that exceeds a limit.
+    /// Replace a head that exceeds a limit.
     Oversized,
-    /// So many of them are a chunk extension, which hyper does not get.
+    /// Drop this many bytes of a chunk extension.
     Skip(usize, Chunks),
 }
 
@@ -73,20 +72,20 @@ impl State {
         head.len() > self.head_bytes_max || lenient::has_too_many_headers(head)
     }
 
-    /// Decides about `bytes`, of which `searched` are known to hold no end of a head. Only [`Step::Pass`] changes the state.
+    /// Chooses the action for `bytes`. The first `searched` bytes are known not to end a head. Only [`Step::Pass`] changes the state.
     fn step(&mut self, bytes: &[u8], searched: usize) -> Step {
         let (next, length) = match self.next {
             // Some clients end a body with an empty line.
             Next::Head if bytes.iter().all(|b| matches!(b, b'\r' | b'\n')) => (Next::Head, bytes.len()),
-            Next::Head => match lenient::look(bytes, searched) {
-                Seen::Part if bytes.len() <= self.head_bytes_max => return Step::Wait,
-                Seen::Part if self.reports_oversized => return Step::Oversized,
-                Seen::Odd { length } if self.reports_oversized && self.is_oversized(&bytes[..length]) => {
+            Next::Head => match lenient::classify(bytes, searched) {
+                HeadKind::Part if bytes.len() <= self.head_bytes_max => return Step::Wait,
+                HeadKind::Part if self.reports_oversized => return Step::Oversized,
+                HeadKind::Odd { length } if self.reports_oversized && self.is_oversized(&bytes[..length]) => {
                     return Step::Oversized;
                 }
-                Seen::Part => (Next::Anything, bytes.len()),
-                Seen::Odd { length } if length <= self.head_bytes_max => return Step::Reduce(length),
-                Seen::Plain { length } | Seen::Odd { length } => (Next::Request, length),
+                HeadKind::Part => (Next::Anything, bytes.len()),
+                HeadKind::Odd { length } if length <= self.head_bytes_max => return Step::Reduce(length),
+                HeadKind::Plain { length } | HeadKind::Odd { length } => (Next::Request, length),
             },
             Next::Body(left) => match usize::try_from(left) {
                 Ok(left) if left <= bytes.len() => (Next::Head, left),
@@ -98,7 +97,7 @@ impl State {
                 Scanned::End { length } => (Next::Head, length),
                 Scanned::Unknown => (Next::Anything, bytes.len()),
             },
-            // Hyper reads on, so it sees no whole head where one is.
+            // If hyper keeps reading without yielding a request, it disagrees about where the head ends.
             Next::Request | Next::Anything => (Next::Anything, bytes.len()),
         };
         self.next = next;
@@ -107,7 +106,7 @@ impl State {
 }
 
 impl Line {
-    /// Hyper has made a request of the last head, whose body has `length` bytes or is chunked. Answers what was taken out.
+    /// Records that hyper has parsed the last head, with a body of `length` bytes (`None` if chunked). Returns the removed parts.
     pub fn requested(&self, length: Option<u64>) -> Option<Box<Odd>> {
         let mut state = self.0.lock();
         if state.next == Next::Request {
@@ -120,7 +119,7 @@ impl Line {
         state.odd.take()
     }
 
-    /// Turns a head that exceeds a limit into a last request with [`Odd::is_oversized`], because hyper's own refusal has no body.
+    /// Reports an oversized head as a final request with [`Odd::is_oversized`] set, because hyper's own error response has no body.
     pub fn report_oversized(&self) {
         self.0.lock().reports_oversized = true;
     }
@@ -136,26 +135,26 @@ impl Line {
     }
 }
 
-/// What [`Heads::poll_ahead`] found.
+/// The result of [`Heads::poll_ahead`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ahead {
     /// More bytes.
     Input,
-    /// The client sends nothing more.
+    /// The client has closed its sending side.
     End,
-    /// No more is read until hyper has taken some.
+    /// The read-ahead buffer is full.
     Full,
 }
 
-/// A connection, as hyper reads it.
+/// A connection wrapper that rewrites request heads for hyper.
 pub struct Heads<I> {
     io: I,
     line: Arc<Line>,
-    /// What was read and hyper does not have yet.
+    /// Input that was read but not yet passed to hyper.
     held: BytesMut,
-    /// How much of it hyper may have.
+    /// Length of the prefix of `held` that may be passed to hyper.
     passed: usize,
-    /// How much of it is known to be an incomplete head.
+    /// Length of the prefix of `held` that is known to be an incomplete head.
     searched: usize,
 }
 
@@ -177,17 +176,17 @@ impl<I> Heads<I> {
         (!at_rest).then_some(&mut self.io)
     }
 
-    /// The transport, and the number of bytes from it that hyper does not have.
+    /// Returns the transport and the number of buffered bytes.
     pub fn held(&mut self) -> (&mut I, usize) {
         (&mut self.io, self.held.len())
     }
 
-    /// The transport, and the bytes from it that hyper does not have.
+    /// Returns the transport and the buffered bytes.
     pub fn into_parts(self) -> (I, BytesMut) {
         (self.io, self.held)
     }
 
-    fn give(&mut self, buf: &mut ReadBuf<'_>) {
+    fn copy_to(&mut self, buf: &mut ReadBuf<'_>) {
         let n = self.passed.min(buf.remaining());
         buf.put_slice(&self.held[..n]);
         self.held.advance(n);
@@ -198,7 +197,7 @@ impl<I> Heads<I> {
         }
     }
 
-    /// Decides about the bytes that are held.
+    /// Processes the buffered input.
     fn inspect(&mut self) {
         let mut state = self.line.0.lock();
         match state.step(&self.held, std::mem::take(&mut self.searched)) {
@@ -225,7 +224,7 @@ impl<I> Heads<I> {
 }
 
 impl<I: AsyncRead + Unpin> Heads<I> {
-    /// Reads while hyper does not, to learn whether the client is still there. What it reads is kept for hyper.
+    /// Reads ahead while hyper is not reading, to detect a client disconnect. The input is buffered for hyper.
     pub fn poll_ahead(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Ahead>> {
         if self.held.len() >= READ_AHEAD_MAX {
             return Poll::Ready(Ok(Ahead::Full));
@@ -247,7 +246,7 @@ impl<I: AsyncRead + Unpin> AsyncRead for Heads<I> {
         let this = &mut *self;
         loop {
             if this.passed > 0 {
-                this.give(buf);
+                this.copy_to(buf);
                 return Poll::Ready(Ok(()));
             }
             if this.held.len() > this.searched {
@@ -256,19 +255,19 @@ impl<I: AsyncRead + Unpin> AsyncRead for Heads<I> {
             }
             let before = buf.filled().len();
             ready!(Pin::new(&mut this.io).poll_read(cx, buf))?;
-            let came = &buf.filled()[before..];
-            if came.is_empty() {
+            let received = &buf.filled()[before..];
+            if received.is_empty() {
                 if this.held.is_empty() {
                     return Poll::Ready(Ok(()));
                 }
-                // The end; what is there is no request.
+                // EOF within a head: pass the buffered bytes through.
                 (this.line.0.lock().next, this.searched) = (Next::Anything, 0);
                 continue;
             }
-            // The usual request is not copied.
-            let step = if this.held.is_empty() { this.line.0.lock().step(came, 0) } else { Step::Wait };
+            // Fast path: an ordinary request is not copied.
+            let step = if this.held.is_empty() { this.line.0.lock().step(received, 0) } else { Step::Wait };
             let passes = if let Step::Pass(length) = step { length } else { 0 };
-            this.held.extend_from_slice(&came[passes..]);
+            this.held.extend_from_slice(&received[passes..]);
             buf.set_filled(before + passes);
             if passes > 0 {
                 return Poll::Ready(Ok(()));
@@ -287,10 +286,10 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for Heads<I> {
         data: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let length = data.iter().map(|part| part.len()).sum::<usize>();
-        if data.len() < 2 || length > GATHERED {
+        if data.len() < 2 || length > COALESCE_BYTES_MAX {
             return Pin::new(&mut self.io).poll_write_vectored(cx, data);
         }
-        let mut space = [MaybeUninit::uninit(); GATHERED];
+        let mut space = [MaybeUninit::uninit(); COALESCE_BYTES_MAX];
         let mut whole = ReadBuf::uninit(&mut space);
         for part in data {
             whole.put_slice(part);

@@ -1,4 +1,4 @@
-//! Hyper reads from a client that cuts its bytes wherever it likes.
+//! Tests hyper against a client that splits its writes at arbitrary offsets.
 
 use super::*;
 use bytes::Bytes;
@@ -9,8 +9,8 @@ use hyper_util::rt::TokioIo;
 use std::convert::Infallible;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-/// What hyper took these for, a line each. The answer to one is awaited before the next is sent, in two pieces if it is long
-/// enough to be cut there.
+/// Returns one line per request that hyper parsed. Each request is split at `cut` if it is long enough, and is sent after the
+/// previous response has arrived.
 async fn read(requests: &[&[u8]], cut: usize) -> String {
     let (mut client, server) = tokio::io::duplex(4 << 20);
     let (heads, line) = Heads::new(server, 1 << 20);
@@ -34,10 +34,10 @@ async fn read(requests: &[&[u8]], cut: usize) -> String {
         for request in requests {
             let (first, rest) = request.split_at(cut.min(request.len()));
             client.write_all(first).await.unwrap();
-            // Whoever reads gets to see this piece alone.
+            // Yield so that the server reads this piece separately.
             tokio::task::yield_now().await;
             client.write_all(rest).await.unwrap();
-            // The text of an answer ends with its line.
+            // Each response body ends with a newline.
             let before = answers.len();
             while answers.len() == before || answers.ends_with(b"\r\n") || !answers.ends_with(b"\n") {
                 if client.read_buf(&mut answers).await.unwrap() == 0 {
@@ -128,9 +128,9 @@ fn damaged_heads_break_nothing() {
             let mut bytes = sample.clone();
             bytes[at] = byte;
             let _ = (
-                lenient::look(&bytes, 0),
-                lenient::look(&bytes[at..], 0),
-                lenient::look(&bytes, bytes.len()),
+                lenient::classify(&bytes, 0),
+                lenient::classify(&bytes[at..], 0),
+                lenient::classify(&bytes, bytes.len()),
             );
             let _ = (lenient::reduce(&bytes), lenient::reduce(&bytes[at..]));
         }

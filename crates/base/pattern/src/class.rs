@@ -174,7 +174,7 @@ fn escape(text: &str) -> Option<(u32, &str)> {
 fn posix(rest: &mut &str, fold: bool, budget: &mut Budget) -> Result<Option<ClassUnicode>, Error> {
     let Some(inner) = rest.strip_prefix("[:") else { return Ok(None) };
     let Some((name, after)) = inner.split_once(":]") else {
-        // The search read to the end; doing so repeatedly would be quadratic.
+        // The search scanned to the end of the input. Charge for it, because repeating it would be quadratic.
         budget.spend(inner.len() as u64 / 64)?;
         return Ok(None);
     };

@@ -1,6 +1,6 @@
 //! The dialect of Rust's `regex` crate, in which releases of formats 1 and 2 read filters and query templates.
 //!
-//! What they stored keeps working, and their log entries must be accepted or refused exactly as they were then.
+//! Expressions that they stored keep working, and their log entries must be accepted or refused exactly as they were then.
 
 use crate::{Budget, Error, Regex, class, with_stack_for};
 use regex_automata::meta;
@@ -9,19 +9,19 @@ use regex_syntax::{
     hir::{Class, Hir, HirKind, translate::Translator},
 };
 
-/// The limit of those releases on a compiled expression.
+/// The legacy size limit of a compiled expression.
 const COMPILED_BYTES: usize = 1 << 20;
 /// The default limit of `regex-syntax` on nesting.
 pub(crate) const NESTING: usize = 250;
-/// Ranges of the largest Unicode classes.
+/// Number of ranges in the largest Unicode classes.
 const TABLE_SIZE: u64 = 800;
-/// Code points whose case is folded for one unit of a budget.
+/// Number of case-folded code points that cost one budget unit.
 const FOLDED_PER_UNIT: u64 = 64;
 
-/// Compiles as those releases did. The cost has no bound, so this is only for log entries of their formats.
+/// Compiles in the legacy dialect. The cost is unbounded, so use this only for log entries of formats 1 and 2.
 ///
 /// # Errors
-/// Why they refuse the expression.
+/// The legacy dialect rejects the expression.
 pub fn compile(text: &str) -> Result<Regex, Error> {
     let config = meta::Config::new().nfa_size_limit(Some(COMPILED_BYTES));
     with_stack_for(text.len().min(NESTING), || {
@@ -32,7 +32,7 @@ pub fn compile(text: &str) -> Result<Regex, Error> {
     })
 }
 
-/// Whether those releases accept the expression, and [`compile`] finds that out quickly.
+/// Whether the expression is valid in the legacy dialect and cheap enough for [`compile`].
 pub fn accepts(text: &str) -> bool {
     parse(text, &mut Budget::default()).is_some() && compile(text).is_ok()
 }

@@ -47,7 +47,7 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// A budget of another size than [`SIZE_MAX`].
+    /// Creates a budget of `size` instead of the default [`SIZE_MAX`].
     pub fn new(size: u64) -> Self {
         Self(size)
     }

@@ -1,4 +1,4 @@
-//! From RE2 syntax to the tree that `regex-automata` compiles. Each step is charged to a budget.
+//! Parses RE2 syntax into the HIR that `regex-automata` compiles. Each step is charged to a budget.
 
 use crate::{
     Budget, Error, NESTING_MAX, REPEAT_MAX,
@@ -16,7 +16,7 @@ struct Flags {
     ungreedy: bool,
 }
 
-/// What the limits need to know of a subexpression.
+/// Measurements of a subexpression, for enforcing limits.
 #[derive(Clone, Copy, Default)]
 struct Extent {
     size: u64,
@@ -129,7 +129,7 @@ impl Parser<'_> {
             }
             dot
         } else if eat(&mut self.rest, r"\C") {
-            // One byte in Envoy. Texts here are UTF-8, so it stands for one character.
+            // In Envoy, `\C` matches one byte. Input here is UTF-8, so it matches one character.
             any()
         } else if eat(&mut self.rest, r"\Q") {
             let (quoted, after) = self.rest.split_once(r"\E").unwrap_or((self.rest, ""));
@@ -191,7 +191,7 @@ impl Parser<'_> {
         self.nested(hir, Extent { size, repeats, ..inner })
     }
 
-    /// What follows `(`: a group, or flags for the rest of the current one.
+    /// Parses the text after `(`: a new group, or flags for the rest of the current group.
     fn open(&mut self, start: &str) -> Result<(), Error> {
         let unsupported = || invalid("invalid or unsupported group syntax", start);
         let mut flags = self.group.flags;
@@ -223,7 +223,7 @@ impl Parser<'_> {
 }
 
 impl Flags {
-    /// Applies letters such as `is-m`.
+    /// Applies flags such as `is-m`.
     fn with(mut self, letters: &str) -> Option<Self> {
         let mut on = true;
         for letter in letters.chars() {
@@ -240,7 +240,7 @@ impl Flags {
     }
 }
 
-/// The bounds of the repetition at the start of `text`, and what follows it. A brace that starts none is a literal.
+/// Parses a leading repetition operator into its bounds and the remaining text. A `{` that starts no repetition is a literal.
 fn repetition(text: &str) -> Option<(u32, Option<u32>, &str)> {
     let (operator, mut rest) = text.split_at_checked(1)?;
     match operator {

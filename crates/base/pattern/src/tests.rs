@@ -1,7 +1,7 @@
 use super::*;
 use proptest::prelude::*;
 
-/// RE2 itself was asked about each.
+/// Each expression was checked against RE2.
 #[test]
 fn what_envoy_reads_passes() {
     let read = [

@@ -4,7 +4,7 @@ use std::{fmt, io};
 
 /// An operating system.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the names say it")]
+#[expect(missing_docs, reason = "the names are self-explanatory")]
 pub enum Os {
     Linux,
     MacOs,
@@ -12,7 +12,7 @@ pub enum Os {
 }
 
 impl Os {
-    /// The one that this binary is for.
+    /// The target operating system of this binary.
     pub const CURRENT: Self = cfg_select! {
         target_os = "linux" => { Self::Linux }
         target_os = "macos" => { Self::MacOs }
@@ -30,7 +30,7 @@ impl fmt::Display for Os {
     }
 }
 
-/// Something that not every operating system has.
+/// A feature that not every operating system supports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[expect(missing_docs, reason = "`describe` has their names")]
 pub enum Feature {
@@ -45,7 +45,7 @@ pub enum Feature {
 }
 
 impl Feature {
-    /// Its name, the systems that have it, and what to do on the others.
+    /// Returns the feature's name, the systems that support it, and advice for other systems.
     fn describe(self) -> (&'static str, &'static [Os], &'static str) {
         use Os::{Linux, MacOs, Windows};
         match self {
@@ -64,17 +64,17 @@ impl Feature {
         }
     }
 
-    /// Fails unless `os` has it.
+    /// Fails unless `os` supports this feature.
     pub fn require_on(self, os: Os) -> Result<(), Unsupported> {
         if self.describe().1.contains(&os) { Ok(()) } else { Err(Unsupported { feature: self, os }) }
     }
 
-    /// Fails unless this system has it.
+    /// Fails unless the current system supports this feature.
     pub fn require(self) -> Result<(), Unsupported> {
         self.require_on(Os::CURRENT)
     }
 
-    /// The error of a system that lacks it.
+    /// Builds the error for a system that lacks this feature.
     pub(crate) fn missing(self) -> io::Error {
         Unsupported { feature: self, os: Os::CURRENT }.into()
     }

@@ -22,19 +22,19 @@ use std::{
     io,
 };
 
-/// The file that discards what is written to it.
+/// Path of the null device.
 pub const NULL_DEVICE: &str = if cfg!(windows) { "NUL" } else { "/dev/null" };
 
-/// What [`create`] does with a file that exists. Its permissions stay in any case.
+/// How [`create`] treats an existing file. The file always keeps its permissions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Existing {
     /// Fails with `AlreadyExists`.
     Refuse,
-    /// Empties it.
+    /// Truncates the file.
     Truncate,
-    /// Opens it as it is.
+    /// Opens the file unchanged.
     Keep,
-    /// Writes at its end, and does not read.
+    /// Opens the file write-only, for appending.
     Append,
 }
 
@@ -59,7 +59,7 @@ pub struct Space {
     pub used: u64,
     /// The bytes that this user may still write.
     pub available: u64,
-    /// The used inodes and all inodes, if it has such a limit.
+    /// Used and total inodes, if the file system limits them.
     pub inodes: Option<(u64, u64)>,
 }
 

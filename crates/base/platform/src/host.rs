@@ -1,4 +1,4 @@
-//! Facts about the host, and this process's use of it. Sizes are in bytes.
+//! Host information and this process's resource usage. Sizes are in bytes.
 
 mod interfaces;
 #[cfg(target_os = "linux")]
@@ -21,19 +21,19 @@ use std::time::Duration;
 /// The host's memory.
 #[derive(Clone, Debug)]
 pub struct Memory {
-    /// All of it.
+    /// Total memory.
     pub total: u64,
-    /// What programs can still get.
+    /// Memory available for new allocations.
     pub available: u64,
-    /// What not even a cache uses.
+    /// Memory that is unused, even by caches.
     pub free: u64,
-    /// Further figures of this system, by name.
+    /// Additional OS-specific values, by name.
     pub details: Vec<(&'static str, u64)>,
 }
 
 /// A logical processor, as far as the system describes it.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "the names say it")]
+#[expect(missing_docs, reason = "the names are self-explanatory")]
 pub struct Cpu {
     pub number: usize,
     pub vendor: Option<String>,
@@ -42,9 +42,9 @@ pub struct Cpu {
     pub cores: Option<usize>,
 }
 
-/// What a processor has done since boot, in clock ticks.
+/// A processor's times since boot, in clock ticks.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the names say it")]
+#[expect(missing_docs, reason = "the names are self-explanatory")]
 pub struct Ticks {
     pub user: u64,
     pub system: u64,
@@ -53,16 +53,16 @@ pub struct Ticks {
     pub all: u64,
 }
 
-/// What this process uses, as far as the system tells.
+/// This process's resource usage, where the system reports it.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Usage {
     /// Resident memory.
     pub resident: Option<u64>,
-    /// The part of it that is heap and stacks.
+    /// Resident heap and stack memory.
     pub anonymous: Option<u64>,
-    /// The part that is the program and mapped files.
+    /// Resident memory of the executable and mapped files.
     pub files: Option<u64>,
-    /// The part that is shared memory.
+    /// Resident shared memory.
     pub shared: Option<u64>,
     /// Virtual memory.
     pub mapped: Option<u64>,
@@ -70,13 +70,13 @@ pub struct Usage {
     pub threads: Option<u64>,
     /// CPU time.
     pub cpu: Option<Duration>,
-    /// The time since it started.
+    /// Time since the process started.
     pub age: Option<Duration>,
 }
 
 /// A thread of this process.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the names say it")]
+#[expect(missing_docs, reason = "the names are self-explanatory")]
 pub struct Thread {
     pub id: u64,
     pub name: String,

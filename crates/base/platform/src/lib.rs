@@ -1,7 +1,7 @@
-//! What differs between Linux, macOS and Windows: files, signals, processes, sockets, services and facts about the host.
+//! Abstracts over Linux, macOS and Windows: files, signals, processes, sockets, services and host information.
 //!
-//! Every item exists on every platform, so that other crates need no `cfg`. What a platform lacks is a [`Feature`], and fails with
-//! [`Unsupported`]. A module named `portable` serves macOS and Windows, and its tests also run on Linux.
+//! Every item exists on every platform, so that other crates need no `cfg`. Using a [`Feature`] that the platform lacks fails with
+//! [`Unsupported`]. Modules named `portable` serve macOS and Windows, and their tests also run on Linux.
 
 mod feature;
 pub mod fs;

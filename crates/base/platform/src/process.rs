@@ -19,9 +19,10 @@ use tokio::process::Command;
 /// How a [`Group`] relates to this process.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Options {
-    /// It may read from our terminal. If there is one, Unix then needs it in our process group, and signals reach only the program itself.
+    /// The child may read from our terminal. With a terminal, Unix requires it to share our process group, so signals reach only the
+    /// child and not its descendants.
     pub reads_terminal: bool,
-    /// It must not outlive this process, even if that is killed.
+    /// The child must not outlive this process, even if this process is killed.
     pub is_guarded: bool,
 }
 
@@ -47,7 +48,7 @@ impl Drop for Group {
     }
 }
 
-/// A command for a program that the user has named. On Windows, the name may lack any ending in `PATHEXT`, such as `.cmd`.
+/// Builds a command for a user-supplied program name. On Windows, the name may omit an extension from `PATHEXT`, such as `.cmd`.
 pub fn command(program: &str) -> Command {
     #[cfg(windows)]
     if let Ok(path) = which::which(program) {
@@ -94,7 +95,7 @@ pub fn open_browser(url: &str) -> io::Result<()> {
         .map(drop)
 }
 
-/// Where Linux uses huge pages by default, the first byte of each would cost 2 MiB.
+/// Disables transparent huge pages. Where Linux enables them by default, touching one byte of a page would cost 2 MiB.
 pub fn disable_huge_pages() {
     #[cfg(target_os = "linux")]
     let _unsupported = rustix::thread::disable_transparent_huge_pages(true);

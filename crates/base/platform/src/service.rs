@@ -12,7 +12,7 @@ pub use windows::{is_journal, log_event, monotonic_usec, report_started, run, st
 
 /// The type of an entry in the Windows event log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the names say it")]
+#[expect(missing_docs, reason = "the names are self-explanatory")]
 pub enum Severity {
     Warning,
     Error,
@@ -20,11 +20,11 @@ pub enum Severity {
 
 /// The state of a Windows service.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the names say it")]
+#[expect(missing_docs, reason = "the names are self-explanatory")]
 pub enum State {
     Running,
     Stopped,
     Paused,
-    /// Between two of the others.
+    /// In transition between two states.
     Pending,
 }

@@ -1,4 +1,4 @@
-//! Signals, and the Windows events that stand for them.
+//! Unix signals and the equivalent Windows events.
 
 #[cfg(unix)]
 mod unix;
@@ -10,7 +10,7 @@ pub use unix::Signals;
 #[cfg(windows)]
 pub use windows::Signals;
 
-/// A signal. Those without a Windows event never occur there.
+/// A signal. Signals without an equivalent Windows event never occur on Windows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Signal {
     /// SIGINT; Ctrl+C, Ctrl+Break, or the stop of a service.
@@ -30,10 +30,10 @@ pub enum Signal {
 }
 
 impl Signal {
-    /// The usual requests to exit.
+    /// The usual shutdown signals.
     pub const STOP: [Self; 2] = [Self::Interrupt, Self::Terminate];
 
-    /// Whether the parent has set it to be ignored, as nohup does.
+    /// Whether the parent process set this signal to be ignored, as nohup does.
     pub fn is_ignored(self) -> bool {
         cfg_select! {
             unix => { unix::is_ignored(self) }

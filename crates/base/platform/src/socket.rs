@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 /// Whether the system spreads datagrams over the sockets that share a port.
 pub const BALANCES_UDP: bool = cfg!(target_os = "linux");
 
-/// Before a TCP socket is bound: closed connections do not block the port, and no other program can take it while this one listens.
+/// Configures a TCP socket before binding, so that closed connections do not block the port and no other program can take it over.
 pub fn prepare_listener(socket: &Socket) -> io::Result<()> {
     cfg_select! {
         unix => { socket.set_reuse_address(true) }
@@ -27,7 +27,8 @@ pub fn prepare_listener(socket: &Socket) -> io::Result<()> {
     }
 }
 
-/// Before a UDP socket is bound. Other sockets may have its port if they are `shared` too, and the system [balances](BALANCES_UDP) them.
+/// Configures a UDP socket before binding. Sockets that are all `shared` may use one port, and the system [balances](BALANCES_UDP)
+/// them.
 pub fn prepare_datagram(socket: &Socket, shared: bool) -> io::Result<()> {
     if shared && BALANCES_UDP {
         #[cfg(unix)]

@@ -10,12 +10,12 @@ const IDLE: Duration = Duration::from_secs(15);
 const INTERVAL: Duration = Duration::from_secs(10);
 /// A connection is closed once its peer has acknowledged nothing for this long.
 const DEAD_PEER_TIMEOUT: Duration = Duration::from_secs(45);
-/// Unanswered probes that fit into that time.
+/// Number of unanswered probes within `DEAD_PEER_TIMEOUT`.
 const PROBES: u32 = 3;
 
-/// Has the kernel close a connection whose peer is gone. The connections that a listener accepts inherit this from it.
+/// Makes the kernel close a connection whose peer is dead. Accepted connections inherit this from their listener.
 ///
-/// It also closes a connection whose peer leaves its receive buffer full for as long, so it does not suit tunnels.
+/// The same timeout applies while the peer's receive buffer is full, so this is unsuitable for tunnels.
 pub fn detect_dead_peer(socket: &impl AsSocket) {
     if let Err(error) = configure(socket) {
         tracing::debug!(%error, "cannot enable TCP keepalive");

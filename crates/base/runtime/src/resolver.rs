@@ -20,10 +20,10 @@ use tokio::{
 const LOOKUPS_MAX: usize = 512;
 /// Names remembered as slow or silent.
 const SLOW_NAMES_MAX: usize = 65_536;
-/// `getaddrinfo` has no error for a timeout, and its shortest timeout is one second.
+/// A failure after this long counts as a timeout: `getaddrinfo` has no timeout error, and its shortest timeout is one second.
 const TIMEOUT_MIN: Duration = Duration::from_millis(900);
 
-/// For all names except the targets of health checks.
+/// The resolver for all names except the targets of health checks.
 pub static DEFAULT: Resolver = Resolver::system();
 
 type Addresses = io::Result<Vec<SocketAddr>>;
@@ -113,7 +113,7 @@ impl Resolver {
     }
 
     fn start(&'static self, host: &str, permit: SemaphorePermit<'static>) -> io::Result<Pending> {
-        // Held until the entry exists, because the thread removes it.
+        // Hold the lock until the entry is inserted, because the lookup thread removes it.
         let mut running = self.running.lock();
         if let Some(pending) = running.get(host) {
             return Ok(pending.clone());
@@ -150,7 +150,7 @@ impl Resolver {
 
 /// Whether a lookup failed in the resolver or on this host, so that the name may still exist.
 pub fn is_resolver_failure(error: &io::Error) -> bool {
-    // The standard library keeps only the message of `EAI_AGAIN`. The second is musl's.
+    // The standard library exposes `EAI_AGAIN` only as a message. The second text is musl's.
     let message = error.to_string().to_lowercase();
     ["temporary", "try again"].iter().any(|text| message.contains(text))
         || matches!(error.kind(), io::ErrorKind::Interrupted | io::ErrorKind::OutOfMemory)

@@ -1,4 +1,4 @@
-//! What a service manager is told: the notification protocol of systemd (`sd_notify`), which others speak, too.
+//! Service manager notifications, using systemd's `sd_notify` protocol.
 
 use platform::{
     service::monotonic_usec,
@@ -10,21 +10,21 @@ use std::{
     time::Duration,
 };
 
-/// Patience with a service manager that does not read.
-const SEND_LIMIT: Duration = Duration::from_secs(1);
+/// Write timeout, in case the service manager does not read.
+const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How far a service is.
+/// The lifecycle state of a service.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ServiceState {
-    /// It does what it is there for.
+    /// The service is running.
     Ready,
-    /// It reads its configuration anew, and will be [`Self::Ready`] again.
+    /// The service is reloading its configuration, and will be [`Self::Ready`] again.
     Reloading,
-    /// It ends.
+    /// The service is shutting down.
     Stopping,
 }
 
-/// The service manager that started this process. Without one, telling it does nothing.
+/// The service manager that started this process. Without one, notifications are no-ops.
 #[derive(Debug, Default)]
 pub struct ServiceManager {
     socket: Option<(Socket, SockAddr)>,
@@ -32,28 +32,28 @@ pub struct ServiceManager {
 }
 
 impl ServiceManager {
-    /// As the environment of the process `pid` describes it: `NOTIFY_SOCKET`, `WATCHDOG_USEC` and `WATCHDOG_PID`.
+    /// Reads `NOTIFY_SOCKET`, `WATCHDOG_USEC` and `WATCHDOG_PID` from the environment of the process `pid`.
     ///
     /// # Errors
-    /// `NOTIFY_SOCKET` is no address that this system reaches.
+    /// `NOTIFY_SOCKET` is not a usable address on this system.
     pub fn of(pid: u32, variable: impl Fn(&str) -> Option<OsString>) -> io::Result<Self> {
         let Some(name) = variable("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else {
             return Ok(Self::default());
         };
         let socket = unix::datagram()?;
-        socket.set_write_timeout(Some(SEND_LIMIT))?;
+        socket.set_write_timeout(Some(SEND_TIMEOUT))?;
         let number = |name| variable(name)?.to_str()?.parse::<u64>().ok();
-        let own = number("WATCHDOG_PID").is_none_or(|meant| meant == u64::from(pid));
+        let own = number("WATCHDOG_PID").is_none_or(|watched_pid| watched_pid == u64::from(pid));
         let watchdog = number("WATCHDOG_USEC").filter(|usec| own && *usec > 0).map(Duration::from_micros);
         Ok(Self { socket: Some((socket, address(&name)?)), watchdog })
     }
 
-    /// How often [`Self::alive`] must be called, at least, if at all: twice in the time after which the process counts as stuck.
+    /// Returns the interval at which to call [`Self::alive`]: half the watchdog timeout. `None` if the watchdog is disabled.
     pub fn watchdog(&self) -> Option<Duration> {
         self.watchdog.map(|limit| limit / 2)
     }
 
-    /// Tells a new state, and in words what goes on.
+    /// Reports a new state and a status text.
     pub fn tell(&self, state: ServiceState, status: &str) {
         // rustix's clock crashes under valgrind, so it is read only when needed.
         if self.socket.is_some() {
@@ -61,12 +61,12 @@ impl ServiceManager {
         }
     }
 
-    /// Tells in words what goes on, while the state stays.
+    /// Updates the status text without changing the state.
     pub fn status(&self, status: &str) {
         self.send(&message(None, status, 0));
     }
 
-    /// Tells that the process is not stuck.
+    /// Sends a watchdog ping.
     pub fn alive(&self) {
         self.send("WATCHDOG=1");
     }
@@ -74,7 +74,7 @@ impl ServiceManager {
     fn send(&self, message: &str) {
         let Some((socket, to)) = &self.socket else { return };
         if let Err(error) = socket.send_to(message.as_bytes(), to) {
-            tracing::warn!(%error, message, "the service manager cannot be told");
+            tracing::warn!(%error, message, "failed to notify the service manager");
         }
     }
 }
@@ -95,11 +95,11 @@ fn message(state: Option<ServiceState>, status: &str, monotonic_usec: u64) -> St
     let state = match state {
         None => String::new(),
         Some(ServiceState::Ready) => "READY=1\n".to_owned(),
-        // The time tells this reload from an earlier one.
+        // The timestamp distinguishes this reload from earlier ones.
         Some(ServiceState::Reloading) => format!("RELOADING=1\nMONOTONIC_USEC={monotonic_usec}\n"),
         Some(ServiceState::Stopping) => "STOPPING=1\n".to_owned(),
     };
-    // Each line is an assignment of its own.
+    // A line break in the status would start a new assignment.
     format!("{state}STATUS={}", status.replace(['\n', '\r'], " "))
 }
 
@@ -111,7 +111,7 @@ mod tests {
         unix::net::{SocketAddr, UnixDatagram},
     };
 
-    fn told(name: OsString, socket: &UnixDatagram) -> String {
+    fn received(name: OsString, socket: &UnixDatagram) -> String {
         let manager = ServiceManager::of(7, |v| (v == "NOTIFY_SOCKET").then(|| name.clone())).unwrap();
         manager.tell(ServiceState::Ready, "all\nis well");
         let mut buffer = [0; 64];
@@ -124,21 +124,21 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("notify");
         let socket = UnixDatagram::bind(&path).unwrap();
-        assert_eq!(told(path.into(), &socket), "READY=1\nSTATUS=all is well");
+        assert_eq!(received(path.into(), &socket), "READY=1\nSTATUS=all is well");
         let name = format!("praetor-test-{}", std::process::id());
         let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
-        assert_eq!(told(format!("@{name}").into(), &socket), "READY=1\nSTATUS=all is well");
+        assert_eq!(received(format!("@{name}").into(), &socket), "READY=1\nSTATUS=all is well");
         let error = ServiceManager::of(7, |_| Some("vsock:2:9".into())).unwrap_err();
         assert_eq!(error.to_string(), "NOTIFY_SOCKET is neither a path nor @name: vsock:2:9");
     }
 
     #[test]
-    fn the_watchdog_is_for_the_process_that_is_meant() {
-        let of = |meant: &'static str| {
+    fn the_watchdog_applies_only_to_its_pid() {
+        let of = |watched_pid: &'static str| {
             ServiceManager::of(7, move |v| match v {
                 "NOTIFY_SOCKET" => Some("@none".into()),
                 "WATCHDOG_USEC" => Some("3000000".into()),
-                "WATCHDOG_PID" => (!meant.is_empty()).then(|| meant.into()),
+                "WATCHDOG_PID" => (!watched_pid.is_empty()).then(|| watched_pid.into()),
                 _ => None,
             })
             .unwrap()

@@ -1,8 +1,7 @@
-//! Listening on every address of the machine.
+//! Listening on wildcard addresses.
 //!
-//! Whoever writes `0.0.0.0` or `::` means both families, as programs take `localhost` for `127.0.0.1` or for `::1`. Each family
-//! gets a socket of its own: addresses of others are then what they are, never IPv4 in the clothes of IPv6, and it does not
-//! matter what the machine makes of one socket for both (`net.ipv6.bindv6only`).
+//! `0.0.0.0` and `::` each mean both IP families, because clients resolve `localhost` to either `127.0.0.1` or `::1`. Each family
+//! gets its own socket, so peer addresses are never IPv4-mapped and `net.ipv6.bindv6only` has no effect.
 
 use crate::{BoxFuture, Datagram, Listener, Stream};
 use socket2::{Domain, Protocol, Socket, Type};
@@ -11,25 +10,24 @@ use std::{
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
-/// Connections that wait to be accepted.
 const BACKLOG: i32 = 1024;
 
-/// The wildcard address of the other family, for a wildcard address with a port.
+/// Returns the other family's wildcard address, if `addr` is a wildcard address with a fixed port.
 fn counterpart(addr: SocketAddr) -> Option<SocketAddr> {
     let other = match addr {
         SocketAddr::V4(a) if a.ip().is_unspecified() => Ipv6Addr::UNSPECIFIED.into(),
         SocketAddr::V6(a) if a.ip().is_unspecified() => Ipv4Addr::UNSPECIFIED.into(),
         _ => return None,
     };
-    // The system chooses port 0 for one socket alone.
+    // With port 0, the two sockets would get different ports.
     (addr.port() != 0).then(|| SocketAddr::new(other, addr.port()))
 }
 
-/// Binds every address, and for wildcard ones their counterpart, unless other addresses of that family are asked for at the same
-/// port. A family that the machine does not have is left out as long as the other is there.
+/// Binds every address. For a wildcard address it also binds the other family's wildcard, unless `addrs` has an address of that
+/// family on the same port. A family that the host lacks is skipped if the other one is available.
 ///
 /// # Errors
-/// What the system says of an address that was asked for. A counterpart that is taken is logged: what was asked for is served.
+/// Binding a requested address fails. If only the added wildcard is in use, that is logged and ignored.
 pub fn bind_each<T>(addrs: &[SocketAddr], bind: impl Fn(SocketAddr) -> io::Result<T>) -> io::Result<Vec<T>> {
     let (mut bound, mut missing) = (Vec::with_capacity(addrs.len()), None);
     for &addr in addrs {
@@ -46,10 +44,10 @@ pub fn bind_each<T>(addrs: &[SocketAddr], bind: impl Fn(SocketAddr) -> io::Resul
         match bind(other) {
             Ok(socket) => bound.push(socket),
             Err(error) if lacks_family(other, &error) => {
-                tracing::debug!(addr = %other, "this machine has no such addresses");
+                tracing::debug!(addr = %other, "this host does not support the address family");
             }
             Err(error) => {
-                tracing::warn!(addr = %other, %error, "not listening there, only on the other address family");
+                tracing::warn!(addr = %other, %error, "failed to bind, listening only on the other address family");
             }
         }
     }
@@ -59,13 +57,13 @@ pub fn bind_each<T>(addrs: &[SocketAddr], bind: impl Fn(SocketAddr) -> io::Resul
     }
 }
 
-/// Whether `error` came because the machine has no addresses of that family.
+/// Whether `error` means that the host lacks the address family of `addr`.
 fn lacks_family(addr: SocketAddr, error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::AddrNotAvailable
         || Socket::new(Domain::for_address(addr), Type::DGRAM, Some(Protocol::UDP)).is_err()
 }
 
-/// A socket for the family of `addr` alone.
+/// Creates a socket restricted to the address family of `addr`.
 fn socket(addr: SocketAddr, kind: Type, protocol: Protocol) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(addr), kind, Some(protocol))?;
     if addr.is_ipv6() {
@@ -75,10 +73,10 @@ fn socket(addr: SocketAddr, kind: Type, protocol: Protocol) -> io::Result<Socket
     Ok(socket)
 }
 
-/// Listens for TCP connections on one address; the socket does not block.
+/// Creates a non-blocking TCP listener on one address.
 ///
 /// # Errors
-/// What the system says.
+/// The socket cannot be created or bound.
 pub fn tcp(addr: SocketAddr) -> io::Result<std::net::TcpListener> {
     let socket = socket(addr, Type::STREAM, Protocol::TCP)?;
     platform::socket::prepare_listener(&socket)?;
@@ -87,10 +85,10 @@ pub fn tcp(addr: SocketAddr) -> io::Result<std::net::TcpListener> {
     Ok(socket.into())
 }
 
-/// Binds a UDP socket on one address, which others may share if they say so, too; the socket does not block.
+/// Binds a non-blocking UDP socket on one address. Sockets that are all `shared` may use the same port.
 ///
 /// # Errors
-/// What the system says.
+/// The socket cannot be created or bound.
 pub fn udp(addr: SocketAddr, shared: bool) -> io::Result<std::net::UdpSocket> {
     let socket = socket(addr, Type::DGRAM, Protocol::UDP)?;
     platform::socket::prepare_datagram(&socket, shared)?;
@@ -109,7 +107,7 @@ impl<T> Both<T> {
     }
 }
 
-/// Listens for streams on `addr`, and on its counterpart.
+/// Listens for TCP on `addr`, and in both families if it is a wildcard.
 pub(crate) fn listen(addr: SocketAddr) -> io::Result<Box<dyn Listener>> {
     let bound = bind_each(&[addr], |addr| tokio::net::TcpListener::from_std(tcp(addr)?))?;
     bound.iter().for_each(crate::detect_dead_peer);
@@ -119,7 +117,7 @@ pub(crate) fn listen(addr: SocketAddr) -> io::Result<Box<dyn Listener>> {
     })
 }
 
-/// Binds UDP on `addr`, and on its counterpart.
+/// Binds UDP on `addr`, and in both families if it is a wildcard.
 pub(crate) fn datagram(addr: SocketAddr) -> io::Result<Box<dyn Datagram>> {
     let bound = bind_each(&[addr], |addr| tokio::net::UdpSocket::from_std(udp(addr, false)?))?;
     Ok(match Both::new(bound)? {
@@ -156,7 +154,7 @@ impl Datagram for Both<tokio::net::UdpSocket> {
         Box::pin(async move {
             let Some(second) = &self.1 else { return self.0.recv_from(buf).await };
             loop {
-                // Waiting takes nothing from a socket, so either may be dropped.
+                // Waiting for readiness consumes no data, so both branches are cancel safe.
                 let ready = tokio::select! {
                     ready = self.0.readable() => ready.map(|()| &self.0),
                     ready = second.readable() => ready.map(|()| second),
@@ -186,7 +184,7 @@ mod tests {
 
     #[test]
     fn wildcards_stand_for_both_families() {
-        for (asked, bound) in [
+        for (requested, bound) in [
             (&["0.0.0.0:1"][..], &["0.0.0.0:1", "[::]:1"][..]),
             (&["[::]:1"], &["[::]:1", "0.0.0.0:1"]),
             (&["0.0.0.0:1", "[::]:1"], &["0.0.0.0:1", "[::]:1"]),
@@ -196,7 +194,7 @@ mod tests {
             (&["0.0.0.0:0"], &["0.0.0.0:0"]),
             (&[], &[]),
         ] {
-            assert_eq!(bind_each(&addrs(asked), Ok).unwrap(), addrs(bound), "{asked:?}");
+            assert_eq!(bind_each(&addrs(requested), Ok).unwrap(), addrs(bound), "{requested:?}");
         }
     }
 
@@ -206,10 +204,10 @@ mod tests {
             move |addr: SocketAddr| if addr.is_ipv6() == v6 { Err(kind.into()) } else { Ok(addr) }
         };
         let none = io::ErrorKind::AddrNotAvailable;
-        for asked in ["0.0.0.0:1", "[::]:1"] {
-            let asked = addrs(&[asked]);
-            assert_eq!(bind_each(&asked, without(true, none)).unwrap(), addrs(&["0.0.0.0:1"]));
-            assert_eq!(bind_each(&asked, without(false, none)).unwrap(), addrs(&["[::]:1"]));
+        for requested in ["0.0.0.0:1", "[::]:1"] {
+            let requested = addrs(&[requested]);
+            assert_eq!(bind_each(&requested, without(true, none)).unwrap(), addrs(&["0.0.0.0:1"]));
+            assert_eq!(bind_each(&requested, without(false, none)).unwrap(), addrs(&["[::]:1"]));
         }
         let taken = io::ErrorKind::AddrInUse;
         assert_eq!(bind_each(&addrs(&["0.0.0.0:1"]), without(true, taken)).unwrap(), addrs(&["0.0.0.0:1"]));

@@ -5,10 +5,10 @@ use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use std::{borrow::Cow, collections::HashMap, fmt};
 
-/// Reads a JSON object.
+/// Parses a JSON object.
 ///
 /// # Errors
-/// The first [`SyntaxError`]; anything but an object at the top is one.
+/// The first [`SyntaxError`], which includes a top-level value that is not an object.
 pub fn read(text: &str) -> Result<Node, SyntaxError> {
     let raw: &RawValue = serde_json::from_str(text).map_err(|e| SyntaxError {
         line: u32::try_from(e.line()).unwrap_or(u32::MAX).max(1),
@@ -24,7 +24,7 @@ pub fn read(text: &str) -> Result<Node, SyntaxError> {
     Ok(node)
 }
 
-/// For a raw value, the parser reports a trailing comma, a comment and wrong quotes alike.
+/// Adds a hint to the error, because for a raw value the parser reports trailing commas, comments and wrong quotes identically.
 fn describe(text: &str, error: &serde_json::Error) -> String {
     let what = without_position(&error.to_string());
     if what == "invalid escape" {
@@ -46,7 +46,7 @@ fn describe(text: &str, error: &serde_json::Error) -> String {
     }
 }
 
-/// The parser's message without its own position, which is shown in ours.
+/// Strips the position from the parser's message, because `SyntaxError` has its own.
 fn without_position(text: &str) -> String {
     text.rsplit_once(" at line ").map_or(text, |(what, _)| what).to_owned()
 }

@@ -1,9 +1,8 @@
-//! From file text to a tree that knows its lines.
+//! Parses HCL and JSON into a tree with line numbers.
 //!
-//! Two readers, chosen by format: [`json`] lets `serde_json` parse and recovers positions from the raw slices it
-//! borrows; [`hcl`] is our own reader of HCL version 1. `hcl-rs` reads HCL version 2, in which a block may not be
-//! repeated as a list, `0100` is one hundred, `${…}` is evaluated and labels mean something else, so the same text
-//! would mean something different; it serves as the oracle of the tests for what both dialects share.
+//! [`json`] uses `serde_json` and recovers positions from the raw slices that it borrows. [`hcl`] is our own parser for HCL
+//! version 1. `hcl-rs` is unsuitable because it parses version 2, where a block may not be repeated as a list, `0100` is decimal, `${…}` is
+//! evaluated and labels differ. Tests use it as an oracle for the syntax that both versions share.
 
 pub mod hcl;
 pub mod json;
@@ -86,7 +85,7 @@ impl fmt::Debug for Node {
     }
 }
 
-/// Why a text could not be read.
+/// A parse error with its position.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("At {line}:{column}: {what}")]
 pub struct SyntaxError {
@@ -94,11 +93,11 @@ pub struct SyntaxError {
     pub line: u32,
     /// Column in characters, from 1.
     pub column: u32,
-    /// What is wrong.
+    /// The error message.
     pub what: String,
 }
 
-/// Reads a text; one without content is an empty object.
+/// Parses `text`. Empty input yields an empty object.
 ///
 /// # Errors
 /// The first [`SyntaxError`].

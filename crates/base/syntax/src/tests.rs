@@ -1,7 +1,7 @@
 use super::*;
 use proptest::prelude::*;
 
-/// The tree in JSON-like text, to compare.
+/// Renders the tree as JSON-like text for comparisons.
 fn shown(n: &Node) -> String {
     match &n.data {
         Data::Null => "null".to_owned(),
@@ -77,12 +77,12 @@ fn hcl_refusals_name_the_place() {
 
 #[test]
 fn a_value_that_is_given_twice_is_told() {
-    let told = |text: &str| hcl::read_once(text).map(|n| shown(&n)).map_err(|e| e.to_string());
+    let parse_once = |text: &str| hcl::read_once(text).map(|n| shown(&n)).map_err(|e| e.to_string());
     let again = "The argument \"b\" at 3:2 was already set. Each argument can only be defined once";
-    assert_eq!(told("a {\n b = 1\n b = 2 }"), Err(again.to_owned()));
-    assert_eq!(told("a \"x\" { b = 1 }\na \"x\" { b = 2 }").unwrap(), "{a:[{x:[{b:1}]},{x:[{b:2}]}]}");
+    assert_eq!(parse_once("a {\n b = 1\n b = 2 }"), Err(again.to_owned()));
+    assert_eq!(parse_once("a \"x\" { b = 1 }\na \"x\" { b = 2 }").unwrap(), "{a:[{x:[{b:1}]},{x:[{b:2}]}]}");
     assert_eq!(
-        told("a = 1\na = 2\na {").unwrap_err(),
+        parse_once("a = 1\na = 2\na {").unwrap_err(),
         "At 3:4: object expected closing RBRACE got: EOF; the { on line 3 needs a }"
     );
 }
@@ -125,7 +125,7 @@ fn object() -> impl Strategy<Value = serde_json::Value> {
                 .prop_map(|m| serde_json::Value::Object(m.into_iter().collect())),
         ]
     });
-    // A word of the language is no key.
+    // The prefix keeps keys from colliding with keywords.
     proptest::collection::btree_map("k_[a-z]{1,6}", value, 0..5)
         .prop_map(|m| serde_json::Value::Object(m.into_iter().collect()))
 }

@@ -1,4 +1,4 @@
-//! What recording costs, as a multiple of one atomic addition: `cargo bench -p telemetry --bench cost`.
+//! The cost of recording a metric, relative to one atomic addition: `cargo bench -p telemetry --bench cost`.
 #![allow(clippy::print_stdout, clippy::disallowed_methods, reason = "a measurement of real time")]
 
 use std::{

@@ -1,6 +1,6 @@
-//! The audit log: records of who asked for what, as lines of JSON in files of their own.
+//! The audit log: requests and their callers, written as JSON lines to dedicated files.
 //!
-//! One thread writes. A disk that is slow or full costs records and never an answer; how many were lost is in the agent's log.
+//! One thread writes. On a slow or full disk, records are dropped so that requests are unaffected, and the agent logs their number.
 
 use crate::rotated::{RotatedFile, Rotation};
 use runtime::WallClock;
@@ -17,23 +17,23 @@ use std::{
 };
 use thiserror::Error;
 
-/// Records that may wait to be written.
+/// Maximum number of queued audit records.
 const BACKLOG: usize = 4096;
-/// Records that go out in one write.
+/// Maximum number of records per write.
 const BATCH: usize = 256;
-/// Between two messages about lost records.
+/// Minimum interval between log messages about dropped records.
 const QUIET_MS: u64 = 60_000;
 
-/// One place to write to (`audit.sink`).
+/// An audit log destination (`audit.sink`).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AuditSink {
     /// A file; `/dev/stdout` and `/dev/stderr` are the agent's own output.
     pub path: PathBuf,
     /// Permissions of new files.
     pub mode: u32,
-    /// `rotate_duration`; zero = any age.
+    /// `rotate_duration`; zero disables rotation by age.
     pub rotate_after: Duration,
-    /// `rotate_bytes`; 0 = any size.
+    /// `rotate_bytes`; 0 disables rotation by size.
     pub rotate_bytes: u64,
     /// `rotate_max_files`: old files kept; 0 = all.
     pub max_files: i64,
@@ -45,9 +45,9 @@ pub enum AuditError {
     /// A file cannot be opened.
     #[error("Failed to open audit log {}: {source}", path.display())]
     File {
-        /// Its path.
+        /// The file's path.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
     /// The writer thread cannot start.
@@ -69,10 +69,10 @@ pub struct Audit {
 }
 
 impl Audit {
-    /// Opens the sinks and begins to write.
+    /// Opens the sinks and starts the writer thread.
     ///
     /// # Errors
-    /// A file that cannot be opened, for any reason but a full disk: that one passes.
+    /// A file cannot be opened. A full disk is tolerated, because it may be transient.
     pub fn start(sinks: &[AuditSink], clock: Arc<dyn WallClock>) -> Result<Self, AuditError> {
         let outputs =
             sinks.iter().map(|sink| Output::new(sink, clock.unix_ms())).collect::<Result<_, _>>()?;
@@ -87,7 +87,7 @@ impl Audit {
         Ok(Self { jobs, lost, reopen })
     }
 
-    /// Hands over a record without its newline. It is lost when too many wait.
+    /// Queues a record, given without a trailing newline. Drops it if the queue is full.
     pub fn record(&self, record: String) {
         if self.jobs.try_send(Job::Record(record)).is_err() {
             self.lost.fetch_add(1, Ordering::Relaxed);
@@ -133,7 +133,7 @@ impl Writer {
             }
             self.write(&batch, records);
             for done in waiting {
-                // Whoever waited may have given up.
+                // The caller of `flush` may be gone.
                 let _ = done.send(());
             }
         }
@@ -154,8 +154,8 @@ impl Writer {
         let quiet = self.told_ms.is_some_and(|at| now_ms.saturating_sub(at) < QUIET_MS);
         if !quiet && self.lost.load(Ordering::Relaxed) > 0 {
             let lost = self.lost.swap(0, Ordering::Relaxed);
-            let error = why.unwrap_or_else(|| "too many came at a time".to_owned());
-            tracing::error!(target: "agent.audit", lost, error, "records of the audit log are lost");
+            let error = why.unwrap_or_else(|| "the queue is full".to_owned());
+            tracing::error!(target: "agent.audit", lost, error, "dropped audit log records");
             self.told_ms = Some(now_ms);
         }
     }
@@ -163,7 +163,7 @@ impl Writer {
 
 struct Output {
     sink: AuditSink,
-    /// `None` for the agent's own output, and while the disk was full when it was opened.
+    /// `None` for stdout and stderr, or if a full disk has prevented opening the file.
     file: Option<RotatedFile>,
 }
 
@@ -204,7 +204,8 @@ impl Output {
     }
 }
 
-/// Under a service manager these are sockets, which cannot be opened by their paths.
+/// Maps `/dev/stdout` and `/dev/stderr` to the process's streams. Under a service manager they are sockets and cannot be opened by
+/// path.
 fn own_output(path: &Path) -> Option<Box<dyn Write>> {
     match path.to_str() {
         Some("/dev/stdout") => Some(Box::new(io::stdout().lock())),
@@ -244,7 +245,7 @@ mod tests {
         let audit = Audit::start(&[sink("/dev/full".into())], Arc::new(TestClock::at(0))).unwrap();
         audit.record("{}".to_owned());
         audit.flush();
-        assert_eq!(audit.lost.load(Ordering::Relaxed), 0, "they are told, and counted anew");
+        assert_eq!(audit.lost.load(Ordering::Relaxed), 0, "the count is reset once it is logged");
         audit.record("{}".to_owned());
         audit.flush();
         assert_eq!(audit.lost.load(Ordering::Relaxed), 1);

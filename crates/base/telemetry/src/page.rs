@@ -62,7 +62,7 @@ fn sources(dir: &Path, all: &mut String) {
     }
 }
 
-/// The other direction, that nothing is emitted but what is listed, is held by the registry in each test of a whole agent.
+/// The registry checks the converse, that every emitted metric is listed, in each test that runs a whole agent.
 #[test]
 fn what_is_listed_is_emitted_somewhere() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -74,7 +74,7 @@ fn what_is_listed_is_emitted_somewhere() {
     sources(&root.join("../../cluster/membership/src"), &mut all);
     sources(&root.join("../../cluster/peering-driver/src"), &mut all);
     sources(&root.join("../../cluster/rpc/src"), &mut all);
-    // Their names are put together.
+    // These metric names are built at runtime.
     let composed = |name: &str| name.starts_with("leader.replication.");
     let missing: Vec<_> =
         TABLE.iter().map(|d| d.name).filter(|n| !composed(n) && !all.contains(&format!("\"{n}\""))).collect();

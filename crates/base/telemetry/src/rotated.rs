@@ -8,16 +8,16 @@ use std::{
     time::Duration,
 };
 
-/// When a new file begins, and how many old ones stay.
+/// Rotation and retention settings.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rotation {
-    /// Age at which a file ends; zero = any.
+    /// Age at which a file is rotated; zero means no limit.
     pub(crate) after: Duration,
-    /// Size at which it ends; 0 = any.
+    /// Size at which a file is rotated; 0 means no limit.
     pub(crate) bytes: u64,
     /// Old files kept; 0 = all, negative = none.
     pub(crate) max_files: i64,
-    /// The file that is written has a time in its name from the start, as the old ones.
+    /// Whether the active file's name includes a timestamp, like those of rotated files.
     pub(crate) stamped: bool,
     /// Permissions of new files.
     pub(crate) mode: u32,
@@ -26,9 +26,9 @@ pub(crate) struct Rotation {
 /// The open file.
 #[derive(Debug)]
 pub(crate) struct RotatedFile {
-    /// As it was configured.
+    /// The configured path.
     path: PathBuf,
-    /// What is written.
+    /// Path of the active file.
     live: PathBuf,
     rotation: Rotation,
     file: File,
@@ -37,20 +37,20 @@ pub(crate) struct RotatedFile {
 }
 
 impl RotatedFile {
-    /// Opens the file, or makes it with the directories above.
+    /// Opens the file, creating it and its parent directories if needed.
     pub(crate) fn open(path: PathBuf, rotation: Rotation, now_ms: u64) -> io::Result<Self> {
-        let live = if rotation.stamped { free(&path, now_ms) } else { path.clone() };
+        let live = if rotation.stamped { unused_path(&path, now_ms) } else { path.clone() };
         let file = open(&live, rotation.mode)?;
         let bytes = file.metadata()?.len();
         let this = Self { path, live, rotation, file, bytes, since_ms: now_ms };
         if rotation.stamped {
-            // What cannot be removed now can be with the next file.
+            // A failed prune is retried at the next rotation.
             let _ = this.prune();
         }
         Ok(this)
     }
 
-    /// Appends whole lines, beginning a new file first when it is time. After an error nothing of them is there.
+    /// Appends whole lines, rotating first if due. A failed write is rolled back.
     pub(crate) fn write(&mut self, lines: &[u8], now_ms: u64) -> io::Result<()> {
         let age = Duration::from_millis(now_ms.saturating_sub(self.since_ms));
         let old = !self.rotation.after.is_zero() && age >= self.rotation.after;
@@ -71,7 +71,7 @@ impl RotatedFile {
                 Err(e) => e,
             };
             if written > 0 {
-                // Half a line would spoil the next one.
+                // Remove a partial line, which would corrupt the next one.
                 let _ = self
                     .file
                     .metadata()
@@ -93,7 +93,7 @@ impl RotatedFile {
 
     /// Begins a new file; the old one is then named `<name>-<nanoseconds><ext>`.
     fn rotate(&mut self, now_ms: u64) -> io::Result<()> {
-        let target = free(&self.path, now_ms);
+        let target = unused_path(&self.path, now_ms);
         if self.rotation.stamped {
             self.file = open(&target, self.rotation.mode)?;
             self.live = target;
@@ -119,7 +119,7 @@ impl RotatedFile {
         old.sort();
         let surplus = old.len().saturating_sub(keep);
         old.truncate(surplus);
-        // On Windows, a viewer may hold one of them open. The others must still go.
+        // Continue after errors: on Windows, a log viewer may hold one of the files open.
         let errors = Vec::from_iter(old.into_iter().filter_map(|(_, path)| fs::remove_file(path).err()));
         errors.into_iter().next().map_or(Ok(()), Err)
     }
@@ -143,8 +143,8 @@ impl RotatedFile {
     }
 }
 
-/// `<name>-<nanoseconds><ext>`, a name that no file has.
-fn free(path: &Path, now_ms: u64) -> PathBuf {
+/// Returns an unused path of the form `<name>-<nanoseconds><ext>`.
+fn unused_path(path: &Path, now_ms: u64) -> PathBuf {
     let (stem, ext) = parts(path);
     let mut stamp = u128::from(now_ms) * 1_000_000;
     loop {

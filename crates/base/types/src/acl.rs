@@ -1,6 +1,6 @@
-//! Access control: tokens, policies, roles, auth methods and binding rules, as they are stored, and how they change.
+//! Stored ACL tokens, policies, roles, auth methods and binding rules, with their commands and queries.
 //!
-//! What rules mean is the business of the crate `acl`; here and in the catalog they are text.
+//! Rules are opaque text here and in the catalog. The `acl` crate interprets them.
 
 pub mod builtin;
 mod defaults;
@@ -16,73 +16,73 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Accessor of the token that requests without one have.
+/// Accessor ID of the anonymous token.
 pub const ANONYMOUS: &str = "00000000-0000-0000-0000-000000000002";
-/// Its secret.
+/// Secret ID of the anonymous token.
 pub const ANONYMOUS_SECRET: &str = "anonymous";
-/// Policy that permits everything.
+/// ID of the built-in policy that allows everything.
 pub const GLOBAL_MANAGEMENT: &str = "00000000-0000-0000-0000-000000000001";
 /// The description of the token that a bootstrap creates.
 pub const BOOTSTRAP_DESCRIPTION: &str = "Bootstrap Token (Global Management)";
-/// Policy that permits to read everything.
+/// ID of the built-in policy that allows all reads.
 pub const GLOBAL_READ_ONLY: &str = "00000000-0000-0000-0000-000000000002";
-/// Ids that begin so are given to nobody.
+/// IDs with this prefix are reserved.
 pub const RESERVED_PREFIX: &str = "00000000-0000-0000-0000-0000000000";
-/// What is shown in place of a secret.
+/// Placeholder for a redacted secret.
 pub const HIDDEN: &str = "<hidden>";
-/// Largest text of rules, bytes.
+/// Maximum size of a policy's rules, in bytes.
 pub const RULES_BYTES_MAX: usize = 4 << 20;
-/// Shortest life of a token, milliseconds.
+/// Minimum token TTL, in milliseconds.
 pub const TOKEN_LIFE_MIN_MS: u64 = 60_000;
 
-/// What a token or role refers to.
+/// A link from a token or role to a policy or role.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct AclLink {
-    /// Id; `""` in requests that name it.
+    /// ID of the target; `""` in requests that link by name.
     pub id: Str,
-    /// Name; filled when it is read, not stored.
+    /// Name of the target. Filled in on read, not stored.
     pub name: Str,
 }
 
-/// Rules for a service and its sidecar.
+/// Grants the permissions that a service and its sidecar need.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct ServiceIdentity {
     /// The service.
     pub service: Str,
-    /// Where it counts; everywhere when empty.
+    /// Datacenters where this applies; empty means all.
     pub datacenters: Vec<Str>,
 }
 
-/// Rules for a node.
+/// Grants the permissions that a node needs.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct NodeIdentity {
     /// The node.
     pub node: Str,
-    /// Where it counts.
+    /// The datacenter where this applies.
     pub datacenter: Str,
 }
 
-/// Rules that are made of a template.
+/// A policy generated from a template.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct TemplatedPolicy {
     /// Name of the template.
     pub template: Str,
-    /// Its variable `name`, `""` for none.
+    /// Value of the template variable `name`, or `""`.
     pub name: Str,
-    /// Where it counts; everywhere when empty.
+    /// Datacenters where this applies; empty means all.
     pub datacenters: Vec<Str>,
 }
 
-/// What gives permissions, of a token or a role.
+/// The policies and identities attached to a token or role.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct AclGrants {
     /// Policies.
     pub policies: Vec<AclLink>,
-    /// Services.
+    /// Service identities.
     pub services: Vec<ServiceIdentity>,
-    /// Nodes.
+    /// Node identities.
     pub nodes: Vec<NodeIdentity>,
-    /// Templates.
+    /// Templated policies.
     pub templated: Vec<TemplatedPolicy>,
 }
 
@@ -90,25 +90,25 @@ extensible! {
     /// A token.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct AclToken {
-        /// Its public id.
+        /// The public accessor ID.
         pub accessor: Str,
-        /// What requests carry.
+        /// The secret ID, sent with requests.
         pub secret: SecretToken,
-        /// For humans.
+        /// Human-readable description.
         pub description: Str,
-        /// What it permits by itself.
+        /// Permissions granted directly rather than through roles.
         pub grants: AclGrants,
         /// Roles.
         pub roles: Vec<AclLink>,
-        /// It counts in the datacenter only that made it.
+        /// Whether the token is valid only in the datacenter that created it.
         pub local: bool,
-        /// The auth method that made it, `""` for none.
+        /// The auth method that created the token, or `""`.
         pub auth_method: Str,
-        /// Namespace of that method, `""` for the token's own.
+        /// Namespace of the auth method; `""` means the token's namespace.
         pub auth_method_namespace: Str,
-        /// When it was made, Unix milliseconds.
+        /// Creation time, in Unix milliseconds.
         pub created_at_ms: u64,
-        /// When it ends, Unix milliseconds.
+        /// Expiration time, in Unix milliseconds.
         pub expires_at_ms: Option<u64>,
         /// Owner.
         pub tenancy: Tenancy,
@@ -131,7 +131,7 @@ impl AclToken {
         }
     }
 
-    /// Whether its time is over.
+    /// Whether the token has expired.
     pub fn is_expired(&self, now_ms: u64) -> bool {
         self.expires_at_ms.is_some_and(|at| at <= now_ms)
     }
@@ -145,11 +145,11 @@ extensible! {
         pub id: Str,
         /// Unique in its namespace.
         pub name: Str,
-        /// For humans.
+        /// Human-readable description.
         pub description: Str,
         /// HCL or JSON, as it was written.
         pub rules: Str,
-        /// Where it counts; everywhere when empty.
+        /// Datacenters where this applies; empty means all.
         pub datacenters: Vec<Str>,
         /// Owner.
         pub tenancy: Tenancy,
@@ -160,16 +160,16 @@ extensible! {
 }
 
 extensible! {
-    /// Permissions under a name.
+    /// A named set of policies and identities.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct AclRole {
         /// UUID text.
         pub id: Str,
         /// Unique in its namespace.
         pub name: Str,
-        /// For humans.
+        /// Human-readable description.
         pub description: Str,
-        /// What it permits.
+        /// The role's permissions.
         pub grants: AclGrants,
         /// Owner.
         pub tenancy: Tenancy,
@@ -180,24 +180,24 @@ extensible! {
 }
 
 extensible! {
-    /// Whom to trust about who somebody is.
+    /// A trusted external identity provider.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct AuthMethod {
         /// Unique in its namespace.
         pub name: Str,
         /// `jwt`, `oidc`, `kubernetes`, `aws-iam`.
         pub kind: Str,
-        /// For humans.
+        /// Name shown in user interfaces.
         pub display_name: Str,
-        /// For humans.
+        /// Human-readable description.
         pub description: Str,
-        /// How long its tokens live, nanoseconds; 0 = until they are deleted.
+        /// TTL of the tokens that it creates, in nanoseconds; 0 means no expiry.
         pub max_token_ttl_ns: u64,
         /// `local`, `global`, or `""` for `local`.
         pub token_locality: Str,
-        /// Settings of its kind.
+        /// Type-specific configuration.
         pub config: Option<Opaque>,
-        /// Which namespace new tokens are in: selector and name; the first that fits.
+        /// `(selector, namespace)` pairs that choose the namespace of new tokens. The first match wins.
         pub namespace_rules: Vec<(Str, Str)>,
         /// Owner.
         pub tenancy: Tenancy,
@@ -208,22 +208,22 @@ extensible! {
 }
 
 extensible! {
-    /// What somebody is permitted who was recognised by an auth method.
+    /// Maps identities verified by an auth method to permissions.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct BindingRule {
         /// UUID text.
         pub id: Str,
-        /// For humans.
+        /// Human-readable description.
         pub description: Str,
-        /// The method.
+        /// Name of the auth method.
         pub auth_method: Str,
-        /// Whom it is for, an expression over what is known of them; everybody when empty.
+        /// Filter expression over the identity's attributes; empty matches every identity.
         pub selector: Str,
         /// `service`, `node`, `role`, `policy`, `templated-policy`.
         pub bind_type: Str,
-        /// Name of what they get, with `${…}`.
+        /// Name of the bind target, with `${…}` interpolation.
         pub bind_name: Str,
-        /// Variable `name` of a templated policy, with `${…}`.
+        /// Value of a templated policy's `name` variable, with `${…}` interpolation.
         pub bind_var: Str,
         /// Owner.
         pub tenancy: Tenancy,
@@ -233,68 +233,68 @@ extensible! {
     named by id
 }
 
-/// A change of access control.
+/// An ACL write.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum AclCommand {
-    /// Makes the first management token. Refused once that was done, unless `reset` is the number that the refusal names.
+    /// Creates the first management token. After that it is rejected, unless `reset` equals the reset index given in the error.
     Bootstrap {
         /// Accessor of the token.
         accessor: Str,
-        /// Its secret.
+        /// Secret ID of the token.
         secret: SecretToken,
-        /// The number.
+        /// The reset index.
         reset: Option<u64>,
     },
     /// Makes sure that a management token with this secret exists (`acl.tokens.initial_management`).
     EnsureManagement {
-        /// Accessor of the token if it is made.
+        /// Accessor ID to use if the token is created.
         accessor: Str,
-        /// Its secret.
+        /// Secret ID of the token.
         secret: SecretToken,
-        /// Tokens of agents. They are made with the first management token only, so that one that was removed stays away.
+        /// Agent tokens. They are created only with the first management token, so that a deleted one is not recreated.
         nodes: Vec<NodeToken>,
     },
-    /// The secret by which servers of this datacenter know each other's requests, renewed by each leader.
+    /// Sets the secret that authenticates requests between this datacenter's servers. Each new leader rotates it.
     ServerSecret(SecretToken),
     /// Stores a token.
     TokenSet(Box<TokenWrite>),
     /// Removes a token.
     TokenDelete {
-        /// Its accessor.
+        /// Accessor ID.
         accessor: Str,
     },
-    /// Removes the token of the request, which an auth method made.
+    /// Deletes the caller's token, which an auth method created.
     Logout {
-        /// Its accessor.
+        /// Accessor ID.
         accessor: Str,
     },
-    /// Removes tokens whose time is over.
+    /// Deletes expired tokens.
     TokensExpire {
-        /// Their accessors.
+        /// Accessor IDs.
         accessors: Vec<Str>,
     },
-    /// Stores a policy, a new one if its id is not known and `create` is set.
+    /// Updates a policy, or creates it if its ID is unknown and `create` is set.
     PolicySet {
         /// The policy.
         policy: Box<AclPolicy>,
-        /// It is a new one.
+        /// Create rather than update.
         create: bool,
     },
     /// Removes a policy, and every link to it.
     PolicyDelete {
-        /// Its id.
+        /// Policy ID.
         id: Str,
     },
     /// Stores a role.
     RoleSet {
         /// The role.
         role: Box<AclRole>,
-        /// It is a new one.
+        /// Create rather than update.
         create: bool,
     },
     /// Removes a role, and every link to it.
     RoleDelete {
-        /// Its id.
+        /// Role ID.
         id: Str,
     },
     /// Stores an auth method.
@@ -306,27 +306,27 @@ pub enum AclCommand {
     AuthMethodDelete {
         /// Owner.
         tenancy: Tenancy,
-        /// Its name.
+        /// Name of the auth method.
         name: Str,
     },
     /// Stores a binding rule.
     BindingRuleSet {
         /// The rule.
         rule: Box<BindingRule>,
-        /// It is a new one.
+        /// Create rather than update.
         create: bool,
     },
     /// Removes a binding rule.
     BindingRuleDelete {
-        /// Its id.
+        /// Binding rule ID.
         id: Str,
     },
-    /// Rows as the primary datacenter has them, in one step.
+    /// Atomically applies rows replicated from the primary datacenter.
     Replicate(Box<AclReplica>),
 }
 
 impl AclCommand {
-    /// Whether the primary datacenter applies it for all. A token that counts in one datacenter only is that one's own.
+    /// Whether the command is applied in the primary datacenter and replicated. Writes of local tokens are not.
     pub fn is_global(&self) -> bool {
         match self {
             Self::TokenSet(write) => !write.token.local,
@@ -348,7 +348,7 @@ impl AclCommand {
         }
     }
 
-    /// Who may have it written.
+    /// Returns which agents may submit this command.
     pub fn writer(&self) -> Writer {
         match self {
             Self::EnsureManagement { .. }
@@ -376,38 +376,38 @@ impl AclCommand {
 pub struct NodeToken {
     /// Name of the node.
     pub node: Str,
-    /// Its datacenter.
+    /// The node's datacenter.
     pub datacenter: Str,
     /// Accessor of the token.
     pub accessor: Str,
-    /// Its secret.
+    /// Secret ID of the token.
     pub secret: SecretToken,
 }
 
 /// A token to be stored.
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub struct TokenWrite {
-    /// The token. Links may have a name in place of an id; when it was made does not count.
+    /// The token. Links may use a name instead of an ID. The creation time is ignored.
     pub token: AclToken,
-    /// What the request wants to do.
+    /// The kind of write.
     pub purpose: TokenPurpose,
-    /// How long it is to live, nanoseconds; 0 = not given. The leader turns it into an end.
+    /// TTL in nanoseconds; 0 if unset. The leader converts it to an expiration time.
     pub ttl_ns: i64,
 }
 
-/// What a request wants to do with a token.
+/// The kind of a token write.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum TokenPurpose {
-    /// A new one.
+    /// Creates a token.
     #[default]
     Create,
-    /// Another description, other permissions.
+    /// Updates a token's description and permissions.
     Update,
-    /// A new one, for somebody whom an auth method has recognised.
+    /// Creates a token for an identity that an auth method has verified.
     Login,
 }
 
-/// Rows of the primary datacenter.
+/// ACL changes replicated from the primary datacenter.
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub struct AclReplica {
     /// Policies to store.
@@ -466,17 +466,17 @@ pub struct ReplicaSummary {
     pub listed: BTreeMap<u8, Vec<(ReplicaKey, u128)>>,
 }
 
-/// A question about access control.
+/// An ACL read.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum AclQuery {
-    /// The token of the request itself; needs no permission.
+    /// The caller's own token. Needs no permission.
     Own,
     /// One token.
     Token {
-        /// Its accessor.
+        /// Accessor ID.
         accessor: Str,
     },
-    /// Tokens that meet all conditions that are not empty.
+    /// Tokens that match all non-empty filters.
     Tokens {
         /// Id of a policy.
         policy: Str,
@@ -510,7 +510,7 @@ pub enum AclQuery {
         /// Name.
         name: Str,
     },
-    /// Roles, or those with a policy.
+    /// All roles, or the roles linked to a policy.
     Roles {
         /// Owner.
         tenancy: Tenancy,
@@ -521,7 +521,7 @@ pub enum AclQuery {
     AuthMethod {
         /// Owner.
         tenancy: Tenancy,
-        /// Its name.
+        /// Name of the auth method.
         name: Str,
     },
     /// Auth methods.
@@ -531,40 +531,40 @@ pub enum AclQuery {
     },
     /// One binding rule.
     BindingRule {
-        /// Its id.
+        /// Binding rule ID.
         id: Str,
     },
-    /// Binding rules, or those of a method.
+    /// All binding rules, or the rules of one auth method.
     BindingRules {
         /// Owner.
         tenancy: Tenancy,
         /// Name of the method, `""` for all.
         auth_method: Str,
     },
-    /// What the token of the request refers to, for an agent that decides by itself; needs no permission.
+    /// The caller's token with its roles and policies, for an agent that authorizes locally. Needs no permission.
     Resolve,
-    /// Everything that secondary datacenters copy.
+    /// All rows that secondary datacenters replicate.
     Replica {
-        /// With tokens.
+        /// Whether to include tokens.
         tokens: bool,
     },
-    /// Tokens whose time is over at this moment, Unix milliseconds (leader duty).
+    /// Tokens that have expired by `now_ms`, for the leader to delete.
     Expired {
-        /// The moment.
+        /// The current time, in Unix milliseconds.
         now_ms: u64,
     },
     /// Digests of the replicated rows. Needs format 3. Digests cover secrets, so a token without `acl:write` gets the answer of
     /// `Replica` instead.
     ReplicaSummary {
-        /// Digests of buckets as the sender has them. The rows of those that differ are listed.
+        /// The caller's bucket digests. The response lists the rows of buckets that differ.
         known: BTreeMap<u8, u128>,
     },
     /// Replicated rows, as [`AclAnswer::Replica`]: the first of `keys`, as many as fit in a page. Needs format 3.
     ReplicaRows {
-        /// The rows. Those that do not exist are answered as removed.
+        /// The rows to fetch. Missing rows are reported as removed.
         keys: Vec<ReplicaKey>,
     },
-    /// As `Tokens`, of one namespace. Needs format 3.
+    /// Like `Tokens`, but limited to one namespace. Needs format 3.
     TokensIn {
         /// Partition and namespace.
         tenancy: Tenancy,
@@ -579,7 +579,7 @@ pub enum AclQuery {
     },
 }
 
-/// Rows of an answer about access control.
+/// The result of an ACL query.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "each variant answers the query of the same name")]
 pub enum AclAnswer {
@@ -596,34 +596,34 @@ pub enum AclAnswer {
 }
 
 impl AclAnswer {
-    /// The tokens, if that is what it holds.
+    /// Returns the tokens, or `None` for another variant.
     pub fn tokens(self) -> Option<Vec<Arc<AclToken>>> {
         if let Self::Tokens(rows) = self { Some(rows) } else { None }
     }
-    /// The policies, if that is what it holds.
+    /// Returns the policies, or `None` for another variant.
     pub fn policies(self) -> Option<Vec<Arc<AclPolicy>>> {
         if let Self::Policies(rows) = self { Some(rows) } else { None }
     }
-    /// The roles, if that is what it holds.
+    /// Returns the roles, or `None` for another variant.
     pub fn roles(self) -> Option<Vec<Arc<AclRole>>> {
         if let Self::Roles(rows) = self { Some(rows) } else { None }
     }
-    /// The auth methods, if that is what it holds.
+    /// Returns the auth methods, or `None` for another variant.
     pub fn auth_methods(self) -> Option<Vec<Arc<AuthMethod>>> {
         if let Self::AuthMethods(rows) = self { Some(rows) } else { None }
     }
-    /// The binding rules, if that is what it holds.
+    /// Returns the binding rules, or `None` for another variant.
     pub fn binding_rules(self) -> Option<Vec<Arc<BindingRule>>> {
         if let Self::BindingRules(rows) = self { Some(rows) } else { None }
     }
 }
 
-/// A token with all that decides what it permits.
+/// A token with the roles and policies that determine its permissions.
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Resolved {
     /// The token.
     pub token: Arc<AclToken>,
-    /// Its roles.
+    /// The token's roles.
     pub roles: Vec<Arc<AclRole>>,
     /// Policies of the token and of its roles, each once.
     pub policies: Vec<Arc<AclPolicy>>,

@@ -58,7 +58,7 @@ impl Query {
 /// The result of a [`ChangesQuery`].
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Changes {
-    /// A hash of what an index cannot date: the cluster, the token and the default ACL policy.
+    /// A hash of the inputs that can change without changing the index: the cluster, the token and the default ACL policy.
     pub epoch: u64,
     /// The index that the listing itself would report. In a delta, 0 unless that is after [`ChangesQuery::since`].
     pub modified: u64,
@@ -73,10 +73,10 @@ impl Changes {
     }
 }
 
-/// What a client does to its replica of the listing.
+/// An update to the client's replica of the listing.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum Rows {
-    /// Replace it.
+    /// Replaces the replica.
     Full {
         /// The listing.
         #[serde(deserialize_with = "crate::codec::nested")]
@@ -84,7 +84,7 @@ pub enum Rows {
         /// Why this is not a delta. `None` if all rows were asked for.
         gap: Option<Gap>,
     },
-    /// Update it. No row is in both lists.
+    /// Updates the replica. No row is in both lists.
     Delta {
         /// Rows to insert or replace, in the form of the listing.
         #[serde(deserialize_with = "crate::codec::nested")]
@@ -92,7 +92,7 @@ pub enum Rows {
         /// Rows to remove. The client may lack some of them.
         deleted: Vec<RowId>,
     },
-    /// Discard it, and ask for all rows.
+    /// The client must discard its replica and request all rows.
     ListAgain(Gap),
 }
 
@@ -105,7 +105,7 @@ pub enum Gap {
     /// The state was replaced.
     #[error("a snapshot was restored after this index")]
     Restored,
-    /// The client may lack rows that it can now read, or have some that it cannot.
+    /// Permissions changed, so the client may lack readable rows or hold unreadable ones.
     #[error("the token's permissions changed after this index")]
     Permissions,
     /// See [`Changes::epoch`].
@@ -124,7 +124,7 @@ impl Gap {
     pub const ALL: [Self; 6] =
         [Self::Compacted, Self::Restored, Self::Permissions, Self::Epoch, Self::Ahead, Self::Untracked];
 
-    /// Its name in responses and metrics.
+    /// Returns the name used in responses and metrics.
     pub fn name(self) -> &'static str {
         match self {
             Self::Compacted => "compacted",
@@ -137,7 +137,7 @@ impl Gap {
     }
 }
 
-/// Identifies a row within its listing, in the row's own spelling.
+/// Identifies a row within its listing, preserving the case of its names.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum RowId {
     /// A key, or a folder in a listing with a separator.
@@ -152,7 +152,7 @@ pub enum RowId {
 }
 
 impl RowId {
-    /// The form by which listings are sorted.
+    /// Returns the normalized ID by which listings are sorted.
     #[must_use]
     pub fn sort_key(self) -> Self {
         match self {
@@ -190,13 +190,13 @@ impl Row for CheckServiceNode {
     }
 }
 
-/// A delta has another type of rows than its listing.
+/// The row type of a delta does not match its listing.
 #[derive(Debug, thiserror::Error)]
 #[error("the changes do not fit the listing")]
 pub struct MismatchedRows;
 
 impl QueryResult {
-    /// The IDs of its rows, if it answers a query for which [`Query::has_changes`] holds.
+    /// Returns the row IDs, if this is the result of a query for which [`Query::has_changes`] holds.
     #[expect(clippy::wildcard_enum_match_arm, reason = "other results have no changes")]
     pub fn row_ids(&self) -> Box<dyn ExactSizeIterator<Item = RowId> + '_> {
         match self {
@@ -211,7 +211,7 @@ impl QueryResult {
     /// Applies a [`Rows::Delta`] to a listing.
     ///
     /// # Errors
-    /// The listing is unchanged.
+    /// The row types differ. The listing is left unchanged.
     pub fn apply_delta(&mut self, changed: Self, deleted: Vec<RowId>) -> Result<(), MismatchedRows> {
         match (self, changed) {
             (Self::KvList(rows), Self::KvList(changed)) => merge(rows, changed, deleted),
@@ -226,7 +226,7 @@ impl QueryResult {
 
 fn merge<R: Row>(rows: &mut Vec<R>, changed: Vec<R>, deleted: Vec<RowId>) {
     let replaced: BTreeSet<RowId> = changed.iter().map(Row::id).chain(deleted).collect();
-    // A listing with terminating gateways has another order, and only empty deltas.
+    // Do not sort after an empty delta: a listing with terminating gateways has a different order, and gets only empty deltas.
     if replaced.is_empty() {
         return;
     }

@@ -1,4 +1,4 @@
-//! Network coordinates: places in a space in which distance stands for round-trip time.
+//! Network coordinates: points whose distance estimates the round-trip time.
 
 use crate::names::{NodeName, Str, Tenancy};
 use serde::{Deserialize, Serialize};
@@ -6,21 +6,21 @@ use std::time::Duration;
 
 /// Dimensions of the space, without height.
 pub const DIMENSIONS: usize = 8;
-/// Error of a coordinate that nothing is known of.
+/// The maximum error estimate, which a new coordinate starts with.
 pub const ERROR_MAX: f64 = 1.5;
 /// Smallest height, seconds.
 pub const HEIGHT_MIN: f64 = 10.0e-6;
 
-/// A place. All numbers are seconds but `error`, which has no unit.
+/// A network coordinate. All values are in seconds, except the unitless `error`.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Coordinate {
-    /// Place in the plane of the network's core.
+    /// The Euclidean component, which models the network core.
     pub vec: [f64; DIMENSIONS],
-    /// How little the place is trusted, 0 to [`ERROR_MAX`].
+    /// Error estimate, from 0 to [`ERROR_MAX`].
     pub error: f64,
-    /// Correction of distances that the space cannot show.
+    /// Offset that corrects for non-Euclidean effects.
     pub adjustment: f64,
-    /// Time that every packet needs to leave the node's own link.
+    /// Latency of the node's access link.
     pub height: f64,
 }
 
@@ -42,38 +42,38 @@ impl Coordinate {
         squares.sqrt() + self.height + other.height
     }
 
-    /// Estimated round-trip time, seconds. Adjustments count only while they leave something positive.
+    /// Estimated round-trip time in seconds. Adjustments apply only if the result stays positive.
     pub fn distance(&self, other: &Self) -> f64 {
         let plain = self.raw_distance(other);
         let adjusted = plain + self.adjustment + other.adjustment;
         if adjusted > 0.0 { adjusted } else { plain }
     }
 
-    /// Estimated round-trip time; zero when no time can hold it.
+    /// Estimated round-trip time; zero if a `Duration` cannot represent it.
     pub fn round_trip(&self, other: &Self) -> Duration {
         Duration::try_from_secs_f64(self.distance(other)).unwrap_or_default()
     }
 }
 
-/// A node's place, as the node or a client of the API tells it.
+/// A node's coordinate, as reported by the node or an API client.
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub struct CoordinateRow {
     /// Node.
     pub node: NodeName,
-    /// Network segment, `""` for the only one.
+    /// Network segment; `""` for the default segment.
     pub segment: Str,
-    /// The place.
+    /// The coordinate.
     pub coordinate: Coordinate,
-    /// Owner of the node.
+    /// Tenancy of the node.
     pub tenancy: Tenancy,
 }
 
-/// The places of a datacenter's servers in the WAN pool.
+/// The WAN coordinates of a datacenter's servers.
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub struct DatacenterCoordinates {
     /// The datacenter.
     pub datacenter: Str,
-    /// Node name and place of each server that is known.
+    /// Node name and coordinate of each known server.
     pub servers: Vec<(Str, Coordinate)>,
 }
 

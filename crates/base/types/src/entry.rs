@@ -1,9 +1,8 @@
-//! Configuration entries: what operators store about services, proxies, gateways and the mesh as a whole.
+//! Config entries: central configuration of services, proxies, gateways and the mesh.
 //!
-//! [`ConfigEntry`] is one stored entry; its [`EntryBody`] has one record for each kind. A record tells its fields by their
-//! public names through [`Value`], so that rules can quote them and `api` can read and write any of them without a second
-//! list. Records hold what was asked for; rules and defaults live in the crate `entries`, and what an entry does to
-//! others is for the state machine.
+//! [`ConfigEntry`] is one stored entry, and its [`EntryBody`] has one record type per kind. Records expose their fields by API name
+//! through [`Value`], so that validation errors can name them and `api` needs no second field list. Records only hold data: the
+//! `entries` crate validates them and applies defaults, and the state machine checks them against other entries.
 
 mod added;
 mod all_namespaces;
@@ -54,19 +53,20 @@ pub const MESH_NAME: &str = "mesh";
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident($body:ty) = $word:literal;)*) => {
-        /// What an entry is about. Variants are only ever appended.
+        /// The kind of a config entry. Variants are only ever appended.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
         pub enum EntryKind { $($(#[$doc])* $kind),* }
 
         impl EntryKind {
-            /// Whether all datacenters share it. Exports and sameness groups name peers, which are local to a datacenter.
+            /// Whether this kind is replicated to all datacenters. Exports and sameness groups are not, because peers are local to a
+            /// datacenter.
             pub const fn is_shared(self) -> bool {
                 !matches!(self, Self::ExportedServices | Self::SamenessGroup)
             }
 
             /// All kinds.
             pub const ALL: &'static [Self] = &[$(Self::$kind),*];
-            /// The API's word.
+            /// Returns the kind's name in the API.
             pub fn as_str(self) -> &'static str {
                 match self { $(Self::$kind => $word),* }
             }
@@ -74,7 +74,7 @@ macro_rules! kinds {
             pub fn empty(self) -> EntryBody {
                 match self { $(Self::$kind => EntryBody::$kind(Box::default())),* }
             }
-            /// The fields of its entries, apart from those that all kinds have.
+            /// Returns the fields of this kind, excluding those common to all kinds.
             pub fn shape(self) -> Shape {
                 match self { $(Self::$kind => <$body>::shape()),* }
             }
@@ -84,11 +84,11 @@ macro_rules! kinds {
             }
         }
 
-        /// What an entry says. Variants are only ever appended.
+        /// The kind-specific content of an entry. Variants are only ever appended.
         #[derive(Debug, Serialize, Deserialize)]
         pub enum EntryBody { $($(#[$doc])* $kind(Box<$body>)),* }
 
-        // What is derived is compiled anew in each crate that uses it, and these are long.
+        // Implemented manually because derived impls are compiled again in each crate that uses them, and these are large.
         impl Clone for EntryBody {
             fn clone(&self) -> Self {
                 match self { $(Self::$kind(b) => Self::$kind(b.clone())),* }
@@ -104,15 +104,15 @@ macro_rules! kinds {
         }
 
         impl EntryBody {
-            /// Its kind.
+            /// Returns the entry's kind.
             pub fn kind(&self) -> EntryKind {
                 match self { $(Self::$kind(_) => EntryKind::$kind),* }
             }
-            /// Tells the fields.
+            /// Writes the fields to `out`.
             pub fn show_fields(&self, out: &mut dyn Sink) {
                 match self { $(Self::$kind(b) => b.show_fields(out)),* }
             }
-            /// Takes a field by a key as it was written; `false` when there is none of that name.
+            /// Decodes the field named `key`. Returns `false` if there is no such field.
             pub fn read_field(&mut self, key: &str, from: &serde_json::Value, cx: &mut Reading<'_>) -> bool {
                 match self { $(Self::$kind(b) => b.read_field(key, from, cx)),* }
             }
@@ -127,27 +127,27 @@ kinds! {
     ProxyDefaults(ProxyDefaults) = "proxy-defaults";
     /// Settings of the whole mesh.
     Mesh(Mesh) = "mesh";
-    /// Where instances of a service are found.
+    /// Selects the instances that serve a service's traffic.
     ServiceResolver(ServiceResolver) = "service-resolver";
-    /// Shares of traffic.
+    /// Splits traffic by weight.
     ServiceSplitter(ServiceSplitter) = "service-splitter";
-    /// Routes by request.
+    /// Routes requests by their L7 attributes.
     ServiceRouter(ServiceRouter) = "service-router";
-    /// Who may talk to a service.
+    /// Which sources may connect to a service.
     ServiceIntentions(ServiceIntentions) = "service-intentions";
-    /// What an ingress gateway exposes.
+    /// Listeners and services of an ingress gateway.
     IngressGateway(IngressGateway) = "ingress-gateway";
-    /// What a terminating gateway stands for.
+    /// External services behind a terminating gateway.
     TerminatingGateway(TerminatingGateway) = "terminating-gateway";
-    /// What other clusters may use.
+    /// Services exported to peers and partitions.
     ExportedServices(ExportedServices) = "exported-services";
-    /// Clusters that stand for one another.
+    /// Partitions and peers whose services of the same name are interchangeable.
     SamenessGroup(SamenessGroup) = "sameness-group";
-    /// Issuer of tokens.
+    /// A JWT issuer.
     JwtProvider(JwtProvider) = "jwt-provider";
     /// Listeners of an API gateway.
     ApiGateway(ApiGateway) = "api-gateway";
-    /// What is bound to an API gateway; written by servers only.
+    /// Routes and certificates bound to an API gateway. Only servers write it.
     BoundApiGateway(BoundApiGateway) = "bound-api-gateway";
     /// HTTP routes of API gateways.
     HttpRoute(HttpRoute) = "http-route";
@@ -162,11 +162,11 @@ kinds! {
 }
 
 impl EntryKind {
-    /// Reads the API's word.
+    /// Parses a kind's name in the API.
     pub fn parse(word: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|k| k.as_str() == word)
     }
-    /// Whether entries of this kind carry their name; the only one that does not is unique.
+    /// Whether entries of this kind have a name. The one unnamed kind is a singleton.
     pub fn is_named(self) -> bool {
         self != Self::Mesh
     }
@@ -182,15 +182,15 @@ extensible! {
     /// One configuration entry.
     #[derive(Clone, PartialEq, Debug)]
     pub struct ConfigEntry {
-        /// Name, unique in kind and owner without regard to case.
+        /// Name, unique per kind and tenancy, ignoring case.
         pub name: Str,
         /// Owner.
         pub tenancy: Tenancy,
-        /// Metadata of the operator.
+        /// User-defined metadata.
         pub meta: Map,
-        /// What it says.
+        /// The kind-specific content.
         pub body: EntryBody,
-        /// Changes with the content; 0 = none. Made before proposing.
+        /// Content hash, computed before the write is proposed; 0 if unset.
         pub hash: u64,
         /// Indexes.
         pub index: RaftIndex,
@@ -212,11 +212,11 @@ impl ConfigEntry {
             unknown: Default::default(),
         }
     }
-    /// Its kind.
+    /// Returns the entry's kind.
     pub fn kind(&self) -> EntryKind {
         self.body.kind()
     }
-    /// Lowest format that a server must understand to have it, apart from the tagged fields that [`crate::codec::needs`] finds.
+    /// Returns the lowest format that can store this entry, ignoring the tagged fields that [`crate::codec::needs`] finds.
     pub fn format(&self) -> u8 {
         if let Some(format) = self.enforcing_format() {
             return format;
@@ -272,7 +272,7 @@ impl ConfigEntry {
         };
         names.into_iter().filter(|name| !name.is_empty())
     }
-    /// Whether it sets a field of the released layout that released servers refuse.
+    /// Whether the entry sets a frozen field that earlier releases can decode but reject.
     #[expect(clippy::wildcard_enum_match_arm, reason = "only these kinds have such fields")]
     fn uses_traffic_policy(&self) -> bool {
         let by_locality = |p: &Option<PrioritizeByLocality>| p.as_ref().is_some_and(|p| !p.mode.is_empty());
@@ -300,7 +300,7 @@ impl ConfigEntry {
         };
         found.into_iter()
     }
-    /// Services that a gateway, or a route of one, leads to, and upstreams that defaults name.
+    /// Returns the backend services of a gateway or gateway route, or the upstreams named in service defaults.
     fn services(&self) -> impl Iterator<Item = &ServiceRef> {
         let found: Vec<&ServiceRef> = match &self.body {
             EntryBody::IngressGateway(b) => {
@@ -329,7 +329,7 @@ impl ConfigEntry {
         };
         found.into_iter()
     }
-    /// Whether it has to fit to entries of other owners: those that it names, or those that count for a whole partition.
+    /// Whether the entry must be validated against other tenancies: entries that it references, or partition-wide ones.
     pub fn looks_elsewhere(&self) -> bool {
         let named = |namespace: &Str, partition: &Str| !(namespace.is_empty() && partition.is_empty());
         let names = match &self.body {
@@ -364,11 +364,11 @@ impl ConfigEntry {
         };
         names || !self.tenancy.is_default()
     }
-    /// What it is found by.
+    /// Returns the entry's lookup key.
     pub fn key(&self) -> EntryKey {
         EntryKey::new(self.kind(), &self.name)
     }
-    /// Whether both say the same, whatever their indexes.
+    /// Whether two entries are equal, ignoring their Raft indexes.
     pub fn says_the_same(&self, other: &Self) -> bool {
         self.name == other.name
             && self.meta == other.meta
@@ -377,17 +377,17 @@ impl ConfigEntry {
     }
 }
 
-/// What an entry is found by, within its owner. Order is by kind, then name.
+/// Identifies an entry within its tenancy. Ordered by kind, then name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct EntryKey {
     /// Kind.
     pub kind: EntryKind,
-    /// Folded name.
+    /// Case-folded name.
     pub name: Str,
 }
 
 impl EntryKey {
-    /// The key of a name in any case.
+    /// Builds a key, folding the case of `name`.
     pub fn new(kind: EntryKind, name: &str) -> Self {
         Self { kind, name: fold(name) }
     }

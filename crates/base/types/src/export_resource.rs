@@ -17,7 +17,7 @@ use std::{collections::BTreeMap, sync::Arc};
 /// Size limit of all resources of a partition, as JSON.
 pub const RESOURCES_BYTES_MAX: usize = 24 << 10;
 
-/// What a resource exports.
+/// The scope of an export resource.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum ResourceKind {
     /// Named services of a namespace.
@@ -49,15 +49,15 @@ impl ResourceKind {
 /// Identifies a resource in its partition.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct ResourceId {
-    /// What it exports.
+    /// The scope of the export.
     pub kind: ResourceKind,
     /// `*` for [`ResourceKind::Partition`].
     pub namespace: Str,
-    /// Its name.
+    /// Resource name.
     pub name: Str,
 }
 
-/// Who may use the services of a resource.
+/// A consumer of exported services.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Consumer {
@@ -84,9 +84,9 @@ extensible! {
     /// One resource.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct ExportResource {
-        /// Identifies it in its partition.
+        /// Identifies the resource in its partition.
         pub id: ResourceId,
-        /// Stays the same until it is deleted.
+        /// Unique ID, stable until the resource is deleted.
         pub uid: Str,
         /// Rises with each write.
         pub version: u64,
@@ -94,13 +94,13 @@ extensible! {
         pub metadata: Map,
         /// Names of the services, for [`ResourceKind::Services`].
         pub services: Vec<Str>,
-        /// Who may use them.
+        /// Consumers of the services.
         pub consumers: Vec<Consumer>,
     }
 }
 
 impl ExportResource {
-    /// Its items in the entry.
+    /// Returns the items that this resource adds to the `exported-services` entry.
     pub fn items(&self) -> Vec<ExportedService> {
         let consumers: Vec<_> = self.consumers.iter().map(Consumer::in_entry).collect();
         let names = match self.id.kind {
@@ -131,7 +131,7 @@ pub struct ExportCommand {
 }
 
 impl ExportCommand {
-    /// The owner of the partition's entry.
+    /// Returns the tenancy of the partition's `exported-services` entry.
     pub fn tenancy(&self) -> Tenancy {
         Tenancy::new(&self.partition, "")
     }
@@ -144,7 +144,7 @@ pub enum ExportChange {
     Set(ExportResource),
     /// Removes a resource, if it exists.
     Delete(ResourceId),
-    /// Only moves resources that format 3 stored into their table.
+    /// Migrates resources stored by format 3 into the resource table, without other changes.
     Convert,
 }
 
@@ -161,16 +161,16 @@ pub enum ExportOutcome {
     Conflict,
     /// The resources would exceed [`RESOURCES_BYTES_MAX`].
     TooLarge,
-    /// Other writes to the entry came first, again and again.
+    /// The write repeatedly lost to concurrent writes of the entry.
     Contended,
 }
 
-/// What the servers hold for one partition.
+/// The stored export state of one partition.
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub struct StoredExports {
-    /// Its `exported-services` entry.
+    /// The partition's `exported-services` entry.
     pub entry: Option<Arc<ConfigEntry>>,
-    /// Its rows in the table of resources. Without any, the entry may hold resources as format 3 stored them.
+    /// The partition's rows in the resource table. If empty, the entry may hold resources in the packed form of format 3.
     pub rows: Vec<Arc<ExportResource>>,
 }
 
@@ -178,13 +178,13 @@ pub struct StoredExports {
 #[derive(Clone, Debug)]
 pub struct ExportSet {
     resources: BTreeMap<ResourceId, Arc<ExportResource>>,
-    /// Without a body.
+    /// The `exported-services` entry without its body.
     head: ConfigEntry,
     body: ExportedServices,
 }
 
 impl ExportSet {
-    /// Reads what the servers hold for the partition of `owner`.
+    /// Loads the stored exports of `owner`'s partition.
     ///
     /// # Errors
     /// The resources that format 3 stored are damaged.
@@ -198,10 +198,10 @@ impl ExportSet {
         Ok(Self::of(entry, if stored.rows.is_empty() { packed? } else { stored.rows.clone() }))
     }
 
-    /// The resources `rows` after a client has written `entry`.
+    /// Reconciles the resources `rows` with an `entry` that a client has written.
     ///
-    /// An agent of format 3 writes resources inside the entry. With check-and-set its list is current and replaces `rows`; otherwise it
-    /// may be outdated, and only adds newer versions.
+    /// An agent of format 3 embeds resources in the entry. With check-and-set, its list is current and replaces `rows`. Otherwise it
+    /// may be stale, and only adds newer versions.
     ///
     /// # Errors
     /// The resources inside the entry are damaged.
@@ -219,7 +219,7 @@ impl ExportSet {
         Ok(Self::of(entry, all))
     }
 
-    /// Of resources with the same ID, the last one counts.
+    /// If several resources have the same ID, the last one wins.
     fn of(mut head: ConfigEntry, resources: Vec<Arc<ExportResource>>) -> Self {
         let body = if let EntryBody::ExportedServices(body) = &mut head.body {
             std::mem::take(&mut **body)
@@ -246,7 +246,7 @@ impl ExportSet {
         self.resources.values().cloned().collect()
     }
 
-    /// The entry, or `None` if it would say nothing and have no resources.
+    /// Returns the entry, or `None` if it is empty and has no resources.
     pub fn entry(&self) -> Option<ConfigEntry> {
         let is_empty =
             self.resources.is_empty() && self.body.services.is_empty() && self.head.meta.is_empty();
@@ -297,12 +297,12 @@ impl ExportSet {
             self.resources.insert(id.clone(), resource.clone());
             ExportOutcome::Stored(resource)
         });
-        // Clients only compare hashes, and this value has a binary form.
+        // Clients only compare hashes, so any hash will do. Encoding this value cannot fail.
         self.head.hash = fnv1a(&codec::encode(&(&self.head.meta, &self.body)).unwrap_or_default());
         outcome
     }
 
-    /// Removes a resource and one occurrence of each of its exports, so that equal exports of others stay.
+    /// Removes a resource and one occurrence of each of its exports, so that identical exports of other resources remain.
     fn remove(&mut self, id: &ResourceId) -> Option<Arc<ExportResource>> {
         let old = self.resources.remove(id)?;
         let mut pending = BTreeMap::<_, Vec<ExportConsumer>>::new();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 /// The format of everything in this module.
 pub const FORMAT: u8 = 5;
-/// Results in one [`ExternalOp::Report`].
+/// Maximum number of results in one [`ExternalOp::Report`].
 pub const RESULTS_MAX: usize = 256;
 
 /// Changes the checkers or the external checks of a partition.
@@ -23,14 +23,14 @@ pub struct ExternalCommand {
 pub enum ExternalOp {
     /// A checker's heartbeat, with the results that differ from the catalog.
     Report {
-        /// Its node name.
+        /// The checker's node name.
         checker: Str,
-        /// Each applies on its own.
+        /// Check results, each applied independently.
         results: Vec<CheckResult>,
     },
     /// Removes a silent checker, unless it has reported again.
     Expire {
-        /// Its node name.
+        /// The checker's node name.
         checker: Str,
         /// [`Checker::heartbeat`].
         heartbeat: u64,
@@ -41,22 +41,22 @@ pub enum ExternalOp {
     Release,
 }
 
-/// What a checker found.
+/// The result of one external check.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct CheckResult {
     /// The check's namespace.
     pub namespace: Str,
-    /// Its node.
+    /// The check's node.
     pub node: NodeName,
-    /// Its ID.
+    /// The check's ID.
     pub check_id: CheckId,
-    /// Its modify index. The result is ignored if the check has changed since.
+    /// The check's modify index. The result is ignored if the check has changed since.
     pub index: u64,
     /// The new status.
     pub status: Str,
     /// The new output.
     pub output: Str,
-    /// It has been critical for its `DeregisterCriticalServiceAfter`.
+    /// Whether the check has been critical for its `DeregisterCriticalServiceAfter`.
     pub deregisters: bool,
 }
 
@@ -70,11 +70,11 @@ pub enum ExternalQuery {
     },
     /// The checks that one checker runs.
     Assigned {
-        /// Its partition.
+        /// The checker's partition.
         partition: Str,
-        /// Its node name.
+        /// The checker's node name.
         checker: Str,
-        /// The digest of those that it has.
+        /// Digest of the checks that the checker already has.
         known: Option<u64>,
     },
 }
@@ -82,13 +82,13 @@ pub enum ExternalQuery {
 /// The result of an [`ExternalQuery`].
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum ExternalRows {
-    /// By name.
+    /// Partitions, sorted by name.
     Partitions(Vec<CheckedPartition>),
-    /// A checker's share.
+    /// The checks assigned to a checker.
     Assigned {
-        /// Changes with any of the checks.
+        /// A digest that changes when any assigned check changes.
         digest: u64,
-        /// `None` if the checker has them.
+        /// `None` if the checker's digest is current.
         checks: Option<Vec<Arc<HealthCheck>>>,
     },
 }
@@ -96,21 +96,21 @@ pub enum ExternalRows {
 /// A partition whose external checks are run by agents.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct CheckedPartition {
-    /// Its name.
+    /// Partition name.
     pub partition: Str,
-    /// By name.
+    /// Checkers, sorted by name.
     pub checkers: Vec<Checker>,
-    /// Whether it has no checker, and an external check that is not critical.
+    /// Whether the partition has no checker but still has a non-critical external check.
     pub has_stale_results: bool,
 }
 
 /// An agent that runs external checks.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Checker {
-    /// Its node name.
+    /// The checker's node name.
     pub name: Str,
     /// The index of its last report.
     pub heartbeat: u64,
-    /// The number of checks in its share.
+    /// The number of assigned checks.
     pub checks: u64,
 }

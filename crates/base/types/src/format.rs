@@ -1,18 +1,18 @@
-//! Numbers of the forms in which things are stored and sent.
+//! Version numbers of the storage and wire formats.
 //!
-//! The first release reads format 1. Whatever is new since raises the number by one in each release, and says of itself which number
-//! it needs: a command by [`Command::facts`](crate::command::Command::facts), a message by its first byte, a snapshot in its header.
-//! What needs nothing new is written as format 1 for ever, so that the first release reads it.
+//! The first release reads format 1, and each release that extends the format increments the number. Data declares the format that it
+//! needs: a command in [`Command::facts`](crate::command::Command::facts), a message in its first byte, a snapshot in its header.
+//! Data that uses no newer feature is always written as format 1, so that the first release can read it.
 
 /// The highest format that this program understands.
 pub const FORMAT: u8 = 5;
-/// What the first release understands.
+/// The format of the first release.
 pub const FIRST: u8 = 1;
 /// The first format in which records carry tagged fields.
 pub const TAGGED: u8 = 4;
 /// The first format with [`Rules::Revised`].
 pub const REVISED: u8 = 5;
-/// Tag by which agents tell it in gossip. The first release has none.
+/// The gossip tag in which agents advertise their format. The first release does not set it.
 pub const TAG: &str = "fmt";
 
 /// First bytes of every snapshot of the state; its format comes next, two bytes, little-endian.
@@ -22,23 +22,23 @@ pub const SNAPSHOT_MAGIC: &[u8; 8] = b"PRAETOR\0";
 /// the commands that ask for it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rules {
-    /// Those of formats 1 to 4.
+    /// The rules of formats 1 to 4.
     Original,
-    /// Those of [`Command::Revised`](crate::command::Command::Revised).
+    /// The rules for [`Command::Revised`](crate::command::Command::Revised).
     Revised,
 }
 
-/// Format that a member understands by the value of its tag [`TAG`], `""` without one.
+/// Parses a member's format from its [`TAG`] value, which is `""` if the tag is absent.
 pub fn of_tag(value: &str) -> u8 {
     value.parse().unwrap_or(FIRST)
 }
 
-/// Format of an encoded message, such as an entry of the log; one without content has none to understand.
+/// Returns the format of an encoded message, such as a log entry. An empty message counts as format 1.
 pub fn of_message(bytes: &[u8]) -> u8 {
     bytes.first().copied().unwrap_or(FIRST)
 }
 
-/// Format of the snapshot that begins with `head`, [`FIRST`] for what is none.
+/// Returns the format of the snapshot that begins with `head`, or [`FIRST`] if it is not a snapshot.
 pub fn of_snapshot(head: &[u8]) -> u8 {
     match head.strip_prefix(SNAPSHOT_MAGIC) {
         Some(&[low, 0, ..]) => low.max(FIRST),
@@ -47,7 +47,7 @@ pub fn of_snapshot(head: &[u8]) -> u8 {
     }
 }
 
-/// What operators read where something needs a newer program.
+/// Builds the error message for data that needs a newer release.
 pub fn needs(format: u8, understood: u8) -> String {
     format!("needs a version of praetor that understands format {format}, this one understands {understood}")
 }
@@ -57,10 +57,10 @@ pub fn needs(format: u8, understood: u8) -> String {
 pub struct Requirement {
     /// The format.
     pub format: u8,
-    /// Their kind, as `snapshot inspect` names it.
+    /// The kind of object, as `snapshot inspect` names it.
     pub kind: String,
-    /// How many there are.
+    /// The number of objects.
     pub count: u64,
-    /// The names of the first ones.
+    /// The names of the first few objects.
     pub names: Vec<String>,
 }

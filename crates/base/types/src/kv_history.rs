@@ -16,14 +16,14 @@ const BYTES_MIN: u64 = 1 << 10;
 const AGE_MS_MIN: u64 = 1000;
 const AGE_MS_MAX: u64 = 87_600 * 3_600_000;
 
-/// How much history a prefix keeps. The oldest versions go first.
+/// Retention limits of a prefix's history. The oldest versions are removed first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Retention {
-    /// Earlier versions of each key.
+    /// Maximum number of earlier versions per key.
     pub versions: u64,
-    /// Time since a version was replaced.
+    /// Maximum time since a version was replaced.
     pub age_ms: u64,
-    /// Size of all earlier versions under the prefix.
+    /// Maximum total size of the earlier versions under the prefix.
     pub bytes: u64,
 }
 
@@ -68,7 +68,7 @@ impl Retention {
 pub struct Stamp {
     /// Unix milliseconds; 0 if unknown.
     pub time_ms: u64,
-    /// The accessor ID of the token. Empty without ACLs, and for what the servers did themselves.
+    /// Accessor ID of the writer's token. Empty without ACLs and for the servers' own writes.
     pub accessor: Str,
 }
 
@@ -79,9 +79,9 @@ pub enum HistoryCommand {
     Enable {
         /// Partition and namespace.
         tenancy: Tenancy,
-        /// It must not overlap another one.
+        /// The prefix, which must not overlap another prefix with history.
         prefix: Str,
-        /// The bounds.
+        /// Retention limits.
         retention: Retention,
     },
     /// Discards the history of a prefix.
@@ -91,9 +91,9 @@ pub enum HistoryCommand {
         /// The prefix.
         prefix: Str,
     },
-    /// Removes earlier versions. Answers their `Number`.
+    /// Removes earlier versions. Returns their count as `Number`.
     Purge {
-        /// Whose versions.
+        /// The keys to purge.
         keys: KeyRange,
         /// The highest index to remove.
         through: u64,
@@ -108,9 +108,9 @@ pub enum HistoryCommand {
 /// Reads the history. These queries never block.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum HistoryQuery {
-    /// The prefixes of one namespace, or with `None` of all.
+    /// The prefixes with history in one namespace, or in all namespaces if `None`.
     Prefixes(Option<Tenancy>),
-    /// The versions of one key, or of those under a prefix that have changed.
+    /// The versions of one key, or of all changed keys under a prefix.
     Versions(KeyRange),
     /// A key as it was at an index.
     Entry {
@@ -126,9 +126,9 @@ pub enum HistoryQuery {
 /// The result of a [`HistoryQuery`].
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum HistoryRows {
-    /// By namespace and prefix.
+    /// Sorted by namespace and prefix.
     Prefixes(Vec<HistoryPrefix>),
-    /// By key, the newest first.
+    /// Sorted by key, then newest first.
     Versions(Vec<Version>),
     /// `None` if the key did not exist.
     Entry(Option<Arc<KvEntry>>),
@@ -145,11 +145,11 @@ pub struct HistoryPrefix {
     pub tenancy: Tenancy,
     /// The prefix.
     pub prefix: Str,
-    /// Its bounds.
+    /// Retention limits.
     pub retention: Retention,
-    /// The writes that it has a record of.
+    /// The number of recorded writes.
     pub changes: u64,
-    /// What counts against [`Retention::bytes`].
+    /// Bytes counted against [`Retention::bytes`].
     pub bytes: u64,
     /// When the oldest record expires, in Unix milliseconds.
     pub next_expiry_ms: Option<u64>,

@@ -50,11 +50,11 @@ pub enum ReplicaOp {
         /// Whether local keys may be replaced and deleted.
         overwrite: bool,
     },
-    /// Makes its keys ordinary local ones.
+    /// Stops replication, and keeps the keys as ordinary local keys.
     Disable,
-    /// Stores changes of the primary. Answers the new revision as `Number`.
+    /// Applies changes from the primary. Returns the new revision as `Number`.
     Apply {
-        /// The revision that they are based on. It fences a delayed write of an earlier leader.
+        /// The revision that the changes are based on. It fences a delayed write of an earlier leader.
         revision: u64,
         /// The changes.
         writes: Vec<ReplicaWrite>,

@@ -1,5 +1,5 @@
-//! What servers are asked about auth methods, and about who logs in by them. Any server answers: it has to look at what a method
-//! names, or to ask whom the method trusts.
+//! Auth method and login requests. Any server handles them, by validating the method's configuration or calling its identity
+//! provider.
 
 use crate::{
     acl::{AclToken, AuthMethod, BindingRule},
@@ -12,75 +12,75 @@ use std::sync::Arc;
 /// A request about auth methods.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum LoginRequest {
-    /// Look at an auth method, and store it.
+    /// Validates and stores an auth method.
     SetMethod(Box<AuthMethod>),
-    /// Look at a binding rule, and store it.
+    /// Validates and stores a binding rule.
     SetRule {
         /// The rule.
         rule: Box<BindingRule>,
-        /// It is a new one.
+        /// Create rather than update.
         create: bool,
     },
-    /// Make a token for somebody.
+    /// Exchanges a bearer token for an ACL token.
     Login(Box<Login>),
-    /// Tell where somebody shows a provider who they are.
+    /// Returns the OIDC provider's authorization URL.
     OidcStart(Box<OidcStart>),
-    /// Make a token for somebody who comes back from there.
+    /// Exchanges an OIDC callback for an ACL token.
     OidcReturn(Box<OidcReturn>),
 }
 
-/// Somebody with a proof of who they are.
+/// A login with a bearer token.
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Login {
-    /// Owner of the auth method.
+    /// Tenancy of the auth method.
     pub tenancy: Tenancy,
-    /// Its name.
+    /// Name of the auth method.
     pub method: Str,
-    /// The proof.
+    /// The credential to verify.
     pub bearer: SecretToken,
     /// Kept in the description of the token.
     pub meta: Map,
 }
 
-/// Somebody who is to be sent to a provider.
+/// A request for an OIDC authorization URL.
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub struct OidcStart {
-    /// Owner of the auth method.
+    /// Tenancy of the auth method.
     pub tenancy: Tenancy,
-    /// Its name.
+    /// Name of the auth method.
     pub method: Str,
-    /// Where the provider sends them afterwards.
+    /// Where the provider redirects the user after authentication.
     pub redirect_uri: Str,
-    /// What only the same client knows when it comes back; may be empty.
+    /// An optional secret that the client must present again in the callback.
     pub client_nonce: SecretToken,
     /// Kept in the description of the token.
     pub meta: Map,
 }
 
-/// Somebody whom a provider has sent back.
+/// The callback of an OIDC login.
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub struct OidcReturn {
-    /// Owner of the auth method.
+    /// Tenancy of the auth method.
     pub tenancy: Tenancy,
-    /// Its name.
+    /// Name of the auth method.
     pub method: Str,
-    /// As the URL had it that they were sent to.
+    /// The `state` parameter of the authorization URL.
     pub state: SecretToken,
-    /// What the provider gives an ID token for.
+    /// The authorization code to exchange for an ID token.
     pub code: SecretToken,
-    /// That of [`OidcStart`].
+    /// The nonce given in [`OidcStart`].
     pub client_nonce: SecretToken,
-    /// Kept in the description of the token, beside that of [`OidcStart`].
+    /// Kept in the token's description, together with the metadata from [`OidcStart`].
     pub meta: Map,
 }
 
-/// The answer to a [`LoginRequest`].
+/// The response to a [`LoginRequest`].
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum LoginAnswer {
-    /// It is stored.
+    /// The auth method or binding rule was stored.
     Done,
     /// The new token.
     Token(Arc<AclToken>),
-    /// Where to go.
+    /// The OIDC authorization URL.
     Url(Str),
 }

@@ -1,4 +1,4 @@
-//! Networks.
+//! IP networks in CIDR notation.
 
 use std::{fmt, net::IpAddr};
 
@@ -12,7 +12,7 @@ pub struct Cidr {
 }
 
 impl Cidr {
-    /// Reads `10.0.0.0/8`; the mask is required.
+    /// Parses CIDR notation such as `10.0.0.0/8`. The prefix length is required.
     pub fn parse(text: &str) -> Option<Self> {
         let (addr, bits) = text.trim().split_once('/')?;
         let addr: IpAddr = addr.parse().ok()?;
@@ -29,7 +29,7 @@ impl Cidr {
     pub fn contains(&self, ip: IpAddr) -> bool {
         self.contains_exactly(ip.to_canonical())
     }
-    /// The same without reading v4-mapped addresses as v4.
+    /// Like `contains`, but does not treat v4-mapped addresses as v4.
     pub fn contains_exactly(&self, ip: IpAddr) -> bool {
         ip.is_ipv4() == self.addr.is_ipv4() && masked(ip, self.bits) == self.addr
     }

@@ -28,7 +28,7 @@ pub enum PeeringState {
     Active,
     /// The stream broke, or cannot be opened.
     Failing,
-    /// Imported rows are being removed; the record follows.
+    /// Imported rows are being removed, after which the peering record is deleted.
     Deleting,
     /// The peer deleted the peering.
     Terminated,
@@ -48,14 +48,14 @@ impl PeeringState {
     }
 }
 
-/// Where the peer is, as it reports.
+/// The peer's location, as it reports it.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Remote {
-    /// Its partition; `""` means `default`.
+    /// The peer's partition; `""` means `default`.
     pub partition: Str,
-    /// Its datacenter.
+    /// The peer's datacenter.
     pub datacenter: Str,
-    /// Its region and zone.
+    /// The peer's region and zone.
     pub locality: Option<Locality>,
 }
 
@@ -81,9 +81,9 @@ extensible! {
         pub peer_server_name: Str,
         /// `host:port` of the acceptor's servers or mesh gateways.
         pub peer_server_addresses: Vec<Str>,
-        /// Addresses that the acceptor's operator gave; if any, they are dialed instead.
+        /// Addresses set by the acceptor's operator. If present, they are dialed instead of `peer_server_addresses`.
         pub manual_server_addresses: Vec<Str>,
-        /// Where the peer is.
+        /// The peer's location.
         pub remote: Remote,
         /// When its deletion began, Unix milliseconds.
         pub deleted_at_ms: Option<u64>,
@@ -99,7 +99,7 @@ impl Peering {
         !self.peer_id.is_empty()
     }
 
-    /// Whether it may have a stream, imported rows and a trust bundle.
+    /// Whether the peering may have a stream, imported rows and a trust bundle.
     pub fn is_live(&self) -> bool {
         !matches!(self.state, PeeringState::Deleting | PeeringState::Terminated)
     }
@@ -116,9 +116,9 @@ impl Peering {
 /// The secrets of a peering. An empty one matches nothing. No query returns them.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PeeringSecrets {
-    /// In the newest token; used once. Acceptor only.
+    /// The single-use secret in the latest peering token. Acceptor only.
     pub establishment: SecretToken,
-    /// Issued in exchange for it, and not yet used. Acceptor only.
+    /// A stream secret that was issued for the establishment secret and is not yet used. Acceptor only.
     pub pending: SecretToken,
     /// Authenticates the stream.
     pub active: SecretToken,
@@ -134,7 +134,7 @@ extensible! {
         pub partition: Str,
         /// The peer's trust domain, in lower case.
         pub trust_domain: Str,
-        /// Its roots.
+        /// The peer's CA roots.
         pub root_pems: Vec<Str>,
         /// The peer's partition, never `""`.
         pub exported_partition: Str,
@@ -161,19 +161,19 @@ extensible! {
     packed in legacy
 }
 
-/// A write by the leader. Those with an `id` are refused unless that peering exists and, except for `Purge`, is live.
+/// A peering write by the leader. A command with an `id` is rejected unless that peering exists and, except for `Purge`, is live.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum PeeringCommand {
     /// Stores an acceptor's record and a new establishment secret. An existing record keeps its ID, stream secrets and imports.
     Accept {
-        /// `id`, `name`, `partition` and `meta` count.
+        /// Only `id`, `name`, `partition` and `meta` are used.
         peering: Box<Peering>,
         /// The establishment secret.
         secret: SecretToken,
     },
     /// Stores a dialer's record. An existing record keeps its ID, stream secret and imports.
     Dial(Box<Peering>),
-    /// Acceptor: replaces the establishment secret by a pending stream secret. Answers `Bool(false)` if `establishment` is wrong.
+    /// Acceptor: replaces the establishment secret by a pending stream secret. Returns `Bool(false)` if `establishment` is wrong.
     Exchange {
         /// The peering.
         id: Str,
@@ -182,13 +182,13 @@ pub enum PeeringCommand {
         /// The new stream secret.
         pending: SecretToken,
     },
-    /// Acceptor: makes the pending secret the active one. Answers `Bool(false)` if `pending` is wrong.
+    /// Acceptor: makes the pending secret the active one. Returns `Bool(false)` if `pending` is wrong.
     Promote {
         /// The peering.
         id: Str,
         /// The secret that the dialer presented.
         pending: SecretToken,
-        /// Where the dialer is.
+        /// The dialer's location.
         remote: Remote,
     },
     /// Dialer: stores the stream secret.
@@ -234,16 +234,16 @@ pub enum PeeringCommand {
     },
     /// Marks a peering `Deleting` and drops its trust bundle. An unknown name is not an error.
     Delete {
-        /// Its partition.
+        /// The peering's partition.
         partition: Str,
-        /// Its name.
+        /// The peering's name.
         name: Str,
     },
-    /// Removes imported rows of a peering that is not live. When none are left, it removes a `Deleting` record and answers `Bool(true)`.
+    /// Removes imported rows of a peering that is not live. When none are left, it removes a `Deleting` record and returns `Bool(true)`.
     Purge {
         /// The peering.
         id: Str,
-        /// Most instances to remove.
+        /// Maximum number of instances to remove.
         limit: u32,
     },
 }
@@ -255,14 +255,15 @@ pub enum PeeringQuery {
     Peerings {
         /// The partition.
         partition: Str,
-        /// Only this one.
+        /// If set, returns only the peering with this name.
         name: Option<Str>,
     },
     /// Trust bundles of live peerings, by peer name.
     TrustBundles {
         /// The partition.
         partition: Str,
-        /// Only of the peers to which this service is exported, or that reach it through the discovery chain of an exported service.
+        /// If set, returns only the peers that can reach this service, directly or through the discovery chain of an exported
+        /// service.
         service: Option<ServiceRef>,
     },
     /// The `exported-services` entry with wildcards and sameness groups expanded, by namespace and name.
@@ -278,7 +279,7 @@ pub enum PeeringQuery {
 }
 
 impl PeeringQuery {
-    /// The default namespace of its partition.
+    /// Returns the default namespace of the query's partition.
     pub fn tenancy(&self) -> Tenancy {
         let (Self::Peerings { partition, .. }
         | Self::TrustBundles { partition, .. }
@@ -291,9 +292,9 @@ impl PeeringQuery {
 /// A service and its consumers.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Export {
-    /// Its partition and namespace.
+    /// The service's partition and namespace.
     pub tenancy: Tenancy,
-    /// Its name.
+    /// Service name.
     pub service: ServiceName,
     /// Peers, sorted, whether or not the peerings exist.
     pub peers: Vec<Str>,
@@ -310,7 +311,7 @@ pub struct ImportedService {
     pub tenancy: Tenancy,
     /// The exporting peer, if any.
     pub peer: PeerName,
-    /// Its name.
+    /// Service name.
     pub service: ServiceName,
     /// Whether the mesh can reach it.
     pub in_mesh: bool,
@@ -331,14 +332,14 @@ pub enum PeeringRows {
 pub struct PeeringRequest {
     /// The local partition, never `""`.
     pub partition: Str,
-    /// What to do.
+    /// The operation.
     pub op: PeeringOp,
 }
 
 /// The operation of a [`PeeringRequest`].
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum PeeringOp {
-    /// Creates or renews an acceptor's record. Answers `Token`.
+    /// Creates or renews an acceptor's record. Returns `Token`.
     GenerateToken {
         /// Local name of the peer.
         name: Str,
@@ -347,7 +348,7 @@ pub enum PeeringOp {
         /// `host:port` to put in the token instead of the servers' addresses.
         external_addresses: Vec<Str>,
     },
-    /// Creates or renews a dialer's record and exchanges the token's secret. Answers `Done`.
+    /// Creates or renews a dialer's record and exchanges the token's secret. Returns `Done`.
     Establish {
         /// Local name of the peer.
         name: Str,
@@ -356,14 +357,14 @@ pub enum PeeringOp {
         /// Metadata.
         meta: Map,
     },
-    /// Begins a deletion. Answers `Done`.
+    /// Begins a deletion. Returns `Done`.
     Delete {
         /// Local name of the peer.
         name: Str,
     },
-    /// Answers `Streams`, with one row for each peering of the partition.
+    /// Returns `Streams`, with one row for each peering of the partition.
     Streams,
-    /// `ExchangeSecret`, forwarded by a follower; `partition` is ignored. Answers `Token` with the stream secret.
+    /// `ExchangeSecret`, forwarded by a follower; `partition` is ignored. Returns `Token` with the stream secret.
     Exchange {
         /// ID of the acceptor's record.
         id: Str,
@@ -396,11 +397,11 @@ pub struct StreamStatus {
 /// Why a stream failed or a resource was refused.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StreamError {
-    /// What happened.
+    /// The error message.
     pub message: Str,
     /// What the operator can do.
     pub remedy: Str,
-    /// When, Unix milliseconds.
+    /// Time of the error, in Unix milliseconds.
     pub at_ms: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Prepared queries: a service lookup with its filters and its way out, kept under a name.
+//! Prepared queries: stored service lookups with filters and failover.
 
 use crate::{
     codec::extensible,
@@ -13,9 +13,9 @@ use std::{net::IpAddr, sync::Arc};
 pub const NAME_PREFIX_MATCH: &str = "name_prefix_match";
 /// Longest name, bytes.
 pub const NAME_MAX: usize = 1024;
-/// Most bytes of all texts of a query together: it is kept by every server and looked at by each execution.
+/// Maximum total size of a query's strings, which every server stores and every execution processes.
 pub const TEXTS_MAX: usize = 64 << 10;
-/// What is shown in place of a token.
+/// Placeholder for a redacted token.
 pub const HIDDEN_TOKEN: &str = "<hidden>";
 
 extensible! {
@@ -24,19 +24,19 @@ extensible! {
     pub struct PreparedQuery {
         /// UUID text.
         pub id: Str,
-        /// Name, or what names begin with for a template.
+        /// The query's name, or the name prefix for a template.
         pub name: Str,
-        /// Session that it ends with, `""` for none.
+        /// Session whose invalidation deletes the query, or `""`.
         pub session: Str,
         /// Token used instead of the caller's.
         pub token: SecretToken,
-        /// How it is made from a name.
+        /// Template settings.
         pub template: QueryTemplate,
-        /// What it looks for.
+        /// The service lookup.
         pub service: QueryService,
-        /// TTL of DNS answers as it was written, `""` for that of the service.
+        /// DNS TTL as submitted; `""` uses the service's TTL.
         pub dns_ttl: Str,
-        /// The same, nanoseconds.
+        /// `dns_ttl` in nanoseconds.
         pub dns_ttl_ns: i64,
         /// Indexes.
         pub index: RaftIndex,
@@ -45,49 +45,49 @@ extensible! {
 }
 
 extensible! {
-    /// How a query is made from a name.
+    /// Settings for rendering a query from the requested name.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct QueryTemplate {
         /// [`NAME_PREFIX_MATCH`], or `""` for no template.
         pub kind: Str,
         /// Regular expression over the whole name, for `match(N)`.
         pub regexp: Str,
-        /// Leave out tags that come out empty.
+        /// Drop tags that render to an empty string.
         pub remove_empty_tags: bool,
     }
 }
 
 extensible! {
-    /// What a query looks for.
+    /// The service lookup of a prepared query.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct QueryService {
         /// Service.
         pub service: Str,
         /// Sameness group whose members are tried in order. If it does not exist, the lookup is local.
         pub sameness_group: Str,
-        /// Where to look when there is nothing here.
+        /// Failover policy, used when no local instance is found.
         pub failover: QueryFailover,
-        /// Leave out instances with warnings, too.
+        /// Also exclude instances in the warning state.
         pub only_passing: bool,
-        /// Checks that do not count.
+        /// Checks to ignore when filtering by health.
         pub ignore_check_ids: Option<Vec<Str>>,
         /// Sort by distance from this node, `_agent` or `_ip`.
         pub near: Str,
-        /// All must be there; with `!` must not.
+        /// Required tags. A tag prefixed with `!` must be absent.
         pub tags: Option<Vec<Str>>,
-        /// All must match the node's metadata.
+        /// Required node metadata.
         pub node_meta: Option<Map>,
-        /// All must match the instance's metadata.
+        /// Required service metadata.
         pub service_meta: Option<Map>,
-        /// Instances that stand for the service in the mesh.
+        /// Return the service's mesh-capable instances, such as its sidecars.
         pub connect: bool,
         /// Peer of the instances.
         pub peer: Str,
     }
     added {
-        /// Partition of the instances; empty for the inherited one.
+        /// Partition of the instances; inherited if empty.
         pub partition: Str => packed(1),
-        /// Their namespace; empty for the inherited one.
+        /// Namespace of the instances; inherited if empty.
         pub namespace: Str => packed(2),
     }
     packed in legacy
@@ -105,13 +105,13 @@ pub struct Location {
 }
 
 impl Location {
-    /// The location of a peer's rows, or with an empty `peer` of local ones. Default names are left out.
+    /// Builds a location; an empty `peer` means local. Default partition and namespace names are omitted.
     pub fn new(tenancy: &Tenancy, peer: Str) -> Self {
         let named = |name: &str| Str::new(if name == crate::names::DEFAULT { "" } else { name });
         Self { partition: named(tenancy.partition()), namespace: named(tenancy.namespace()), peer }
     }
 
-    /// Its partition and namespace, with empty ones taken from `base`.
+    /// Returns the partition and namespace, with defaults from `base`.
     pub fn tenancy(&self, base: &Tenancy) -> Tenancy {
         base.named(&self.partition, &self.namespace)
     }
@@ -155,38 +155,38 @@ impl QueryService {
 }
 
 extensible! {
-    /// Where to look when there is nothing here.
+    /// Failover policy, used when no local instance is found.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct QueryFailover {
-        /// So many of the nearest datacenters.
+        /// Number of nearest datacenters to try.
         pub nearest_n: i64,
-        /// Then these.
+        /// Datacenters to try after the nearest ones.
         pub datacenters: Option<Vec<Str>>,
-        /// Or these, in order.
+        /// Targets to try in order, as an alternative to `nearest_n` and `datacenters`.
         pub targets: Option<Vec<FailoverTarget>>,
     }
 }
 
 extensible! {
-    /// A place to look at.
+    /// A failover target.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct FailoverTarget {
         /// Peer of the instances.
         pub peer: Str,
-        /// Datacenter, `""` for the own one.
+        /// Datacenter; `""` means the local one.
         pub datacenter: Str,
     }
     added {
-        /// Partition of the instances; empty for the inherited one.
+        /// Partition of the instances; inherited if empty.
         pub partition: Str => packed(1),
-        /// Their namespace; empty for the inherited one.
+        /// Namespace of the instances; inherited if empty.
         pub namespace: Str => packed(2),
     }
     packed in legacy
 }
 
 impl QueryFailover {
-    /// Whether there is anywhere to look.
+    /// Whether no failover is configured.
     pub fn is_empty(&self) -> bool {
         let none = |list: Option<usize>| list.unwrap_or(0) == 0;
         self.nearest_n == 0
@@ -229,10 +229,10 @@ impl PreparedQuery {
         single.into_iter().chain(of_service).chain(listed).chain(targets).chain(meta)
     }
 
-    /// What is wrong with it by itself, as clients are told. `bad_ttl`: why the TTL is no duration.
+    /// Validates the query without consulting the state. `bad_ttl` is the error from parsing the DNS TTL, if any.
     ///
     /// # Errors
-    /// The text.
+    /// The message for the client.
     pub fn check(&self, bad_ttl: Option<&str>) -> Result<(), Str> {
         let text = self.first_fault(bad_ttl).map_or(Ok(()), Err);
         text.map_err(|why| Str::from(format!("Invalid prepared query: {why}")))
@@ -284,13 +284,13 @@ impl PreparedQuery {
     }
 }
 
-/// What is to be executed.
+/// The prepared query to execute.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum ExecuteTarget {
     /// A query by id or name.
     Named(Str),
-    /// A query that another datacenter has found and made: no failover from here. The codec's form of it, because queries
-    /// are not kept by what they ask for.
+    /// A query that another datacenter has already rendered; it does not fail over again. Held in encoded form, because a
+    /// `PreparedQuery` cannot be used as a key.
     Rendered(Vec<u8>),
     /// As `Rendered`, for a failover to another partition, which must export the service. Needs format 3.
     Exported {
@@ -301,29 +301,29 @@ pub enum ExecuteTarget {
     },
 }
 
-/// One execution.
+/// A request to execute a prepared query.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Execute {
-    /// Which query.
+    /// The query to execute.
     pub target: ExecuteTarget,
-    /// Only say what the query is.
+    /// Return the rendered query without executing it.
     pub explain: bool,
-    /// Most instances, 0 for all.
+    /// Maximum number of instances; 0 means unlimited.
     pub limit: u64,
-    /// Instances that stand for the service in the mesh, whatever the query says.
+    /// Return mesh-capable instances, overriding the query's setting.
     pub connect: bool,
-    /// Sort by distance from this node, whatever the query says; `_agent` and `_ip` as there.
+    /// Sort by distance from this node, `_agent` or `_ip`, overriding the query's setting.
     pub near: Str,
     /// Node that `_agent` means.
     pub agent: Str,
     /// Address that `_ip` means.
     pub source: Option<IpAddr>,
-    /// Order of instances of unknown distance; 0 leaves it alone.
+    /// Seed for shuffling instances of unknown distance; 0 disables shuffling.
     pub seed: u64,
 }
 
 impl Execute {
-    /// An execution without any option.
+    /// Creates a request with default options.
     pub fn new(target: ExecuteTarget) -> Self {
         Self {
             target,
@@ -338,22 +338,22 @@ impl Execute {
     }
 }
 
-/// What came of it.
+/// The result of executing a prepared query.
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Executed {
-    /// The query as it was made from the name; `None`: there is none.
+    /// The rendered query; `None` if no query matches.
     pub query: Option<Arc<PreparedQuery>>,
-    /// Why it cannot be executed, `""` if it can.
+    /// The execution error, or `""`.
     pub error: Str,
     /// Instances.
     pub nodes: Vec<CheckServiceNode>,
-    /// They are sorted by distance.
+    /// Whether `nodes` is sorted by distance.
     pub sorted: bool,
-    /// Where they are from.
+    /// The datacenter of the instances.
     pub datacenter: Str,
-    /// Peer that they were imported from.
+    /// The peer that the instances were imported from.
     pub peer: Str,
-    /// Other places that were looked at.
+    /// Number of failover targets that were tried.
     pub failovers: u32,
 }
 

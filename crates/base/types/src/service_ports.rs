@@ -1,4 +1,4 @@
-//! Named ports of a service instance, as requests and files give them.
+//! Validation of named ports in service registrations.
 
 mod mesh;
 
@@ -16,9 +16,9 @@ use std::collections::BTreeMap;
 /// The tagged addresses of an instance.
 pub type Tagged = BTreeMap<Str, ServiceAddress>;
 
-/// Validates the `given` ports, and sets `port` to the default's number.
+/// Validates the `given` ports, and sets `port` to the default port's number.
 ///
-/// Earlier releases show named ports as tagged addresses. Those are removed from `tagged`, and count if no ports are given.
+/// Earlier releases show named ports as tagged addresses. These are removed from `tagged`, and used if `given` is empty.
 ///
 /// # Errors
 /// The first broken rule.

@@ -41,7 +41,7 @@ impl ServiceUsage {
     }
 }
 
-/// How many there are in each health state.
+/// Counts by health state.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "fields say what they count")]
 pub struct HealthCount {

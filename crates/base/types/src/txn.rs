@@ -8,10 +8,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Operations that one transaction may have.
+/// Maximum number of operations in a transaction.
 pub const TXN_OPS_MAX: usize = 128;
 
-/// What to do with a key.
+/// The verb of a KV operation.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "each is the API's word of the same name")]
 pub enum KvVerb {
@@ -28,12 +28,12 @@ pub enum KvVerb {
     Delete,
     DeleteTree,
     DeleteCas,
-    /// Any other word; the operation fails.
+    /// An unknown verb; the operation fails.
     Unknown(Str),
 }
 
 impl KvVerb {
-    /// Reads the API's word.
+    /// Parses the verb's name in the API.
     pub fn parse(word: &str) -> Self {
         match word {
             "set" => Self::Set,
@@ -66,7 +66,7 @@ impl KvVerb {
     }
 }
 
-/// What to do with a row of the catalog.
+/// The verb of a node, service or check operation.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "each is the API's word of the same name")]
 pub enum RowVerb {
@@ -75,12 +75,12 @@ pub enum RowVerb {
     Cas,
     Delete,
     DeleteCas,
-    /// Any other word; the operation fails.
+    /// An unknown verb; the operation fails.
     Unknown(Str),
 }
 
 impl RowVerb {
-    /// Reads the API's word.
+    /// Parses the verb's name in the API.
     pub fn parse(word: &str) -> Self {
         match word {
             "get" => Self::Get,
@@ -93,14 +93,14 @@ impl RowVerb {
     }
 }
 
-/// One operation. Rows carry the expected modify index of conditional verbs in their own index.
+/// One operation. For check-and-set verbs, the row's `index` holds the expected modify index.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum TxnOp {
-    /// On a key, or all keys under a prefix.
+    /// An operation on a key or prefix.
     Kv {
         /// Owner of the key.
         tenancy: Tenancy,
-        /// What to do.
+        /// The verb.
         verb: KvVerb,
         /// Key or prefix.
         key: Str,
@@ -113,25 +113,25 @@ pub enum TxnOp {
         /// Session.
         session: Str,
     },
-    /// On a node.
+    /// A node operation.
     Node {
-        /// What to do.
+        /// The verb.
         verb: RowVerb,
         /// The row.
         node: Box<Node>,
     },
-    /// On an instance.
+    /// A service instance operation.
     Service {
-        /// What to do.
+        /// The verb.
         verb: RowVerb,
-        /// Its node.
+        /// The instance's node.
         node: NodeName,
         /// The row.
         service: Box<NodeService>,
     },
-    /// On a check.
+    /// A check operation.
     Check {
-        /// What to do.
+        /// The verb.
         verb: RowVerb,
         /// The row.
         check: Box<HealthCheck>,
@@ -139,7 +139,7 @@ pub enum TxnOp {
 }
 
 impl TxnOp {
-    /// Whether it may change something. Unknown words of keys do not, those of rows might: both fail.
+    /// Whether the operation may write. Unknown verbs always fail, but count as reads for KV and as writes for catalog rows.
     pub fn writes(&self) -> bool {
         match self {
             Self::Kv { verb, .. } => verb.writes(),
@@ -149,7 +149,7 @@ impl TxnOp {
         }
     }
 
-    /// Owner of what it is about.
+    /// Returns the tenancy of the operation's target.
     pub fn owner(&self) -> &Tenancy {
         match self {
             Self::Kv { tenancy, .. } => tenancy,
@@ -160,7 +160,7 @@ impl TxnOp {
     }
 }
 
-/// What one operation found or wrote.
+/// The result of one operation.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum TxnResult {
     /// An entry, and whether its value is shown.
@@ -173,16 +173,16 @@ pub enum TxnResult {
     Check(Arc<HealthCheck>),
 }
 
-/// The answer: with errors, nothing was changed and there are no results.
+/// The result of a transaction. If there are errors, nothing was changed and there are no results.
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub struct TxnAnswer {
-    /// In the order of the operations; some have none, a tree has one for each entry.
+    /// Results in operation order. Some operations yield none, and `get-tree` yields one per entry.
     pub results: Vec<TxnResult>,
     /// Position of an operation and why it failed.
     pub errors: Vec<(u32, Str)>,
 }
 
-/// What is wrong with operations whatever the state is: the position of each and the text that clients see.
+/// Validates operations without consulting the state. Returns the position and message of each error.
 pub fn mistakes(ops: &[TxnOp]) -> Vec<(u32, Str)> {
     let mistake = |op: &TxnOp| match op {
         TxnOp::Kv { verb: KvVerb::Unknown(word), .. } => {

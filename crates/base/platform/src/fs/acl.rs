@@ -83,7 +83,7 @@ fn own_user() -> io::Result<String> {
         check(OpenProcessToken(GetCurrentProcess(), TOKEN_QUERY, &raw mut token))?;
         OwnedHandle::from_raw_handle(token)
     };
-    // The identifier, of at most 68 bytes, follows the first element.
+    // The SID, at most 68 bytes, is stored after the first element.
     let mut user = [TOKEN_USER::default(); 8];
     let mut size = size_of_val(&user) as u32;
     // SAFETY: the buffer has that size, and outlives the use of the identifier in it.
@@ -185,7 +185,7 @@ pub(super) fn untrusted_owner(path: &Path) -> io::Result<Option<String>> {
     Ok((![SYSTEM, ADMINISTRATORS, &own_user()?].contains(&owner.as_str())).then_some(owner))
 }
 
-/// Makes a file or directory private. One that inherits nothing stays as it is, because somebody has chosen its ACL.
+/// Makes a file or directory private. An ACL that already blocks inheritance was set deliberately, so it is kept.
 pub(super) fn protect(path: &Path) -> io::Result<()> {
     let path = wide(path)?;
     let (old, new) = (descriptor_of(&path)?, private()?);
@@ -212,7 +212,7 @@ pub(super) fn protect(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Whether the ACL names nobody but this user, the system and the administrators.
+/// Whether the ACL lists only this user, the system and the administrators.
 #[cfg(test)]
 pub(super) fn is_private(path: &Path) -> bool {
     use windows_sys::Win32::Security::Authorization::ConvertSecurityDescriptorToStringSecurityDescriptorW as to_text;

@@ -17,7 +17,7 @@ use std::{
     sync::Once,
 };
 
-/// Opens a file, which has `mode` from the start if it is new.
+/// Opens a file, creating it with permissions `mode` if it is missing.
 pub fn create(path: impl AsRef<Path>, existing: Existing, mode: u32) -> io::Result<File> {
     existing.options().create(true).create_new(existing == Existing::Refuse).mode(mode).open(path)
 }
@@ -42,7 +42,7 @@ pub fn set_mode(path: impl AsRef<Path>, mode: u32) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(mode))
 }
 
-/// Gives a file from [`create`] its whole mode, whatever the umask.
+/// Sets the exact mode of a file from [`create`], ignoring the umask.
 pub fn override_umask(file: &File, mode: u32) -> io::Result<()> {
     file.set_permissions(Permissions::from_mode(mode))
 }
@@ -58,17 +58,17 @@ pub fn check_writable(path: &Path) -> io::Result<()> {
     Ok(rustix::fs::access(path, rustix::fs::Access::WRITE_OK)?)
 }
 
-/// Whether it is a program.
+/// Whether the file is executable.
 pub fn is_executable(file: &Metadata) -> bool {
     file.is_file() && file.mode() & 0o111 != 0
 }
 
-/// Whether it is a Unix socket.
+/// Whether the file is a Unix socket.
 pub fn is_socket(file: &Metadata) -> bool {
     file.file_type().is_socket()
 }
 
-/// Numbers that change when a file is written or replaced.
+/// Returns a fingerprint that changes when the file is written or replaced.
 pub fn version(file: &Metadata) -> [u64; 4] {
     [file.mtime().cast_unsigned(), file.mtime_nsec().cast_unsigned(), file.size(), file.ino()]
 }
@@ -85,7 +85,7 @@ pub fn space(path: &Path) -> io::Result<Space> {
     })
 }
 
-/// Makes the names in a directory durable.
+/// Syncs a directory, to make its entries durable.
 ///
 /// Some file systems, such as the shared folders of virtual machines, cannot sync a directory. Then Linux syncs the whole file system,
 /// and one warning says that this may not be enough.
@@ -112,7 +112,7 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether the call does not exist for this directory, which says nothing about the disk.
+/// Whether the error means that the directory does not support fsync, rather than that the disk has failed.
 fn is_unsupported(error: &io::Error) -> bool {
     let errno = Errno::from_io_error(error);
     [Errno::INVAL, Errno::BADF, Errno::OPNOTSUPP, Errno::NOTSUP, Errno::NOSYS].map(Some).contains(&errno)

@@ -25,11 +25,11 @@ fn is_one_of(error: &io::Error, codes: &[u32]) -> bool {
     error.raw_os_error().is_some_and(|code| codes.contains(&code.cast_unsigned()))
 }
 
-/// Opens a file, which has `mode` from the start if it is new.
+/// Opens a file, creating it with permissions `mode` if it is missing.
 pub fn create(path: impl AsRef<Path>, existing: Existing, mode: u32) -> io::Result<File> {
     let path = path.as_ref();
     if path.file_name().is_some_and(|name| name.as_encoded_bytes().contains(&b':')) {
-        // It would name a hidden stream of another file.
+        // Such a name would refer to an alternate data stream of another file.
         return Err(io::Error::new(ErrorKind::InvalidFilename, "a file name cannot have a colon on Windows"));
     }
     if !is_private(mode) {
@@ -79,7 +79,7 @@ pub fn create_data_dir(path: &Path) -> io::Result<()> {
         for entry in fs::read_dir(dir)? {
             let entry = entry?;
             match check_owner(&entry.path()) {
-                // A running agent has replaced it.
+                // A running agent replaced the file concurrently.
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 checked => checked?,
             }
@@ -89,7 +89,7 @@ pub fn create_data_dir(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// An owner can always change the ACL, and may have planted a script check.
+/// Rejects an untrusted owner, who can always change the ACL and may have planted a script check.
 fn check_owner(path: &Path) -> io::Result<()> {
     let Some(owner) = acl::untrusted_owner(path)? else { return Ok(()) };
     let path = path.display();
@@ -114,7 +114,7 @@ pub fn chown(_path: &Path, _user: Option<u32>, _group: Option<u32>) -> io::Resul
     Err(ErrorKind::Unsupported.into())
 }
 
-/// Fails, because Windows has no pipes in directories.
+/// Fails, because Windows has no FIFOs.
 pub fn create_fifo(_path: &Path) -> io::Result<()> {
     Err(ErrorKind::Unsupported.into())
 }
@@ -130,7 +130,7 @@ fn retry<T>(codes: &[u32], mut operation: impl FnMut() -> io::Result<T>) -> io::
     operation()
 }
 
-/// Replaces `to`.
+/// Renames `from`, replacing `to`.
 pub fn rename(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
     retry(&[ERROR_ACCESS_DENIED, ERROR_SHARING_VIOLATION], || fs::rename(&from, &to))
 }
@@ -146,7 +146,7 @@ pub fn check_writable(path: &Path) -> io::Result<()> {
     open_file_or_dir(path).map(drop)
 }
 
-/// Makes the names in a directory durable, if the file system and the directory's ACL allow that.
+/// Syncs a directory's entries, if the file system and the directory's ACL allow it.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     match open_file_or_dir(dir).and_then(|opened| opened.sync_all()) {
         Err(error)
@@ -161,7 +161,7 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Whether it may be a program.
+/// Whether the file may be executable.
 pub fn is_executable(file: &Metadata) -> bool {
     file.is_file()
 }
@@ -171,7 +171,7 @@ pub fn is_socket(_file: &Metadata) -> bool {
     false
 }
 
-/// Numbers that change when a file is written or replaced.
+/// Returns a fingerprint that changes when the file is written or replaced.
 pub fn version(file: &Metadata) -> [u64; 4] {
     [file.last_write_time(), file.creation_time(), file.file_size(), file.file_attributes().into()]
 }

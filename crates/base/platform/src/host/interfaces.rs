@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 /// One address of an interface, with the interface's flags.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "the names say it")]
+#[expect(missing_docs, reason = "the names are self-explanatory")]
 pub struct Address {
     pub interface: String,
     pub ip: IpAddr,
@@ -22,7 +22,7 @@ pub fn addresses() -> Vec<Address> {
     let mut all = list();
     let default = cfg_select! {
         target_os = "linux" => { super::routes::default_route_interface() }
-        // Addresses for documentation, which only a default route covers.
+        // These addresses are reserved for documentation, so only a default route covers them.
         _ => { ["203.0.113.1", "2001:db8::1"].iter().find_map(|ip| interface_towards(ip.parse().ok()?, &all)) }
     };
     for address in &mut all {
@@ -78,7 +78,7 @@ fn list() -> Vec<Address> {
 fn list() -> Vec<Address> {
     let convert = |found: netdev::Interface| {
         found.ip_addrs_with_prefix().into_iter().map(move |network| Address {
-            // Such as "Ethernet". The other name is a GUID.
+            // Prefer the friendly name, such as "Ethernet"; `name` is a GUID.
             interface: found.friendly_name.clone().unwrap_or_else(|| found.name.clone()),
             ip: network.addr(),
             prefix_length: network.prefix_len(),

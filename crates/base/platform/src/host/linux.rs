@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-/// Linux tells every program 100 ticks per second (`USER_HZ`).
+/// Linux reports times to user space at 100 ticks per second (`USER_HZ`).
 const TICK_MS: u64 = 10;
 
 fn trimmed(path: &str) -> Option<String> {
@@ -91,12 +91,12 @@ fn parse_ticks(line: &str) -> Option<(String, Ticks)> {
     let (name, rest) = line.split_once(' ').filter(|(name, _)| name.starts_with("cpu") && *name != "cpu")?;
     let fields: Vec<u64> = rest.split_ascii_whitespace().filter_map(|n| n.parse().ok()).collect();
     let at = |i: usize| fields.get(i).copied().unwrap_or(0);
-    // The last two are guests, which the first two include.
+    // Skip the last two fields: guest time is already included in user and nice time.
     let all = fields.iter().take(8).sum();
     Some((name.to_owned(), Ticks { user: at(0) + at(1), system: at(2), idle: at(3), iowait: at(4), all }))
 }
 
-/// A time in a `stat` file, by its number in proc(5). The name, which is the second field, may have spaces and parentheses.
+/// Parses the time in field `number` of a `stat` file; see proc(5). The second field, the name, may contain spaces and parentheses.
 fn stat_time(stat: &str, number: usize) -> Option<Duration> {
     let ticks: u64 = stat.rsplit_once(')')?.1.split_ascii_whitespace().nth(number - 3)?.parse().ok()?;
     Some(Duration::from_millis(ticks * TICK_MS))
@@ -111,7 +111,7 @@ fn parse_thread(stat: &str) -> Option<Thread> {
     })
 }
 
-/// What this process uses.
+/// Returns this process's resource usage.
 pub fn usage() -> Usage {
     let [status, stat] =
         ["/proc/self/status", "/proc/self/stat"].map(|path| read_to_string(path).unwrap_or_default());

@@ -1,4 +1,4 @@
-//! Asks `sysinfo`.
+//! Host information from the `sysinfo` crate.
 
 use super::{Cpu, Memory, Thread, Ticks, Usage};
 use std::{collections::BTreeMap, io, time::Duration};
@@ -76,7 +76,7 @@ fn of_this_process<T>(read: impl FnOnce(&Process) -> T) -> Option<T> {
     system.process(pid).map(read)
 }
 
-/// What this process uses.
+/// Returns this process's resource usage.
 pub fn usage() -> Usage {
     let usage = of_this_process(|process| Usage {
         resident: Some(process.memory()),
@@ -93,7 +93,7 @@ pub fn open_files() -> Option<usize> {
     of_this_process(Process::open_files)?
 }
 
-/// Fails, because `sysinfo` does not have them.
+/// Fails, because `sysinfo` does not list threads.
 pub fn threads() -> io::Result<Vec<Thread>> {
     Err(crate::Feature::Profiles.missing())
 }

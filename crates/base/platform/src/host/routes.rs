@@ -2,14 +2,13 @@
 
 use std::fs;
 
-/// The interface that packets for the outside leave by. Where several have a default route, that is the one with the
-/// lowest metric; IPv6 counts where IPv4 has none.
+/// Returns the interface of the default route with the lowest metric. Falls back to IPv6 if IPv4 has no default route.
 pub(super) fn default_route_interface() -> Option<String> {
     let read = |path| fs::read_to_string(path).unwrap_or_default();
     v4_default(&read("/proc/net/route")).or_else(|| v6_default(&read("/proc/net/ipv6_route")))
 }
 
-/// `interface destination gateway flags references use metric mask …`, below a line of titles.
+/// Parses rows of `interface destination gateway flags references use metric mask …` after a header line.
 fn v4_default(table: &str) -> Option<String> {
     let routes = table.lines().skip(1).filter_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();

@@ -17,7 +17,7 @@ use std::{
 };
 use tokio::process::{Child, ChildStdin, Command};
 
-/// The ending that the name of a script needs.
+/// The file extension that scripts require.
 pub const SCRIPT_SUFFIX: &str = "";
 
 pub(super) const OUT_OF_DESCRIPTORS: [i32; 2] = [libc::EMFILE, libc::ENFILE];
@@ -58,7 +58,7 @@ pub fn open_files_limit() -> Option<u64> {
     sys::getrlimit(Resource::Nofile).current
 }
 
-/// Raises that limit towards `wanted`, and returns the result.
+/// Raises the soft limit on open files towards `wanted`, and returns the new limit.
 pub fn raise_open_files(wanted: u64) -> Option<u64> {
     /// `OPEN_MAX`. macOS may refuse more, although it reports no hard limit.
     const MACOS_FALLBACK: u64 = 10_240;
@@ -78,7 +78,7 @@ pub(super) async fn pipe() -> io::Result<(Output, io::PipeWriter)> {
     Ok((Output::from_owned_fd(reader.into())?, writer))
 }
 
-/// A program and what it starts. If this is dropped before the program has exited, all are killed.
+/// A child process and its descendants. Dropping this before the child exits kills them all.
 #[derive(Debug)]
 pub struct Group {
     child: Child,
@@ -114,7 +114,7 @@ impl Group {
         self.child.stdin.take()
     }
 
-    /// Waits for the program, but not for what it has started. Cancel safe.
+    /// Waits for the child, but not for its descendants. Cancel safe.
     pub async fn wait(&mut self) -> io::Result<ExitStatus> {
         self.child.wait().await
     }
@@ -135,7 +135,7 @@ impl Group {
     }
 
     fn send(&self, signal: sys::Signal) {
-        // After a wait, the number may belong to another process.
+        // Once the child is reaped, its PID may be reused.
         let Some(pid) = pid_of(&self.child) else { return };
         let _exited = if self.group.is_some() {
             sys::kill_process_group(pid, signal)
@@ -159,7 +159,7 @@ impl Group {
     }
 
     async fn wait_for_all(&mut self) {
-        // The exit status stays available.
+        // A later `wait` still returns the exit status.
         let _ = self.wait().await;
         let Some(group) = self.group else { return };
         while sys::test_kill_process_group(group).is_ok() {
@@ -170,8 +170,8 @@ impl Group {
     }
 }
 
-/// Kills a program if this process dies without a chance to do so, as on SIGKILL. It waits for the end of a pipe from this process;
-/// unlike a parent-death signal, that reaches the whole process group.
+/// Kills a child if this process dies without cleaning up, as on SIGKILL. The watchdog waits for EOF on a pipe from this process.
+/// Unlike a parent-death signal, it can kill the whole process group.
 #[derive(Debug)]
 struct Watchdog(std::process::Child);
 
@@ -193,7 +193,7 @@ impl Watchdog {
 }
 
 impl Drop for Watchdog {
-    /// Stops it before its pipe closes.
+    /// Stops the watchdog before its pipe closes, so that it does not fire.
     fn drop(&mut self) {
         let _stopped = self.0.kill().and_then(|()| self.0.wait());
     }

@@ -17,7 +17,7 @@ use windows_sys::Win32::{
     System::Threading::CREATE_NEW_PROCESS_GROUP,
 };
 
-/// The ending that the name of a script needs.
+/// The file extension that scripts require.
 pub const SCRIPT_SUFFIX: &str = ".cmd";
 
 pub(super) const OUT_OF_DESCRIPTORS: [i32; 2] = [WSAEMFILE, ERROR_TOO_MANY_OPEN_FILES.cast_signed()];
@@ -27,7 +27,7 @@ pub fn in_shell(shell: Option<&OsStr>, line: &OsStr) -> Command {
     let shell = shell.unwrap_or("cmd".as_ref());
     let mut command = Command::new(shell);
     if Path::new(shell).file_stem().is_some_and(|name| name.eq_ignore_ascii_case("cmd")) {
-        // It removes the outer quotes, and does not understand the escapes of other programs. `/D` skips AutoRun commands.
+        // `cmd` strips the outer quotes and does not understand the usual argument escaping. `/D` skips AutoRun commands.
         command.args(["/D", "/C"]).raw_arg(["\"".as_ref(), line, "\"".as_ref()].join(OsStr::new("")));
     } else {
         // PowerShell and Bash.
@@ -43,7 +43,7 @@ pub fn script(_shell: Option<&OsStr>, path: &Path) -> io::Result<Command> {
 
 /// A program's output as text: UTF-8, or else the OEM code page, which `cmd` and PowerShell write.
 pub fn decode_output(bytes: &[u8]) -> Cow<'_, str> {
-    /// What truncation can leave of a character.
+    /// Maximum length of a truncated UTF-8 sequence.
     const PARTIAL_MAX: usize = 3;
     let invalid: usize = bytes.utf8_chunks().map(|chunk| chunk.invalid().len()).sum();
     let has_multibyte = bytes.utf8_chunks().any(|chunk| !chunk.valid().is_ascii());
@@ -68,12 +68,12 @@ pub fn exec(_command: &mut std::process::Command) -> io::Error {
     io::ErrorKind::Unsupported.into()
 }
 
-/// Programs do not end by signals.
+/// Returns `None`, because Windows has no fatal signals.
 pub fn fatal_signal(_status: ExitStatus) -> Option<i32> {
     None
 }
 
-/// There is no such limit.
+/// Returns `None`, because Windows has no limit on open files.
 pub fn open_files_limit() -> Option<u64> {
     None
 }
@@ -96,7 +96,7 @@ pub(super) async fn pipe() -> io::Result<(Output, File)> {
     Ok((reader, writer))
 }
 
-/// A program and what it starts. If this is dropped before the program has exited, all are killed.
+/// A child process and its descendants. Dropping this before the child exits kills them all.
 #[derive(Debug)]
 pub struct Group(Box<dyn ChildWrapper>);
 
@@ -121,7 +121,7 @@ impl Group {
         self.0.stdin().take()
     }
 
-    /// Waits for the program, but not for what it has started. Cancel safe.
+    /// Waits for the child, but not for its descendants. Cancel safe.
     pub async fn wait(&mut self) -> io::Result<ExitStatus> {
         self.0.inner_mut().wait().await
     }
@@ -131,7 +131,7 @@ impl Group {
         self.0.inner_mut().try_wait()
     }
 
-    /// Kills the group, because Windows has no general request to exit.
+    /// Kills the group, because Windows has no equivalent of SIGTERM.
     pub fn stop(&mut self, _signal: Signal) {
         self.kill();
     }
@@ -143,10 +143,10 @@ impl Group {
         }
     }
 
-    /// Kills the group at once, and waits for up to `grace` until it is empty.
+    /// Kills the group immediately, and waits up to `grace` for its processes to exit.
     pub async fn terminate(&mut self, grace: Duration) {
         self.kill();
-        // The exit status stays available.
+        // A later `wait` still returns the exit status.
         let _ = tokio::time::timeout(grace, self.0.wait()).await;
     }
 }

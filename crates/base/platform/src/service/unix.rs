@@ -25,7 +25,7 @@ pub fn is_journal(stream: impl AsFd) -> bool {
     rustix::fs::fstat(stream).is_ok_and(|stat| journal == format!("{}:{}", stat.st_dev, stat.st_ino))
 }
 
-/// The clock of systemd, in microseconds.
+/// Reads the monotonic clock that systemd uses, in microseconds.
 pub fn monotonic_usec() -> Option<u64> {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     u64::try_from(now.tv_sec * 1_000_000 + now.tv_nsec / 1000).ok()

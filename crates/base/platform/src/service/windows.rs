@@ -28,19 +28,19 @@ use windows_sys::Win32::System::EventLog::{
     DeregisterEventSource, EVENTLOG_ERROR_TYPE, EVENTLOG_WARNING_TYPE, RegisterEventSourceW, ReportEventW,
 };
 
-/// Windows ignores it for a service with a process of its own, so users may choose any.
+/// Windows ignores this name for a service that runs in its own process, so users may register the service under any name.
 const NAME: &str = "praetor";
-/// As on Linux. The main thread has only 1 or 2 MiB.
+/// The stack size of the main thread on Linux. On Windows it is only 1 or 2 MiB.
 const STACK_BYTES: usize = 8 << 20;
 /// How long Windows should wait for a start or a stop.
 const WAIT_HINT: Duration = Duration::from_secs(120);
-/// The event log takes 31,839 UTF-16 units.
+/// The event log accepts at most 31,839 UTF-16 units.
 const EVENT_BYTES_MAX: usize = 30_000;
 
 static MAIN: OnceLock<fn() -> i32> = OnceLock::new();
 static STATUS: OnceLock<ServiceStatusHandle> = OnceLock::new();
 static IS_STOPPING: AtomicBool = AtomicBool::new(false);
-/// These keep a request until `Signals` takes it.
+/// Pending service controls, stored until `Signals` receives them.
 pub(crate) static STOP: Notify = Notify::const_new();
 pub(crate) static RELOAD: Notify = Notify::const_new();
 
@@ -58,7 +58,7 @@ pub fn run(may_be_service: bool, main: fn() -> i32) -> i32 {
     on_large_stack(main)
 }
 
-/// A service has no stdout, and its parent is the service control manager. Either is enough to try.
+/// Whether the process has no stdout or its parent is the service control manager. Either suggests a service.
 fn looks_like_service() -> bool {
     let is_child_of_manager = || {
         let system =
@@ -93,7 +93,7 @@ extern "system" fn service_main(_count: u32, _arguments: *mut *mut u16) {
             1
         }
     };
-    // Windows may restart a service that has failed, which a requested stop must not cause.
+    // Report no failure after a requested stop, because Windows may restart a failed service.
     let has_failed = code != 0 && !IS_STOPPING.load(Relaxed);
     let code = if has_failed {
         ServiceExitCode::ServiceSpecific(code.cast_unsigned())
@@ -120,7 +120,7 @@ fn control(request: ServiceControl) -> ServiceControlHandlerResult {
 fn report(current_state: ServiceState, exit_code: ServiceExitCode) {
     let Some(handle) = STATUS.get() else { return };
     let is_pending = matches!(current_state, ServiceState::StartPending | ServiceState::StopPending);
-    // The later control SHUTDOWN would leave only a few seconds.
+    // Use PRESHUTDOWN, because SHUTDOWN arrives later and leaves only a few seconds.
     let controls_accepted = match current_state {
         ServiceState::Running => {
             ServiceControlAccept::STOP
@@ -167,7 +167,7 @@ pub fn log_event(severity: Severity, text: &str) {
     }
 }
 
-/// The state of another service. It blocks, and needs no administrator.
+/// Queries the state of another service. Blocks, and needs no administrator rights.
 pub fn state(name: &str) -> io::Result<State> {
     let status = ServiceManager::local_computer(None::<&str>, ServiceManagerAccess::CONNECT)
         .and_then(|manager| manager.open_service(name, ServiceAccess::QUERY_STATUS)?.query_status());
@@ -179,7 +179,7 @@ pub fn state(name: &str) -> io::Result<State> {
     })
 }
 
-/// The crate's own message leaves out the cause.
+/// Extracts the OS error, which the message of `windows_service::Error` omits.
 fn os_error(error: windows_service::Error) -> io::Error {
     if let windows_service::Error::Winapi(cause) = error { cause } else { io::Error::other(error) }
 }

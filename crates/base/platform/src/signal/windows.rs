@@ -5,7 +5,7 @@ use crate::service::windows::{RELOAD, STOP, is_service};
 use std::io;
 use tokio::signal::windows::{self, CtrlBreak, CtrlC, CtrlClose, CtrlShutdown};
 
-/// Receives the events that stand for signals.
+/// Receives the Windows events that correspond to signals.
 pub struct Signals {
     interrupt: Option<(CtrlC, CtrlBreak)>,
     terminate: Option<(CtrlClose, CtrlShutdown)>,
@@ -20,7 +20,7 @@ impl Signals {
         if wanted.contains(&Signal::Interrupt) {
             signals.interrupt = Some((windows::ctrl_c()?, windows::ctrl_break()?));
         }
-        // A service would hear of a shutdown twice, and the second signal cuts a graceful exit short.
+        // A service would be notified of a shutdown twice, and the second signal would abort the graceful exit.
         if wanted.contains(&Signal::Terminate) && !is_service() {
             signals.terminate = Some((windows::ctrl_close()?, windows::ctrl_shutdown()?));
         }

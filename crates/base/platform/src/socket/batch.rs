@@ -1,4 +1,4 @@
-//! Receives and answers many datagrams at a time.
+//! Batched receiving and sending of datagrams.
 
 #[cfg(target_os = "linux")]
 mod linux;

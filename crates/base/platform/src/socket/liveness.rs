@@ -1,4 +1,4 @@
-//! Ends the TCP connections of peers that have vanished.
+//! Closes TCP connections to dead peers.
 
 #[cfg(not(target_os = "linux"))]
 mod absent;
@@ -19,7 +19,7 @@ const KEEPALIVE: TcpKeepalive =
     TcpKeepalive::new().with_time(Duration::from_secs(15)).with_interval(Duration::from_secs(5));
 const PROBES: u32 = 7;
 
-/// Sets the default keepalive of proxied connections. Those that a listener accepts inherit it.
+/// Sets the default keepalive of proxied connections. Accepted connections inherit it from their listener.
 pub fn enable_keepalive(socket: &impl AsSocket) -> io::Result<()> {
     set_keepalive(socket, &KEEPALIVE, Some(PROBES))
 }

@@ -1,9 +1,9 @@
-//! Moves bytes between sockets without copying them. Only Linux can.
+//! Zero-copy forwarding between sockets with `splice`. Linux only.
 
 use super::AsSocket;
 use std::io::{self, PipeReader, PipeWriter};
 
-/// Holds the bytes between two sockets. No call blocks.
+/// A non-blocking pipe that buffers data between two sockets.
 #[derive(Debug)]
 pub struct Pipe {
     reader: PipeReader,
@@ -17,7 +17,7 @@ impl Pipe {
             target_os = "linux" => {
                 use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
                 let (reader, writer) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
-                // The kernel may allow this user no more than the default, which is only slower.
+                // The kernel may cap this user's pipes at the default size, which only reduces throughput.
                 let _ = fcntl_setpipe_size(&writer, bytes);
                 Ok(Self { reader: reader.into(), writer: writer.into() })
             }

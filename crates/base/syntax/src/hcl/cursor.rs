@@ -1,9 +1,9 @@
-//! Position in an HCL text, and what may stand between tokens.
+//! A cursor over HCL source that tracks the position and skips whitespace and comments.
 
 use super::Repeated;
 use crate::{SyntaxError, is_wrong_quote, position};
 
-/// A place to come back to for a message.
+/// A saved position, for error messages.
 #[derive(Clone, Copy)]
 pub(super) struct Mark(usize);
 
@@ -11,7 +11,7 @@ pub(super) struct Cursor<'a> {
     text: &'a str,
     at: usize,
     line: u32,
-    /// The first value that replaced another one.
+    /// The first duplicate key found.
     pub(super) repeated: Option<Repeated>,
 }
 
@@ -39,20 +39,20 @@ impl<'a> Cursor<'a> {
             }
         }
     }
-    /// Moves over `n` bytes, which must end at a character.
+    /// Advances by `n` bytes, which must end on a character boundary.
     pub(super) fn advance(&mut self, n: usize) {
         let part = &self.rest()[..n];
         self.line = self.line.saturating_add(part.bytes().filter(|b| *b == b'\n').count() as u32);
         self.at += n;
     }
-    /// Moves over what `keep` accepts and returns it.
+    /// Consumes and returns characters while `keep` is true.
     pub(super) fn take_while(&mut self, keep: impl Fn(char) -> bool) -> &'a str {
         let rest = self.rest();
         let n = rest.find(|ch| !keep(ch)).unwrap_or(rest.len());
         self.advance(n);
         &rest[..n]
     }
-    /// Moves over white space and comments.
+    /// Skips whitespace and comments.
     pub(super) fn skip_blank(&mut self) -> Result<(), SyntaxError> {
         loop {
             self.take_while(|ch| matches!(ch, ' ' | '\t' | '\n' | '\r'));
@@ -69,7 +69,7 @@ impl<'a> Cursor<'a> {
             }
         }
     }
-    /// Notes that the value whose key stands at `mark` was given before.
+    /// Records a duplicate key at `mark`.
     pub(super) fn repeat(&mut self, mark: Mark, key: String) {
         if self.repeated.is_none() {
             let (line, column) = position(self.text, mark.0);
@@ -83,17 +83,17 @@ impl<'a> Cursor<'a> {
         let (line, column) = position(self.text, mark.0);
         SyntaxError { line, column, what: what.to_owned() }
     }
-    /// The error that something else stands here than `expected`.
+    /// Builds an "expected …, got …" error at the current position.
     pub(super) fn unexpected(&self, expected: &str) -> SyntaxError {
         match self.peek() {
             None => self.error(&format!("expected {expected}, got: EOF")),
-            Some(ch) => self.error(&format!("expected {expected}, got: {ch:?}{}", remedy(ch))),
+            Some(ch) => self.error(&format!("expected {expected}, got: {ch:?}{}", hint(ch))),
         }
     }
 }
 
-/// The end of the message for an unexpected character that has a usual cause.
-fn remedy(found: char) -> &'static str {
+/// Returns a hint to append to the error for a commonly mistaken character.
+fn hint(found: char) -> &'static str {
     match found {
         ':' => "; HCL assigns with =",
         '`' => "; HCL has no backticks or Markdown fences",

@@ -1,4 +1,4 @@
-//! Words, numbers, quoted texts and heredocs.
+//! Identifiers, numbers, quoted strings and heredocs.
 
 use super::cursor::Cursor;
 use crate::{Data, SyntaxError};
@@ -45,7 +45,7 @@ pub(super) fn number(c: &mut Cursor<'_>) -> Result<Data, SyntaxError> {
     } else if digits.bytes().all(|b| b.is_ascii_digit()) {
         match digits.strip_prefix('0') {
             Some(octal) if !octal.is_empty() => radix(octal, 8).map(Data::Int),
-            // What does not fit 64 bits is kept as a float, as in JSON.
+            // An integer that overflows 64 bits becomes a float, as in JSON.
             _ if !digits.is_empty() => {
                 radix(digits, 10).map(Data::Int).or_else(|| text.parse().ok().map(Data::Float))
             }
@@ -61,7 +61,7 @@ pub(super) fn number(c: &mut Cursor<'_>) -> Result<Data, SyntaxError> {
     Ok(data)
 }
 
-/// A text in double quotes on one line. `${…}` is kept as it is written, quotes within it included.
+/// Parses a single-line double-quoted string. `${…}` is kept verbatim, including any quotes inside it.
 pub(super) fn quoted(c: &mut Cursor<'_>) -> Result<String, SyntaxError> {
     let start = c.mark();
     c.bump();
@@ -95,7 +95,7 @@ pub(super) fn quoted(c: &mut Cursor<'_>) -> Result<String, SyntaxError> {
 
 const BAD_ESCAPE: &str = r"illegal char escape; write a backslash as \\";
 
-/// One escape, the backslash still ahead.
+/// Parses one escape sequence, starting at its backslash.
 fn escape(c: &mut Cursor<'_>) -> Result<char, SyntaxError> {
     let at = c.mark();
     c.bump();
@@ -129,7 +129,7 @@ fn escape(c: &mut Cursor<'_>) -> Result<char, SyntaxError> {
     Ok(ch)
 }
 
-/// `<<MARK` or `<<-MARK` up to a line that holds only the mark; the last newline belongs to the text.
+/// Parses a `<<MARK` or `<<-MARK` heredoc, up to a line with only the marker. The value includes the final newline.
 pub(super) fn heredoc(c: &mut Cursor<'_>) -> Result<String, SyntaxError> {
     let start = c.mark();
     let bad = |c: &Cursor<'_>, what: &str| Err(c.error_at(start, what));
@@ -145,7 +145,7 @@ pub(super) fn heredoc(c: &mut Cursor<'_>) -> Result<String, SyntaxError> {
     if mark.is_empty() {
         return bad(c, "heredoc has no anchor");
     }
-    // Editors leave blanks at the end of lines, which nobody sees.
+    // Tolerate trailing whitespace.
     c.take_while(|ch| matches!(ch, ' ' | '\t' | '\r'));
     if c.peek() != Some('\n') {
         return bad(c, "invalid characters in heredoc anchor");
@@ -158,7 +158,7 @@ pub(super) fn heredoc(c: &mut Cursor<'_>) -> Result<String, SyntaxError> {
         let line = rest[..len].trim_end_matches('\r');
         let last = line.trim_end_matches([' ', '\t']);
         if last.trim_start_matches([' ', '\t']) == mark {
-            // The newline after the mark stays: it is blank space, or it ends the list item.
+            // Leave the newline after the marker unconsumed: it is whitespace, or ends the list item.
             c.advance(len);
             let indent = &last[..last.len() - mark.len()];
             return Ok(join_lines(&lines, if indented { indent } else { "" }));
@@ -171,7 +171,7 @@ pub(super) fn heredoc(c: &mut Cursor<'_>) -> Result<String, SyntaxError> {
     }
 }
 
-/// Lines with their newlines, each without `indent` if all of them have it.
+/// Joins lines with newlines, stripping `indent` if every line has it.
 fn join_lines(lines: &[&str], indent: &str) -> String {
     let cut = if lines.iter().all(|l| l.starts_with(indent)) { indent.len() } else { 0 };
     lines.iter().flat_map(|l| [&l[cut..], "\n"]).collect()

@@ -1,7 +1,7 @@
 //! HCL version 1: `key = value`, `block { }`, `block "label" { }`, heredocs, comments.
 //!
-//! Every object under a key becomes a list of one; a key that is repeated with objects makes one longer list, a
-//! repeated key with anything else replaces the earlier value.
+//! An object under a key becomes a one-element list, and repeating the key with another object appends to that list. For other
+//! values, a repeated key replaces the earlier value.
 
 mod cursor;
 mod literal;
@@ -10,7 +10,7 @@ use super::{DEPTH_MAX, Data, Member, Node, SyntaxError};
 use cursor::Cursor;
 use std::collections::HashMap;
 
-/// Reads a text in HCL version 1.
+/// Parses HCL version 1.
 ///
 /// # Errors
 /// The first [`SyntaxError`].
@@ -20,7 +20,7 @@ pub fn read(text: &str) -> Result<Node, SyntaxError> {
     Ok(Node { line: 1, data })
 }
 
-/// As [`read`], for texts in which a value that is given twice is a mistake. Blocks may be repeated.
+/// Like [`read`], but rejects duplicate keys. Blocks may be repeated.
 ///
 /// # Errors
 /// The first [`SyntaxError`], else the first [`Repeated`] value.
@@ -33,25 +33,25 @@ pub fn read_once(text: &str) -> Result<Node, OnceError> {
     }
 }
 
-/// A value that was given before.
+/// A duplicate key.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("The argument {key:?} at {line}:{column} was already set. Each argument can only be defined once")]
 pub struct Repeated {
-    /// Its key.
+    /// The key.
     pub key: String,
-    /// Line of the second one, from 1.
+    /// Line of the second occurrence, from 1.
     pub line: u32,
     /// Column in characters, from 1.
     pub column: u32,
 }
 
-/// Why [`read_once`] refused a text.
+/// An error from [`read_once`].
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum OnceError {
-    /// It is not HCL.
+    /// The input is not valid HCL.
     #[error(transparent)]
     Syntax(#[from] SyntaxError),
-    /// It says something twice.
+    /// The input has a duplicate key.
     #[error(transparent)]
     Repeated(#[from] Repeated),
 }
@@ -215,7 +215,7 @@ struct ObjectBuilder {
 }
 
 impl ObjectBuilder {
-    /// Adds a key; answers it when its value replaces another one.
+    /// Adds a member. Returns its key if it replaced an earlier value.
     fn add(&mut self, new: Member) -> Option<String> {
         let is_blocks = matches!(&new.value.data, Data::List(list) if are_objects(list));
         let Some((at, was_blocks)) = self.index.get_mut(&new.key) else {

@@ -1,16 +1,15 @@
-//! The text that the signal USR1 asks for.
+//! The metrics dump printed on SIGUSR1.
 
 use super::registry::Metrics;
 use std::{collections::BTreeMap, fmt::Write};
 
-/// The name with the values of its labels behind it.
+/// Appends the label values to the name.
 fn flat(name: &str, labels: &BTreeMap<String, String>) -> String {
     labels.values().fold(name.to_owned(), |all, value| all + "." + value)
 }
 
 impl Metrics {
-    /// What [`Metrics::display`] shows, a line for each series: `[time][G] 'name': value`, with `C` for counters and `S` for
-    /// samples.
+    /// Formats [`Metrics::display`] as one line per series: `[time][G] 'name': value`, with `C` for counters and `S` for samples.
     pub fn dump(&self) -> String {
         let summary = self.display();
         let at = &summary.timestamp;

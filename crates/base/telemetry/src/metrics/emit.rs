@@ -1,31 +1,31 @@
-//! What sinks are told.
+//! Collects metric updates for push sinks.
 
 use super::{histogram::Sizes, registry::Metrics};
 use crate::sinks::{Dialect, Packets};
 
-/// What came of a series since a sink was told last, or the value of a gauge.
+/// A gauge's current value, or a counter's or sample's aggregate since the last flush to a sink.
 pub(crate) enum Figure {
     Gauge(f64),
     Counter(f64),
     Sample {
         count: u64,
         sum: f64,
-        /// Typical values and how often each came.
+        /// The representative value and count of each histogram bucket.
         sizes: Vec<(f64, u32)>,
     },
 }
 
-/// News of a series.
+/// An update of one series.
 pub(crate) struct Event<'a> {
     pub name: &'a str,
-    /// The name without that of the host.
+    /// The metric name without the host name.
     pub short_name: &'a str,
     pub labels: &'a [(String, String)],
     pub figure: Figure,
 }
 
 impl Metrics {
-    /// Writes what a sink has not had yet.
+    /// Writes the updates that have not been sent to `sink` yet.
     pub(crate) fn emit(&self, sink: usize, dialect: &Dialect, out: &mut Packets) {
         self.refresh_runtime();
         let filter = self.0.filter.read().clone();
@@ -40,14 +40,14 @@ impl Metrics {
                 );
             }
         }
-        for (counts, series) in [(true, &tables.counters), (false, &tables.samples)] {
+        for (is_counter, series) in [(true, &tables.counters), (false, &tables.samples)] {
             for (key, series) in series {
                 series.drain();
                 let Some((new, sizes)) = series.figures.lock().take_unsent(sink) else { continue };
                 if !filter.allows(&key.name) {
                     continue;
                 }
-                let figure = match counts {
+                let figure = match is_counter {
                     true => Figure::Counter(new.sum),
                     false => Figure::Sample { count: new.count, sum: new.sum, sizes: values(&sizes) },
                 };

@@ -4,7 +4,7 @@ use super::{handle::Gauge, registry::Metrics};
 use platform::host::{self, Ticks};
 use std::{collections::BTreeMap, path::PathBuf};
 
-/// Percentages of the time between two readings: user, system, idle, waiting for a disk, all but idle.
+/// Returns CPU percentages between two readings: user, system, idle, iowait and total non-idle.
 fn shares(before: Ticks, now: Ticks) -> Option<[f64; 5]> {
     let all = now.all.checked_sub(before.all).filter(|n| *n > 0)? as f64;
     let part = |now: u64, before: u64| now.saturating_sub(before) as f64 * 100.0 / all;
@@ -17,7 +17,7 @@ fn shares(before: Ticks, now: Ticks) -> Option<[f64; 5]> {
 const CPU: [&str; 5] =
     ["host.cpu.user", "host.cpu.system", "host.cpu.idle", "host.cpu.iowait", "host.cpu.total"];
 
-/// The gauges `host.*`; to be refreshed from time to time.
+/// The `host.*` gauges. The owner must refresh them periodically.
 pub struct HostMetrics {
     metrics: Metrics,
     disk: PathBuf,
@@ -30,7 +30,7 @@ impl HostMetrics {
         Self { metrics: metrics.clone(), disk, seen: BTreeMap::new() }
     }
 
-    /// Reads them. What the system does not tell stays as it was.
+    /// Updates the gauges. Values that the system does not report are left unchanged.
     pub fn refresh(&mut self) {
         for (name, now) in host::cpu_ticks().unwrap_or_default() {
             if let Some((before, gauges)) = self.seen.get_mut(&name) {

@@ -1,4 +1,4 @@
-//! The way to a sink.
+//! Transports for metrics sinks.
 
 use super::Target;
 use platform::socket::unix::UnixDatagram;
@@ -10,7 +10,7 @@ use std::{
 };
 use tokio::{io::AsyncWriteExt as _, time::timeout};
 
-/// An open way.
+/// An open socket to a sink.
 pub(super) enum Link {
     Udp(Box<dyn Datagram>, SocketAddr),
     Tcp(Box<dyn Stream>),
@@ -42,7 +42,7 @@ impl Link {
     pub async fn send(&mut self, packet: &[u8], limit: Duration) -> io::Result<()> {
         match self {
             Self::Udp(socket, to) => match timeout(limit, socket.send_to(packet, *to)).await? {
-                // Said of an earlier packet: nobody listens now, which is no matter of this socket.
+                // This error refers to an earlier packet that found no listener. The socket is still usable.
                 Err(e) if e.kind() == io::ErrorKind::ConnectionRefused => Ok(()),
                 sent => sent.map(drop),
             },

@@ -1,8 +1,7 @@
 //! Metrics for statsd, statsite and dogstatsd.
 //!
-//! A sink is told once a second what has come since it was told last. That is kept as sums, so a sink that is away for long
-//! costs nothing but its gauges of that time, and nobody who records a metric ever waits for one. [`line`] writes, `link`
-//! sends, this module decides when.
+//! Updates are flushed to each sink once a second. Unsent updates are aggregated, so a long outage loses only the gauge values of
+//! that period, and recording a metric never waits for a sink. [`line`] encodes, `link` sends, and this module schedules.
 
 mod line;
 mod link;
@@ -16,15 +15,15 @@ use runtime::{Net, Shutdown};
 use std::{fmt, io, num::NonZeroU16, path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// How often a sink is told what is new.
+/// Interval between flushes to a sink.
 const FLUSH: Duration = Duration::from_secs(1);
-/// Pause after a first failure to reach a sink; it doubles with each further one, up to [`RETRY_MAX`].
+/// Initial backoff after a sink fails. It doubles up to [`RETRY_MAX`].
 const RETRY: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// Packets go nowhere unnoticed, so names are looked up anew from time to time.
-const LOOK_UP_AGAIN: Duration = Duration::from_secs(60);
-/// How long an attempt to connect or to send may take.
-const LIMIT: Duration = Duration::from_secs(5);
+/// Interval for resolving a sink's name again, because packets to a stale address are lost silently.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(60);
+/// Timeout for connecting and sending.
+const TIMEOUT: Duration = Duration::from_secs(5);
 const DOGSTATSD: &str = "dogstatsd_addr";
 const DOGSTATSD_PORT: u16 = 8125;
 
@@ -45,7 +44,7 @@ impl fmt::Display for Target {
     }
 }
 
-/// Sinks of the configuration (`telemetry {}`); an empty address is none.
+/// The sinks configured in `telemetry {}`. An empty address disables a sink.
 #[derive(Clone, Default, Debug)]
 pub struct SinkConfig {
     /// `statsd_address`.
@@ -58,7 +57,7 @@ pub struct SinkConfig {
     pub dogstatsd_tags: Vec<String>,
 }
 
-/// One place that metrics are sent to.
+/// A destination for pushed metrics.
 #[derive(Clone, Debug)]
 pub struct Sink {
     key: &'static str,
@@ -67,7 +66,7 @@ pub struct Sink {
 }
 
 impl SinkConfig {
-    /// The sinks that are named. One with an invalid address is left out with a warning, because Consul starts with it.
+    /// Returns the configured sinks. An invalid address is skipped with a warning, because Consul also starts with one.
     pub fn sinks(&self) -> Vec<Sink> {
         let all = [
             ("statsd_address", &self.statsd, Dialect::Statsd, host_port(&self.statsd).map(Target::Udp)),
@@ -96,7 +95,7 @@ impl SinkConfig {
     }
 }
 
-/// An empty host is this machine.
+/// Normalizes `host:port`. An empty host means localhost.
 fn host_port(given: &str) -> Option<String> {
     let (host, port) = given.rsplit_once(':')?;
     let port: NonZeroU16 = port.parse().ok()?;
@@ -112,55 +111,55 @@ fn dogstatsd(given: &str) -> Option<Target> {
 }
 
 impl Sink {
-    /// Reaches the sink once, for an agent that is not to start without it (`retry_failed_connection = false`). As in Consul,
-    /// that applies only to `dogstatsd_addr` over UDP.
+    /// Tests the connection at startup, for `retry_failed_connection = false`. As in Consul, this applies only to `dogstatsd_addr`
+    /// over UDP.
     ///
     /// # Errors
-    /// In words for the operator.
+    /// A message for the operator.
     pub async fn try_out(&self, net: &dyn Net) -> Result<(), String> {
         if self.key != DOGSTATSD || !matches!(self.target, Target::Udp(_)) {
             return Ok(());
         }
-        let tried = Link::open(&self.target, net, LIMIT).await;
+        let tried = Link::open(&self.target, net, TIMEOUT).await;
         tried.map(drop).map_err(|e| format!("telemetry.{}: cannot reach {}: {e}", self.key, self.target))
     }
 
-    /// Sends what `metrics` has for the sink with this number until `shutdown`, and what is left then.
+    /// Sends the updates for sink `number` until `shutdown`, then flushes once more.
     pub async fn run(self, number: usize, metrics: Metrics, net: Arc<dyn Net>, shutdown: Shutdown) {
         let (key, target) = (self.key, self.target.to_string());
         let mut link: Option<(Link, Instant)> = None;
-        let (mut pause, mut next_try, mut told) = (RETRY, Instant::now(), false);
+        let (mut backoff, mut next_try, mut warned) = (RETRY, Instant::now(), false);
         loop {
             let last = tokio::select! {
                 () = shutdown.wait() => true,
-                // Nothing is lost with a sleep.
+                // `sleep` is cancel safe.
                 () = tokio::time::sleep(FLUSH) => false,
             };
-            let stale = |opened: &Instant| self.target.is_looked_up() && opened.elapsed() > LOOK_UP_AGAIN;
+            let stale = |opened: &Instant| self.target.is_looked_up() && opened.elapsed() > RESOLVE_INTERVAL;
             if link.as_ref().is_none_or(|(_, opened)| stale(opened)) && Instant::now() >= next_try {
-                match Link::open(&self.target, &*net, LIMIT).await {
+                match Link::open(&self.target, &*net, TIMEOUT).await {
                     Ok(new) => {
                         if link.is_none() {
-                            tracing::info!("metrics go to telemetry.{key} {target}");
+                            tracing::info!("sending metrics to telemetry.{key} {target}");
                         }
-                        (link, pause, told) = (Some((new, Instant::now())), RETRY, false);
+                        (link, backoff, warned) = (Some((new, Instant::now())), RETRY, false);
                     }
                     Err(error) => {
-                        if !told {
+                        if !warned {
                             tracing::warn!(%error, "cannot send metrics to telemetry.{key} {target}, trying again");
-                            told = true;
+                            warned = true;
                         }
-                        next_try = Instant::now() + pause;
-                        pause = (pause * 2).min(RETRY_MAX);
+                        next_try = Instant::now() + backoff;
+                        backoff = (backoff * 2).min(RETRY_MAX);
                     }
                 }
             }
             if let Some((open, _)) = &mut link
                 && let Err(error) = self.flush(number, &metrics, open).await
             {
-                tracing::warn!(%error, "telemetry.{key} {target} takes no metrics, trying again");
-                (link, told) = (None, true);
-                next_try = Instant::now() + pause;
+                tracing::warn!(%error, "telemetry.{key} {target} is not accepting metrics, trying again");
+                (link, warned) = (None, true);
+                next_try = Instant::now() + backoff;
             }
             if last {
                 return;
@@ -172,14 +171,14 @@ impl Sink {
         let mut packets = Packets::new(self.target.packet_bytes());
         metrics.emit(number, &self.dialect, &mut packets);
         for packet in packets.finish() {
-            link.send(packet.as_bytes(), LIMIT).await?;
+            link.send(packet.as_bytes(), TIMEOUT).await?;
         }
         Ok(())
     }
 }
 
 impl Target {
-    /// What fits into one packet on every way of 1500 bytes, and what is worth one call for a stream.
+    /// Returns the batch size: one that fits a 1500-byte MTU for UDP, or that amortizes a system call for a stream.
     fn packet_bytes(&self) -> usize {
         match self {
             Self::Udp(_) | Self::Unix(_) => 1400,

@@ -23,8 +23,8 @@ fn metrics(sinks: usize) -> Metrics {
     m
 }
 
-/// Lets a sink say all it has, at once.
-async fn told(sink: &Sink, number: usize, metrics: &Metrics) {
+/// Flushes a sink immediately.
+async fn flush(sink: &Sink, number: usize, metrics: &Metrics) {
     let end = Shutdown::new();
     end.trigger();
     sink.clone().run(number, metrics.clone(), Arc::new(TokioNet), end).await;
@@ -56,7 +56,7 @@ async fn statsd_gets_names_with_the_values_of_labels_and_each_thing_once() {
     let statsd = socket.local_addr().unwrap().to_string();
     let sinks = SinkConfig { statsd, ..SinkConfig::default() }.sinks();
     let metrics = metrics(sinks.len());
-    told(&sinks[0], 0, &metrics).await;
+    flush(&sinks[0], 0, &metrics).await;
     socket.readable().await.unwrap();
     let text = packets(&socket).await;
     let lines: Vec<&str> = text.lines().collect();
@@ -74,7 +74,7 @@ async fn statsd_gets_names_with_the_values_of_labels_and_each_thing_once() {
     assert!(count == 100.0 && (sum - 5050.0).abs() < 0.01, "{count} values, {sum} ms");
 
     metrics.counter("serf.events", &[("network", "lan")]).incr();
-    told(&sinks[0], 0, &metrics).await;
+    flush(&sinks[0], 0, &metrics).await;
     socket.readable().await.unwrap();
     let text = packets(&socket).await;
     assert!(text.contains("consul.serf.events.lan:1|c\n") && !text.contains("|ms"), "{text}");
@@ -92,9 +92,9 @@ async fn dogstatsd_gets_tags_and_what_came_while_it_was_away() {
     let sink = config.sinks().remove(0);
     let metrics = metrics(1);
     assert_eq!(sink.try_out(&TokioNet).await, Ok(()));
-    told(&sink, 0, &metrics).await;
+    flush(&sink, 0, &metrics).await;
     let socket = UnixDatagram::bind(&path).unwrap();
-    told(&sink, 0, &metrics).await;
+    flush(&sink, 0, &metrics).await;
     socket.readable().await.unwrap();
     let (mut text, mut buf) = (String::new(), [0; 65_536]);
     while let Ok(n) = socket.try_recv(&mut buf) {
@@ -114,7 +114,7 @@ async fn statsite_gets_a_line_for_each_value() {
     let metrics = metrics(1);
     let mut text = String::new();
     let read = async { listener.accept().await.unwrap().0.read_to_string(&mut text).await.unwrap() };
-    tokio::join!(told(&sink, 0, &metrics), read);
+    tokio::join!(flush(&sink, 0, &metrics), read);
     let mut seen = BTreeMap::<&str, usize>::new();
     for line in text.lines() {
         *seen.entry(line.split(':').next().unwrap()).or_default() += 1;

@@ -1,4 +1,4 @@
-//! Rules that nobody has to write: built-in policies, identities, templates.
+//! Built-in policies, and the rules generated for identities and templated policies.
 
 use super::{AclPolicy, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, NodeIdentity, ServiceIdentity, TemplatedPolicy};
 use crate::{
@@ -7,24 +7,24 @@ use crate::{
 };
 use std::fmt::Write as _;
 
-/// Longest name of a service or node that an identity is for.
+/// Maximum name length in a service or node identity.
 pub const IDENTITY_NAME_MAX: usize = 256;
 
-/// A template of rules.
+/// A policy template.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Template {
-    /// Its name.
+    /// Template name.
     pub name: &'static str,
-    /// Id, as clients know it.
+    /// The ID exposed to clients.
     pub id: &'static str,
     /// Whether it has the variable `name`.
     pub has_name: bool,
-    /// For humans.
+    /// Human-readable description.
     pub description: &'static str,
     rules: &'static str,
 }
 
-/// Where the name comes in.
+/// The placeholder for the `name` variable.
 const NAME: &str = "{{.Name}}";
 const SCHEMA: &str = r##"{
 	"type": "object",
@@ -88,11 +88,11 @@ pub const TEMPLATES: [Template; 6] = [
 ];
 
 impl Template {
-    /// The one of this name.
+    /// Looks up a template by name.
     pub fn of_name(name: &str) -> Option<&'static Self> {
         TEMPLATES.iter().find(|t| t.name == name)
     }
-    /// Its text, with `{{.Name}}` for the variable.
+    /// Returns the template source, with `{{.Name}}` for the variable.
     pub fn text(&self) -> &'static str {
         self.rules
     }
@@ -100,14 +100,14 @@ impl Template {
     pub fn schema(&self) -> &'static str {
         if self.has_name { SCHEMA } else { "" }
     }
-    /// Its rules for a name, which has to be valid.
+    /// Renders the rules for `name`, which must be valid.
     pub fn rules(&self, name: &str) -> String {
         self.rules.replace(NAME, name)
     }
-    /// Refuses a name that it cannot have.
+    /// Validates the `name` variable.
     ///
     /// # Errors
-    /// What clients read after the name of the template.
+    /// The part of the client's error message that follows the template name.
     pub fn check(&self, name: &str) -> Result<(), String> {
         match self.name {
             _ if !self.has_name || is_identity_name(name) => Ok(()),
@@ -120,10 +120,10 @@ impl Template {
     }
 }
 
-/// What names of identities may have, as refusals say it.
+/// Error text that describes valid identity names.
 pub const IDENTITY_NAMES: &str = "Only lowercase alphanumeric characters, '-' and '_' are allowed";
 
-/// Whether an identity can be for this name: it becomes part of rules.
+/// Whether `name` is valid for an identity. Names are restricted because they are interpolated into rules.
 pub fn is_identity_name(name: &str) -> bool {
     let end = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let bytes = name.as_bytes();
@@ -153,7 +153,7 @@ pub fn templated_rules(policy: &TemplatedPolicy) -> Option<String> {
     Template::of_name(&policy.template).map(|template| template.rules(&policy.name))
 }
 
-/// What a built-in policy permits.
+/// Returns rules that grant `level` on every resource.
 fn everything(level: &str) -> String {
     let mut out = format!("acl = \"{level}\"\n");
     for resource in ["agent", "event", "key", "node", "query", "service", "session"] {
@@ -167,7 +167,7 @@ fn everything(level: &str) -> String {
     out
 }
 
-/// The built-in policy of this id. It counts in every namespace.
+/// Returns the built-in policy with this ID. It applies in every namespace.
 pub fn policy(id: &str) -> Option<AclPolicy> {
     let (name, description, level) = match id {
         GLOBAL_MANAGEMENT => ("global-management", "A policy that grants unlimited access", "write"),

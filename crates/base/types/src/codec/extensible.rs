@@ -128,15 +128,15 @@ pub(crate) trait Frozen: Sized {
 pub(crate) trait Added {
     /// The name of the type.
     fn record(&self) -> &'static str;
-    /// What identifies this one.
+    /// The name that identifies this record in errors.
     fn name(&self) -> Option<&str> {
         None
     }
-    /// Whether one of its own is set.
+    /// Whether any tagged field is set, not counting nested records.
     fn has_tags(&self) -> bool;
-    /// What they and those of nested records require.
+    /// Returns the reader requirements of the tagged fields, including those of nested records.
     fn needs(&self) -> Needs;
-    /// Writes the known ones, and returns the others.
+    /// Writes the known tagged fields, and returns the unknown ones.
     fn write_tags(&self, out: &mut Tags) -> Result<&Unknown, CodecError>;
     /// Sets a field; `None` if the tag is unknown.
     fn read_tag(&mut self, tag: u32, value: &[u8]) -> Option<Result<(), CodecError>>;
@@ -145,12 +145,12 @@ pub(crate) trait Added {
 
 /// How formats 1 to 3 hold added fields inside frozen ones.
 pub(crate) trait Packed: Sized {
-    /// A record whose frozen fields hold everything, or `None` if nothing needs packing.
+    /// Returns a copy with the added fields packed into the frozen ones, or `None` if nothing needs packing.
     #[inline]
     fn packed(&self) -> Option<Self> {
         None
     }
-    /// The reverse. The error names the record.
+    /// The inverse of `packed`. The error names the record.
     #[inline]
     fn unpack(&mut self) -> Result<(), CodecError> {
         Ok(())
@@ -203,7 +203,7 @@ pub(crate) fn deserialize<'de, T: Frozen + Added + Packed, D: Deserializer<'de>>
     Ok(record)
 }
 
-/// The codec adds "cannot decode" again.
+/// Converts to a serde error without the prefix "cannot decode", which the codec adds again.
 fn refused<E: de::Error>(error: CodecError) -> E {
     if let CodecError::Decode(why) = error { E::custom(why) } else { E::custom(error) }
 }
@@ -214,7 +214,7 @@ fn items(record: &dyn Added) -> Result<Items, CodecError> {
     Ok(tags.finish(record.record(), unknown))
 }
 
-/// Stops a positional message that would lose a field, so that it is written again with tags.
+/// Fails if positional encoding would lose a field, so that the message is encoded again with tags.
 fn check_positional(record: &dyn Added) -> Result<(), CodecError> {
     if layout::current() == Layout::Lossy {
         return Ok(());

@@ -10,7 +10,7 @@ use std::cell::{Cell, RefCell};
 pub(super) enum Layout {
     /// Formats 1 to 3. A field that they cannot hold is an error.
     Positional,
-    /// The same, but such a field is left out.
+    /// Like `Positional`, but omits fields that it cannot hold.
     Lossy,
     /// Frozen fields, then the tagged fields of formats up to this one.
     Tagged { up_to: u8 },
@@ -33,11 +33,11 @@ pub struct Critical {
 /// What the tagged fields of a value require of a reader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Needs {
-    /// The format of its newest field. Fields that have a packed form do not count.
+    /// The format of the value's newest field. Fields that have a packed form do not count.
     pub format: u8,
-    /// Its newest critical field.
+    /// The value's newest critical field.
     pub critical: Option<Critical>,
-    /// The type of one of its records that has an unknown field.
+    /// The type name of a record in the value that has an unknown field.
     pub unknown: Option<&'static str>,
 }
 
@@ -53,7 +53,7 @@ impl Needs {
 thread_local! {
     static LAYOUT: Cell<Layout> = const { Cell::new(Layout::Positional) };
     static NEEDS: Cell<Needs> = const { Cell::new(Needs::NONE) };
-    /// Why a tagged field cannot be read. It waits for an enclosing record that has a name.
+    /// A pending decode error of a tagged field, held until an enclosing record can add its name.
     static FAULT: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
@@ -68,7 +68,7 @@ pub(crate) fn is_tagged() -> bool {
     matches!(current(), Layout::Tagged { .. })
 }
 
-/// Adds to what the current message requires.
+/// Adds to the reader requirements of the current message.
 pub(super) fn note(more: Needs) {
     let Needs { format, critical, unknown } = NEEDS.get();
     NEEDS.set(Needs {
@@ -98,7 +98,7 @@ impl Drop for Outer {
     }
 }
 
-/// Runs `work` in `layout`, and returns what its records noted.
+/// Runs `work` in `layout`, and also returns the reader requirements that it recorded.
 pub(super) fn scoped<R>(layout: Layout, work: impl FnOnce() -> R) -> (R, Needs) {
     let _outer = Outer(LAYOUT.replace(layout), NEEDS.replace(Needs::NONE));
     let result = work();
@@ -121,7 +121,7 @@ pub fn lowest<R>(format: u8, mut serialize: impl FnMut() -> R) -> (R, u8) {
 /// Runs a deserializer in the layout of `format`.
 ///
 /// # Errors
-/// Those of `deserialize`, or `error` with the description of a tagged field that is damaged, or unknown and critical.
+/// `deserialize` fails, or a tagged field is corrupt, or unknown and critical. Field errors are built with `error`.
 pub fn reading<T, E>(
     format: u8,
     deserialize: impl FnOnce() -> Result<T, E>,

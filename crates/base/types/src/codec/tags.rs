@@ -31,7 +31,7 @@ pub(crate) struct Tag {
 }
 
 impl Tag {
-    /// A field that formats 1 to 3 hold in a packed form. There will be no further ones.
+    /// A field that formats 1 to 3 hold in a packed form. Do not use this for new fields.
     pub(crate) const fn packed(tag: u32) -> Self {
         Self { key: tag << 1, format: FIRST }
     }
@@ -64,7 +64,7 @@ impl Unknown {
         Self((!items.is_empty()).then(|| Arc::new(items)))
     }
 
-    /// Whether there are none.
+    /// Whether there are no unknown fields.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
@@ -105,7 +105,7 @@ impl Tags {
     /// All items, with the unknown fields of `record`.
     pub(super) fn finish(mut self, record: &'static str, unknown: &Unknown) -> Items {
         for (key, value) in unknown.items() {
-            // No format is known to understand an unknown critical field.
+            // The format that introduced an unknown critical field is unknown, so require the highest.
             let format = if is_critical(*key) { u8::MAX } else { TAGGED };
             if include(Tag { key: *key, format }, record) {
                 layout::note(Needs { unknown: Some(record), ..Needs::NONE });
@@ -117,7 +117,7 @@ impl Tags {
     }
 }
 
-/// Whether the current message has room for a field. If so, the message requires its format.
+/// Whether the current layout can encode this field. If so, records that the message requires the field's format.
 fn include(Tag { key, format }: Tag, field: &'static str) -> bool {
     let included = matches!(layout::current(), Layout::Tagged { up_to } if format <= up_to);
     if included {

@@ -22,7 +22,7 @@ pub(crate) fn check_recorded(record: &str, declared: &[(&str, &str, &str, u32, &
 }
 
 extensible! {
-    /// A record as one release has it.
+    /// A record as an earlier release defines it.
     #[derive(Clone, Default, PartialEq, Debug)]
     pub struct Earlier {
         pub name: Str,
@@ -34,7 +34,7 @@ extensible! {
 }
 
 extensible! {
-    /// The same record in the next release.
+    /// `Earlier` as the next release defines it.
     #[derive(Clone, Default, PartialEq, Debug)]
     pub struct Later {
         pub name: Str,
@@ -118,7 +118,7 @@ proptest! {
 fn depth_is_bounded() {
     let level = |empty: &Command, one: &Command| {
         let (empty, one) = (encode(empty).unwrap(), encode(one).unwrap());
-        // What one more level puts in front of what it holds.
+        // Find the prefix that each nesting level adds to the encoding.
         assert_eq!(empty[1], one[1]);
         vec![one[1], 1]
     };

@@ -1,4 +1,4 @@
-//! What is to be known of a command before it is proposed; the table stands below [`Command`].
+//! Properties of a command that are checked before it is proposed. The table of values follows the definition of [`Command`].
 
 use super::KvOp;
 use crate::{
@@ -7,44 +7,44 @@ use crate::{
     txn::{KvVerb, RowVerb, TxnOp},
 };
 
-/// Who may have a command written that no server has passed on yet, from the least trusted to the most.
+/// Which agents may originate a command, from least to most trusted.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Writer {
-    /// Any agent, for whoever asks it.
+    /// Any agent, on behalf of its clients.
     Agent,
     /// A server of any datacenter.
     AnyServer,
-    /// A server of this datacenter, for itself.
+    /// A server of this datacenter, on its own behalf.
     Server,
 }
 
-/// What is to be known of a command.
+/// The static properties of a command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Facts {
-    /// Who may have it written.
+    /// Which agents may originate the command.
     pub writer: Writer,
-    /// All datacenters share what it changes, so that it is the primary datacenter's to apply.
+    /// Whether the command changes global data, and so is applied in the primary datacenter.
     pub global: bool,
     /// Lowest format that has this command. [`Command::format`](super::Command::format) also counts tagged fields.
     pub format: u8,
 }
 
-/// Written for whoever may, applied by one datacenter for itself.
+/// A client command that is applied in a single datacenter.
 pub(super) const fn local(format: u8) -> Facts {
     Facts { writer: Writer::Agent, global: false, format }
 }
 
-/// Written for whoever may, applied by the primary datacenter for all.
+/// A client command that is applied in the primary datacenter and replicated.
 pub(super) const fn global(format: u8) -> Facts {
     Facts { global: true, ..local(format) }
 }
 
-/// A change of an entry: most are the same in all datacenters.
+/// A config entry write. Most kinds are global.
 pub(super) const fn of_entry(kind: EntryKind, format: u8) -> Facts {
     Facts { global: kind.is_shared(), ..local(format) }
 }
 
-/// Written by a leader for itself.
+/// An internal command of the leader.
 pub(super) const fn own(format: u8) -> Facts {
     Facts { writer: Writer::Server, ..local(format) }
 }

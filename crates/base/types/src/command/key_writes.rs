@@ -1,4 +1,4 @@
-//! The keys that a client's command names.
+//! The KV keys that a client's command writes.
 
 use super::{Command, KvOp};
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
 };
 
 impl Command {
-    /// The keys that it asks to write or delete. The end of a session or a TTL changes others.
+    /// Returns the keys that the command explicitly writes or deletes. Excludes keys changed by session invalidation or TTL expiry.
     #[expect(clippy::wildcard_enum_match_arm, reason = "clients name keys only in these commands")]
     pub fn key_writes(&self) -> Vec<KeyRange> {
         match self.unwrapped() {

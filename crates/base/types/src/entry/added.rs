@@ -5,7 +5,7 @@ use crate::names::{Opaque, Str};
 use std::collections::BTreeSet;
 
 impl EntryBody {
-    /// Closes whatever an agent that ignores the added fields would leave more open than the entry does.
+    /// Restricts the entry so that an agent that ignores the added fields allows no more than the full entry does.
     pub fn restrict_to_released_fields(&mut self) {
         match self {
             Self::ServiceIntentions(b) => {
@@ -36,13 +36,13 @@ impl EntryBody {
                         || policy.direct_response.is_some()
                         || policy.redirect.is_some()
                 };
-                // All of them, or a wider rule would take the requests of a restricted one.
+                // Drop all rules, because a broader rule would otherwise match the requests of a restricted one.
                 if b.rules.iter().any(restricts) || !b.external_services.is_empty() {
                     b.rules.clear();
                 }
             }
             Self::TcpRoute(b) => b.services.clear(),
-            // Their added fields, if any, do not decide who is admitted.
+            // These kinds have no added field that affects access control.
             Self::ServiceDefaults(_)
             | Self::ProxyDefaults(_)
             | Self::Mesh(_)
@@ -60,7 +60,7 @@ impl EntryBody {
         }
     }
 
-    /// Whether it uses an added field.
+    /// Whether any added field is set.
     pub fn has_added_fields(&self) -> bool {
         let mut added = AddedFields::default();
         self.show_fields(&mut added);
@@ -81,7 +81,7 @@ fn is_extended<T: Value>(value: &T) -> bool {
     added.any
 }
 
-/// Notes the added fields that are set, and discards all values.
+/// A sink that records which added fields are set, and discards all values.
 #[derive(Default)]
 struct AddedFields {
     any: bool,

@@ -13,7 +13,7 @@ use crate::{
 use std::collections::BTreeMap;
 
 extensible! {
-    /// Another entry, or a part of it.
+    /// A reference to another entry, or to a section of it.
     #[derive(Clone, Default, PartialEq, Debug)]
     pub struct ResourceReference {
         pub kind: Str,
@@ -37,19 +37,19 @@ fields!(ResourceReference {
 });
 
 impl ResourceReference {
-    /// The tenancy of the referenced entry, given that of the entry that holds the reference.
+    /// Returns the tenancy of the referenced entry. `from` is the tenancy of the referring entry.
     pub fn owner(&self, from: &Tenancy) -> Tenancy {
         from.named(&self.partition, &self.namespace)
     }
 
-    /// Whether it has a tenancy of its own, which needs format 3.
+    /// Whether the reference has an explicit tenancy, which needs format 3.
     pub fn names_its_owner(&self) -> bool {
         !(self.namespace.is_empty() && self.partition.is_empty())
     }
 }
 
 record!(
-    /// Something that servers found out about an entry.
+    /// A status condition, set by the servers.
     Condition {
         condition_type: Str = "Type" keep,
         status: Str = "Status" keep,
@@ -61,7 +61,7 @@ record!(
     }
 );
 record!(
-    /// What servers found out about an entry.
+    /// The status of an entry, computed by the servers.
     EntryStatus {
         conditions: Vec<Condition> = "Conditions" keep,
     }
@@ -93,7 +93,7 @@ record!(
     }
 );
 record!(
-    /// A port of an API gateway.
+    /// A listener of an API gateway.
     ApiGatewayListener {
         name: Str = "Name" keep,
         hostname: Str = "Hostname" keep,
@@ -105,9 +105,9 @@ record!(
     } added {
         /// Trusted proxies in front of the gateway that append to `X-Forwarded-For`.
         trusted_hops: Option<u32> = "TrustedHops" | "trusted_hops" praetor => packed(1),
-        /// The first that matches decides. If there are any, all other clients are denied.
+        /// Access rules; the first match wins. If the list is not empty, unmatched clients are denied.
         access: Vec<IntentionPermission> = "Access" praetor => critical(2, format = 4),
-        /// The `Priority` of rules counts.
+        /// Whether route rules are ordered by their `Priority`.
         route_priorities: bool = "RoutePriorities" | "route_priorities" praetor => critical(3, format = 4),
     }
 );
@@ -123,7 +123,7 @@ record!(
     }
 );
 record!(
-    /// What is bound to a listener.
+    /// The routes and certificates bound to a listener.
     BoundListener {
         name: Str = "Name" keep,
         routes: Vec<ResourceReference> = "Routes" keep,
@@ -131,14 +131,14 @@ record!(
     }
 );
 record!(
-    /// What is bound to an API gateway.
+    /// The routes and certificates bound to an API gateway.
     BoundApiGateway {
         listeners: Vec<BoundListener> = "Listeners" keep,
         services: BTreeMap<Str, Vec<ResourceReference>> = "Services" keep,
     }
 );
 record!(
-    /// Changes of headers.
+    /// Header modifications.
     RouteHeaderFilter {
         add: Map = "Add" keep,
         remove: Vec<Str> = "Remove" keep,
@@ -146,13 +146,13 @@ record!(
     }
 );
 record!(
-    /// Another path.
+    /// A path rewrite.
     UrlRewrite {
         path: Str = "Path" keep,
     }
 );
 record!(
-    /// Attempts at a request.
+    /// Retry policy.
     RetryFilter {
         num_retries: u32 = "NumRetries" keep,
         retry_on: Vec<Str> = "RetryOn" keep,
@@ -161,20 +161,20 @@ record!(
     }
 );
 record!(
-    /// Time limits of a request.
+    /// Request timeouts.
     TimeoutFilter {
         request_timeout: Nanos = "RequestTimeout" keep,
         idle_timeout: Nanos = "IdleTimeout" keep,
     }
 );
 record!(
-    /// Tokens that a request must carry.
+    /// JWT requirements of a request.
     JwtFilter {} added {
         providers: Vec<IntentionJwtProvider> = "Providers" consul => packed(1),
     }
 );
 record!(
-    /// What is done to a request.
+    /// Request filters.
     HttpFilters {
         headers: Vec<RouteHeaderFilter> = "Headers" keep,
         url_rewrite: Option<UrlRewrite> = "URLRewrite" keep,
@@ -183,18 +183,18 @@ record!(
         jwt: Option<JwtFilter> = "JWT" keep,
     } added {
         policy: Box<RoutePolicy> = "" flat => packed(1),
-        /// As that of a listener. A request must pass both.
+        /// Access rules like a listener's. A request must pass both these and the listener's.
         access: Vec<IntentionPermission> = "Access" praetor => critical(2, format = 4),
     }
 );
 record!(
-    /// What is done to an answer.
+    /// Response filters.
     HttpResponseFilters {
         headers: Vec<RouteHeaderFilter> = "Headers" keep,
     }
 );
 record!(
-    /// A condition on something with a name.
+    /// A match on a header or query parameter.
     HttpNamedMatch {
         matching: Str = "Match" keep,
         name: Str = "Name" keep,
@@ -222,7 +222,7 @@ record!(
     }
 );
 record!(
-    /// A service behind a rule.
+    /// A backend service of a rule.
     HttpService {
         name: ServiceRef = "Name" flat,
         weight: i64 = "Weight" keep,
@@ -236,10 +236,10 @@ record!(
 record!(
     /// TLS to a service outside the mesh.
     ExternalTls {
-        /// PEM certificates of the trusted CAs. Empty for those of the system.
+        /// PEM certificates of the trusted CAs. Defaults to the system's CAs.
         ca: Str = "CA" omit,
         sni: Str = "SNI" omit,
-        /// DNS names or URIs, of which the certificate must have one. Empty for the SNI.
+        /// DNS names or URIs, one of which the certificate must have. Defaults to the SNI.
         subject_alt_names: Vec<Str> = "SubjectAltNames" | "subject_alt_names" omit,
     }
 );
@@ -252,7 +252,7 @@ record!(
         /// Requests are sent with HTTP/2.
         http2: bool = "HTTP2" omit,
         tls: Option<ExternalTls> = "TLS" omit,
-        /// It stands for an invalid reference: its requests get 500, and its connections are closed.
+        /// Marks a placeholder for an invalid reference: its requests get 500, and its connections are closed.
         unresolved: bool = "Unresolved" omit,
     }
 );
@@ -264,18 +264,18 @@ record!(
         matches: Vec<HttpMatch> = "Matches" keep,
         services: Vec<HttpService> = "Services" keep,
     } added {
-        /// On a listener with `RoutePriorities`, rules with a higher one are tried first.
+        /// On a listener with `RoutePriorities`, rules with a higher priority are tried first.
         priority: i64 = "Priority" praetor => optional(1, format = 4),
     }
 );
 
 impl HttpRule {
-    /// Whether the gateway answers its requests itself.
+    /// Whether the gateway responds to matching requests itself, without a backend.
     pub fn responds(&self) -> bool {
         self.filters.policy.redirect.is_some() || self.filters.policy.direct_response.is_some()
     }
 
-    /// Whether it admits only some requests.
+    /// Whether the rule restricts access.
     pub fn authenticates(&self) -> bool {
         !self.filters.access.is_empty()
             || self.filters.jwt.as_ref().is_some_and(|jwt| !jwt.providers.is_empty())
@@ -299,7 +299,7 @@ record!(
     TcpService {
         name: ServiceRef = "Name" flat,
     } added {
-        /// As that of an [`HttpService`].
+        /// Selects a named port, as in [`HttpService`].
         port: u32 = "Port" praetor => critical(1, format = 4),
     }
 );

@@ -50,7 +50,7 @@ record!(
     }
 );
 record!(
-    /// Where a route leads.
+    /// The destination of a route.
     RouteDestination {
         service: Str = "Service" omit,
         service_subset: Str = "ServiceSubset" | "service_subset" omit,
@@ -88,7 +88,7 @@ record!(
 );
 
 record!(
-    /// One share of the traffic.
+    /// One weighted split.
     Split {
         weight: Hundredths = "Weight" keep,
         service: Str = "Service" omit,
@@ -100,19 +100,19 @@ record!(
     }
 );
 record!(
-    /// Shares of traffic.
+    /// Splits a service's traffic by weight.
     ServiceSplitter {
         splits: Vec<Split> = "Splits" keep,
     }
 );
 
 record!(
-    /// Some of the instances of a service.
+    /// A subset of a service's instances.
     Subset {
         filter: Str = "Filter" omit,
         only_passing: bool = "OnlyPassing" | "only_passing" omit,
     } added {
-        /// Each block replaces that of the resolver's policy.
+        /// Each block that is set overrides the same block of the resolver's policy.
         policy: Option<Box<DestinationPolicy>> = "Policy" praetor => packed(1),
     }
 );
@@ -129,7 +129,7 @@ record!(
     }
 );
 record!(
-    /// One place to fall back to.
+    /// One failover target.
     FailoverTarget {
         service: Str = "Service" omit,
         service_subset: Str = "ServiceSubset" | "service_subset" omit,
@@ -140,7 +140,7 @@ record!(
     }
 );
 record!(
-    /// Where to go when no instance is healthy.
+    /// Failover settings, used when no instance is healthy.
     Failover {
         service: Str = "Service" omit,
         service_subset: Str = "ServiceSubset" | "service_subset" omit,
@@ -152,14 +152,14 @@ record!(
     }
 );
 record!(
-    /// Sizes of the ring.
+    /// Ring sizes for the ring hash load balancer.
     RingHashConfig {
         minimum_ring_size: i64 = "MinimumRingSize" | "minimum_ring_size" omit,
         maximum_ring_size: i64 = "MaximumRingSize" | "maximum_ring_size" omit,
     }
 );
 record!(
-    /// How many instances are compared.
+    /// Settings of the least-request load balancer.
     LeastRequestConfig {
         choice_count: u32 = "ChoiceCount" | "choice_count" omit,
     }
@@ -173,7 +173,7 @@ record!(
     }
 );
 record!(
-    /// What is hashed.
+    /// The request attribute to hash.
     HashPolicy {
         field: Str = "Field" omit,
         field_value: Str = "FieldValue" | "field_value" omit,
@@ -183,7 +183,7 @@ record!(
     }
 );
 record!(
-    /// How an instance is chosen.
+    /// Load balancing policy.
     LoadBalancer {
         policy: Str = "Policy" omit,
         ring_hash_config: Option<RingHashConfig> = "RingHashConfig" | "ring_hash_config" omit,
@@ -192,7 +192,7 @@ record!(
     }
 );
 record!(
-    /// Where instances of a service are found.
+    /// Selects the instances that serve a service's traffic.
     ServiceResolver {
         default_subset: Str = "DefaultSubset" | "default_subset" omit,
         subsets: BTreeMap<Str, Subset> = "Subsets" omit,

@@ -1,17 +1,17 @@
-//! A record and the public names of its fields in one list.
+//! Macros that declare a record together with the API names of its fields.
 
-/// Says how the fields of a record are called: `field: "Name" | "other_name" style`, where the style is `omit` (left out
-/// when empty), `keep`, or `flat` (its own fields stand among those of the record). An added field has the style `praetor` or `consul`,
-/// its [`Origin`](super::Origin), and is left out when empty.
+/// Declares the API names of a record's fields: `field: "Name" | "alias" style`. The style is `omit` (omitted when empty), `keep`, or
+/// `flat` (flattened into the parent). An added field has its [`Origin`](super::Origin), `praetor` or `consul`, as the style, and is
+/// omitted when empty.
 macro_rules! fields {
     ($record:ty { $($field:ident: $name:literal $(| $alias:literal)* $style:ident,)* }) => {
         impl $record {
-            /// Tells the fields.
+            /// Writes the fields to `out`.
             #[allow(unused_variables, reason = "a record may have no fields")]
             pub(in crate::entry) fn show_fields(&self, out: &mut dyn $crate::entry::Sink) {
                 $($crate::entry::fields::fields!(@show $style out, $name, &self.$field);)*
             }
-            /// Takes a field by a key as it was written; `false` when there is none of that name.
+            /// Decodes the field named `key`. Returns `false` if there is no such field.
             #[allow(unused_variables, reason = "a record may have no fields")]
             pub(in crate::entry) fn read_field(
                 &mut self,

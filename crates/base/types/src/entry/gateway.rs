@@ -8,7 +8,7 @@ use crate::{
 };
 
 record!(
-    /// A certificate that Envoy fetches itself.
+    /// A certificate that Envoy fetches over SDS.
     GatewaySds {
         cluster_name: Str = "ClusterName" | "cluster_name" omit,
         cert_resource: Str = "CertResource" | "cert_resource" omit,
@@ -46,7 +46,7 @@ record!(
     }
 );
 record!(
-    /// A port of an ingress gateway.
+    /// A listener of an ingress gateway.
     IngressListener {
         port: i64 = "Port" keep,
         protocol: Str = "Protocol" keep,
@@ -55,7 +55,7 @@ record!(
     }
 );
 record!(
-    /// Limits of services that set none.
+    /// Default upstream limits for the gateway's services.
     IngressDefaults {
         max_connections: u32 = "MaxConnections" | "max_connections" keep,
         max_pending_requests: u32 = "MaxPendingRequests" | "max_pending_requests" keep,
@@ -64,7 +64,7 @@ record!(
     }
 );
 record!(
-    /// What an ingress gateway exposes.
+    /// Listeners and services of an ingress gateway.
     IngressGateway {
         tls: GatewayTls = "TLS" keep,
         listeners: Vec<IngressListener> = "Listeners" keep,
@@ -83,13 +83,13 @@ record!(
     }
 );
 record!(
-    /// What a terminating gateway stands for.
+    /// External services behind a terminating gateway.
     TerminatingGateway {
         services: Vec<LinkedService> = "Services" keep,
     }
 );
 record!(
-    /// Who may use an exported service.
+    /// A consumer of an exported service.
     ExportConsumer {
         partition: Str = "Partition" omit,
         peer: Str = "Peer" | "peer_name" omit,
@@ -105,37 +105,37 @@ record!(
     }
 );
 record!(
-    /// What other clusters may use.
+    /// Services exported to peers and partitions.
     ExportedServices {
         services: Vec<ExportedService> = "Services" keep,
     }
 );
 impl ExportedServices {
-    /// Whether something is exported by a `*`, which stands for whatever there is.
+    /// Whether any export has `*` as its name or namespace.
     pub fn has_wildcards(&self) -> bool {
         self.services.iter().any(|s| s.name == ANY || s.namespace == ANY)
     }
 
-    /// Who may use a service; the servers' own one is never exported.
+    /// Returns the consumers of a service. The `consul` service is never exported.
     pub fn consumers(&self, namespace: &str, service: &str) -> impl Iterator<Item = &ExportConsumer> {
-        let covers = |said: &str, name: &str| said == ANY || said.eq_ignore_ascii_case(name);
+        let covers = |pattern: &str, name: &str| pattern == ANY || pattern.eq_ignore_ascii_case(name);
         let services = self.services.iter().filter(move |s| {
-            let said = if s.namespace.is_empty() { DEFAULT } else { s.namespace.as_str() };
-            covers(said, namespace) && covers(&s.name, service) && service != SERVER_SERVICE
+            let pattern = if s.namespace.is_empty() { DEFAULT } else { s.namespace.as_str() };
+            covers(pattern, namespace) && covers(&s.name, service) && service != SERVER_SERVICE
         });
         services.flat_map(|s| &s.consumers)
     }
 }
 
 record!(
-    /// A cluster of a group.
+    /// A member of a sameness group.
     SamenessMember {
         partition: Str = "Partition" omit,
         peer: Str = "Peer" omit,
     }
 );
 record!(
-    /// Clusters that stand for one another.
+    /// Partitions and peers whose services of the same name are interchangeable.
     SamenessGroup {
         default_for_failover: bool = "DefaultForFailover" | "default_for_failover" omit,
         include_local: bool = "IncludeLocal" | "include_local" omit,

@@ -26,7 +26,7 @@ record!(
     }
 );
 record!(
-    /// Tokens that a request must carry.
+    /// JWT requirements of a request.
     IntentionJwt {
         providers: Vec<IntentionJwtProvider> = "Providers" omit,
     }
@@ -60,7 +60,7 @@ record!(
     IntentionConditions {} added {
         /// Addresses or CIDR blocks of the connection's peer.
         ips: Vec<Str> = "IPs" praetor => packed(1),
-        /// The same for the client's address in `X-Forwarded-For`.
+        /// Addresses or CIDR blocks of the client in `X-Forwarded-For`.
         remote_ips: Vec<Str> = "RemoteIPs" | "remote_ips" praetor => packed(2),
         /// Ports of the application.
         ports: Vec<u32> = "Ports" praetor => packed(3),
@@ -79,7 +79,7 @@ record!(
     }
 );
 record!(
-    /// What requests may do.
+    /// A rule that allows or denies matching requests.
     IntentionPermission {
         action: Str = "Action" keep,
         http: Option<IntentionHttp> = "HTTP" omit,
@@ -91,7 +91,7 @@ record!(
     }
 );
 extensible! {
-    /// One source.
+    /// The source of an intention.
     #[derive(Clone, Default, PartialEq, Debug)]
     pub struct IntentionSource {
         pub name: Str,
@@ -108,9 +108,9 @@ extensible! {
         pub sameness_group: Str,
     }
     added {
-        /// As it was written, `""` for that of the destination.
+        /// The source's namespace; `""` means the destination's.
         pub namespace: Str => packed(1),
-        /// As it was written, `""` for that of the destination.
+        /// The source's partition; `""` means the destination's.
         pub partition: Str => packed(2),
     }
     packed in legacy
@@ -133,26 +133,27 @@ fields!(IntentionSource {
 });
 
 impl IntentionSource {
-    /// Who owns the source, by the owner of the destination. The namespace `*` is any of the partition.
+    /// Returns the source's tenancy, with defaults from `destination`. The namespace `*` matches all namespaces of the partition.
     pub fn owner(&self, destination: &Tenancy) -> Tenancy {
         destination.named(&self.partition, &self.namespace)
     }
 
-    /// Whether it says itself who owns the source, which the first release does not understand.
+    /// Whether the source has an explicit tenancy, which the first release does not support.
     pub fn names_its_owner(&self) -> bool {
         !(self.namespace.is_empty() && self.partition.is_empty())
     }
 }
 
 record!(
-    /// Who may talk to a service.
+    /// The intentions of one destination service.
     ServiceIntentions {
         sources: Vec<IntentionSource> = "Sources" keep,
         jwt: Option<IntentionJwt> = "JWT" omit,
     } added {
         /// The client wrote `dry_run_sources` as `Sources`.
         dry_run: bool = "DryRun" | "dry_run" praetor => packed(1),
-        /// Counted but not enforced. They are evaluated with `sources`, and replace those of the same name.
+        /// Sources whose decisions are counted but not enforced. They are evaluated with `sources`, overriding those of the same
+        /// name.
         dry_run_sources: Vec<IntentionSource> = "DryRunSources" | "dry_run_sources" praetor => packed(2),
     }
 );

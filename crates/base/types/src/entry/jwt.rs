@@ -5,28 +5,28 @@ use super::{Nanos, fields::record};
 use crate::names::Str;
 
 record!(
-    /// A key set that is stored here or in a file.
+    /// A JWKS given inline or in a file.
     LocalKeySet {
         jwks: Str = "JWKS" omit,
         filename: Str = "Filename" omit,
     }
 );
 record!(
-    /// Pauses between attempts.
+    /// Backoff between retries.
     RetryBackOff {
         base_interval: Nanos = "BaseInterval" | "base_interval" omit,
         max_interval: Nanos = "MaxInterval" | "max_interval" omit,
     }
 );
 record!(
-    /// Attempts at fetching a key set.
+    /// Retry policy for fetching a JWKS.
     KeySetRetry {
         num_retries: i64 = "NumRetries" | "num_retries" omit,
         back_off: Option<RetryBackOff> = "RetryPolicyBackOff" | "retry_policy_back_off" omit,
     }
 );
 record!(
-    /// A certificate of a provider that Envoy knows.
+    /// A certificate from an Envoy certificate provider instance.
     CertificateProvider {
         instance_name: Str = "InstanceName" | "instance_name" omit,
         certificate_name: Str = "CertificateName" | "certificate_name" omit,
@@ -42,14 +42,14 @@ record!(
     }
 );
 record!(
-    /// What the issuer's certificate must be signed by.
+    /// The CAs that verify the JWKS server's certificate.
     KeySetTls {
         provider: Option<CertificateProvider> = "CaCertificateProviderInstance" | "ca_certificate_provider_instance" omit,
         trusted_ca: Option<TrustedCa> = "TrustedCA" | "trusted_ca" omit,
     }
 );
 record!(
-    /// How the issuer is reached.
+    /// Cluster settings for connecting to the JWKS server.
     KeySetCluster {
         discovery_type: Str = "DiscoveryType" | "discovery_type" omit,
         tls_certificates: Option<KeySetTls> = "TLSCertificates" | "tls_certificates" omit,
@@ -57,7 +57,7 @@ record!(
     }
 );
 record!(
-    /// A key set that is fetched.
+    /// A JWKS fetched from a URL.
     RemoteKeySet {
         uri: Str = "URI" omit,
         request_timeout_ms: i64 = "RequestTimeoutMs" | "request_timeout_ms" omit,
@@ -84,7 +84,7 @@ record!(
     }
 );
 record!(
-    /// A token in something with a name.
+    /// A token in a query parameter or cookie.
     JwtNamed {
         name: Str = "Name" omit,
     }
@@ -98,7 +98,7 @@ record!(
     }
 );
 record!(
-    /// Passing the verified token on.
+    /// Settings for forwarding the verified token upstream.
     JwtForwarding {
         header_name: Str = "HeaderName" | "header_name" omit,
         pad_forward_payload_header: bool = "PadForwardPayloadHeader" | "pad_forward_payload_header" keep,
@@ -118,7 +118,7 @@ record!(
     }
 );
 record!(
-    /// Issuer of tokens.
+    /// A JWT issuer.
     JwtProvider {
         json_web_key_set: Option<JsonWebKeySet> = "JSONWebKeySet" | "json_web_key_set" omit,
         issuer: Str = "Issuer" omit,

@@ -1,4 +1,4 @@
-//! mesh.
+//! The `mesh` config entry.
 #![allow(missing_docs, reason = "fields are those of the public API, whose reference explains them")]
 
 use super::fields::record;
@@ -26,7 +26,7 @@ record!(
     }
 );
 record!(
-    /// What is done to odd paths and headers.
+    /// Normalization of request paths and headers.
     RequestNormalization {
         insecure_disable_path_normalization: bool
             = "InsecureDisablePathNormalization" | "insecure_disable_path_normalization" omit,
@@ -38,7 +38,7 @@ record!(
     }
 );
 record!(
-    /// Requests that come in.
+    /// Settings for inbound HTTP requests.
     MeshIncomingHttp {
         request_normalization: Option<RequestNormalization>
             = "RequestNormalization" | "request_normalization" omit,
@@ -53,7 +53,7 @@ record!(
     }
 );
 record!(
-    /// How peers are reached.
+    /// Cluster peering settings.
     MeshPeering {
         peer_through_mesh_gateways: bool = "PeerThroughMeshGateways" | "peer_through_mesh_gateways" keep,
     }

@@ -46,7 +46,7 @@ macro_rules! areas {
         impl RequestArea {
             /// All areas.
             pub const ALL: &'static [Self] = &[$(Self::$area),*];
-            /// The name of its block.
+            /// Returns the name of the area's block in the entry.
             pub fn as_str(self) -> &'static str {
                 match self { $(Self::$area => $name),* }
             }
@@ -88,7 +88,7 @@ areas! {
 }
 
 impl RequestRates {
-    /// The rate that lifts a limit.
+    /// The rate that means unlimited.
     pub const UNLIMITED: Decimal = Decimal(-Decimal::ONE.0);
 
     /// The write rate or the read rate, if it is set.
@@ -100,7 +100,7 @@ impl RequestRates {
 impl RequestLimit {
     /// The mode that refuses requests above a rate.
     pub const ENFORCING: &'static str = "enforcing";
-    /// The mode that only logs and counts them.
+    /// The mode that only logs and counts requests above a rate.
     pub const PERMISSIVE: &'static str = "permissive";
     /// The mode in which the entry has no effect.
     pub const DISABLED: &'static str = "disabled";

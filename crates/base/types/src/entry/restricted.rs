@@ -1,4 +1,4 @@
-//! What an agent gets of a config entry that has fields of a later format than its own.
+//! Restricted forms of config entries, for agents that are too old to understand all of their fields.
 
 use super::{ConfigEntry, DirectResponse, EntryBody, HttpRule, IntentionSource, ServiceIntentions};
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The `Meta` key that marks a restricted entry. It exceeds the limit on keys, so no release accepts the entry in a write.
+/// The `Meta` key that marks a restricted entry. It exceeds the key length limit, so no release accepts the entry in a write.
 const RESTRICTED_KEY: &str = "praetor: this entry is shown without the fields of a later release. Upgrade the agent, or send the \
     request to an upgraded one, to read or change the whole entry";
 
@@ -18,13 +18,13 @@ impl ConfigEntry {
         self.meta.contains_key(RESTRICTED_KEY)
     }
 
-    /// Marks it as standing in for data of this format.
+    /// Marks the entry as the restricted form of one that needs `format`.
     pub(super) fn mark_restricted(&mut self, format: u8) {
         self.meta.insert(Str::new_static(RESTRICTED_KEY), format!("format {format}").into());
     }
 
-    /// The first format that enforces the entry, if earlier ones decode it but would admit other callers. They serve a port with the
-    /// settings of one listener, so they could skip the `ClientCA` of another.
+    /// Returns the first format that enforces this entry, if older agents can decode it but would allow more callers. Such agents
+    /// serve a port with one listener's settings, so they could skip another listener's `ClientCA`.
     pub fn enforcing_format(&self) -> Option<u8> {
         let EntryBody::ApiGateway(body) = &self.body else { return None };
         let mut ports = BTreeMap::new();
@@ -35,8 +35,8 @@ impl ConfigEntry {
         is_mixed.then_some(5)
     }
 
-    /// The form for an agent of format `reader`: without the fields that it cannot hold, and admitting nobody if one of them is
-    /// critical. `None` if the agent can have the entry as it is, or if the kind has no such form.
+    /// Returns the entry without the fields that format `reader` lacks. If one of them is critical, the result denies all callers.
+    /// Returns `None` if no restriction is needed, or if the kind has no restricted form.
     pub fn restricted_for(&self, reader: u8) -> Option<Self> {
         let needs = codec::needs(self);
         let enforcing = self.enforcing_format().unwrap_or(FIRST);
@@ -49,7 +49,7 @@ impl ConfigEntry {
         (!is_critical || restricted.close()).then_some(restricted)
     }
 
-    /// Makes the entry admit nobody, if its kind can express that.
+    /// Makes the entry deny all callers, if its kind can express that.
     fn close(&mut self) -> bool {
         let lowest = match self.name.as_str() {
             _ if self.is_for_all_namespaces() => 1,
@@ -84,7 +84,7 @@ impl ConfigEntry {
             EntryBody::IngressGateway(body) => body.listeners.clear(),
             EntryBody::TerminatingGateway(body) => body.services.clear(),
             EntryBody::ApiGateway(body) => body.listeners.clear(),
-            // The matches stay, or the rules of other routes would take their requests.
+            // Keep the matches, so that their requests do not fall through to other routes.
             EntryBody::HttpRoute(body) => {
                 for rule in &mut body.rules {
                     *rule = HttpRule { matches: std::mem::take(&mut rule.matches), ..HttpRule::default() };

@@ -1,4 +1,4 @@
-//! service-defaults, proxy-defaults, and what several kinds share.
+//! service-defaults, proxy-defaults, and types shared by several kinds.
 #![allow(missing_docs, reason = "fields are those of the public API, whose reference explains them")]
 
 use super::{
@@ -67,7 +67,7 @@ record!(
 );
 
 record!(
-    /// How a service reaches one upstream, or all of them.
+    /// Settings for one upstream, or defaults for all upstreams.
     UpstreamSettings {
         name: ServiceRef = "Name" flat,
         peer: Str = "Peer" keep,
@@ -83,7 +83,7 @@ record!(
 );
 
 record!(
-    /// How a service reaches its upstreams.
+    /// The upstream defaults and overrides of a service.
     UpstreamConfiguration {
         overrides: Vec<UpstreamSettings> = "Overrides" omit,
         defaults: Option<UpstreamSettings> = "Defaults" omit,
@@ -91,18 +91,18 @@ record!(
 );
 
 record!(
-    /// A service outside the mesh, by its addresses.
+    /// An external service, identified by its addresses.
     Destination {
         addresses: Vec<Str> = "Addresses" omit,
         port: i64 = "Port" omit,
     } added {
-        /// Callers' proxies connect to it themselves, without a terminating gateway.
+        /// Callers' proxies connect directly, without a terminating gateway.
         direct: bool = "Direct" praetor => packed(1),
     }
 );
 
 record!(
-    /// Rate of one route.
+    /// Rate limit of one route.
     RateLimitRoute {
         path_exact: Str = "PathExact" | "path_exact" omit,
         path_prefix: Str = "PathPrefix" | "path_prefix" omit,
@@ -112,7 +112,7 @@ record!(
     }
 );
 record!(
-    /// Rates of one instance.
+    /// Per-instance rate limits.
     InstanceRateLimits {
         requests_per_second: i64 = "RequestsPerSecond" | "requests_per_second" omit,
         requests_max_burst: i64 = "RequestsMaxBurst" | "requests_max_burst" omit,
@@ -123,7 +123,7 @@ record!(
     }
 );
 record!(
-    /// Rates of a service.
+    /// Rate limits of a service.
     RateLimits {
         instance_level: InstanceRateLimits = "InstanceLevel" | "instance_level" keep,
     }
@@ -166,7 +166,7 @@ record!(
     }
 );
 record!(
-    /// Whether near instances come first.
+    /// Whether to prefer instances in the caller's locality.
     PrioritizeByLocality {
         mode: Str = "Mode" omit,
     } added {
@@ -190,14 +190,14 @@ record!(
         prioritize_by_locality: Option<PrioritizeByLocality> = "PrioritizeByLocality" | "prioritize_by_locality" omit,
     } added {
         route_defaults: Option<RouteDefaults> = "RouteDefaults" | "route_defaults" praetor => packed(1),
-        /// The blocks that a destination's resolver does not set.
+        /// Defaults for the policy blocks that a destination's resolver does not set.
         destination_defaults: Option<Box<DestinationPolicy>> = "DestinationDefaults" | "destination_defaults" praetor => packed(2),
         tracing: Option<Tracing> = "Tracing" praetor => packed(3),
     }
 );
 
 record!(
-    /// Changes of HTTP headers.
+    /// HTTP header modifications.
     HeaderModifiers {
         add: Map = "Add" omit,
         set: Map = "Set" omit,

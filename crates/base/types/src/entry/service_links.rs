@@ -16,9 +16,9 @@ pub struct ServiceLink<'a> {
     pub service: &'a str,
     /// Subset of its instances.
     pub subset: &'a str,
-    /// Its namespace.
+    /// Namespace of the service.
     pub namespace: &'a str,
-    /// Its partition.
+    /// Partition of the service.
     pub partition: &'a str,
 }
 

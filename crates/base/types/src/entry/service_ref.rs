@@ -1,38 +1,38 @@
-//! Services as gateways and intentions name them: by a name, and an owner where it is another one.
+//! References to services in gateways and intentions.
 
 use super::{Field, Origin, Reading, Shape, Sink, Value, value::is_field};
 use crate::names::{Str, Tenancy};
 use std::{fmt, ops::Deref};
 
-/// The name of a service, and its owner as it was written.
+/// A service name with an optional namespace and partition.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ServiceRef {
     /// The name.
     pub name: Str,
-    /// Namespace, `""` for that of who names it.
+    /// Namespace; `""` means the referring entry's.
     pub namespace: Str,
-    /// Partition, `""` for that of who names it.
+    /// Partition; `""` means the referring entry's.
     pub partition: Str,
 }
 
 impl ServiceRef {
-    /// Who owns the service, by the owner of what names it.
+    /// Returns the service's tenancy. `from` is the tenancy of the referring entry.
     pub fn owner(&self, from: &Tenancy) -> Tenancy {
         from.named(&self.partition, &self.namespace)
     }
 
-    /// Whether it says itself who owns the service, which the first release does not understand.
+    /// Whether the reference has an explicit tenancy, which the first release does not support.
     pub fn names_its_owner(&self) -> bool {
         !(self.namespace.is_empty() && self.partition.is_empty())
     }
 
-    /// The same owner with another name.
+    /// Returns a reference to `name` in the same tenancy.
     #[must_use]
     pub fn named(&self, name: Str) -> Self {
         Self { name, ..self.clone() }
     }
 
-    /// Tells the fields.
+    /// Writes the fields to `out`.
     pub(in crate::entry) fn show_fields(&self, out: &mut dyn Sink) {
         for (key, text) in
             [("Name", &self.name), ("Namespace", &self.namespace), ("Partition", &self.partition)]
@@ -44,7 +44,7 @@ impl ServiceRef {
         }
     }
 
-    /// Takes a field by a key as it was written; `false` when there is none of that name.
+    /// Decodes the field named `key`. Returns `false` if there is no such field.
     pub(in crate::entry) fn read_field(
         &mut self,
         key: &str,

@@ -34,20 +34,20 @@ pub enum Shape {
 /// A field of a record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Field {
-    /// The record that declares it, which differs from the one that holds it if that flattens another.
+    /// The record that declares the field. For a flattened field, this is the inner record.
     pub record: &'static str,
-    /// Its key in responses.
+    /// The field's key in responses.
     pub name: &'static str,
     /// Other keys that requests may use. Letter case never matters.
     pub aliases: &'static [&'static str],
-    /// Its type.
+    /// The field's type.
     pub shape: Shape,
-    /// Who defines it.
+    /// Whether Consul or Praetor defines the field.
     pub origin: Origin,
 }
 
 impl Shape {
-    /// That of a field, whose type the macros do not know.
+    /// Infers a field's shape from an accessor, because the macros do not know its type.
     pub(super) fn of<R, T: Value>(_field: fn(&R) -> &T) -> Self {
         T::shape()
     }

@@ -9,7 +9,7 @@ record!(
     /// An injected delay.
     FaultDelay {
         fixed: Span = "Fixed" omit,
-        /// Unset is 100.
+        /// Defaults to 100.
         percent: Option<Decimal> = "Percent" omit,
     }
 );
@@ -19,7 +19,7 @@ record!(
         status: u32 = "Status" omit,
         /// The name of a gRPC status code, such as `UNAVAILABLE`.
         grpc_status: Str = "GRPCStatus" | "grpc_status" omit,
-        /// Unset is 100.
+        /// Defaults to 100.
         percent: Option<Decimal> = "Percent" omit,
     }
 );
@@ -39,7 +39,7 @@ record!(
         service_subset: Str = "ServiceSubset" | "service_subset" omit,
         namespace: Str = "Namespace" omit,
         partition: Str = "Partition" omit,
-        /// Unset is 100.
+        /// Defaults to 100.
         percent: Option<Decimal> = "Percent" omit,
     }
 );
@@ -47,7 +47,7 @@ record!(
     /// Exponential backoff between retries.
     RouteBackOff {
         base_interval: Span = "BaseInterval" | "base_interval" omit,
-        /// Unset is ten times the base interval.
+        /// Defaults to ten times the base interval.
         max_interval: Span = "MaxInterval" | "max_interval" omit,
     }
 );
@@ -67,7 +67,7 @@ record!(
         path: Str = "Path" omit,
         prefix_rewrite: Str = "PrefixRewrite" | "prefix_rewrite" omit,
         strip_query: bool = "StripQuery" | "strip_query" omit,
-        /// Unset is 301.
+        /// Defaults to 301.
         status: u32 = "Status" omit,
     }
 );
@@ -133,7 +133,7 @@ record!(
     }
 );
 record!(
-    /// Timeouts and retries of routes that set none. A negative timeout disables it.
+    /// Default timeouts and retries of routes. A negative value disables a timeout.
     RouteDefaults {
         request_timeout: Span = "RequestTimeout" | "request_timeout" omit,
         idle_timeout: Span = "IdleTimeout" | "idle_timeout" omit,
@@ -171,7 +171,7 @@ record!(
         consecutive_local_failures: u32 = "ConsecutiveLocalFailures" | "consecutive_local_failures" omit,
         base_ejection_time: Span = "BaseEjectionTime" | "base_ejection_time" omit,
         max_ejection_percent: Option<u32> = "MaxEjectionPercent" | "max_ejection_percent" omit,
-        /// With a smaller share of healthy instances, all instances are used.
+        /// The panic threshold: below this percentage of healthy instances, all instances are used.
         min_health_percent: u32 = "MinHealthPercent" | "min_health_percent" omit,
     }
 );
@@ -199,7 +199,7 @@ record!(
     }
 );
 record!(
-    /// How every caller reaches a service or one of its subsets.
+    /// Upstream settings for all callers of a service or subset.
     DestinationPolicy {
         connect_timeout: Span = "ConnectTimeout" | "connect_timeout" omit,
         limits: Option<PoolLimits> = "Limits" omit,

@@ -1,4 +1,4 @@
-//! How records tell and take their fields: public names as data, the notation left to the caller.
+//! Encoding and decoding of record fields by API name. The caller chooses the output format.
 #![expect(clippy::wildcard_enum_match_arm, reason = "the set of JSON types does not grow")]
 
 use super::Shape;
@@ -36,16 +36,16 @@ impl Decimal {
     }
 }
 
-/// Who defines a field.
+/// Which product defines a field.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Origin {
-    /// Consul's clients know it.
+    /// Consul has the field too.
     Consul,
     /// Only Praetor has it, so Consul's clients drop it.
     Praetor,
 }
 
-/// Where values are written to.
+/// An output for encoded values.
 #[allow(missing_docs, reason = "each method writes what its name says")]
 pub trait Sink {
     /// Announces an added field that is set, and returns whether to write it.
@@ -66,33 +66,33 @@ pub trait Sink {
     fn str(&mut self, v: &str);
     /// A duration of signed nanoseconds as text.
     fn span(&mut self, ns: i64);
-    /// A JSON document as it is.
+    /// Writes a JSON document verbatim.
     fn opaque(&mut self, v: &Opaque);
 }
 
-/// Turns the text of a duration into signed nanoseconds.
+/// Parses a duration into signed nanoseconds.
 pub type DurationReader<'a> = &'a dyn Fn(&str) -> Result<i64, String>;
 
 /// Deepest nesting that is read.
 const DEPTH_MAX: usize = 32;
 
-/// State of reading one entry: where we are, and what is wrong so far.
+/// The state of decoding one entry: the current path and the errors so far.
 pub struct Reading<'a> {
     path: Vec<String>,
     duration: DurationReader<'a>,
-    /// Values that cannot be what their field is.
+    /// Errors for values that do not fit their field's type.
     pub wrong: Vec<String>,
-    /// Full names of keys that do not exist.
+    /// Full paths of unknown keys.
     pub unknown: Vec<String>,
 }
 
 impl<'a> Reading<'a> {
-    /// Nothing read yet.
+    /// Creates an empty decoding state.
     pub fn new(duration: DurationReader<'a>) -> Self {
         Self { path: Vec::new(), duration, wrong: Vec::new(), unknown: Vec::new() }
     }
 
-    /// Full name of the place.
+    /// Returns the full path of the current field.
     pub fn place(&self) -> String {
         let mut out = String::new();
         for part in &self.path {
@@ -104,7 +104,7 @@ impl<'a> Reading<'a> {
         out
     }
 
-    /// Reads something at a named place below this one.
+    /// Runs `f` with `part` appended to the current path.
     pub fn within<T>(&mut self, part: String, f: impl FnOnce(&mut Self) -> T) -> T {
         self.path.push(part);
         let out = f(self);
@@ -161,22 +161,22 @@ pub fn json_type(v: &Json) -> &'static str {
     }
 }
 
-/// What can stand in a field. Reading is lenient: numbers as text and the reverse, one thing for a list of one and the
-/// reverse; `null` changes nothing.
+/// A type that a field can have. Decoding is lenient: numbers and strings are interchangeable, as are a value and a one-element list.
+/// `null` leaves the field unchanged.
 pub trait Value: Default {
-    /// Its type.
+    /// Describes the type.
     fn shape() -> Shape;
-    /// Whether a field with this value is left out where the format leaves out empty ones.
+    /// Whether the value counts as empty, for fields that are omitted when empty.
     fn is_zero(&self) -> bool;
     /// A value with every part set, which shows all fields of a record. Lists and maps have one item.
     fn sample() -> Self;
-    /// Writes it.
+    /// Writes the value to `out`.
     fn show(&self, out: &mut dyn Sink);
-    /// Takes a value that is not `null`, or notes what is wrong with it.
+    /// Decodes a non-null value, recording any error in `cx`.
     fn read(&mut self, from: &Json, cx: &mut Reading<'_>);
 }
 
-/// A list of one stands for its element wherever no list is expected.
+/// Unwraps a one-element list, for fields that expect a single value.
 fn single(from: &Json) -> &Json {
     match from {
         Json::Array(list) if list.len() == 1 => &list[0],
@@ -237,7 +237,7 @@ impl Value for bool {
 fn read_int(from: &Json, wanted: &str, cx: &mut Reading<'_>) -> Option<i128> {
     match single(from) {
         Json::Bool(b) => Some(i128::from(*b)),
-        // A fraction is cut off.
+        // Fractions are truncated.
         #[allow(clippy::cast_possible_truncation, reason = "saturating, as documented")]
         Json::Number(n) => n
             .as_i64()
@@ -349,7 +349,7 @@ impl Value for Decimal {
 
 #[allow(clippy::cast_possible_truncation, reason = "within the limit")]
 fn scaled(v: f64, scale: f64) -> i64 {
-    // Beyond this every number is equally wrong, and below it every step can be told.
+    // Larger values are invalid anyway, and below this limit an `f64` still resolves every decimal step.
     const LIMIT: f64 = 1e12;
     (v * scale).round().clamp(-LIMIT, LIMIT) as i64
 }
@@ -542,7 +542,7 @@ impl<T: Value> Value for BTreeMap<Str, T> {
                 }
             }
             Json::Array(list) if list.is_empty() => {}
-            // Several objects, as repeated blocks give them: one after another.
+            // Repeated HCL blocks yield a list of objects, which are read in order.
             Json::Array(list) if list.iter().all(Json::is_object) => {
                 list.iter().for_each(|o| self.read(o, cx));
             }
@@ -598,7 +598,7 @@ pub(super) fn read_record(
     }
 }
 
-/// Whether a key means a field of this name, or one of its other spellings.
+/// Whether `key` matches a field's name or one of its aliases.
 #[inline(never)]
 pub(super) fn is_field(key: &str, name: &str, aliases: &[&str]) -> bool {
     key.eq_ignore_ascii_case(name) || aliases.iter().any(|a| key.eq_ignore_ascii_case(a))

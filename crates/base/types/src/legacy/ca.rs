@@ -1,4 +1,4 @@
-//! The credential for Vault takes the place of the CA's private key. The provider in the CA's configuration tells them apart.
+//! The Vault credential is packed into the CA's private key field. The configured provider determines which of the two it holds.
 
 use crate::{
     SecretToken, Str,

@@ -8,8 +8,8 @@ use crate::{
 };
 use serde_json::Value as Json;
 
-/// The `Meta` key of the full body, which only an older agent shows. It exceeds the limit on keys, so no client has ever stored it, and
-/// such an agent refuses to write the fallback back.
+/// The `Meta` key of the full body, which only older agents show. It exceeds the key length limit, so no client has ever stored it,
+/// and older agents reject writing the fallback back.
 const FULL_BODY_KEY: &str = "praetor: this entry has fields that this agent does not understand. Upgrade the agent, or \
     send the request to an upgraded one, to read or change the entry";
 
@@ -43,7 +43,7 @@ fn to_json(body: &EntryBody) -> Json {
     tree.open.pop().map(|(_, fields)| fields).unwrap_or_default()
 }
 
-/// A body of the same kind as `fallback`, if every field is understood.
+/// Parses a body of the same kind as `fallback`. Fails unless every field is understood.
 fn from_json(fallback: &EntryBody, text: &str) -> Result<EntryBody, String> {
     let fields: serde_json::Map<String, Json> = serde_json::from_str(text).map_err(|e| e.to_string())?;
     let mut cx = Reading::new(&|_| Err("durations are stored as numbers".to_owned()));
@@ -58,7 +58,7 @@ fn from_json(fallback: &EntryBody, text: &str) -> Result<EntryBody, String> {
 /// Builds a JSON value, with durations as nanoseconds.
 #[derive(Default)]
 struct Tree {
-    /// The unfinished objects and lists, each with its key in the one before.
+    /// The stack of open objects and lists, each with its key in the parent.
     open: Vec<(String, Json)>,
     key: String,
 }
@@ -135,7 +135,7 @@ mod tests {
         ConfigEntry { body, ..ConfigEntry::new(kind, "web") }
     }
 
-    /// What a released agent decodes.
+    /// Returns the entry as an older agent decodes it.
     fn released(entry: &ConfigEntry) -> ConfigEntry {
         let packed = entry.packed().unwrap_or_else(|| entry.clone());
         let frozen = codec::encode(&packed.body).unwrap();

@@ -13,7 +13,7 @@ const KEY_PREFIX: &str = "multicluster-v2-";
 /// Longest `Meta` value of a config entry.
 const CHUNK_BYTES: usize = 512;
 
-/// The keys of an entry do not hold a list of resources.
+/// An entry's `Meta` keys do not hold a valid list of resources.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     "the export resources in the Meta keys {KEY_PREFIX}N of the exported-services entry {entry:?} are damaged: {why}; write the entry \
@@ -52,7 +52,7 @@ pub fn is_in(entry: &ConfigEntry) -> bool {
     entry.meta.keys().any(|key| is_chunk(key))
 }
 
-/// Removes the keys from an entry, even if they are damaged, and returns the resources.
+/// Removes the resource keys from an entry's `Meta`, even if they are damaged, and returns the resources.
 pub(crate) fn take(entry: &mut ConfigEntry) -> Result<Vec<Arc<ExportResource>>, DamagedResources> {
     if !is_in(entry) {
         return Ok(Vec::new());
@@ -104,7 +104,7 @@ pub(crate) fn insert(meta: &mut Map, resources: &[Arc<ExportResource>]) -> bool 
     false
 }
 
-/// Marks an entry without keys as one that has no resources. Format 3 has no key for an empty list.
+/// Stores an explicit empty resource list in an entry without resource keys. Format 3 writes no key for an empty list.
 pub fn insert_empty(entry: &mut ConfigEntry) {
     entry.meta.insert(format!("{KEY_PREFIX}0").into(), Str::new_static("[]"));
 }

@@ -1,4 +1,4 @@
-//! The partition of a gossip pool is one of its members' messages, which older agents pass on.
+//! In a keyring response, the pool's partition is packed into the per-member messages, which older agents forward unchanged.
 
 use crate::{
     Str,

@@ -13,7 +13,7 @@ const DEFAULT_SUFFIX: &str = ":default";
 /// Positions are padded with zeros, so that tags sort in the order of registration.
 const POSITION_DIGITS: usize = 5;
 
-/// The tagged addresses that stand for `ports`.
+/// Encodes `ports` as tagged addresses.
 pub fn as_addresses(ports: &[ServicePort]) -> impl Iterator<Item = (Str, ServiceAddress)> {
     ports.iter().enumerate().map(|(position, ServicePort { name, port, default })| {
         let suffix = if *default { DEFAULT_SUFFIX } else { "" };
@@ -22,7 +22,7 @@ pub fn as_addresses(ports: &[ServicePort]) -> impl Iterator<Item = (Str, Service
     })
 }
 
-/// Removes the addresses that stand for ports, and returns the ports. The default one has the number `port`, unless that is 0.
+/// Removes the tagged addresses that encode ports, and returns the ports. A nonzero `port` overrides the default port's number.
 pub(crate) fn take(tagged: &mut Option<BTreeMap<Str, ServiceAddress>>, port: i64) -> Ports {
     let Some(addresses) = tagged.as_mut().filter(|all| all.keys().any(|tag| tag.starts_with(TAG_PREFIX)))
     else {
@@ -39,7 +39,7 @@ pub(crate) fn take(tagged: &mut Option<BTreeMap<Str, ServiceAddress>>, port: i64
     ports.into()
 }
 
-/// The port's name and whether it is the default, or `None` for the tag of an address.
+/// Returns the port's name and whether it is the default, or `None` for an ordinary address tag.
 fn parse(tag: &str) -> Option<(&str, bool)> {
     let (position, rest) = tag.strip_prefix(TAG_PREFIX)?.split_once(':')?;
     let is_position = position.len() == POSITION_DIGITS && position.bytes().all(|b| b.is_ascii_digit());

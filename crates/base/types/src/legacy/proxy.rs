@@ -1,4 +1,4 @@
-//! A sidecar's `LocalServicePorts` and an upstream's `DestinationPort` are reserved keys of the `Config` beside them.
+//! A sidecar's `LocalServicePorts` and an upstream's `DestinationPort` are packed into reserved keys of their `Config`.
 //!
 //! Agents of formats 1 and 2 show these keys, so clients may write them back.
 
@@ -38,7 +38,7 @@ pub fn reserved_key(config: Option<&Opaque>) -> Option<&'static str> {
     without(config, LOCAL_PORTS_KEY).map(|_| LOCAL_PORTS_KEY)
 }
 
-/// The `Config` of a proxy that has named ports, with those ports.
+/// Returns a proxy's `Config` with its named ports packed in, if it has any.
 pub fn config_with_ports(proxy: &ServiceProxy) -> Option<Opaque> {
     let ports = proxy.local_ports.iter().map(|p| json!([p.name.as_str(), p.port, p.default]));
     (!proxy.local_ports.is_empty()).then(|| with(proxy.config.as_ref(), LOCAL_PORTS_KEY, ports.collect()))
@@ -47,7 +47,7 @@ pub fn config_with_ports(proxy: &ServiceProxy) -> Option<Opaque> {
 /// Removes the ports from a proxy's `Config`, and returns them.
 ///
 /// # Errors
-/// They are invalid. `config` is unchanged.
+/// The ports are invalid. `config` is unchanged.
 pub(crate) fn take_ports(config: &mut Option<Opaque>) -> Result<Vec<ServicePort>, Violation> {
     let Some((value, rest)) = without(config.as_ref(), LOCAL_PORTS_KEY) else { return Ok(Vec::new()) };
     let invalid = |why: &dyn std::fmt::Display| {
@@ -74,7 +74,7 @@ impl Packed for ServiceProxy {
     }
 
     fn unpack(&mut self) -> Result<(), CodecError> {
-        // Formats 1 and 2 store any `Config`, and format 3 only valid ports. So an invalid value is the user's own, and stays.
+        // Formats 1 and 2 store any `Config`, and format 3 only valid ports, so an invalid value is user data and is kept.
         if let Ok(ports) = take_ports(&mut self.config) {
             self.local_ports = ports.into();
         }

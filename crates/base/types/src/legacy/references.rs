@@ -10,8 +10,8 @@ use crate::{
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 const SEPARATOR: char = '\0';
-/// The peer of an intention source that allows a sameness group. Agents of formats 1 and 2 ignore groups, and would allow the local
-/// service of that name; they never match a peer. Other sources of a group only restrict what such an agent allows.
+/// Placeholder peer for an intention source that allows a sameness group. Agents of formats 1 and 2 ignore groups and would allow the
+/// local service of that name, but they never match a source with a peer. Group sources that only restrict need no placeholder.
 const GROUP_PEER: &str = "\0";
 
 fn join(partition: &str, namespace: &str, name: &str) -> Option<Str> {
@@ -67,7 +67,7 @@ impl Packed for IntentionSource {
     }
 }
 
-/// With tags, it is its three fields.
+/// The tagged layout encodes the three fields separately.
 impl Serialize for ServiceRef {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let Self { name, namespace, partition } = self;

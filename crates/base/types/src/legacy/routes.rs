@@ -1,5 +1,5 @@
-//! An agent of format 1 or 2 drops an `http-route` that denies requests, so the other routes of its listeners would take them. Those
-//! routes are therefore sent without rules, and in full in their `Meta`, from which an agent of format 3 restores them.
+//! An agent of format 1 or 2 drops an `http-route` that denies requests, so those requests would fall through to the listener's other
+//! routes. The other routes are therefore sent without rules, with the full body in `Meta` for agents of format 3 to restore.
 
 use super::entry::with_full_body;
 use crate::{
@@ -11,12 +11,12 @@ use std::{
     sync::Arc,
 };
 
-/// The listeners at which a route denies requests, by gateway. An empty name stands for all of them.
+/// The listeners on which a route denies requests, by gateway. An empty name means all listeners.
 #[derive(Default)]
 pub struct Guarded(BTreeMap<(Tenancy, Str), BTreeSet<Str>>);
 
 impl Guarded {
-    /// Those of the routes among `entries`.
+    /// Collects the guarded listeners of the routes in `entries`.
     pub fn by<'a>(entries: impl Iterator<Item = &'a Arc<ConfigEntry>>) -> Self {
         let mut out = Self::default();
         for entry in entries {
@@ -28,7 +28,7 @@ impl Guarded {
         out
     }
 
-    /// Closes the routes among `entries` that share such a listener, for agents of formats 1 and 2.
+    /// Clears the rules of routes that share a guarded listener, for agents of formats 1 and 2.
     pub fn close(&self, entries: &mut [Arc<ConfigEntry>]) {
         for entry in entries.iter_mut().filter(|entry| self.covers(entry)) {
             let mut closed = with_full_body(entry);
@@ -39,7 +39,7 @@ impl Guarded {
         }
     }
 
-    /// Whether the entry is a route that an older agent would serve at one of the listeners.
+    /// Whether the entry is a route that an older agent would serve on a guarded listener.
     fn covers(&self, entry: &ConfigEntry) -> bool {
         let is_guarded = |parent: &ResourceReference| {
             let section = &parent.section_name;

@@ -1,5 +1,5 @@
-//! A service instance has its [`ports`] among its tagged addresses. The `PeerMeta` of an imported sidecar is the `Config` of
-//! its proxy, which such a sidecar does not otherwise have.
+//! A service instance's [`ports`] are packed into its tagged addresses. An imported sidecar's `PeerMeta` is packed into its proxy
+//! `Config`, which is otherwise unused.
 
 use super::ports;
 use crate::{
@@ -51,7 +51,7 @@ impl Packed for NodeService {
     }
 }
 
-/// The instances of an import get their peer only when it is applied.
+/// Imported instances have no peer name until the import is applied, so the import unpacks their `PeerMeta` itself.
 impl Packed for Import {
     fn unpack(&mut self) -> Result<(), CodecError> {
         for row in &mut self.set {

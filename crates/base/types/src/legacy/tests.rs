@@ -1,4 +1,4 @@
-//! Every accepted record is unchanged by each format that can hold it, and older agents find the packed forms that they know.
+//! Every valid record round-trips through each format that can hold it, and older agents find the packed forms that they expect.
 
 use crate::{
     Opaque, PeerName, SecretToken, Str,
@@ -18,7 +18,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
 use std::{fmt::Debug, sync::Arc};
 
-/// Checks the formats from `lowest` on, and that `value` needs no higher one.
+/// Asserts that `value` round-trips in every format from `lowest` on, and needs no higher format.
 pub(super) fn is_unchanged_from<T: Serialize + DeserializeOwned + PartialEq + Debug>(lowest: u8, value: &T) {
     for format in lowest..=FORMAT {
         let bytes = codec::encode_as(format, value).unwrap();
@@ -81,7 +81,7 @@ proptest! {
     #[test]
     fn services(service in service()) {
         is_unchanged_from(FIRST, &service);
-        // Client agents store them as JSON.
+        // Client agents persist services as JSON.
         prop_assert_eq!(&serde_json::from_value::<NodeService>(json!(service)).unwrap(), &service);
         is_unchanged_from(TAGGED, &NodeService { unknown: Unknown::field(99, false, b"later"), ..service });
     }

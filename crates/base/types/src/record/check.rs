@@ -27,7 +27,7 @@ pub const NODE_MAINTENANCE: &str = "_node_maintenance";
 pub const SERVICE_MAINTENANCE_PREFIX: &str = "_service_maintenance:";
 
 extensible! {
-    /// How a check probes (stored for display; the agent runs from [`crate::definition::CheckDefinition`]).
+    /// A check's definition, stored for display. The agent runs checks from [`crate::definition::CheckDefinition`].
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     #[allow(missing_docs, reason = "field names are those of the HTTP API's HealthCheck.Definition")]
     pub struct HealthCheckDefinition {
@@ -90,7 +90,7 @@ extensible! {
         pub timeout: Str,
         /// Listener port when exposed through a proxy.
         pub exposed_port: i64,
-        /// How it probes; `None` = all zero.
+        /// The check's definition; `None` if all fields are zero.
         pub definition: Option<Box<HealthCheckDefinition>>,
         /// Partition and namespace.
         pub tenancy: Tenancy,

@@ -32,7 +32,7 @@ pub struct FederationState {
     pub datacenter: DatacenterName,
     /// Its mesh gateways with their checks.
     pub mesh_gateways: Vec<CheckServiceNode>,
-    /// When its leader wrote it, Unix milliseconds.
+    /// When the datacenter's leader wrote this state, in Unix milliseconds.
     pub updated_at_ms: u64,
     /// Index at which the primary datacenter stored it.
     pub primary_modify_index: u64,
@@ -41,7 +41,7 @@ pub struct FederationState {
 }
 
 impl FederationState {
-    /// Key of its row: the name ignoring case.
+    /// Returns the row key: the case-folded datacenter name.
     pub fn key(&self) -> Str {
         self.datacenter.folded()
     }

@@ -31,12 +31,12 @@ pub struct KeyRange {
     pub tenancy: Tenancy,
     /// The key or prefix.
     pub key: Str,
-    /// Whether it is a prefix.
+    /// Whether `key` is a prefix.
     pub recurse: bool,
 }
 
 impl KeyRange {
-    /// Whether a key of its namespace is in the range.
+    /// Whether `key`, taken to be in the same namespace, is in the range.
     pub fn contains(&self, key: &str) -> bool {
         if self.recurse { key.starts_with(self.key.as_str()) } else { key == self.key }
     }

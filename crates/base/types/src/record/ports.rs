@@ -21,7 +21,7 @@ pub struct ServicePort {
 pub struct Ports(Option<Arc<Vec<ServicePort>>>);
 
 impl Ports {
-    /// The same ports with another number for the default one.
+    /// Returns a copy with the default port set to `number`.
     #[must_use]
     pub fn with_default(&self, number: i64) -> Self {
         let moved = |port: &ServicePort| ServicePort {

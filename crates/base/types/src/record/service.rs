@@ -114,7 +114,7 @@ extensible! {
         pub local_bind_port: i64,
         /// Local unix socket.
         pub local_bind_socket_path: Str,
-        /// Its mode, octal text.
+        /// File mode of the socket, in octal.
         pub local_bind_socket_mode: Str,
         /// Opaque settings.
         pub config: Option<Opaque>,
@@ -131,7 +131,7 @@ extensible! {
 }
 
 extensible! {
-    /// One path exposed around the proxy.
+    /// An HTTP path that the proxy exposes without mTLS.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct ExposePath {
         /// Listener port.
@@ -148,7 +148,7 @@ extensible! {
 }
 
 extensible! {
-    /// Plain-HTTP paths exposed around the proxy.
+    /// HTTP paths that the proxy exposes without mTLS.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct ExposeConfig {
         /// Expose the paths of checks.
@@ -198,9 +198,9 @@ extensible! {
         pub required: bool,
         /// Opaque arguments.
         pub arguments: Option<Opaque>,
-        /// Constraint.
+        /// Consul version constraint.
         pub consul_version: Str,
-        /// Constraint.
+        /// Envoy version constraint.
         pub envoy_version: Str,
     }
 }
@@ -304,7 +304,7 @@ extensible! {
 pub struct PeerMeta {
     /// The server name that the peer's mesh gateways route on.
     pub sni: Vec<Str>,
-    /// Identities that may answer.
+    /// SPIFFE IDs that the upstream may present.
     pub spiffe_ids: Vec<Str>,
     /// The service's protocol at the peer.
     pub protocol: Str,

@@ -50,13 +50,13 @@ extensible! {
     pub struct Session {
         /// UUID text.
         pub id: Str,
-        /// Display name; checks of the type `session` follow it.
+        /// Display name. Checks of type `session` track sessions by this name.
         pub name: Str,
         /// Node that it belongs to.
         pub node: NodeName,
-        /// How long keys cannot be locked after it ended, nanoseconds, as submitted.
+        /// Lock delay as submitted, in nanoseconds: how long its keys cannot be locked after invalidation.
         pub lock_delay_ns: u64,
-        /// What happens to its keys.
+        /// What happens to the locked keys on invalidation.
         pub behavior: SessionBehavior,
         /// TTL as submitted, `""` for none.
         pub ttl: Str,

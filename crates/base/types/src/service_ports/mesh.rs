@@ -13,7 +13,7 @@ use std::{
 
 /// The first virtual address of services.
 const SERVICES_BASE: u32 = 0xF000_0000;
-/// Ports have virtual addresses in 248.0.0.0/5: 16 bits for the service, and these for the port.
+/// Ports have virtual addresses in 248.0.0.0/5: 16 bits identify the service, and the remaining bits the port.
 const PORTS_BASE: u32 = 0xF800_0000;
 const SLOT_BITS: u32 = 11;
 /// Most services whose ports can have virtual addresses.
@@ -47,8 +47,8 @@ impl ServiceProxy {
         Ok(())
     }
 
-    /// As [`Self::set_local_ports`], for a request or file. Earlier releases show the ports in `Config`; they are removed there, and
-    /// count if none are `given`.
+    /// Like [`Self::set_local_ports`], for user input. Earlier releases show the ports in `Config`; they are removed from it, and
+    /// used if `given` is empty.
     ///
     /// # Errors
     /// The first broken rule.
@@ -59,8 +59,8 @@ impl ServiceProxy {
 }
 
 impl Upstream {
-    /// Sets `destination_port` from a request or file. Earlier releases show the port in `Config`; it is removed there, and counts if
-    /// none is `given`.
+    /// Sets `destination_port` from user input. Earlier releases show the port in `Config`; it is removed from it, and used if
+    /// `given` is empty.
     pub fn accept_destination_port(&mut self, given: &str) {
         let written_back = legacy::proxy::take_destination_port(&mut self.config);
         self.destination_port = if given.is_empty() { written_back } else { Str::new(given) };
@@ -74,7 +74,7 @@ pub fn selectable_names(instances: &[CheckServiceNode]) -> BTreeSet<Str> {
     ports.filter(|port| is_selectable(&port.name)).map(|port| fold(&port.name)).collect()
 }
 
-/// The virtual address of each of [`selectable_names`], given that of the service.
+/// The virtual address of each of [`selectable_names`], given the service's virtual address.
 ///
 /// DNS and proxies derive them independently, so nothing is stored. The slot of a port is the hash of its name, or else the next free one.
 pub fn virtual_addresses(service: Ipv4Addr, names: BTreeSet<Str>) -> BTreeMap<Str, Ipv4Addr> {

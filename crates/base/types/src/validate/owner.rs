@@ -2,13 +2,13 @@
 
 use crate::Str;
 
-/// Most characters: they are labels of host names.
+/// Maximum length, because these names are used as DNS labels.
 const NAME_MAX: usize = 63;
 
-/// Whether a partition or a namespace, as `what` says, can have this name.
+/// Validates a partition or namespace name. `what` names the kind in the error.
 ///
 /// # Errors
-/// The text that clients see.
+/// The message for the client.
 pub fn owner_name(what: &str, name: &str) -> Result<(), Str> {
     let fine = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
     let ends = name.starts_with('-') || name.ends_with('-');

@@ -9,10 +9,10 @@ use super::{BATCH, PACKET_BYTES_MAX};
 use std::{io, mem, os::fd::AsRawFd, ptr};
 use tokio::{io::Interest, net::UdpSocket};
 
-/// Room for one packet-info control message; words, for its alignment.
+/// Space for one packet-info control message, in words for alignment.
 const CONTROL_WORDS: usize = 8;
 
-/// Where a datagram came from, and at which of our addresses it arrived.
+/// A datagram's source address and the local address that received it.
 #[derive(Clone, Copy)]
 pub struct Peer {
     addr: libc::sockaddr_storage,
@@ -40,7 +40,7 @@ impl Peer {
         }
     }
 
-    /// The reply leaves from the address that was asked; the route decides the interface.
+    /// Clears the interface index, so that the reply keeps the request's local address but routing selects the interface.
     fn clear_interface(&mut self) {
         let header = size_of::<libc::cmsghdr>();
         let family = libc::c_int::from(self.addr.ss_family);
@@ -82,7 +82,7 @@ impl Batch {
         self.peers[i]
     }
 
-    /// Receives what is there, without waiting. Answers the number of datagrams.
+    /// Receives the queued datagrams without blocking, and returns their number.
     pub fn receive(&mut self, socket: &UdpSocket) -> io::Result<usize> {
         socket.try_io(Interest::READABLE, || self.receive_now(socket))
     }
@@ -141,17 +141,17 @@ impl Batch {
     }
 }
 
-/// Sends as many as the socket takes, in order. Answers their number; an error means none.
-pub async fn send(socket: &UdpSocket, answers: &[(Peer, &[u8])]) -> io::Result<usize> {
-    socket.async_io(Interest::WRITABLE, || send_now(socket, answers)).await
+/// Sends as many datagrams as the socket accepts, in order, and returns their number. On error, none was sent.
+pub async fn send(socket: &UdpSocket, responses: &[(Peer, &[u8])]) -> io::Result<usize> {
+    socket.async_io(Interest::WRITABLE, || send_now(socket, responses)).await
 }
 
-fn send_now(socket: &UdpSocket, answers: &[(Peer, &[u8])]) -> io::Result<usize> {
-    let n = answers.len().min(BATCH);
+fn send_now(socket: &UdpSocket, responses: &[(Peer, &[u8])]) -> io::Result<usize> {
+    let n = responses.len().min(BATCH);
     // SAFETY: iovec and mmsghdr are plain data, all zeroes is a valid value.
     let (mut iovs, mut headers): ([libc::iovec; BATCH], [libc::mmsghdr; BATCH]) =
         unsafe { (mem::zeroed(), mem::zeroed()) };
-    for (i, (peer, bytes)) in answers.iter().enumerate().take(n) {
+    for (i, (peer, bytes)) in responses.iter().enumerate().take(n) {
         // The kernel only reads through these pointers.
         iovs[i] = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
         let header = &mut headers[i].msg_hdr;
@@ -164,7 +164,7 @@ fn send_now(socket: &UdpSocket, answers: &[(Peer, &[u8])]) -> io::Result<usize> 
             header.msg_controllen = peer.control_len as _;
         }
     }
-    // SAFETY: the headers point into `answers` and `iovs`, which outlive the call, with their true lengths.
+    // SAFETY: the headers point into `responses` and `iovs`, which outlive the call, with their true lengths.
     let sent = unsafe {
         libc::sendmmsg(
             socket.as_raw_fd(),
@@ -190,13 +190,13 @@ fn send_now(socket: &UdpSocket, answers: &[(Peer, &[u8])]) -> io::Result<usize> 
     })
 }
 
-/// Whether a call for many datagrams may not be made here, as in containers of some profiles; then they go one by one. A firewall
-/// that drops an answer says the same as a profile, and says it again for the one.
+/// Whether batch system calls are forbidden, as by some container profiles; the caller then falls back to single calls. A firewall
+/// that drops a response returns the same error, but also fails the single call.
 fn is_refused(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM))
 }
 
-/// Asks the kernel to tell at which local address each datagram arrived.
+/// Makes the kernel report the local address at which each datagram arrived.
 pub fn want_packet_info(socket: &std::net::UdpSocket, v6: bool) -> io::Result<()> {
     let (level, name) =
         if v6 { (libc::IPPROTO_IPV6, libc::IPV6_RECVPKTINFO) } else { (libc::IPPROTO_IP, libc::IP_PKTINFO) };

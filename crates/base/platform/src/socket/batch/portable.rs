@@ -13,7 +13,7 @@ use tokio::net::UdpSocket;
 pub struct Peer(SocketAddr);
 
 impl Peer {
-    /// Its address.
+    /// The sender's address.
     pub fn ip(&self) -> IpAddr {
         self.0.ip()
     }
@@ -34,7 +34,7 @@ impl Batch {
         self.0[i].0
     }
 
-    /// Receives what has arrived, without waiting. Returns the number of datagrams.
+    /// Receives the queued datagrams without blocking, and returns their number.
     pub fn receive(&mut self, socket: &UdpSocket) -> io::Result<usize> {
         self.0.clear();
         let mut buffer = [0; PACKET_BYTES_MAX];
@@ -50,13 +50,13 @@ impl Batch {
     }
 }
 
-/// Sends the first answer. Returns how many were sent.
-pub async fn send(socket: &UdpSocket, answers: &[(Peer, &[u8])]) -> io::Result<usize> {
-    let Some((peer, bytes)) = answers.first() else { return Ok(0) };
+/// Sends only the first response, and returns the number sent.
+pub async fn send(socket: &UdpSocket, responses: &[(Peer, &[u8])]) -> io::Result<usize> {
+    let Some((peer, bytes)) = responses.first() else { return Ok(0) };
     socket.send_to(bytes, peer.0).await.map(|_| 1)
 }
 
-/// Fails: the routing table chooses the address of an answer.
+/// Fails: on this platform, the routing table selects the source address of a response.
 pub fn want_packet_info(_socket: &std::net::UdpSocket, _v6: bool) -> io::Result<()> {
     Err(io::Error::new(
         io::ErrorKind::Unsupported,

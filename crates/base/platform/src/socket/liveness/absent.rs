@@ -6,7 +6,7 @@ use tokio::net::{
     tcp::{ReadHalf, WriteHalf},
 };
 
-/// Has no state.
+/// A no-op dead peer monitor.
 #[derive(Default, Debug)]
 pub struct Liveness(());
 
@@ -26,12 +26,12 @@ impl Liveness {
 pub struct MonitoredStream(TcpStream);
 
 impl MonitoredStream {
-    /// For reading and writing.
+    /// Splits the stream into read and write halves.
     pub fn split(&mut self) -> (ReadHalf<'_>, WriteHalf<'_>) {
         self.0.split()
     }
 
-    /// The queue cannot be read.
+    /// Returns `None`, because this platform cannot inspect the send queue.
     pub fn send_queue(&self) -> Option<SendQueue> {
         None
     }
@@ -45,7 +45,7 @@ impl Deref for MonitoredStream {
     }
 }
 
-/// No value exists.
+/// An uninhabited placeholder for the send queue.
 pub struct SendQueue(std::convert::Infallible);
 
 impl SendQueue {

@@ -22,12 +22,12 @@ use tokio::net::{
 };
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3);
-/// Unanswered probes of a closed window that count as silence. A live peer is probed only every two minutes.
+/// Unanswered zero-window probes after which the peer counts as silent. A live peer is probed only every two minutes.
 const WINDOW_PROBES: u8 = 3;
-/// On a local network, these take 0.6 s.
+/// Retransmissions after which an acknowledgement is overdue. They take 0.6 s on a local network.
 const OVERDUE_RETRANSMISSIONS: u8 = 2;
-/// Time for the answer to a retransmission.
-const ANSWER_MS: u32 = 2000;
+/// Time allowed for acknowledging a retransmission.
+const ACK_TIMEOUT_MS: u32 = 2000;
 /// `tcpi_state` after a reset or a complete close.
 const CLOSED: u8 = 7;
 
@@ -42,7 +42,7 @@ impl Liveness {
         MonitoredStream { stream, liveness: self.clone() }
     }
 
-    /// Resets each connection whose peer owes an answer, and has been silent for as long as the socket's keepalive allows.
+    /// Resets each connection with an outstanding acknowledgement whose peer has been silent for the socket's keepalive timeout.
     /// Passes the peers with overdue acknowledgements to `overdue`. Runs until it is dropped.
     pub async fn run(self: Arc<Self>, overdue: impl Fn(&BTreeSet<SocketAddr>)) {
         loop {
@@ -68,7 +68,7 @@ impl Liveness {
             }
             socket.as_raw_fd()
         };
-        // One at a time, so that new connections do not wait for the sweep.
+        // Lock for one connection at a time, so that new connections do not wait for the sweep.
         let mut next = 0;
         while let Some(checked) = self.with_first(next.., &mut check) {
             next = checked + 1;
@@ -91,7 +91,7 @@ impl Liveness {
 fn reset_if_dead(descriptor: BorrowedFd<'_>, info: &libc::tcp_info) -> io::Result<()> {
     let silence_ms = info.tcpi_last_ack_recv.min(info.tcpi_last_data_recv);
     let ignores_data =
-        info.tcpi_retransmits > 0 && (ANSWER_MS..silence_ms).contains(&info.tcpi_last_data_sent);
+        info.tcpi_retransmits > 0 && (ACK_TIMEOUT_MS..silence_ms).contains(&info.tcpi_last_data_sent);
     if info.tcpi_state == CLOSED || !ignores_data && info.tcpi_probes < WINDOW_PROBES {
         return Ok(());
     }
@@ -129,7 +129,7 @@ pub struct MonitoredStream {
 }
 
 impl MonitoredStream {
-    /// For reading and writing.
+    /// Splits the stream into read and write halves.
     pub fn split(&mut self) -> (ReadHalf<'_>, WriteHalf<'_>) {
         self.stream.split()
     }
@@ -140,14 +140,14 @@ impl MonitoredStream {
     }
 }
 
-/// What the kernel still has to deliver on a connection.
+/// A handle to a connection's kernel send queue.
 pub struct SendQueue {
     descriptor: RawFd,
     liveness: Arc<Liveness>,
 }
 
 impl SendQueue {
-    /// The bytes that a reset would discard. An unknown number counts as one, so that a connection is not taken for complete.
+    /// Returns the bytes that a reset would discard, or 1 if unknown, so that the connection is not considered drained.
     pub fn bytes(&self) -> u64 {
         let queued = |socket: BorrowedFd<'_>| {
             let mut bytes: libc::c_int = 0;
