@@ -1,7 +1,7 @@
-//! From the token of a request to what it may do, on this agent.
+//! Resolves a request's ACL token to its permissions.
 //!
-//! A server looks in its own state; nothing of it is kept longer than it is current. What tokens with the same policies may do is made
-//! once and shared, which is also how their answers come to be shared ([`types::query::QueryMeta::rights`]).
+//! A server resolves tokens from its own state, and its caches are never stale. Tokens with the same policies share one compiled
+//! authorizer, which also lets them share cached responses ([`types::query::QueryMeta::rights`]).
 
 use acl::{Authorizer, Caller, Defaults, not_found, resolve};
 use ahash::AHashMap;
@@ -25,43 +25,43 @@ use types::{
     error::text::{NOT_BOOTSTRAPPED, NOT_REPLICATED},
 };
 
-/// Tokens whose permissions are cached, in each part. Every node and every proxy may have its own.
-const TOKENS_KEPT: NonZeroUsize = NonZeroUsize::new(4096).unwrap();
-/// Parts, so that requests seldom wait for one another.
-const PARTS: usize = 8;
-/// Accessor of requests that servers make for themselves.
+/// Capacity of each token cache shard. Every node and every proxy may have its own token.
+const SHARD_CAPACITY: NonZeroUsize = NonZeroUsize::new(4096).unwrap();
+/// Number of cache shards, to reduce lock contention.
+const SHARDS: usize = 8;
+/// Accessor ID of a server's internal requests.
 const SERVER: &str = "server";
 
-/// What an agent does while it cannot ask servers about a token.
+/// How an agent treats tokens while the servers are unreachable.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub enum DownPolicy {
-    /// Goes on with what it knew.
+    /// Keeps using cached results.
     #[default]
     ExtendCache,
-    /// The same, and also answers from it while it asks.
+    /// Like `ExtendCache`, and also serves cached results while refreshing them.
     AsyncCache,
-    /// Refuses.
+    /// Denies the request.
     Deny,
-    /// Allows.
+    /// Allows the request.
     Allow,
 }
 
-/// Settings of access control.
+/// ACL settings.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct AccessConfig {
-    /// Without it everybody may do everything.
+    /// Whether ACLs are enforced. If not, every request is allowed.
     pub enabled: bool,
-    /// What no rule speaks of is allowed.
+    /// Whether requests that match no rule are allowed.
     pub default_allow: bool,
-    /// Reading all keys below a prefix needs the level `list`.
+    /// Whether recursive KV reads need the `list` permission.
     pub lists_keys: bool,
-    /// While no server answers.
+    /// The policy while the servers are unreachable.
     pub down_policy: DownPolicy,
-    /// How long a client agent keeps what it learned of a token.
+    /// How long a client agent caches a resolved token.
     pub ttl: Duration,
 }
 
-/// What two tokens have in common that may do the same, while no policy, role or namespace changes.
+/// The key of the authorizer cache: a token's grants, and the indexes of the policy, role and namespace tables.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Grants {
     own: AclGrants,
@@ -72,22 +72,22 @@ struct Grants {
     changed: [u64; 3],
 }
 
-/// What looking up tokens costs.
+/// Metrics of token resolution.
 #[derive(Clone)]
 pub struct AccessMeter {
-    /// Requests whose token was known already.
+    /// Token cache hits.
     pub hits: Counter,
-    /// Those that made it known.
+    /// Token cache misses.
     pub misses: Counter,
-    /// How long that took.
+    /// Time to resolve a token on a cache miss.
     pub resolve: Sample,
 }
 
-struct Known {
+struct CachedToken {
     token: Arc<AclToken>,
-    /// Whether it ever does: most do not, and need not be looked at.
+    /// Whether the token has an expiration time. Most do not, which saves reading `token`.
     expires: bool,
-    /// Last changes of tokens, policies, roles and namespaces at which it was made: while those are the same, so is the caller.
+    /// Indexes of the token, policy, role and namespace tables when this was cached. It is valid while they are unchanged.
     changed: [u64; 4],
     caller: Caller,
 }
@@ -100,20 +100,20 @@ pub(crate) struct PrimaryToken {
     pub resolved_at: tokio::time::Instant,
 }
 
-/// Decides for one agent.
+/// An agent's ACL token resolver.
 pub struct Access {
     pub(crate) config: AccessConfig,
     datacenter: Str,
     /// Whether this is a secondary datacenter.
     pub(crate) secondary: bool,
-    /// By secret. They count only until tokens have been replicated.
+    /// Tokens resolved by the primary, keyed by secret. Used only until tokens have been replicated.
     pub(crate) primary_tokens: Mutex<LruCache<Str, PrimaryToken>>,
-    /// Whether the last attempt to resolve a token there got no answer.
+    /// Whether the last attempt to resolve a token in the primary got no response.
     pub(crate) primary_unreachable: AtomicBool,
-    /// Token of what this agent's server does for itself; it never leaves the process.
+    /// The token of this server's internal requests. It never leaves the process.
     own: SecretToken,
     everything: Arc<Authorizer>,
-    known: [Mutex<LruCache<Str, Known>>; PARTS],
+    cached: [Mutex<LruCache<Str, CachedToken>>; SHARDS],
     /// Compiled permissions, which live as long as a cached token or a request has them.
     rules: Mutex<AHashMap<Grants, Weak<Authorizer>>>,
     meter: Option<AccessMeter>,
@@ -134,11 +134,11 @@ impl Access {
             config,
             datacenter: Str::new(datacenter),
             secondary: !primary.is_empty() && !primary.eq_ignore_ascii_case(datacenter),
-            primary_tokens: Mutex::new(LruCache::sparse(TOKENS_KEPT)),
+            primary_tokens: Mutex::new(LruCache::sparse(SHARD_CAPACITY)),
             primary_unreachable: AtomicBool::new(false),
             own: SecretToken::new(own),
             everything: Arc::new(Authorizer::allow_all()),
-            known: std::array::from_fn(|_| Mutex::new(LruCache::sparse(TOKENS_KEPT))),
+            cached: std::array::from_fn(|_| Mutex::new(LruCache::sparse(SHARD_CAPACITY))),
             rules: Mutex::default(),
             meter,
         }
@@ -148,11 +148,11 @@ impl Access {
     pub fn config(&self) -> &AccessConfig {
         &self.config
     }
-    /// The token by which this server's own requests are known to itself.
+    /// Returns the token that identifies this server's internal requests.
     pub(crate) fn own_token(&self) -> &SecretToken {
         &self.own
     }
-    /// Who may do everything.
+    /// Returns a caller with all permissions.
     pub(crate) fn trusted(&self) -> Caller {
         Caller::named(Str::new_static(SERVER), self.everything.clone())
     }
@@ -167,10 +167,10 @@ impl Access {
             && store.acl_token_by_secret(token.expose()).is_none()
     }
 
-    /// Who sent a request with this token, as the state says.
+    /// Resolves a token to a caller, using the local state.
     ///
     /// # Errors
-    /// [`RequestError::PermissionDenied`] for a token that does not exist, or not any more.
+    /// [`RequestError::PermissionDenied`] if the token does not exist or has expired.
     pub(crate) fn caller(
         &self,
         store: &Store,
@@ -189,16 +189,16 @@ impl Access {
         let namespaces = store.topic_index(&TableTopic::Tenancies.into());
         let changed = [index(AclTopic::Tokens), policies, roles, namespaces];
         let key = if secret.is_empty() { ANONYMOUS_SECRET } else { secret };
-        let part = self.part(key);
-        // Those that were made known first leave first: to move one forward at each request would cost more than to look it up again.
-        if let Some(known) = part.lock().peek(key)
-            && known.changed == changed
-            && !(known.expires && known.token.is_expired(now_ms))
+        let shard = self.shard(key);
+        // `peek` makes eviction FIFO: updating the LRU order on every request would cost more than the extra misses.
+        if let Some(cached) = shard.lock().peek(key)
+            && cached.changed == changed
+            && !(cached.expires && cached.token.is_expired(now_ms))
         {
             if let Some(meter) = &self.meter {
                 meter.hits.incr();
             }
-            return Ok(known.caller.clone());
+            return Ok(cached.caller.clone());
         }
         let _timer = self.meter.as_ref().map(|meter| {
             meter.misses.incr();
@@ -206,10 +206,10 @@ impl Access {
         });
         let Some(row) = store.acl_token_by_secret(secret).filter(|row| !row.is_expired(now_ms)) else {
             if self.needs_primary(store, token)
-                && let Some(known) = self.primary_tokens.lock().get(secret)
-                && !known.resolved.token.is_expired(now_ms)
+                && let Some(cached) = self.primary_tokens.lock().get(secret)
+                && !cached.resolved.token.is_expired(now_ms)
             {
-                return Ok(known.caller.clone());
+                return Ok(cached.caller.clone());
             }
             if self.needs_primary(store, token) && self.primary_unreachable.load(Ordering::Relaxed) {
                 return Err(RequestError::PermissionDenied(Str::new_static(NOT_REPLICATED)));
@@ -222,22 +222,22 @@ impl Access {
         };
         let caller = Caller::of(&row, self.rules_of(store, &row, [policies, roles, namespaces]));
         let expires = row.is_expired(u64::MAX);
-        part.lock().put(Str::new(key), Known { token: row, expires, changed, caller: caller.clone() });
+        shard.lock().put(Str::new(key), CachedToken { token: row, expires, changed, caller: caller.clone() });
         Ok(caller)
     }
 
-    /// The partition and namespace of a stored token. That of a known one takes no lookup in the state.
+    /// Returns the tenancy of a stored token, from the cache if possible.
     pub(crate) fn tenancy_of(&self, store: &Store, secret: &str) -> Option<Tenancy> {
         let tokens = store.topic_index(&Topic::Acl(AclTopic::Tokens));
-        match self.part(secret).lock().peek(secret) {
-            Some(known) if known.changed[0] == tokens => return Some(known.caller.tenancy.clone()),
+        match self.shard(secret).lock().peek(secret) {
+            Some(cached) if cached.changed[0] == tokens => return Some(cached.caller.tenancy.clone()),
             Some(_) | None => {}
         }
         store.acl_token_by_secret(secret).map(|stored| stored.tenancy.clone())
     }
 
-    fn part(&self, secret: &str) -> &Mutex<LruCache<Str, Known>> {
-        &self.known[secret.bytes().fold(0, |sum, byte| sum + usize::from(byte)) % PARTS]
+    fn shard(&self, secret: &str) -> &Mutex<LruCache<Str, CachedToken>> {
+        &self.cached[secret.bytes().fold(0, |sum, byte| sum + usize::from(byte)) % SHARDS]
     }
 
     fn rules_of(&self, store: &Store, token: &Arc<AclToken>, changed: [u64; 3]) -> Arc<Authorizer> {
@@ -255,11 +255,11 @@ impl Access {
         let mut rules = self.rules.lock();
         if rules.len() == rules.capacity() {
             rules.retain(|_, rights| rights.strong_count() > 0);
-            // So that the next search for unused ones is as many insertions away as it takes steps.
+            // Reserve as much again, so that sweeping dead entries takes amortized constant time.
             let used = rules.len();
             rules.reserve(used);
         }
-        // Who was quicker has made the same; there must be one, or equal tokens would not share answers.
+        // If another thread compiled the same rules first, use its authorizer, so that equivalent tokens share cached responses.
         let shared = rules.entry(grants).or_default();
         shared.upgrade().unwrap_or_else(|| {
             *shared = Arc::downgrade(&rights);
@@ -267,7 +267,7 @@ impl Access {
         })
     }
 
-    /// What a token may do here.
+    /// Compiles a token's permissions for this datacenter.
     pub(crate) fn authorizer(&self, resolved: &Resolved) -> Authorizer {
         let defaults = Defaults { allow: self.config.default_allow, lists_keys: self.config.lists_keys };
         resolve::authorizer(resolved, &self.datacenter, defaults, |policy, error| {

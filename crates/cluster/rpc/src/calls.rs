@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{sync::oneshot, time::Instant};
 use types::RequestError;
 
-/// The bytes per second at which a request to a server of an earlier release is assumed to travel, which acknowledges nothing.
+/// Assumed transfer rate in bytes per second to a server of an earlier release, which sends no acknowledgements.
 const ASSUMED_RATE: f64 = 64_000.0;
 
 /// The longest time that a call may go without progress. It makes progress while its request or response is being delivered,
@@ -22,7 +22,7 @@ pub(crate) struct IdleTimeout {
 }
 
 impl IdleTimeout {
-    /// When it expires if nothing advances.
+    /// Returns the deadline if the call makes no further progress.
     pub(crate) fn deadline(self) -> Instant {
         self.since + self.limit
     }
@@ -31,7 +31,7 @@ impl IdleTimeout {
 /// Why a call has no response.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum CallError {
-    /// It made no progress for as long as its limit.
+    /// The idle timeout expired.
     #[error("timed out")]
     Timeout,
     /// The connection failed, or the server returned an error.
@@ -39,7 +39,7 @@ pub enum CallError {
     Failed(#[from] RequestError),
 }
 
-/// The request on the server port that the current task is answering.
+/// The inbound RPC that the current task is serving.
 #[derive(Clone)]
 pub(crate) struct Upstream {
     pub link: Arc<Link>,
@@ -47,7 +47,7 @@ pub(crate) struct Upstream {
 }
 
 tokio::task_local! {
-    /// The calls of a task report their progress to the agent that waits for that task, if it understands such reports.
+    /// The inbound RPC to which this task's outbound calls report progress, if its client supports progress reports.
     pub(crate) static UPSTREAM: Option<Upstream>;
 }
 
@@ -76,7 +76,7 @@ impl Call {
 pub(crate) struct Calls {
     /// Ordered by request ID, so that a lost connection fails its calls in the same order in every run of a simulation.
     waiting: BTreeMap<u64, Call>,
-    /// The total size of their large requests.
+    /// The total size of the large requests in `waiting`.
     large_bytes: usize,
     all_advanced_at: Option<Instant>,
 }
@@ -95,7 +95,7 @@ impl Calls {
             .insert(id, Call { response, large_bytes, advanced_at: None, upstream, reported_at: None });
     }
 
-    /// Removes a call, and returns where its response goes and whether its request was large.
+    /// Removes a call. Returns its response channel and whether its request was large.
     pub(crate) fn remove(&mut self, id: u64) -> Option<(oneshot::Sender<Bytes>, bool)> {
         let call = self.waiting.remove(&id)?;
         self.large_bytes -= call.large_bytes;
@@ -108,7 +108,7 @@ impl Calls {
         }
     }
 
-    /// A large frame has advanced, behind which any call may be waiting.
+    /// Records progress for all calls, because any of them may be queued behind the large frame that has advanced.
     pub(crate) fn advance_all(&mut self, now: Instant) {
         if self.all_advanced_at.is_none_or(|at| now - at >= PROGRESS_INTERVAL) {
             self.all_advanced_at = Some(now);
@@ -116,7 +116,8 @@ impl Calls {
         }
     }
 
-    /// When a call times out unless it advances again. Without acknowledgements, it gets time for the large requests in flight.
+    /// Returns a call's deadline. If the peer sends no acknowledgements, adds the estimated transfer time of the large requests in
+    /// flight.
     pub(crate) fn deadline(&self, id: u64, timeout: IdleTimeout, is_acknowledged: bool) -> Instant {
         let since = self.waiting.get(&id).and_then(|call| call.advanced_at).unwrap_or(timeout.since);
         let unobserved = if is_acknowledged { 0 } else { self.large_bytes };

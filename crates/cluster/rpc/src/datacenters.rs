@@ -1,8 +1,7 @@
-//! The other datacenters, as the servers of this one see them: which servers are there, and whether they answer.
+//! The servers and reachability of other datacenters.
 //!
-//! A datacenter that does not answer must cost the others nothing. So a request that failed at every server it tried counts
-//! against the datacenter, and after three of them requests are refused at once; the prober alone keeps asking,
-//! and lets them in again with its first answer.
+//! Each datacenter has a circuit breaker, so that its outage does not affect the others. After three consecutive requests have failed
+//! at every server tried, further requests fail immediately. Only probes continue, and the first successful one resets the breaker.
 
 use crate::ServerList;
 use parking_lot::{Mutex, RwLock};
@@ -19,31 +18,31 @@ use std::{
 use tokio::time::Instant;
 use types::{DatacenterName, Str};
 
-/// Failures in a row after which a datacenter is not asked any more.
+/// Consecutive failures after which requests to a datacenter fail fast.
 const FAILURES_MAX: u32 = 3;
-/// Weight of the newest round trip in the average, as one part of this many.
+/// The newest sample has a weight of `1 / SMOOTHING` in the average round-trip time.
 const SMOOTHING: u32 = 4;
 
-/// Whether a datacenter answers. Pure: the time is an argument.
+/// The reachability of a datacenter. Callers pass the current time.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub struct Reach {
     /// Requests that failed in a row.
     pub failures: u32,
     /// Average round trip.
     pub round_trip: Option<Duration>,
-    /// When it answered last.
+    /// Time of the last response.
     pub answered: Option<Instant>,
-    /// Why it did not, the last time.
+    /// The most recent error.
     pub last_error: Str,
 }
 
 impl Reach {
-    /// Whether to ask at all.
+    /// Whether requests may be sent to the datacenter.
     pub fn is_open(&self) -> bool {
         self.failures < FAILURES_MAX
     }
 
-    /// An answer came; of a probe, after `took`. What users ask for takes its own time and says nothing of the distance.
+    /// Records a response. Only probes pass a round-trip time in `took`, because other requests include processing time.
     pub fn succeeded(&mut self, now: Instant, took: Option<Duration>) {
         self.failures = 0;
         self.answered = Some(now);
@@ -53,7 +52,7 @@ impl Reach {
         }
     }
 
-    /// No server there answered. True when this is what closes it.
+    /// Records that no server responded. Returns whether this failure tripped the circuit breaker.
     pub fn failed(&mut self, error: Str) -> bool {
         self.failures = self.failures.saturating_add(1);
         self.last_error = error;
@@ -61,17 +60,17 @@ impl Reach {
     }
 }
 
-/// One other datacenter.
+/// A remote datacenter.
 pub struct Remote {
-    /// Its name.
+    /// The datacenter's name.
     pub name: DatacenterName,
-    /// Its living servers.
+    /// The datacenter's live servers.
     pub servers: ServerList,
     reach: Mutex<Reach>,
 }
 
 impl Remote {
-    /// Whether it answers.
+    /// Returns the current reachability.
     pub fn reach(&self) -> Reach {
         self.reach.lock().clone()
     }
@@ -88,18 +87,18 @@ impl Remote {
             was_open
         };
         if !was_open {
-            tracing::info!(datacenter = %self.name, "datacenter answers again");
+            tracing::info!(datacenter = %self.name, "datacenter is reachable again");
         }
     }
 
     pub(crate) fn failed(&self, error: Str) {
         if self.reach.lock().failed(error.clone()) {
-            tracing::warn!(datacenter = %self.name, %error, "datacenter does not answer, requests for it are refused until it does");
+            tracing::warn!(datacenter = %self.name, %error, "datacenter is unreachable, rejecting requests for it until it recovers");
         }
     }
 }
 
-/// Every other datacenter that the WAN pool knows. Empty on client agents, whose servers pass requests on.
+/// The remote datacenters in the WAN pool. Empty on client agents, which rely on their servers to forward requests.
 pub struct Datacenters {
     own: DatacenterName,
     seed: RngSeed,
@@ -108,17 +107,17 @@ pub struct Datacenters {
 }
 
 impl Datacenters {
-    /// The own one.
+    /// Returns the local datacenter's name.
     pub fn own(&self) -> &DatacenterName {
         &self.own
     }
 
-    /// None but the own one.
+    /// Creates a set with no remote datacenters.
     pub fn new(own: DatacenterName, seed: RngSeed) -> Self {
         Self { own, seed, remotes: RwLock::default(), asked: AtomicU64::new(0) }
     }
 
-    /// Takes over what gossip knows: the living servers of each datacenter; one without any is known and out of reach.
+    /// Replaces the live servers of each datacenter from gossip. A datacenter with none stays known but unreachable.
     pub fn set(&self, known: &BTreeMap<DatacenterName, Vec<SocketAddr>>) {
         let mut remotes = self.remotes.write();
         remotes.retain(|name, _| known.contains_key(name));
@@ -139,24 +138,24 @@ impl Datacenters {
         self.remotes.read().get(types::names::fold(name).as_str()).cloned()
     }
 
-    /// The same, to send it a request.
-    pub(crate) fn to_ask(&self, name: &str) -> Option<Arc<Remote>> {
+    /// Like `get`, but counts a cross-datacenter request.
+    pub(crate) fn for_request(&self, name: &str) -> Option<Arc<Remote>> {
         let remote = self.get(name);
         self.asked.fetch_add(u64::from(remote.is_some()), Relaxed);
         remote
     }
 
-    /// How many requests there were for others, for telemetry.
+    /// Returns the number of cross-datacenter requests, for metrics.
     pub fn asked(&self) -> u64 {
         self.asked.load(Relaxed)
     }
 
-    /// All others.
+    /// Returns all remote datacenters.
     pub fn remotes(&self) -> Vec<Arc<Remote>> {
         self.remotes.read().values().cloned().collect()
     }
 
-    /// Names of all, this one first, then by round trip; those that never answered last.
+    /// Returns all datacenter names: the local one first, then by round-trip time, and last those that never responded.
     pub fn by_distance(&self) -> Vec<DatacenterName> {
         let mut others: Vec<_> = self
             .remotes()
@@ -177,7 +176,7 @@ mod tests {
         let mut reach = Reach::default();
         assert!(!reach.failed("a".into()) && !reach.failed("b".into()) && reach.is_open());
         assert!(reach.failed("c".into()) && !reach.is_open());
-        assert!(!reach.failed("d".into()), "said once");
+        assert!(!reach.failed("d".into()), "the breaker trips only once");
         reach.succeeded(Instant::now(), Some(Duration::from_millis(8)));
         reach.succeeded(Instant::now(), None);
         assert!(reach.is_open());

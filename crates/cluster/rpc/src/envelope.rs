@@ -1,7 +1,7 @@
-//! Requests as this crate handles them: what is asked, in an envelope that says where and with which token.
+//! The internal form of a request: a body, in an envelope with the target datacenter and the token.
 //!
-//! Servers of other versions read and send the variants of [`Request`], each with a datacenter and a token of its own, or without;
-//! this file alone translates. One that never had a place for a token travels within [`Request::As`], which has.
+//! On the wire, each variant of [`Request`] has its own datacenter and token fields, or lacks them. Only this module converts between
+//! the two forms. A variant without a token field is wrapped in [`Request::As`] to carry one.
 
 use crate::message::{AutoConfigRequest, DeskRequest, Request};
 use types::{
@@ -14,20 +14,20 @@ use types::{
     query::{Query, QueryOptions},
 };
 
-/// A request with what all of them have.
+/// A request body with its target datacenter and token.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Envelope {
-    /// Where it is to be answered; `None` or empty = the datacenter of who reads it.
+    /// The target datacenter; `None` or empty means the receiver's.
     pub datacenter: Option<Str>,
-    /// For whom.
+    /// The caller's ACL token.
     pub token: SecretToken,
-    /// What is asked.
+    /// The operation.
     pub body: Body,
 }
 
-/// What is asked; [`Request`] says more of each.
+/// The operation of a request. [`Request`] documents each variant.
 #[derive(Clone, PartialEq, Debug)]
-#[expect(missing_docs, reason = "the variants of `Request` have the same names, and say what they are")]
+#[expect(missing_docs, reason = "the variants of `Request` have the same names, and are documented")]
 pub enum Body {
     Submit {
         command: Command,
@@ -35,7 +35,7 @@ pub enum Body {
         /// The format of the agent that sent it.
         format: u8,
     },
-    /// Datacenter and token of the options are in the envelope.
+    /// A read. The envelope holds the datacenter and token, not `options`.
     Query {
         query: Query,
         options: QueryOptions,
@@ -84,23 +84,23 @@ pub enum Body {
 }
 
 impl Envelope {
-    /// For `datacenter` (`None` = the own one), with `token`.
+    /// Builds a request for `datacenter` (`None` for the local one).
     pub(crate) fn new(datacenter: Option<&str>, token: &SecretToken, body: Body) -> Self {
         Self { datacenter: datacenter.map(Str::new), token: token.clone(), body }
     }
 
-    /// For nobody in particular.
+    /// Builds a request without a token.
     pub(crate) fn bare(datacenter: Option<&str>, body: Body) -> Self {
         Self::new(datacenter, &SecretToken::default(), body)
     }
 
-    /// A read, whose options say where and for whom.
+    /// Builds a read, taking the datacenter and token from `options`.
     pub(crate) fn read(query: Query, options: QueryOptions) -> Self {
         let format = if lists_all_kinds(&query) { FORMAT } else { FIRST };
         Self::read_as(query, options, format)
     }
 
-    /// The request as it arrived on a connection whose opener stated this format.
+    /// Records the format that the client advertised when it opened the connection.
     pub(crate) fn decoded_by(mut self, stated: u8) -> Self {
         if let Body::Query { format, .. } = &mut self.body {
             *format = stated.max(*format);
@@ -178,7 +178,7 @@ impl Body {
         Self::Submit { command, hops, format: FORMAT }
     }
 
-    /// Whether its variant of the wire has a place for a token.
+    /// Whether the corresponding wire variant has a token field.
     pub(crate) fn carries_token(&self) -> bool {
         match self {
             Self::Submit { .. }
@@ -256,7 +256,7 @@ mod tests {
     const WIRE: &str = include_str!("envelope/wire.txt");
 
     #[test]
-    fn every_request_travels_as_it_always_did() {
+    fn the_wire_encoding_of_every_request_is_unchanged() {
         let samples = samples();
         assert_eq!(WIRE.lines().count(), samples.len());
         for (line, (name, sample)) in WIRE.lines().zip(samples) {

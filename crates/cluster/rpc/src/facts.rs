@@ -1,8 +1,7 @@
-//! What is true of each request: who may send it, who answers it, whether it may be sent again, how long its answer may take,
-//! what limits count it as, and what a token has to permit.
+//! The properties of each RPC: allowed senders, handling server, retry safety, timeout, rate limit class and required permissions.
 //!
-//! [`Body::facts`] is the one table. It has no wildcard, so a new request does not compile before somebody has decided all of
-//! it; the test below prints it. The server port, the limits and the routing read it and decide nothing of this themselves.
+//! [`Body::facts`] is the single table of these properties, used by the server port, rate limits and routing. It has no wildcard arm,
+//! so a new request does not compile until all are specified. A test prints the table.
 
 use crate::{
     ServiceConfig,
@@ -20,13 +19,13 @@ use types::{
     query::Query,
 };
 
-/// Who may send a request, from the least trusted to the most. What a server of this datacenter is, its certificate says; without
-/// certificates everybody is one.
+/// The trust level required to send a request, from lowest to highest. A peer's level comes from its certificate; without
+/// certificates, every peer counts as a local server.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Sender {
-    /// Neither an agent nor a server: its connection is not for requests. No row of the table admits it.
+    /// A peer whose connection is not for RPC. It may send no request.
     Stranger,
-    /// An agent that has no certificate yet, and all others.
+    /// Any agent, even one without a certificate yet.
     Newcomer,
     /// Any agent with a certificate.
     Agent,
@@ -37,7 +36,7 @@ pub(crate) enum Sender {
 }
 
 impl Sender {
-    /// The most that `peer` is trusted with.
+    /// Returns the highest trust level of `peer`.
     fn of(peer: &tls::Peer) -> Self {
         match (&peer.no_server, &peer.not_server) {
             _ if peer.lane != tls::Lane::Requests => Self::Stranger,
@@ -48,7 +47,7 @@ impl Sender {
         }
     }
 
-    /// Why `peer` may not send this: what it asks for, and what it lacks.
+    /// If `peer` is below this trust level, returns a description of the request and the reason for rejecting it.
     pub(crate) fn refusal<'a>(self, peer: &'a tls::Peer) -> Option<(&'static str, &'a str)> {
         let lacks = |why: &'a Option<String>| why.as_deref();
         match self {
@@ -56,7 +55,7 @@ impl Sender {
                 Some(("a request", "its connection is not for requests"))
             }
             Self::Stranger | Self::Newcomer => None,
-            _ if peer.enrolls => Some(("more than a certificate", "it shows none")),
+            _ if peer.enrolls => Some(("more than a certificate", "it presented none")),
             Self::Agent => None,
             Self::AnyServer => {
                 lacks(&peer.no_server).map(|why| ("a request between servers of any datacenter", why))
@@ -66,18 +65,18 @@ impl Sender {
     }
 }
 
-/// Who answers a request.
+/// Which server handles a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Answerer {
-    /// The server that it is sent to, and no other.
+pub(crate) enum Responder {
+    /// Only the server that receives the request.
     This,
     /// Any server of the datacenter.
     Any,
-    /// The leader of the datacenter; other servers pass it on.
+    /// The datacenter's leader. Other servers forward the request.
     Leader,
 }
 
-/// What limits count a request as.
+/// The rate limit class of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Load {
     /// A read.
@@ -86,64 +85,64 @@ pub(crate) enum Load {
     Write,
 }
 
-/// How long an answer may take.
+/// The timeout class of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Wait {
-    /// The hold time, in which a datacenter finds a leader.
+    /// The RPC hold timeout, which allows for a leader election.
     Hold,
-    /// Until the log has taken a write.
+    /// Until the write is committed.
     Commit,
-    /// Until something changes, at most this long; `None` = the server's default.
+    /// A blocking query with this maximum wait; `None` means the server's default.
     Change(Option<Duration>),
 }
 
-/// What a token has to permit.
+/// The ACL permissions that a request requires.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Needs {
-    /// Nothing: whoever may send the request may have the answer.
+    /// No permission is required.
     Open,
-    /// This, for the request as a whole.
+    /// One fixed permission.
     One(Resource, Level),
-    /// A permission for what the request names: `Service::permit` says which.
+    /// A permission that depends on the request's content; see `Service::permit`.
     Content,
-    /// To be that of a server of this datacenter.
+    /// The token of this datacenter's servers.
     Server,
-    /// What its command changes: `acl::needs` says it of each.
+    /// The permissions for the command; see `acl::needs`.
     Command,
-    /// The rows of its answer, each for itself: `acl::needs`.
+    /// Permissions are checked per result row; see `acl::needs`.
     Rows,
 }
 
-/// One row of the table.
+/// The properties of one request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Facts {
-    /// Who may send it.
+    /// The minimum trust level of the sender.
     pub sender: Sender,
-    /// Who answers it.
-    pub answerer: Answerer,
-    /// Whether every server that gets it sees by itself where it has to go, because that depends on more than its datacenter.
+    /// Which server handles the request.
+    pub responder: Responder,
+    /// Whether the request's handler does its own routing, because the route depends on more than the datacenter.
     pub self_routing: bool,
-    /// Whether it may be sent again when nobody knows what became of it.
+    /// Whether the request is safe to retry after an unknown outcome.
     pub repeatable: bool,
-    /// How long its answer may take.
+    /// The timeout class.
     pub wait: Wait,
-    /// What limits count it as; `None` for what keeps a datacenter together.
+    /// The rate limit class; `None` for exempt requests that the cluster needs to operate.
     pub load: Option<Load>,
-    /// What its token has to permit.
+    /// The required ACL permissions.
     pub needs: Needs,
 }
 
-/// How long one attempt at a write may wait for its answer.
-pub(crate) const WRITE_LIMIT: Duration = Duration::from_secs(30);
+/// Timeout of one write attempt.
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Facts {
-    /// How long a client agent waits for the answer of a server.
-    pub(crate) fn patience_with_server(&self, config: &ServiceConfig) -> Duration {
+    /// Returns a client agent's timeout for a server's response.
+    pub(crate) fn server_timeout(&self, config: &ServiceConfig) -> Duration {
         match self.wait {
-            // The server says by itself that there is no leader, once its hold time is over.
+            // Wait longer than the hold timeout, after which the server itself reports that there is no leader.
             Wait::Hold => config.hold + config.hold / 8,
-            Wait::Commit => config.hold.max(WRITE_LIMIT),
-            // The server lengthens a wait by up to a sixteenth.
+            Wait::Commit => config.hold.max(WRITE_TIMEOUT),
+            // The server adds up to a sixteenth of the wait as jitter.
             Wait::Change(longest) => {
                 let wait = config.wait(longest);
                 wait + wait / 8 + config.hold
@@ -151,9 +150,9 @@ impl Facts {
         }
     }
 
-    /// How long a server waits for the answer of another datacenter. It ends before the patience of a client agent, which would
-    /// blame its own server.
-    pub(crate) fn patience_with_datacenter(&self, config: &ServiceConfig) -> Duration {
+    /// Returns a server's timeout for another datacenter's response. It is shorter than the client agent's timeout, so that the
+    /// client does not mark its own server as failed.
+    pub(crate) fn remote_timeout(&self, config: &ServiceConfig) -> Duration {
         match self.wait {
             Wait::Change(longest) => {
                 let wait = config.wait(longest);
@@ -166,12 +165,12 @@ impl Facts {
 }
 
 impl Body {
-    /// Its row of the table.
+    /// Returns the properties of this request.
     pub(crate) fn facts(&self) -> Facts {
-        use Answerer::{Any, Leader, This};
-        let of = |sender, answerer, needs| Facts {
+        use Responder::{Any, Leader, This};
+        let of = |sender, responder, needs| Facts {
             sender,
-            answerer,
+            responder,
             self_routing: false,
             repeatable: true,
             wait: Wait::Hold,
@@ -182,9 +181,9 @@ impl Body {
         let counted = |load, facts| Facts { load: Some(load), ..facts };
         match self {
             Self::Submit { command, hops, .. } => Facts {
-                // Only servers pass a write on, and have counted it then.
+                // Only servers forward writes, and a forwarded write was already counted against the rate limit.
                 sender: if *hops > 0 { Sender::Server } else { writer(command) },
-                // A refused heartbeat would turn healthy external services critical.
+                // Checker heartbeats are exempt, because rejecting one would turn healthy external services critical.
                 load: (*hops == 0 && !is_checker_report(command)).then_some(Load::Write),
                 wait: Wait::Commit,
                 self_routing: true,
@@ -203,7 +202,7 @@ impl Body {
                 once(of(Sender::Agent, Leader, Needs::One(Resource::Operator, Level::Write)))
             }
             Self::TransferLeader { .. } => Facts {
-                // Its elections may outlast the hold time.
+                // The elections of a leadership transfer may outlast the hold timeout.
                 wait: Wait::Commit,
                 ..once(of(Sender::Agent, Leader, Needs::One(Resource::Operator, Level::Write)))
             },
@@ -218,7 +217,7 @@ impl Body {
                 CaRequest::SignIntermediate { .. } => {
                     of(Sender::AnyServer, Leader, Needs::One(Resource::Operator, Level::Write))
                 }
-                // A server asks it for somebody who sent `Body::Enroll`, and may be a follower.
+                // A server, possibly a follower, sends this on behalf of an agent that sent `Body::Enroll`.
                 CaRequest::Enroll { .. } => of(Sender::Agent, Leader, Needs::Server),
                 CaRequest::SignServer { .. } => of(Sender::Server, Leader, Needs::Server),
             },
@@ -228,11 +227,11 @@ impl Body {
             Self::RenewCertificate { .. } => of(Sender::Agent, This, Needs::Content),
             Self::RenewSession { .. } => counted(Load::Write, of(Sender::Agent, Leader, Needs::Content)),
             Self::SnapshotOpen { .. } => Facts {
-                // Whoever opens it has to give its pieces, too.
+                // The server that opens the snapshot must also serve its chunks.
                 self_routing: true,
                 ..counted(Load::Read, of(Sender::Agent, Any, Needs::One(Resource::Acl, Level::Write)))
             },
-            // Each piece is given once. Who was let in to open the archive knows its number.
+            // Each chunk is served only once. Authorization happens at `SnapshotOpen`, which returns the ID.
             Self::SnapshotNext { .. } => once(of(Sender::Agent, This, Needs::Open)),
             Self::Formats { .. } => {
                 counted(Load::Read, of(Sender::Agent, Any, Needs::One(Resource::Operator, Level::Read)))

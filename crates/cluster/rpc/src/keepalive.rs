@@ -16,30 +16,30 @@ const TIMEOUT_SECONDS: u32 = 5;
 
 /// Returns `true` after closing a connection that has fallen silent, and `false` if it ended otherwise.
 pub(crate) async fn watch(conn: Weak<Conn>) -> bool {
-    let (mut heard, mut requests, mut silent) = (0, 0, 0);
+    let (mut received, mut requests, mut silent) = (0, 0, 0);
     loop {
         sleep(INTERVAL).await;
         let Some(conn) = conn.upgrade().filter(|conn| !conn.is_closed()) else { return false };
-        if conn.last_heard() != heard {
-            (heard, requests, silent) = (conn.last_heard(), conn.requests(), 0);
+        if conn.last_heard() != received {
+            (received, requests, silent) = (conn.last_heard(), conn.requests(), 0);
             continue;
         }
         silent += 1;
-        // Raft gives up its requests early, so few of them wait.
+        // Also check the request count, because Raft cancels its requests early and so rarely has one pending.
         if conn.is_waiting() || conn.requests() != requests || silent >= IDLE_INTERVALS {
-            if !ping(&conn).await && conn.last_heard() == heard {
+            if !ping(&conn).await && conn.last_heard() == received {
                 conn.close();
                 return true;
             }
-            (heard, requests, silent) = (conn.last_heard(), conn.requests(), 0);
+            (received, requests, silent) = (conn.last_heard(), conn.requests(), 0);
         }
     }
 }
 
-/// Whether the ping ends in time.
+/// Returns whether a ping completes before the timeout.
 async fn ping(conn: &Conn) -> bool {
     let mut call = Box::pin(conn.call(&Request::Datacenters));
-    // One second at a time, so that a pause of this process counts as one.
+    // Wait in one-second steps, so that a long pause of this process counts as only one second.
     for _ in 0..TIMEOUT_SECONDS {
         if timeout(Duration::from_secs(1), &mut call).await.is_ok() {
             return true;

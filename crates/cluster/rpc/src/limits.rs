@@ -1,9 +1,9 @@
-//! Limits on requests: what this agent may ask of servers, and what a server takes.
+//! Rate limits on the RPCs that a client agent sends and that a server accepts.
 //!
-//! What a server asks of itself (its duties, its anti-entropy) and what servers ask of each other are not counted: a flood of
-//! clients must not cost a datacenter its leader.
+//! A server's internal requests (leader tasks, anti-entropy) and requests between servers are exempt, so that a flood of clients
+//! cannot cause a loss of leadership.
 //!
-//! [`RateLimits`] has the limits of the agent's configuration, [`ClientLimits`] those per source address and per token.
+//! [`RateLimits`] holds the limits from the agent's configuration, and [`ClientLimits`] the limits per source address and per token.
 
 mod area;
 mod clients;
@@ -28,28 +28,28 @@ pub enum Mode {
     /// Nothing is counted.
     #[default]
     Disabled,
-    /// They are logged.
+    /// Excess requests are logged.
     Permissive,
-    /// They are refused.
+    /// Excess requests are rejected.
     Enforcing,
 }
 
-/// Settings. Rates are requests a second, `None` for no limit.
+/// Rate limit settings, in requests per second. `None` means unlimited.
 #[derive(Clone, Copy, Default, PartialEq, Debug)]
 pub struct Rates {
-    /// What happens beyond `read` and `write`.
+    /// How `read` and `write` are enforced.
     pub mode: Mode,
-    /// Reads that a server takes.
+    /// Rate of reads that a server accepts.
     pub read: Option<f64>,
-    /// Writes that a server takes.
+    /// Rate of writes that a server accepts.
     pub write: Option<f64>,
     /// Requests that a client agent sends (`limits.rpc_rate`).
     pub send: Option<f64>,
-    /// How many of them at once (`limits.rpc_max_burst`).
+    /// Burst size for `send` (`limits.rpc_max_burst`).
     pub send_burst: u32,
 }
 
-/// A bucket of tokens that fills with time.
+/// A token bucket.
 #[derive(Debug)]
 pub(crate) struct Bucket {
     rate: f64,
@@ -71,7 +71,7 @@ impl Bucket {
     fn is_full(&self, now: Instant) -> bool {
         self.level(now) >= self.most
     }
-    /// Time until it admits a request; `None` if it does now.
+    /// Returns the time until a token is available, or `None` if one is available now.
     fn wait(&self, now: Instant) -> Option<Duration> {
         let missing = 1.0 - self.level(now);
         (missing > 0.0).then(|| Duration::try_from_secs_f64(missing / self.rate).unwrap_or(Duration::MAX))
@@ -94,18 +94,18 @@ struct Buckets {
     read: Option<Bucket>,
     write: Option<Bucket>,
     send: Option<Bucket>,
-    told: Option<Instant>,
+    logged_at: Option<Instant>,
 }
 
-/// The limits in force. Sharing it shares the counts.
+/// An agent's configured rate limits and their token buckets.
 #[derive(Default, Debug)]
 pub struct RateLimits(Mutex<Buckets>);
 
-/// Between two lines of the log about refused requests.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+/// Minimum interval between log messages about rejected requests.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 impl RateLimits {
-    /// New settings; the same ones change nothing.
+    /// Applies new settings. Unchanged settings keep the current buckets.
     pub fn set(&self, rates: Rates) {
         let mut b = self.0.lock();
         if b.rates != rates {
@@ -113,14 +113,14 @@ impl RateLimits {
                 rate.filter(|_| rates.mode != Mode::Disabled).map(|rate| Bucket::new(rate, rate))
             };
             let send = rates.send.map(|rate| Bucket::new(rate, f64::from(rates.send_burst)));
-            *b = Buckets { rates, read: own(rates.read), write: own(rates.write), send, told: None };
+            *b = Buckets { rates, read: own(rates.read), write: own(rates.write), send, logged_at: None };
         }
     }
 
     /// Counts a request that this agent sends to the servers.
     ///
     /// # Errors
-    /// Too many were sent; nothing was done.
+    /// The rate limit is exceeded.
     pub fn sends(&self, now: Instant) -> Result<(), RequestError> {
         match self.0.lock().send.as_mut().is_none_or(|b| b.take(now)) {
             true => Ok(()),
@@ -128,10 +128,10 @@ impl RateLimits {
         }
     }
 
-    /// Counts a request of a client that this server takes.
+    /// Counts a client request that this server receives.
     ///
     /// # Errors
-    /// Too many came; nothing was done.
+    /// The rate limit is exceeded.
     pub fn takes(&self, writes: bool, now: Instant) -> Result<(), RequestError> {
         let mut b = self.0.lock();
         let bucket = if writes { &mut b.write } else { &mut b.read };
@@ -139,8 +139,8 @@ impl RateLimits {
             return Ok(());
         }
         let mode = b.rates.mode;
-        if b.told.is_none_or(|at| now.saturating_duration_since(at) >= TELL_EVERY) {
-            b.told = Some(now);
+        if b.logged_at.is_none_or(|at| now.saturating_duration_since(at) >= LOG_INTERVAL) {
+            b.logged_at = Some(now);
             let kind = if writes { "write" } else { "read" };
             tracing::warn!(
                 enforced = mode == Mode::Enforcing,

@@ -1,4 +1,4 @@
-//! The sending side of a connection, for its opener and for the server alike.
+//! The sending side of a connection, used by both client and server.
 
 use crate::{
     message::{Kind, put_frame},
@@ -22,7 +22,7 @@ const WRITE_GATHER_BYTES: usize = 256 << 10;
 /// How large messages are sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Framing {
-    /// Not yet: the server has not replied to the offer of fragments.
+    /// Large messages wait, because the server has not yet replied to the fragmentation offer.
     Offered,
     /// As fragments.
     Fragments,
@@ -30,7 +30,7 @@ pub(crate) enum Framing {
     Whole,
 }
 
-/// What the writer is woken for.
+/// A work item for the writer.
 enum Job {
     Frame(Kind, u64, Bytes),
     /// [`State`] has changed.
@@ -39,11 +39,11 @@ enum Job {
 
 struct State {
     framing: Framing,
-    /// Bounded by the calls that wait on the opener's side, and by the limit on requests in flight on the server's.
+    /// Queued large messages. Bounded by the pending calls on a client, and by the in-flight request limit on a server.
     large: Outgoing,
     /// Messages that were abandoned after a part was sent.
     abandoned: Vec<u64>,
-    /// Responses whose callers are to be told that they are queued.
+    /// IDs of queued responses for which a progress report is due.
     queued: Vec<u64>,
     fragments_received: u64,
     ack_is_due: bool,
@@ -67,7 +67,7 @@ pub(crate) struct Writer {
 }
 
 impl Link {
-    /// With [`Framing::Offered`], the offer is its first frame.
+    /// Creates a link and its writer. With [`Framing::Offered`], the first frame is the fragmentation offer.
     pub(crate) fn new(framing: Framing) -> (Arc<Self>, Writer) {
         let (sender, jobs) = mpsc::channel(WRITE_QUEUE);
         let state = State {
@@ -119,7 +119,7 @@ impl Link {
         }
     }
 
-    /// On the server: accepts the offer of fragments, by acknowledging none.
+    /// On the server: accepts the fragmentation offer by acknowledging zero fragments.
     pub(crate) fn accept_offer(&self) {
         self.change(|state| {
             state.framing = Framing::Fragments;
@@ -127,7 +127,7 @@ impl Link {
         });
     }
 
-    /// On the opener: the server has answered the offer with an error, as earlier releases do.
+    /// On the client: records that the server rejected the fragmentation offer, as earlier releases do.
     pub(crate) fn offer_refused(&self) {
         self.change(|state| {
             if state.framing == Framing::Offered {
@@ -136,7 +136,7 @@ impl Link {
         });
     }
 
-    /// Acknowledges a fragment of the other side.
+    /// Acknowledges a received fragment.
     pub(crate) fn fragment_received(&self) -> Result<(), TransferError> {
         self.change(|state| {
             if state.framing != Framing::Fragments {
@@ -148,7 +148,7 @@ impl Link {
         })
     }
 
-    /// Takes the payload of a [`Kind::Ack`].
+    /// Handles the payload of a [`Kind::Ack`].
     pub(crate) fn acknowledged(&self, payload: &[u8]) -> Result<Advanced, TransferError> {
         let count = payload.try_into().map_err(|_length| TransferError::Acknowledgement)?;
         self.change(|state| {
@@ -168,14 +168,14 @@ impl Link {
 
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let result = change(&mut self.state.lock());
-        // The writer looks at the state after every job, so a full queue wakes it just as well.
+        // Ignore a full queue: the writer checks the state after every job anyway.
         let _ = self.jobs.try_send(Job::State);
         result
     }
 }
 
 impl State {
-    /// Appends the frames that are due, and returns whether more may be.
+    /// Appends the frames that are ready, and returns whether more may follow.
     fn put_frames(&mut self, out: &mut BytesMut) -> bool {
         if std::mem::take(&mut self.ack_is_due) {
             put_frame(out, Kind::Ack, 0, &self.fragments_received.to_le_bytes());
@@ -202,7 +202,7 @@ impl State {
 }
 
 impl Writer {
-    /// Writes until the connection fails, gathering what has piled up into one write. See [`write_all`] for `drained`.
+    /// Writes until the connection fails, batching queued frames into one write. See [`write_all`] for `drained`.
     pub(crate) async fn run(
         mut self,
         mut write: WriteHalf<Box<dyn Stream>>,
@@ -220,7 +220,7 @@ impl Writer {
             }
             has_more = self.link.state.lock().put_frames(&mut buf);
             write_all(&mut write, &buf, &drained).await?;
-            // A session over TLS may hold back what the network did not take at once.
+            // TLS may buffer data that the socket did not accept immediately.
             write.flush().await?;
             buf.clear();
             // An idle connection keeps no buffer.
@@ -231,7 +231,7 @@ impl Writer {
     }
 }
 
-/// Writes all of `bytes`, and calls `drained` each time a full send buffer takes more: the other side has then received some.
+/// Writes all of `bytes`. Calls `drained` whenever a full send buffer accepts more, which shows that the peer is receiving.
 async fn write_all(
     write: &mut WriteHalf<Box<dyn Stream>>,
     mut bytes: &[u8],

@@ -1,4 +1,4 @@
-//! Whether a server has what clients rely on once it reports a leader.
+//! Tracks server initialization, because clients treat a reported leader as a sign of readiness.
 
 use tokio::sync::watch;
 
@@ -22,7 +22,7 @@ impl Readiness {
         let _ = self.initialized.subscribe().wait_for(|at| *at > index).await;
     }
 
-    /// Lets the server report its leader and accept writes of clients. This is never taken back, so it does not delay a failover.
+    /// Lets the server report its leader and accept client writes. Readiness is never revoked, so it does not delay a failover.
     pub fn set_ready(&self) {
         self.ready.send_replace(true);
     }

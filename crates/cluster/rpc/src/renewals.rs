@@ -1,6 +1,6 @@
-//! When sessions were last renewed: known to the leader alone, and only while it leads.
+//! Session renewal times, kept in the leader's memory.
 //!
-//! A renewal writes nothing: a time to live counts anew from every change of leadership, so nothing is lost with it.
+//! Renewals are not written to the log. Every session's TTL restarts on a leader change, so losing them is harmless.
 
 use ahash::AHashMap;
 use parking_lot::Mutex;
@@ -12,16 +12,16 @@ type Key = (Tenancy, Str);
 #[derive(Clone, Copy, Debug)]
 enum Last {
     Renewed(Instant),
-    /// Its end is being written: it is too late.
+    /// The session is being destroyed and can no longer be renewed.
     Ending,
 }
 
-/// Renewals since this server leads. It has entries for sessions that exist, at most.
+/// The renewals in this leadership term. Only existing sessions have entries.
 #[derive(Default, Debug)]
 pub struct Renewals(Mutex<AHashMap<Key, Last>>);
 
 impl Renewals {
-    /// Notes a renewal of a session that exists; `false` if its end is being written.
+    /// Records the renewal of an existing session. Returns `false` if the session is being destroyed.
     pub fn renew(&self, tenancy: &Tenancy, id: &Str, now: Instant) -> bool {
         let mut all = self.0.lock();
         let last = all.entry((tenancy.clone(), id.clone())).or_insert(Last::Renewed(now));
@@ -32,7 +32,7 @@ impl Renewals {
         false
     }
 
-    /// Decides that a session ends, unless it was renewed after `since`: then this is when.
+    /// Marks a session as expiring and returns `None`. If it was renewed after `since`, returns the renewal time instead.
     pub fn end(&self, tenancy: &Tenancy, id: &Str, since: Instant) -> Option<Instant> {
         let mut all = self.0.lock();
         let last = all.entry((tenancy.clone(), id.clone())).or_insert(Last::Ending);
@@ -45,12 +45,12 @@ impl Renewals {
         }
     }
 
-    /// Forgets what is not known any more, and whose end could not be written.
+    /// Drops the entries of sessions that no longer exist, and clears the expiry marks of sessions that could not be destroyed.
     pub fn retain(&self, mut known: impl FnMut(&Tenancy, &Str) -> bool) {
         self.0.lock().retain(|(tenancy, id), last| matches!(last, Last::Renewed(_)) && known(tenancy, id));
     }
 
-    /// Forgets everything: leadership begins.
+    /// Clears all entries at the start of a leadership term.
     pub fn clear(&self) {
         self.0.lock().clear();
     }
@@ -71,7 +71,7 @@ mod tests {
         assert_eq!(all.end(&owner, &id, start), Some(later));
         assert_eq!(all.end(&owner, &id, later), None);
         assert!(!all.renew(&owner, &id, later + Duration::from_secs(1)), "too late");
-        // Its end could not be written: it lives on.
+        // Destroying the session failed, so it can be renewed again.
         all.retain(|_, _| true);
         assert!(all.renew(&owner, &id, later));
         all.retain(|_, _| false);

@@ -63,7 +63,7 @@ impl Replica {
         Ok(QueryResponse { meta, result })
     }
 
-    /// Takes the known listing, and applies a response to it.
+    /// Applies a response to the cached listing, taking the listing out of `self`.
     fn updated(&mut self, result: QueryResult, meta: QueryMeta) -> Result<Listing, MismatchedRows> {
         let known = self.0.take();
         let QueryMeta { index: since, filtered_by_acls, .. } = meta;

@@ -1,22 +1,22 @@
-//! What autopilot thinks of the servers of a datacenter.
+//! Types of the autopilot health report.
 
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 use types::{Str, member::MemberStatus};
 
-/// What a server is for.
+/// A server's role in autopilot.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ServerRole {
-    /// It votes, or will.
+    /// A voter, or a server that awaits promotion.
     #[default]
     Voter,
-    /// It never votes.
+    /// A permanent non-voter.
     ReadReplica,
-    /// It votes for its redundancy zone.
+    /// The voter of a redundancy zone.
     ZoneVoter,
-    /// It votes although another server of its zone does.
+    /// An additional voter in a zone that already has one.
     ZoneExtraVoter,
-    /// It stands by in its zone.
+    /// A non-voting standby in a zone.
     ZoneStandby,
 }
 
@@ -46,23 +46,23 @@ pub struct ServerReport {
     pub status: MemberStatus,
     /// API level.
     pub version: Str,
-    /// It leads.
+    /// Whether the server is the leader.
     pub leader: bool,
-    /// It votes.
+    /// Whether the server is a voter.
     pub voter: bool,
-    /// What it is for.
+    /// The server's role.
     pub role: ServerRole,
     /// Its redundancy zone, empty without one.
     pub zone: Str,
-    /// Since it last answered, [`Duration::MAX`] if it never did.
+    /// Time since the server last responded; [`Duration::MAX`] if it never has.
     pub last_contact: Duration,
     /// Term of the last entry known to be in its log.
     pub last_term: u64,
-    /// Index of that entry.
+    /// Index of the last entry known to be in its log.
     pub last_index: u64,
-    /// It is alive and keeps up.
+    /// Whether the server is alive and caught up.
     pub healthy: bool,
-    /// Since when it has been so (or not), Unix milliseconds of the leader's clock.
+    /// When the server's health last changed, in Unix milliseconds on the leader's clock.
     pub stable_since_ms: u64,
     /// Metadata of its node.
     pub meta: BTreeMap<Str, Str>,
@@ -71,28 +71,28 @@ pub struct ServerReport {
 /// One redundancy zone.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ZoneReport {
-    /// Its name.
+    /// Zone name.
     pub name: Str,
-    /// Ids of all its servers.
+    /// IDs of the zone's servers.
     pub servers: Vec<Str>,
-    /// Ids of those that vote.
+    /// IDs of the zone's voters.
     pub voters: Vec<Str>,
-    /// How many of its servers may fail before it has none that works.
+    /// Number of servers that may fail while leaving the zone a healthy one.
     pub failure_tolerance: u64,
 }
 
-/// What autopilot thinks of the servers of a datacenter.
+/// Autopilot's health report for a datacenter.
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub struct AutopilotReport {
-    /// All servers are.
+    /// Whether all servers are healthy.
     pub healthy: bool,
-    /// Voters that may fail at once.
+    /// Number of voters that may fail simultaneously without losing the quorum.
     pub failure_tolerance: u64,
-    /// Servers that may fail one after the other, each replaced by a standby if there is one.
+    /// Number of servers that may fail in sequence, if standbys replace them where available.
     pub optimistic_failure_tolerance: u64,
     /// The servers.
     pub servers: Vec<ServerReport>,
-    /// The zones; none where servers are not divided into zones.
+    /// The redundancy zones; empty if none are configured.
     pub zones: Vec<ZoneReport>,
     /// `None` while automated upgrades are idle and have their default settings. The fields above are frozen, so this travels in
     /// [`Response::AutopilotUpgrade`](crate::message::Response::AutopilotUpgrade).
@@ -103,9 +103,9 @@ pub struct AutopilotReport {
 /// The state of an automated upgrade.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct UpgradeReport {
-    /// Its stage.
+    /// The upgrade's stage.
     pub status: UpgradeStatus,
-    /// The version that should have all votes.
+    /// The version that all voters should run.
     pub target: Str,
     /// The version of each server, by ID.
     pub versions: BTreeMap<Str, Str>,
@@ -121,9 +121,9 @@ pub enum UpgradeStatus {
     Idle,
     /// Too few new servers are stable.
     AwaitNewVoters,
-    /// New servers become voters.
+    /// New servers are being promoted.
     Promoting,
-    /// Old servers lose their votes.
+    /// Old servers are being demoted.
     Demoting,
     /// The leader is the last old voter.
     LeaderTransfer,

@@ -1,4 +1,4 @@
-//! Reads for tests of those who follow an answer.
+//! A scripted `Reader` for testing blocking query loops.
 
 use crate::ports;
 use runtime::BoxFuture;
@@ -13,11 +13,11 @@ type Line = Result<(u64, QueryResult), RequestError>;
 
 struct State {
     lines: VecDeque<Line>,
-    asked: Vec<(Duration, u64)>,
+    requests: Vec<(Duration, u64)>,
 }
 
-/// Answers what a test has written down, in order. An index that was asked for comes when the wait is over, every other one at once.
-/// After the last line nothing is answered any more.
+/// Returns scripted responses in order. A response whose index equals the query's `min_index` is returned after the wait time, and
+/// any other immediately. Once the script is exhausted, queries block forever.
 pub struct Script {
     begun: Instant,
     lines: usize,
@@ -25,22 +25,22 @@ pub struct Script {
 }
 
 impl Script {
-    /// An index and a result, or an error, for each question.
+    /// Creates a script with one line per query: an index and a result, or an error.
     pub fn new(lines: impl IntoIterator<Item = Line>) -> Self {
-        let state = State { lines: lines.into_iter().collect(), asked: Vec::new() };
+        let state = State { lines: lines.into_iter().collect(), requests: Vec::new() };
         Self { begun: Instant::now(), lines: state.lines.len(), state: watch::Sender::new(state) }
     }
 
-    /// When it was asked, and after which index.
+    /// Returns the time and `min_index` of each query so far.
     pub fn asked(&self) -> Vec<(Duration, u64)> {
-        self.state.borrow().asked.clone()
+        self.state.borrow().requests.clone()
     }
 
-    /// Waits until somebody asks beyond the last line, and so has made something of all of them; the indexes that were asked after.
+    /// Waits for the query after the last line, which shows that all lines were processed. Returns each query's `min_index`.
     pub async fn played(&self) -> Vec<u64> {
         let mut state = self.state.subscribe();
         // The sender lives as long as self, so this cannot fail.
-        let _ = state.wait_for(|state| state.asked.len() > self.lines).await;
+        let _ = state.wait_for(|state| state.requests.len() > self.lines).await;
         self.asked().into_iter().map(|(_, after)| after).collect()
     }
 }
@@ -49,7 +49,7 @@ impl ports::Reader for Script {
     fn query(&self, _: Query, options: QueryOptions) -> BoxFuture<'_, Result<QueryResponse, RequestError>> {
         let mut line = None;
         self.state.send_modify(|state| {
-            state.asked.push((self.begun.elapsed(), options.min_index));
+            state.requests.push((self.begun.elapsed(), options.min_index));
             line = state.lines.pop_front();
         });
         Box::pin(async move {

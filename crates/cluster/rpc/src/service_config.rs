@@ -4,26 +4,26 @@ use crate::access::AccessConfig;
 use std::time::Duration;
 use types::DatacenterName;
 
-/// Limits of the service.
+/// Settings of the RPC service.
 #[derive(Clone, Debug)]
 pub struct ServiceConfig {
-    /// Own datacenter.
+    /// The local datacenter.
     pub datacenter: DatacenterName,
-    /// The datacenter that applies what all of them share.
+    /// The primary datacenter, which applies global writes.
     pub primary: DatacenterName,
     /// How long a request waits for a leader (`performance.rpc_hold_timeout`).
     pub hold: Duration,
-    /// Wait of a blocking query that names none.
+    /// Default wait time of blocking queries.
     pub default_wait: Duration,
-    /// Longest wait.
+    /// Maximum wait time of blocking queries.
     pub max_wait: Duration,
-    /// Access control.
+    /// ACL settings.
     pub access: AccessConfig,
 }
 
 impl ServiceConfig {
-    /// How long a blocking query waits that asks for this.
-    pub(crate) fn wait(&self, asked: Option<Duration>) -> Duration {
-        asked.filter(|w| !w.is_zero()).unwrap_or(self.default_wait).min(self.max_wait)
+    /// Returns a blocking query's wait time, after applying the default and the maximum.
+    pub(crate) fn wait(&self, requested: Option<Duration>) -> Duration {
+        requested.filter(|w| !w.is_zero()).unwrap_or(self.default_wait).min(self.max_wait)
     }
 }

@@ -1,7 +1,6 @@
-//! One evaluation for all who wait for the same.
+//! Deduplicates the evaluation of identical blocking queries.
 //!
-//! A change wakes everybody who asked the same question at once; the first runs the query on the new version of the state, the
-//! others take what it found.
+//! A change wakes all identical queries together. The first evaluates the query on the new state, and the others reuse its result.
 
 use crate::blocking::{Found, run};
 use acl::Caller;
@@ -17,14 +16,14 @@ use types::{
     query::{Query, QueryOptions},
 };
 
-/// Questions whose last answer is kept; beyond it they are all forgotten, which costs one evaluation each.
-const QUESTIONS_MAX: usize = 256;
+/// Capacity of the result cache. A full cache is cleared, which costs one extra evaluation per query.
+const QUERIES_MAX: usize = 256;
 
 type Shared = Result<Arc<Found>, RequestError>;
 
-/// What makes two questions the same. It is borrowed for a lookup, which thousands make at once, and copied only to be kept.
+/// Identifies equivalent queries. Lookups borrow the fields, since thousands run concurrently; only inserts copy them.
 #[derive(PartialEq, Eq, Hash, Debug)]
-struct Question<'a> {
+struct QueryKey<'a> {
     query: Cow<'a, Query>,
     filter: Cow<'a, Option<Str>>,
     node_meta: Cow<'a, [(Str, Str)]>,
@@ -34,9 +33,9 @@ struct Question<'a> {
     accessor: Option<Str>,
 }
 
-impl Question<'_> {
-    fn into_owned(self) -> Question<'static> {
-        Question {
+impl QueryKey<'_> {
+    fn into_owned(self) -> QueryKey<'static> {
+        QueryKey {
             query: Cow::Owned(self.query.into_owned()),
             filter: Cow::Owned(self.filter.into_owned()),
             node_meta: Cow::Owned(self.node_meta.into_owned()),
@@ -47,20 +46,20 @@ impl Question<'_> {
     }
 }
 
-struct Last {
-    /// The version of the state that it was asked of. While this is kept no other version has its address; its rows may go.
+struct CachedRun {
+    /// The state version that was queried. The weak reference prevents reuse of its address without keeping its rows alive.
     store: Weak<Store>,
     found: Arc<OnceLock<Shared>>,
 }
 
-/// Last answers by question.
+/// The latest result of each query.
 #[derive(Default)]
-pub(crate) struct SharedRuns(Mutex<AHashMap<Question<'static>, Last>>);
+pub(crate) struct SharedRuns(Mutex<AHashMap<QueryKey<'static>, CachedRun>>);
 
 impl SharedRuns {
-    /// Runs a query with its filter, or takes the answer of who ran it on this version.
+    /// Runs a query with its filter, or reuses the result of an identical query on this state version.
     pub fn run(&self, store: &Arc<Store>, query: &Query, options: &QueryOptions, caller: &Caller) -> Shared {
-        let question = Question {
+        let query_key = QueryKey {
             query: Cow::Borrowed(query),
             filter: Cow::Borrowed(&options.filter),
             node_meta: Cow::Borrowed(&options.node_meta),
@@ -70,17 +69,17 @@ impl SharedRuns {
         };
         let cell = {
             let mut all = self.0.lock();
-            let known: &AHashMap<Question<'_>, Last> = &all;
-            match known.get(&question) {
+            let known: &AHashMap<QueryKey<'_>, CachedRun> = &all;
+            match known.get(&query_key) {
                 Some(last) if std::ptr::eq(last.store.as_ptr(), Arc::as_ptr(store)) => last.found.clone(),
                 outdated => {
-                    if outdated.is_none() && all.len() >= QUESTIONS_MAX {
+                    if outdated.is_none() && all.len() >= QUERIES_MAX {
                         all.clear();
                     }
                     let found = Arc::<OnceLock<Shared>>::default();
                     all.insert(
-                        question.into_owned(),
-                        Last { store: Arc::downgrade(store), found: found.clone() },
+                        query_key.into_owned(),
+                        CachedRun { store: Arc::downgrade(store), found: found.clone() },
                     );
                     found
                 }
@@ -96,7 +95,7 @@ mod tests {
     use types::{Tenancy, acl::AclQuery};
 
     #[test]
-    fn one_version_is_asked_once_and_the_next_one_again() {
+    fn a_query_is_evaluated_once_per_version() {
         let (shared, options) = (SharedRuns::default(), QueryOptions::default());
         let all = Arc::new(acl::Authorizer::allow_all());
         let caller = Caller::named("a".into(), all);

@@ -23,7 +23,7 @@ const FRAGMENT_HEADER: usize = 5;
 
 const _: () = assert!(PARTIAL_BYTES_MAX > FRAME_BYTES_MAX);
 
-/// A violation of the protocol. The connection is of no further use.
+/// A protocol violation. The connection must be closed.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub(crate) enum TransferError {
     #[error("malformed fragment")]

@@ -1,4 +1,4 @@
-//! Connections that go through mesh gateways, as the connection pool and the server port see them.
+//! The interfaces through which the connection pool and the server port use mesh gateway tunnels.
 
 use crate::message::PREFACE;
 use runtime::{BoxFuture, Stream};
@@ -6,32 +6,32 @@ use std::{any::Any, collections::BTreeMap, io, net::SocketAddr, sync::Arc};
 use tls::{Lane, Refused};
 use tokio::{io::AsyncReadExt as _, time::Instant};
 
-/// An open tunnel: the server on its other side has taken our certificate.
+/// An open tunnel whose remote server has accepted our certificate.
 pub struct Tunnel {
-    /// Its bytes.
+    /// The tunnel's byte stream.
     pub stream: Box<dyn Stream>,
-    /// When to look for a better way; requests under way may end after it.
+    /// When to reconnect through a preferred gateway. Requests in flight may finish later.
     pub until: Option<Instant>,
-    /// Dropped when it ends.
+    /// A guard that is dropped when the tunnel closes.
     pub held: Option<Box<dyn Any + Send>>,
 }
 
-/// Ways to servers that cannot be connected to. Such a server has an address that stands for its name.
+/// Opens tunnels to servers that are not directly reachable and therefore have synthetic addresses.
 pub trait Tunnels: Send + Sync + 'static {
-    /// Whether `to` stands for a server.
+    /// Whether `to` is the synthetic address of a server.
     fn leads_to(&self, to: SocketAddr) -> bool;
-    /// Opens a tunnel for requests, within bounds of its own.
+    /// Opens an RPC tunnel. The implementation applies its own timeouts.
     ///
     /// # Errors
-    /// [`Refused::Io`] names each gateway that was tried, and why it did not do.
+    /// [`Refused::Io`] lists each gateway tried and its error.
     fn open(&self, to: SocketAddr) -> BoxFuture<'_, Result<Tunnel, Refused>>;
-    /// The connection that was opened last to `to` does not answer.
+    /// Reports that the latest connection to `to` is unresponsive.
     fn stalled(&self, to: SocketAddr);
 }
 
-/// Takes what arrives on the server port and is not requests.
+/// Handles non-RPC connections that arrive on the server port.
 pub trait TunnelSink: Send + Sync + 'static {
-    /// Serves a connection to its end.
+    /// Serves a connection until it closes.
     fn serve(&self, lane: Lane, stream: Box<dyn Stream>, from: SocketAddr) -> BoxFuture<'_, ()>;
 }
 
@@ -40,7 +40,7 @@ pub trait TunnelSink: Send + Sync + 'static {
 pub struct Sinks(BTreeMap<Lane, Arc<dyn TunnelSink>>);
 
 impl Sinks {
-    /// Has `sink` serve the connections of `lanes`. [`Lane::Requests`] never reaches a sink.
+    /// Registers `sink` for the connections of `lanes`. [`Lane::Requests`] never reaches a sink.
     #[must_use]
     pub fn with(mut self, lanes: &[Lane], sink: Arc<dyn TunnelSink>) -> Self {
         self.0.extend(lanes.iter().filter(|lane| **lane != Lane::Requests).map(|lane| (*lane, sink.clone())));
@@ -52,10 +52,10 @@ impl Sinks {
     }
 }
 
-/// Waits until the server has taken our certificate, which it says by its preface.
+/// Waits for the server's preface, which shows that it has accepted our certificate.
 ///
 /// # Errors
-/// [`Refused`] when it has not.
+/// [`Refused`] if no valid preface arrives.
 pub async fn taken(stream: &mut Box<dyn Stream>) -> Result<(), Refused> {
     let mut preface = [0; PREFACE.len()];
     if let Err(e) = stream.read_exact(&mut preface).await {

@@ -12,7 +12,7 @@ use types::{
     query::{Query, QueryOptions},
 };
 
-/// Every request, in the order of the wire; several of one kind where its content decides.
+/// A sample of every request, in wire order. Variants whose properties depend on their content have several.
 pub(crate) fn samples() -> Vec<(&'static str, Request)> {
     let dc = || Some(Str::new("dc2"));
     let token = || SecretToken::new("t");
@@ -131,7 +131,7 @@ pub(crate) fn samples() -> Vec<(&'static str, Request)> {
     ]
 }
 
-/// Which variant of the wire a request is: the byte after the version.
+/// Returns a request's wire discriminant: the byte after the version.
 fn variant(request: &Request) -> u8 {
     codec::encode(request).unwrap()[1]
 }
@@ -140,7 +140,7 @@ fn variant(request: &Request) -> u8 {
 fn the_whole_table() {
     let mut shown = String::new();
     for (name, request) in samples() {
-        let Facts { sender, answerer, self_routing, repeatable, wait, load, needs } =
+        let Facts { sender, responder, self_routing, repeatable, wait, load, needs } =
             Envelope::from(request).body.facts();
         let again = if repeatable { "again" } else { "once" };
         let needs = match needs {
@@ -155,7 +155,7 @@ fn the_whole_table() {
         shown += &format!(
             "{name:<26}{:<11}{:<9}{again:<7}{wait:<8}{load:<7}{needs}\n",
             format!("{sender:?}"),
-            format!("{answerer:?}{}", if self_routing { "*" } else { "" })
+            format!("{responder:?}{}", if self_routing { "*" } else { "" })
         );
     }
     assert_eq!(shown, TABLE, "\n{shown}");
@@ -201,8 +201,8 @@ fn every_row_refuses_a_stranger() {
     }
 }
 
-/// Request, who may send it, who answers it (`*`: servers see by themselves where it has to go), whether it may be sent again, how long its answer may take, what limits count it as, and
-/// what access control looks at.
+/// Columns: request, allowed sender, handling server (`*` if self-routing), retry safety, timeout class, rate limit class and
+/// required permissions.
 const TABLE: &str = "\
 a write                   Agent      Leader*  once   Commit  Write  Command
 a write that is passed on Server     Leader*  once   Commit  -      Command

@@ -9,7 +9,7 @@ use types::{
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "other requests count in `Internal`")]
 impl Body {
-    /// Its area; `None` for the operator endpoints, which are needed most during a flood.
+    /// Returns the request's API area. Operator endpoints have `None` and are exempt, because they are needed most during a flood.
     pub(crate) fn area(&self) -> Option<RequestArea> {
         Some(match self {
             Self::Query { query, .. } => return of_query(query),
@@ -41,7 +41,7 @@ fn of_kind(kind: Option<EntryKind>) -> RequestArea {
 fn of_query(query: &Query) -> Option<RequestArea> {
     Some(match query {
         Query::Merged(query) | Query::AllNamespaces { query, .. } => {
-            // Whatever it wraps, it is counted.
+            // A wrapper query is always counted, even if the inner query is exempt.
             of_query(query).unwrap_or(RequestArea::Internal)
         }
         Query::Changes(query) => of_query(&query.listing).unwrap_or(RequestArea::Internal),

@@ -1,7 +1,7 @@
 //! A server's limits per source address and per token, from the `control-plane-request-limit` entries in its state.
 
 use super::{
-    TELL_EVERY,
+    LOG_INTERVAL,
     hold::Holds,
     limiter::{Call, Excess, Holder, LimitType, Limiter},
 };
@@ -41,7 +41,7 @@ pub struct ClientLimits {
     acls_enabled: bool,
     /// [`Store::request_limits_index`] of `entries`.
     loaded: AtomicU64,
-    /// Whether `entries` has any, so that requests take no lock otherwise.
+    /// Whether `entries` is non-empty. Lets requests skip the lock when no limit is configured.
     active: AtomicBool,
     entries: Mutex<Vec<Entry>>,
     holds: Holds,
@@ -49,15 +49,15 @@ pub struct ClientLimits {
 }
 
 impl ClientLimits {
-    /// Follows the entries in `hub`. Refusals are held for at most `patience`.
-    pub(crate) fn new(hub: Arc<ViewHub>, acls_enabled: bool, patience: Duration) -> Self {
+    /// Reads the limit entries from `hub`. Rejections are delayed by at most `delay_max`.
+    pub(crate) fn new(hub: Arc<ViewHub>, acls_enabled: bool, delay_max: Duration) -> Self {
         Self {
             hub,
             acls_enabled,
             loaded: AtomicU64::new(0),
             active: AtomicBool::new(false),
             entries: Mutex::default(),
-            holds: Holds::new(patience),
+            holds: Holds::new(delay_max),
             counters: OnceLock::new(),
         }
     }
@@ -75,7 +75,7 @@ impl ClientLimits {
         });
     }
 
-    /// Takes up changed entries, and returns whether any is in force. Call it before [`Self::admit`].
+    /// Reloads the entries if they changed, and returns whether any is active. Call it before [`Self::admit`].
     pub fn is_active(&self) -> bool {
         if self.hub.load().request_limits_index() != self.loaded.load(Ordering::Acquire) {
             self.reload();
@@ -120,7 +120,7 @@ impl ClientLimits {
         for entry in self.entries.lock().iter_mut() {
             let counted = entry.limiter.count(call, &holder, now);
             if entry.limiter.take_overflowed()
-                && entry.logged_full.is_none_or(|at| now.saturating_duration_since(at) >= TELL_EVERY)
+                && entry.logged_full.is_none_or(|at| now.saturating_duration_since(at) >= LOG_INTERVAL)
             {
                 entry.logged_full = Some(now);
                 tracing::warn!(entry = %entry.name, "the client table of a control-plane-request-limit is full, so further clients may exceed their rates");
@@ -130,7 +130,7 @@ impl ClientLimits {
             if let Some(counters) = self.counters.get() {
                 counters[limit as usize][usize::from(call.writes)][usize::from(enforced)].incr();
             }
-            if entry.logged.is_none_or(|at| now.saturating_duration_since(at) >= TELL_EVERY) {
+            if entry.logged.is_none_or(|at| now.saturating_duration_since(at) >= LOG_INTERVAL) {
                 entry.logged = Some(now);
                 let accessor = if let Holder::Token(accessor) = &holder { accessor.as_str() } else { "" };
                 tracing::warn!(
@@ -152,7 +152,7 @@ impl ClientLimits {
         Ok(())
     }
 
-    /// Delays a refusal, the longer the more are waiting. Cancel safe.
+    /// Delays a rejection, by a time that grows with the number of pending rejections. Cancel safe.
     pub async fn hold(&self) {
         self.holds.wait().await;
     }

@@ -1,17 +1,17 @@
-//! Delays refusals, so that a client that retries at once cannot keep a core busy with them.
+//! Delays rate limit rejections, so that a client that retries immediately cannot saturate a core.
 
 use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::{sync::Semaphore, time::Instant};
 
-/// Refusals that are held at once. Further ones are sent without delay.
+/// Maximum number of concurrently delayed rejections. Further ones are sent immediately.
 const HELD_MAX: usize = 4096;
 /// Longest delay of a refusal.
 const HOLD_MAX: Duration = Duration::from_secs(1);
 /// Time between two refusals, which spreads their retries evenly.
 pub const REFUSAL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A queue that releases one refusal per [`REFUSAL_INTERVAL`]: a single one is hardly delayed, those of a flood are.
+/// A queue that releases one rejection per [`REFUSAL_INTERVAL`], so the delay is significant only during a flood.
 pub(super) struct Holds {
     longest: Duration,
     slots: Semaphore,
@@ -20,12 +20,12 @@ pub(super) struct Holds {
 }
 
 impl Holds {
-    /// No refusal is held for longer than `patience`.
-    pub(super) fn new(patience: Duration) -> Self {
-        Self { longest: HOLD_MAX.min(patience), slots: Semaphore::new(HELD_MAX), last: Mutex::default() }
+    /// Creates a queue that delays a rejection by at most `delay_max`.
+    pub(super) fn new(delay_max: Duration) -> Self {
+        Self { longest: HOLD_MAX.min(delay_max), slots: Semaphore::new(HELD_MAX), last: Mutex::default() }
     }
 
-    /// Waits for the turn of one refusal. Cancel safe.
+    /// Waits until this rejection may be sent. Cancel safe.
     pub(super) async fn wait(&self) {
         let Ok(_slot) = self.slots.try_acquire() else { return };
         let now = Instant::now();

@@ -1,4 +1,4 @@
-//! The buckets of one `control-plane-request-limit` entry. Pure: the time is an argument.
+//! The token buckets of one `control-plane-request-limit` entry. Callers pass the current time.
 
 use super::Bucket;
 use ahash::AHashMap;
@@ -15,7 +15,7 @@ use types::{
 
 /// Buckets in each of an entry's three tables: tokens, addresses of connections, and addresses of datagrams.
 const BUCKETS_MAX: usize = 32_768;
-/// Further buckets of a full table, for its newest clients. They are all dropped when there is no room for another.
+/// Capacity of the overflow table, which takes new clients while the main table is full. It is cleared when it fills up.
 const OVERFLOW_MAX: usize = 4096;
 /// A table with fewer buckets is never swept.
 const SWEEP_MIN: usize = 1024;
@@ -33,7 +33,7 @@ pub enum Source {
     Local,
 }
 
-/// A client's request, as far as limits look at it.
+/// The attributes of a request that rate limits use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Call {
     /// Where it came from.
@@ -44,7 +44,7 @@ pub struct Call {
     pub writes: bool,
 }
 
-/// Whose token a request has.
+/// The token identity that a request is counted against.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Holder {
     /// Token limits do not apply.
@@ -71,22 +71,22 @@ impl LimitType {
     }
 }
 
-/// A request is above a limit, until `wait` has passed.
+/// An exceeded limit, and the time until the request would be allowed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Excess {
     pub(super) limit: LimitType,
     pub(super) wait: Duration,
 }
 
-/// What a bucket counts, for reads or for writes.
+/// The key of a bucket. Reads and writes have separate buckets.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 enum Key {
-    /// Requests of an address in an area with its own rate, or in all others.
+    /// Requests from an address, in one area with its own rate or (`None`) in all other areas.
     Address(IpAddr, Option<RequestArea>),
     Token(Str),
     /// Requests without a token. They are counted per address, so that one client cannot block all logins.
     Anonymous(IpAddr),
-    /// Requests with any token that does not exist, so that inventing tokens gains no buckets.
+    /// Requests with a nonexistent token, counted per address so that random tokens do not get fresh buckets.
     Unknown(IpAddr),
 }
 
@@ -97,13 +97,13 @@ struct Table {
     overflow: AHashMap<(Key, bool), Bucket>,
     /// Whether `overflow` has gained a bucket since [`Limiter::take_overflowed`].
     overflowed: bool,
-    /// Buckets that were left by the last sweep, and when that was.
+    /// The number of buckets after the last sweep, and the time of that sweep.
     swept: Option<(usize, Instant)>,
 }
 
 impl Table {
-    /// The bucket of `key`. The main table drops only buckets that have refilled, which loses nothing. While it is full, further clients
-    /// are limited too, but a flood of new ones resets their counts: a shared bucket would let that flood lock all others out.
+    /// Returns the bucket for `key`. The main table evicts only refilled buckets, which loses no state. While it is full, new clients
+    /// use the overflow table, whose counts a flood can reset. One shared bucket would instead let the flood lock everyone else out.
     fn bucket(&mut self, key: (Key, bool), rate: f64, now: Instant) -> &mut Bucket {
         let len = self.buckets.len();
         let due = |(left, at): (usize, Instant)| {
@@ -182,8 +182,8 @@ impl Limiter {
         per_second(own.or_else(|| tokens.rates.get(writes)))
     }
 
-    /// Counts a request. One that exceeds either limit uses up nothing of the other, so a noisy token does not starve the
-    /// other clients of its agent.
+    /// Counts a request against the address and token limits. If it exceeds either, it consumes neither, so a noisy token does not
+    /// starve the other clients of its agent.
     pub(super) fn count(&mut self, call: Call, holder: &Holder, now: Instant) -> Result<(), Excess> {
         let (by_address, by_token) = (self.address_rate(call), self.token_rate(holder, call.writes));
         let (table, address) = match call.source {
@@ -234,7 +234,7 @@ mod tests {
         Call { source: Source::Connection(Ipv4Addr::from(address).into()), area, writes: false }
     }
 
-    /// How many of 20 requests are admitted at once.
+    /// Returns how many requests of a burst of 20 are admitted.
     fn admitted(limiter: &mut Limiter, call: Call, holder: &Holder, now: Instant) -> usize {
         (0..20).filter(|_| limiter.count(call, holder, now).is_ok()).count()
     }

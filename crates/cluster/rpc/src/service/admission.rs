@@ -4,7 +4,7 @@ use super::Service;
 use crate::{
     ServerList,
     envelope::{Body, Envelope},
-    facts::{Answerer, Load},
+    facts::{Responder, Load},
     limits::{Call, ClientLimits, Source},
     message::Answer,
     server::{Handler as _, Origin, Standing},
@@ -28,13 +28,13 @@ impl Service {
         };
         let call = self.call(origin, &envelope);
         let resolves = matches!(envelope.body, Body::Query { query: Query::Acl(AclQuery::Resolve), .. });
-        // A token does not pay for being resolved, which would use up the request that it is resolved for.
+        // Resolving a token does not count against that token's limit, or it would use up the quota of the request that needs it.
         let token =
             Some(&envelope.token).filter(|token| !resolves || self.token_tenancy_now(token).is_none());
         let Some(Err(refusal)) = call.map(|call| limits.admit(call, token, Instant::now())) else {
             return self.handle(envelope);
         };
-        // An older agent that cannot resolve a token applies its down policy, which may allow more. So that is only delayed.
+        // Delay token resolution instead of rejecting it: an older agent would apply its down policy, which may allow more.
         let delayed = resolves.then_some(envelope);
         Box::pin(async move {
             limits.hold().await;
@@ -45,7 +45,7 @@ impl Service {
         })
     }
 
-    /// What a request counts as; `None` if it is exempt.
+    /// Classifies a request for rate limiting. Returns `None` if it is exempt.
     fn call(&self, origin: Origin, envelope: &Envelope) -> Option<Call> {
         let (load, area) = (envelope.body.facts().load?, envelope.body.area()?);
         let exempt = self.is_from_server(origin, envelope)
@@ -57,7 +57,7 @@ impl Service {
         })
     }
 
-    /// Whether a server sent it: for itself, or for a client whose request it has counted.
+    /// Whether a server sent the request, either for itself or for a client that it has already rate-limited.
     fn is_from_server(&self, origin: Origin, envelope: &Envelope) -> bool {
         match origin.standing {
             Standing::Server => return true,
@@ -71,7 +71,7 @@ impl Service {
         let facts = envelope.body.facts();
         let own_secret = |server: &super::ServerSide| envelope.token == *server.hub.load().server_secret();
         (!envelope.token.is_empty() && self.server.as_ref().is_some_and(own_secret))
-            || (facts.answerer == Answerer::Leader && !facts.self_routing && sent_by(&self.servers))
+            || (facts.responder == Responder::Leader && !facts.self_routing && sent_by(&self.servers))
             || (envelope.datacenter.is_some()
                 && self.datacenters.remotes().iter().any(|remote| sent_by(&remote.servers)))
     }

@@ -1,4 +1,4 @@
-//! What a server asks for itself: its duties have no token of a user.
+//! A server's internal requests, which have no user token.
 
 use super::Service;
 use crate::ports::{Authority, Reader, Version, Writer};
@@ -11,8 +11,8 @@ use types::{
     query::{Query, QueryOptions, QueryResponse},
 };
 
-/// The service of a server, as its own duties use it: what has no token may do everything in this datacenter, and what the
-/// replication token permits in others.
+/// The RPC service as a server's own tasks use it. Requests without a token have all permissions in this datacenter, and use the
+/// replication token in others.
 #[derive(Clone)]
 pub struct AsServer(pub(super) Arc<Service>);
 
@@ -26,7 +26,7 @@ impl AsServer {
 }
 
 impl Service {
-    /// The same service for the duties of this agent's server.
+    /// Returns a handle for this server's internal requests.
     pub fn as_server(self: &Arc<Self>) -> AsServer {
         AsServer(self.clone())
     }

@@ -1,4 +1,4 @@
-//! Who may have this agent do what.
+//! ACL enforcement for RPC requests.
 
 use super::{ServerSide, Service};
 use crate::{
@@ -20,7 +20,7 @@ use types::{
 };
 
 impl Service {
-    /// Who asks a question. A prepared query has the permissions of the token that it was stored with.
+    /// Resolves the caller of a query. A prepared query runs with its stored token, if it has one.
     pub(super) fn caller(
         &self,
         server: &ServerSide,
@@ -31,10 +31,10 @@ impl Service {
         if !self.access.config().enabled {
             return Ok(self.access.trusted());
         }
-        if let Query::Execute(asked) = query
-            && !asked.explain
+        if let Query::Execute(execute) = query
+            && !execute.explain
         {
-            let stored = store.token_of(asked);
+            let stored = store.token_of(execute);
             if !stored.is_empty() {
                 return self.access.caller(store, &stored, server.clock.unix_ms());
             }
@@ -42,7 +42,7 @@ impl Service {
         self.access.caller(store, &options.token, server.clock.unix_ms())
     }
 
-    /// A command as the leader proposes it, if the token may have it applied, and whose it is.
+    /// Authorizes a command. Returns it in the form to propose, together with its caller.
     pub(super) fn permitted(
         &self,
         server: &ServerSide,
@@ -54,27 +54,27 @@ impl Service {
         if !access.config().enabled {
             return if acl { Err(acl_disabled().into()) } else { Ok((command, None)) };
         }
-        // Before that it may not know of a token that was revoked.
+        // Until a new leader has caught up, it may not know that a token was revoked.
         if !server.consensus.has_taken_over() {
             return Err(RequestError::NotLeader.into());
         }
         let (store, now) = (server.hub.load(), server.clock.unix_ms());
-        let mut open = false;
+        let mut is_bootstrap = false;
         if let Command::Acl(change) = &mut command
             && let AclCommand::Bootstrap { reset, .. } = &mut **change
         {
-            open = true;
+            is_bootstrap = true;
             *reset = self.permit_bootstrap(server, &store)?;
         }
         if let Command::Acl(change) = &mut command {
             objects::pin_tenancy(&store, change);
         }
-        let mut asking = None;
-        if !open {
+        let mut authorized = None;
+        if !is_bootstrap {
             let caller = access.caller(&store, token, now)?;
             registrations::preserve_nodes(&store, &caller, &mut command);
             needs::check(&store, &caller, &command)?;
-            asking = Some(caller);
+            authorized = Some(caller);
         }
         if let Command::Acl(change) = &mut command {
             objects::prepare(change, now)?;
@@ -82,7 +82,7 @@ impl Service {
         if let Command::NamespaceSet(row) = &mut command {
             store.pin_defaults(row).map_err(RequestError::Refused)?;
         }
-        Ok((command, asking))
+        Ok((command, authorized))
     }
 
     /// Decides whether ACLs may be bootstrapped, and returns the reset index that an operator supplied.
@@ -105,7 +105,7 @@ impl Service {
         }
     }
 
-    /// Refuses a request whose token lacks what it needs. Reads and writes of the state decide by themselves.
+    /// Rejects a request whose token lacks the required permissions. Queries and commands are authorized on their own paths.
     #[expect(clippy::wildcard_enum_match_arm, reason = "an unlisted request is denied")]
     pub(super) fn permit(
         &self,
@@ -160,13 +160,13 @@ impl Service {
                 }
                 Body::Login(LoginRequest::SetMethod(method)) => acl_write(&method.tenancy),
                 Body::Login(LoginRequest::SetRule { rule, .. }) => acl_write(&rule.tenancy),
-                // A request whose need nobody has said is refused, not allowed.
+                // Fail closed: deny a request that has no permission defined here.
                 _ => Err(denied()),
             },
         }
     }
 
-    /// Refuses an archive of the state to whom it is not for.
+    /// Requires `acl:write`, the permission for reading snapshots.
     pub(super) fn permit_snapshot(
         &self,
         server: &ServerSide,
@@ -179,8 +179,8 @@ impl Service {
         caller.require(&Permission::of(Resource::Acl, Level::Write))
     }
 
-    /// A request as another server reads it. What this server asks for itself goes by the secret of the servers, which no other
-    /// datacenter knows.
+    /// Converts a request to its wire form. The internal token is replaced with the server secret within this datacenter, and with
+    /// the replication token for others.
     pub(super) fn wire(&self, mut envelope: Envelope) -> Request {
         if envelope.token == *self.access.own_token() {
             envelope.token = match &self.server {
@@ -196,18 +196,18 @@ impl Service {
         envelope.into()
     }
 
-    /// The token by which this server knows its own requests.
+    /// Returns the token that identifies this server's internal requests.
     pub fn server_token(&self) -> &SecretToken {
         self.access.own_token()
     }
 
-    /// Sets the token of what this server asks of other datacenters.
+    /// Sets the token for this server's requests to other datacenters.
     pub fn set_replication_token(&self, token: SecretToken) {
         self.replication.store(std::sync::Arc::new(token));
     }
 }
 
-/// What every request about access control is answered where it is off.
+/// The error for ACL requests while ACLs are disabled.
 pub(super) fn acl_disabled() -> RequestError {
     RequestError::Refused(Str::new_static("ACL support disabled"))
 }

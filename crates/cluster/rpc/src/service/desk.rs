@@ -1,4 +1,4 @@
-//! What any server does for others beside the replicated state.
+//! Gossip operations that any server handles: user events, network coordinates and the keyring.
 
 use super::{Service, unexpected};
 use crate::{
@@ -9,10 +9,10 @@ use runtime::BoxFuture;
 use types::{RequestError, SecretToken};
 
 impl Service {
-    /// Has a server of a datacenter (`None` = the own one) do something.
+    /// Sends a gossip operation to a server of `datacenter` (`None` for the local one).
     ///
     /// # Errors
-    /// When no server there answers, or it refuses.
+    /// No server responds, or the server rejects the request.
     pub fn desk<'a>(
         &'a self,
         datacenter: Option<&'a str>,
@@ -20,8 +20,8 @@ impl Service {
         request: DeskRequest,
     ) -> BoxFuture<'a, Result<DeskAnswer, RequestError>> {
         Box::pin(async move {
-            let answer = self.ask(Envelope::new(datacenter, token, Body::Desk(request))).await?;
-            if let Response::Desk(answer) = answer { Ok(answer) } else { Err(unexpected(&answer)) }
+            let response = self.ask(Envelope::new(datacenter, token, Body::Desk(request))).await?;
+            if let Response::Desk(response) = response { Ok(response) } else { Err(unexpected(&response)) }
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Execution of prepared queries: here first, then wherever the query says that there may be more.
+//! Executes prepared queries: locally first, then at the failover targets.
 
 use super::Service;
 use std::sync::Arc;
@@ -8,22 +8,22 @@ use types::{
     query::{Query, QueryOptions, QueryResponse, QueryResult},
 };
 
-/// Other places that one execution looks at; what a query lists beyond that is left out.
+/// Maximum number of failover targets per execution. Further targets are ignored.
 const FAILOVERS_MAX: usize = 32;
 
 impl Service {
-    /// Whether this agent is the one that looks further: a server of the datacenter that was asked first.
-    pub(super) fn fails_over(&self, asked: &Execute, options: &QueryOptions) -> bool {
+    /// Whether this agent performs the failover, which only a server of the originally queried datacenter does.
+    pub(super) fn fails_over(&self, request: &Execute, options: &QueryOptions) -> bool {
         self.server.is_some()
             && self.is_own(options.datacenter.as_deref())
-            && !asked.explain
-            && matches!(asked.target, ExecuteTarget::Named(_))
+            && !request.explain
+            && matches!(request.target, ExecuteTarget::Named(_))
     }
 
-    /// Completes an answer of this datacenter, from others if it is empty.
+    /// Completes a local result, failing over if it has no instances.
     pub(super) async fn executed(
         &self,
-        asked: Execute,
+        request: Execute,
         options: QueryOptions,
         mut response: QueryResponse,
         fails_over: bool,
@@ -34,39 +34,39 @@ impl Service {
             found.datacenter = self.config.datacenter.0.clone();
         }
         if fails_over && found.wants_failover() {
-            self.look_further(&asked, &options, found).await;
+            self.fail_over(&request, &options, found).await;
         }
-        // Only the failover needs the query's token, and executing needs no permission.
-        if let Some(query) = found.query.as_mut().filter(|query| !asked.explain && !query.token.is_empty()) {
+        // Remove the query's stored token: only the failover needs it, and anyone may execute the query.
+        if let Some(query) = found.query.as_mut().filter(|query| !request.explain && !query.token.is_empty()) {
             Arc::make_mut(query).token = SecretToken::default();
         }
         response
     }
 
-    async fn look_further(&self, asked: &Execute, options: &QueryOptions, found: &mut Executed) {
+    async fn fail_over(&self, request: &Execute, options: &QueryOptions, found: &mut Executed) {
         let Some(query) = found.query.clone() else { return };
-        for target in self.places(&query) {
+        for target in self.failover_targets(&query) {
             found.failovers += 1;
-            let there = PreparedQuery::clone(&query);
-            match self.look_at(asked, options, there, &target).await {
-                Ok(Some(more)) if !more.nodes.is_empty() => {
-                    found.nodes = more.nodes;
+            let remote_query = PreparedQuery::clone(&query);
+            match self.query_target(request, options, remote_query, &target).await {
+                Ok(Some(remote)) if !remote.nodes.is_empty() => {
+                    found.nodes = remote.nodes;
                     found.sorted = false;
-                    found.datacenter = more.datacenter;
+                    found.datacenter = remote.datacenter;
                     found.peer = target.peer;
                     return;
                 }
                 Ok(_) => {}
                 Err(error) => {
-                    tracing::debug!(datacenter = %target.datacenter, location = ?target.location(), %error, "failover of a prepared query passed over");
+                    tracing::debug!(datacenter = %target.datacenter, location = ?target.location(), %error, "skipping a failed failover target of a prepared query");
                 }
             }
         }
     }
 
-    async fn look_at(
+    async fn query_target(
         &self,
-        asked: &Execute,
+        request: &Execute,
         options: &QueryOptions,
         mut query: PreparedQuery,
         target: &FailoverTarget,
@@ -74,7 +74,7 @@ impl Service {
         let (home, location) = (query.service.tenancy(), target.location());
         let tenancy = location.tenancy(&home);
         query.service.set_location(Location::new(&tenancy, location.peer.clone()));
-        // Over there nobody knows the node that is near here.
+        // The `near` node is unknown at the failover target.
         query.service.near = Str::default();
         let rendered = codec::encode(&query).map_err(|e| e.to_string())?;
         let rendered = if tenancy.partition() == home.partition() {
@@ -82,12 +82,12 @@ impl Service {
         } else {
             ExecuteTarget::Exported { query: rendered, consumer: Str::new(home.partition()) }
         };
-        let asked = Execute { near: Str::default(), target: rendered, ..asked.clone() };
+        let request = Execute { near: Str::default(), target: rendered, ..request.clone() };
         let datacenter = Some(DatacenterName(target.datacenter.clone()))
             .filter(|dc| !dc.is_empty() && location.peer.is_empty());
         let options = QueryOptions { datacenter, ..options.clone() };
-        let once = self.route_read(Query::Execute(Box::new(asked)), options.clone());
-        let mut response = Box::pin(once).await.map_err(|e| e.to_string())?;
+        let read = self.route_read(Query::Execute(Box::new(request)), options.clone());
+        let mut response = Box::pin(read).await.map_err(|e| e.to_string())?;
         let QueryResult::Executed(found) = &mut response.result else { return Ok(None) };
         if found.datacenter.is_empty() {
             let own = &self.config.datacenter;
@@ -96,8 +96,8 @@ impl Service {
         Ok(Some(std::mem::take(&mut **found)))
     }
 
-    /// Where a query looks when there is nothing here, in order, each once.
-    fn places(&self, query: &PreparedQuery) -> Vec<FailoverTarget> {
+    /// Returns a query's failover targets in order, without duplicate datacenters.
+    fn failover_targets(&self, query: &PreparedQuery) -> Vec<FailoverTarget> {
         let failover = &query.service.failover;
         if let Some(targets) = failover.targets.as_ref().filter(|t| !t.is_empty()) {
             return targets.iter().take(FAILOVERS_MAX).cloned().collect();
@@ -105,16 +105,16 @@ impl Service {
         let known = self.datacenters.by_distance();
         let others = known.get(1..).unwrap_or_default();
         let nearest = usize::try_from(failover.nearest_n).unwrap_or(0);
-        let mut places: Vec<Str> = others.iter().take(nearest).map(|dc| dc.0.clone()).collect();
+        let mut names: Vec<Str> = others.iter().take(nearest).map(|dc| dc.0.clone()).collect();
         for dc in failover.datacenters.iter().flatten() {
             let dc = types::names::fold(dc);
             if !others.iter().any(|o| o.folded() == dc) {
-                tracing::debug!(datacenter = %dc, "failover to an unknown datacenter passed over");
-            } else if !places.contains(&dc) {
-                places.push(dc);
+                tracing::debug!(datacenter = %dc, "skipping failover to an unknown datacenter");
+            } else if !names.contains(&dc) {
+                names.push(dc);
             }
         }
         let target = |datacenter| FailoverTarget { datacenter, ..FailoverTarget::default() };
-        places.into_iter().take(FAILOVERS_MAX).map(target).collect()
+        names.into_iter().take(FAILOVERS_MAX).map(target).collect()
     }
 }

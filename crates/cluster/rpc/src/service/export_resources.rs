@@ -1,4 +1,4 @@
-//! Export resources beside agents of format 3, which keep them inside the `exported-services` entry.
+//! Compatibility with agents of format 3, which embed export resources in the `exported-services` entry.
 
 use super::Service;
 use crate::{
@@ -17,7 +17,7 @@ use types::{
     validate::METADATA_PAIRS_MAX,
 };
 
-/// Attempts to write the entry while others change it.
+/// Maximum check-and-set attempts when the entry changes concurrently.
 const ATTEMPTS_MAX: usize = 16;
 
 fn refused(why: impl ToString) -> RequestError {
@@ -37,7 +37,7 @@ pub(super) fn is_written_without_resources(entry: &ConfigEntry, format: u8) -> b
 }
 
 impl Service {
-    /// Adds an empty list of resources to the entry, if it is the one with which an older agent deletes the last resource.
+    /// Adds an explicit empty resource list to the entry, if an older agent is using this write to delete the last resource.
     pub(super) async fn mark_last_deletion(
         &self,
         datacenter: Option<Str>,
@@ -48,7 +48,7 @@ impl Service {
             QueryOptions { datacenter: datacenter.map(DatacenterName), token, ..Default::default() };
         let stored = match self.stored_exports(Str::new(entry.tenancy.partition()), options).await {
             Ok((stored, _)) => stored,
-            // The write gets its own denial.
+            // Ignore a denied read. The write is authorized separately, and reports its own error.
             Err(error) if types::Denial::of(&error).is_some() => return Ok(()),
             Err(error) => return Err(error),
         };
@@ -72,7 +72,7 @@ impl Service {
         Ok((stored, meta))
     }
 
-    /// The entry of a partition with its resources inside.
+    /// Reads a partition's `exported-services` entry with its resources embedded.
     pub(super) async fn entry_with_resources(&self, partition: Str, options: QueryOptions) -> Answer {
         let (stored, meta) = self.stored_exports(partition, options).await?;
         let entry = match &stored.entry {
@@ -87,8 +87,8 @@ impl Service {
         Ok(Response::Query(QueryResponse { meta, result: QueryResult::ConfigEntry(entry) }))
     }
 
-    /// Submits the command. The leader refuses it while a server lacks format 4, and if it would change nothing. It then becomes a read
-    /// and a check-and-set of the entry, which passes the same checks, so any other refusal is repeated.
+    /// Submits an export command. The leader rejects it if a server lacks format 4 or if it changes nothing. It then falls back to a
+    /// read and a check-and-set of the entry, which runs the same validation and so reproduces any other rejection.
     pub(super) async fn submit_export(
         &self,
         datacenter: Option<Str>,

@@ -1,7 +1,7 @@
-//! Moves blocking queries away from a server that has ended, fallen silent or lost its leader.
+//! Moves blocking queries away from a server that has stopped, become unresponsive or lost its leader.
 //!
-//! A query that waits sends nothing, so the servers that have some are asked for their leader from time to time. If one has none
-//! and another has, the queries move. While no server has a leader they stay, and stale ones go on waiting.
+//! A blocked query produces no traffic, so servers with blocked queries are polled for their leader. If one has no leader and another
+//! does, its queries move. While no server has a leader they stay, and stale queries keep waiting.
 
 use super::{Service, freshness::CUT_OFF_AFTER};
 use crate::{
@@ -18,55 +18,55 @@ use tokio::{
 };
 use types::RequestError;
 
-/// A blocking query that fails later than this had been accepted by its server.
+/// A blocking query that fails after this long is assumed to have been accepted by its server.
 const PARKED_AFTER: Duration = Duration::from_secs(1);
 /// The shortest wait of a query that has moved. Zero would mean the default.
 const WAIT_MIN: Duration = Duration::from_millis(25);
 /// Time between two checks of a server in use.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
-/// How long a server may take to name its leader.
+/// Timeout for asking a server for its leader.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a server looks whether it is cut off itself.
+/// Interval at which a server checks whether it is itself cut off from the leader.
 const OWN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A request that one server after another is asked.
+/// A forwarded request and its retry state across servers.
 pub(super) struct Forwarded {
     request: Request,
     /// When the current attempt times out.
-    pub(super) answer_by: Instant,
+    pub(super) attempt_deadline: Instant,
     /// When the current attempt began.
-    asked: Instant,
+    attempt_started: Instant,
     /// When the wait of a blocking query ends.
     wait_ends: Option<Instant>,
-    /// When it last moved because its server had no leader.
+    /// When the request last moved because its server had no leader.
     leader_lost: Option<Instant>,
     /// Whether the current attempt was ended by [`ServerList::replace`].
     replaced: bool,
 }
 
 impl Forwarded {
-    pub(super) fn new(service: &Service, envelope: Envelope, facts: &Facts, patience: Duration) -> Self {
-        let asked = Instant::now();
+    pub(super) fn new(service: &Service, envelope: Envelope, facts: &Facts, attempt_timeout: Duration) -> Self {
+        let attempt_started = Instant::now();
         let wait_ends = match facts.wait {
-            Wait::Change(longest) => Some(asked + service.config.wait(longest)),
+            Wait::Change(longest) => Some(attempt_started + service.config.wait(longest)),
             Wait::Hold | Wait::Commit => None,
         };
         let request = service.wire(envelope);
-        Self { request, answer_by: asked + patience, asked, wait_ends, leader_lost: None, replaced: false }
+        Self { request, attempt_deadline: attempt_started + attempt_timeout, attempt_started, wait_ends, leader_lost: None, replaced: false }
     }
 
-    /// Asks `server`, which is one of `servers` in `datacenter`.
+    /// Sends the request to `server`, which is one of `servers` in `datacenter`.
     pub(super) async fn ask(
         &mut self,
         service: &Service,
         (servers, datacenter): (&ServerList, Option<&str>),
         server: SocketAddr,
     ) -> Answer {
-        (self.asked, self.replaced) = (Instant::now(), false);
+        (self.attempt_started, self.replaced) = (Instant::now(), false);
         let mut monitor = self.wait_ends.map(|_| servers.monitor(server));
         let answer = tokio::select! {
             biased;
-            answer = service.call_there(server, datacenter, &self.request, self.answer_by) => Some(answer),
+            answer = service.call_server(server, datacenter, &self.request, self.attempt_deadline) => Some(answer),
             Some(()) = async { monitor.as_mut()?.changed().await.ok() } => None,
         };
         self.replaced = answer.is_none();
@@ -77,13 +77,13 @@ impl Forwarded {
         answer.unwrap_or(Err(RequestError::NotLeader))
     }
 
-    /// Whether a blocking query whose attempt has failed goes on at another server, for the rest of its wait.
+    /// Whether a failed blocking query should resume on another server for the rest of its wait.
     pub(super) fn resumes(&mut self, error: &RequestError, hold: Duration) -> bool {
         let now = Instant::now();
-        let Some(ends) = self.wait_ends.filter(|ends| self.asked < *ends) else { return false };
-        let parked = now - self.asked >= PARKED_AFTER;
+        let Some(ends) = self.wait_ends.filter(|ends| self.attempt_started < *ends) else { return false };
+        let parked = now - self.attempt_started >= PARKED_AFTER;
         let resumes = if *error == RequestError::NoLeader {
-            // If the next server has none either, the datacenter has none, and the caller must learn of it.
+            // If the next server has no leader either, the whole datacenter has none, so return the error.
             parked && self.leader_lost.replace(now).is_none_or(|at| now - at > 2 * hold)
         } else {
             let lost =
@@ -97,7 +97,7 @@ impl Forwarded {
                 options.max_wait = Some(rest);
             }
             self.request = envelope.into();
-            self.answer_by = self.answer_by.max(now + rest + hold + hold / 8);
+            self.attempt_deadline = self.attempt_deadline.max(now + rest + hold + hold / 8);
         }
         resumes
     }
@@ -143,7 +143,7 @@ impl Service {
 
     async fn check_list(&self, servers: &ServerList, datacenter: Option<&str>) {
         for server in servers.take_monitored() {
-            // One that does not answer is left to the keepalive of its connection.
+            // An unresponsive server is left for the connection's keepalive to detect.
             if self.has_leader(server, datacenter).await != Some(false) {
                 continue;
             }
@@ -157,7 +157,7 @@ impl Service {
         }
     }
 
-    /// `None` if the server does not say.
+    /// Asks a server whether it has a leader. Returns `None` if it does not respond.
     async fn has_leader(&self, server: SocketAddr, datacenter: Option<&str>) -> Option<bool> {
         let request = Request::Status { datacenter: None };
         let answer = timeout(CHECK_TIMEOUT, self.pool.call(server, datacenter, &request)).await;

@@ -11,11 +11,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 use types::{RequestError, SecretToken, Str, format::FORMAT};
 
-/// How long another server may take to answer.
+/// Timeout for querying another server.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Service {
-    /// The formats of a datacenter (`None` = the own one), as one of its servers reports them.
+    /// Returns the format report of `datacenter` (`None` for the local one).
     ///
     /// # Errors
     /// The token lacks `operator:read`, or no server of format 4 answers.
@@ -28,12 +28,12 @@ impl Service {
             let request = Envelope::new(datacenter, token, Body::Formats { local: false });
             // A client agent tries each server, because those before format 4 cannot decode the request.
             for _ in 0..self.servers.all().len().max(1) {
-                let asked = self.servers.pick();
+                let target = self.servers.pick();
                 match self.ask(request.clone()).await {
                     Ok(Response::Formats(report)) => return Ok(report),
                     Ok(other) => return Err(unexpected(&other)),
                     Err(RequestError::Malformed(_)) => {
-                        asked.into_iter().for_each(|server| self.servers.failed(server));
+                        target.into_iter().for_each(|server| self.servers.failed(server));
                     }
                     Err(error) => return Err(error),
                 }
@@ -44,7 +44,7 @@ impl Service {
         })
     }
 
-    /// Asks every server of the Raft configuration, or with `local` only this one. It needs no leader.
+    /// Collects the formats of every server in the Raft configuration, or with `local` only of this one. Needs no leader.
     pub(super) async fn format_report(
         &self,
         server: &ServerSide,
@@ -63,12 +63,12 @@ impl Service {
         let members = server.consensus.configuration().servers;
         let mut servers = join_all(members.into_iter().map(|member| self.format_of(member, token))).await;
         servers.sort_by(|a, b| a.name.cmp(&b.name));
-        // This reads the whole state.
+        // This scans the whole state, so it runs on a blocking thread.
         let store = catalog::Store::clone(&server.hub.load());
         let mut requirements = tokio::task::spawn_blocking(move || store.requirements())
             .await
             .map_err(|error| RequestError::Refused(format!("cannot read the state: {error}").into()))?;
-        // The names are those of any objects, which only a snapshot otherwise shows all at once.
+        // The report can name objects of any kind, so showing names requires the permission to read snapshots.
         if self.permit_snapshot(server, token).is_err() {
             requirements.iter_mut().for_each(|objects| objects.names.clear());
         }

@@ -1,4 +1,4 @@
-//! Requests that others may not understand yet, and answers of servers that do not understand the state any more.
+//! Mixed-version handling: requests that older servers cannot decode, and reads on a server that has stopped applying the log.
 
 use super::{ServerSide, Service, routing::unexpected};
 use crate::{envelope::Envelope, facts::is_checker_report, message::Response};
@@ -11,7 +11,7 @@ use types::{
 };
 
 impl Service {
-    /// Submits something that not every server understands.
+    /// Submits a command that older servers may not support.
     pub(super) async fn submit_new(
         &self,
         datacenter: Option<Str>,
@@ -19,7 +19,8 @@ impl Service {
         command: Command,
     ) -> Result<(u64, CommandResponse), RequestError> {
         let needs = command.facts().format;
-        // A checker's heartbeat must not wait for an older server that joins. The leader decides, and no older one can decode it.
+        // Skip the local format check for checker heartbeats, so that a joining older server does not block them. The leader still
+        // checks, and an older leader cannot decode them.
         if self.is_own(datacenter.as_deref())
             && !is_checker_report(&command)
             && let Some(why) = self.server_tasks.get().and_then(|tasks| tasks.format_refusal(needs))
@@ -30,17 +31,17 @@ impl Service {
             // An older server answers `Malformed` to a command that it cannot decode.
             let RequestError::Malformed(_) = e else { return e };
             RequestError::Refused(Str::from(format!(
-                "a server on the way does not understand format {needs}, which this write needs: upgrade the servers first; nothing was changed"
+                "a server that handles this request does not understand format {needs}, which this write needs: upgrade the servers first; nothing was changed"
             )))
         })
     }
 
-    /// Whether the leader has to answer, because this server applies nothing any more.
-    pub(super) fn passes_on(server: &ServerSide, options: &QueryOptions) -> bool {
+    /// Whether a read must be forwarded to the leader because this server has stopped applying the log.
+    pub(super) fn forwards_reads(server: &ServerSide, options: &QueryOptions) -> bool {
         server.consensus.is_stopped() && !server.answers_stale(options)
     }
 
-    /// Lets the leader answer.
+    /// Forwards a read to the leader.
     pub(super) async fn read_from_leader(
         &self,
         server: &ServerSide,
@@ -48,11 +49,11 @@ impl Service {
         options: QueryOptions,
     ) -> Result<QueryResponse, RequestError> {
         let hold = Instant::now() + self.config.hold;
-        let answer_by = hold + self.wait(&options);
+        let attempt_deadline = hold + self.wait(&options);
         let request = self.wire(Envelope::read(query, options));
         loop {
             let answer = match server.consensus.leadership().leader {
-                Some(leader) => self.call_within(leader, &request, answer_by).await,
+                Some(leader) => self.call_within(leader, &request, attempt_deadline).await,
                 None => Err(RequestError::NoLeader),
             };
             match answer {
@@ -65,12 +66,12 @@ impl Service {
     }
 }
 
-/// Whether every server understands it.
-pub(super) fn is_for_all(command: &Command) -> bool {
+/// Whether every release supports this command.
+pub(super) fn is_supported_by_all(command: &Command) -> bool {
     command.facts().format == FIRST
 }
 
-/// The answer to an older question, as one to the question that was meant.
+/// Converts the response to a fallback query into the response to the original query.
 pub(super) fn newer(answer: Response) -> Response {
     if let Response::Query(QueryResponse { meta, result }) = answer {
         Response::Query(QueryResponse { meta, result: result.newer() })

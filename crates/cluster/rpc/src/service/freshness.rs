@@ -1,6 +1,6 @@
-//! Whether the state of this server may answer a request, and how it gets there.
+//! Decides whether this server's state is fresh enough for a request, and waits for it to catch up.
 //!
-//! No state is not empty state: a server that has none resolves no token and answers no read from it.
+//! Missing state must not look like empty state: a server without state resolves no tokens and serves no reads from it.
 
 use super::{ServerSide, Service};
 use crate::{
@@ -14,7 +14,7 @@ use types::{
     query::{Consistency, QueryOptions},
 };
 
-/// A server that has had no contact with a leader for this long, or a leader with a quorum, counts as cut off.
+/// Time without contact after which a follower counts as cut off from its leader, or a leader from its quorum.
 pub(super) const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
 
 impl ServerSide {
@@ -22,7 +22,7 @@ impl ServerSide {
         self.consensus.has_state() || faults::on(faults::Fault::EmptyStaleRead)
     }
 
-    /// Whether the published state is known, without asking anybody, to have every acknowledged write.
+    /// Whether the published state is known to include every acknowledged write, without a network round trip.
     pub(super) fn is_current(&self) -> bool {
         self.consensus.read_point_now().is_some_and(|point| self.hub.applied() >= point)
     }
@@ -43,17 +43,17 @@ impl ServerSide {
 }
 
 impl Service {
-    /// Whether a stale request with this token goes to another server, as on a client agent: this one has no state, or cannot keep
-    /// it current. This server's own token is valid nowhere else, so its requests wait here.
+    /// Whether a stale request must be forwarded, as on a client agent, because this server has no state or cannot keep it current.
+    /// Requests with the internal token wait instead, because it is valid only here.
     pub(super) fn lacks_state_for(&self, server: &ServerSide, token: &SecretToken) -> bool {
         (!server.has_state() || server.consensus.is_stalled())
             && !server.consensus.leadership().is_leader
             && token != self.access.own_token()
     }
 
-    /// Whether a request from the server port is refused at once, so that its sender tries another server. It is never forwarded
-    /// for lack of state, which could go in a circle.
-    pub(super) fn turns_away(&self, server: &ServerSide, envelope: &Envelope) -> bool {
+    /// Whether to reject an inbound RPC immediately for lack of state, so that its sender tries another server. Forwarding it could
+    /// loop.
+    pub(super) fn rejects_without_state(&self, server: &ServerSide, envelope: &Envelope) -> bool {
         let stale = if let Body::Query { options, .. } = &envelope.body {
             options.consistency == Consistency::Stale
         } else if let Body::SnapshotOpen { stale } = envelope.body {
@@ -61,7 +61,7 @@ impl Service {
         } else {
             return false;
         };
-        // Other datacenters try only a few times, so they are better served by the wait for a leader.
+        // Other datacenters retry only a few times, so their non-stale requests wait for a leader instead.
         (stale || envelope.datacenter.is_none())
             && self.lacks_state_for(server, &envelope.token)
             && self.is_own(envelope.datacenter.as_deref())
@@ -83,7 +83,7 @@ impl Service {
         }
     }
 
-    /// Waits until this server has every write that was acknowledged before, through changes of the leader until `hold`.
+    /// Waits until this server has applied every previously acknowledged write, retrying across leader changes until `hold`.
     pub(super) async fn catch_up(&self, server: &ServerSide, hold: Instant) -> Result<(), RequestError> {
         loop {
             match self.reach_read_point(server, hold).await {
@@ -111,7 +111,7 @@ impl Service {
         let answer = tokio::select! {
             biased;
             answer = Box::pin(self.call_within(leader, &Request::ReadPoint, hold)) => answer?,
-            // A leader that has fallen silent is replaced long before its connection times out.
+            // Also stop on a leader change, because an unresponsive leader is replaced long before its connection times out.
             true = async { changes.wait_for(|now| now.leader != Some(leader)).await.is_ok() } => {
                 return Err(RequestError::NotLeader);
             }

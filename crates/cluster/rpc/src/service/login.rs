@@ -1,4 +1,4 @@
-//! Auth methods: any server looks at them, and at who logs in by them.
+//! Auth method and login requests, which any server handles.
 
 use super::{Service, authorize::acl_disabled, unexpected};
 use crate::{
@@ -12,10 +12,10 @@ use types::{
 };
 
 impl Service {
-    /// Has a server of a datacenter (`None` = the own one) do something about auth methods.
+    /// Sends an auth method or login request to a server of `datacenter` (`None` for the local one).
     ///
     /// # Errors
-    /// When no server there answers, or it refuses.
+    /// No server responds, or the server rejects the request.
     pub fn login<'a>(
         &'a self,
         datacenter: Option<&'a str>,
@@ -23,8 +23,8 @@ impl Service {
         request: LoginRequest,
     ) -> BoxFuture<'a, Result<LoginAnswer, RequestError>> {
         Box::pin(async move {
-            let answer = self.ask(Envelope::new(datacenter, token, Body::Login(request))).await?;
-            if let Response::Login(answer) = answer { Ok(answer) } else { Err(unexpected(&answer)) }
+            let response = self.ask(Envelope::new(datacenter, token, Body::Login(request))).await?;
+            if let Response::Login(response) = response { Ok(response) } else { Err(unexpected(&response)) }
         })
     }
 

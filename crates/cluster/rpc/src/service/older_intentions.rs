@@ -12,14 +12,14 @@ use types::{
 
 /// The namespaces whose `*` entry gets the sources of `*/*`.
 pub(super) enum Inlining {
-    /// That of a proxy or an authorization.
+    /// Only the namespace of a proxy or an authorization request.
     Into(Tenancy),
-    /// All of them, for the replication to a secondary datacenter.
+    /// All namespaces, for replication to a secondary datacenter.
     Everywhere,
 }
 
 impl Inlining {
-    /// `None` if an agent of this format gets the result as it is.
+    /// Returns `None` if an agent of this format can use the result unchanged.
     #[expect(clippy::wildcard_enum_match_arm, reason = "no other query decides about a connection")]
     pub(super) fn of(query: &Query, format: u8) -> Option<Self> {
         match query {
@@ -27,7 +27,7 @@ impl Inlining {
             Query::Intentions { tenancy, about, .. } if *about != IntentionsAbout::Any => {
                 Some(Self::Into(tenancy.clone()))
             }
-            // Format 1 authorizes with the single entries.
+            // Agents of format 1 authorize by reading individual intention entries.
             Query::ConfigEntry { tenancy, kind: EntryKind::ServiceIntentions, name }
                 if name == ANY && tenancy.namespace() != ANY =>
             {

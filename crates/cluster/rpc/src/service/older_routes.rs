@@ -1,4 +1,4 @@
-//! The routes of API gateways, in a form that lets no agent before format 4 serve what a rule denies.
+//! Restricts API gateway routes for agents before format 4, so that they cannot serve requests that a rule denies.
 
 use catalog::{Store, run_query};
 use types::{
@@ -8,7 +8,7 @@ use types::{
     query::{Query, QueryResult},
 };
 
-/// Whether the query is that of an older gateway, or of an older secondary datacenter.
+/// Whether the query lists routes for an older gateway or an older secondary datacenter.
 pub(super) fn are_listed(query: &Query, format: u8) -> bool {
     format < TAGGED
         && matches!(
@@ -17,7 +17,7 @@ pub(super) fn are_listed(query: &Query, format: u8) -> bool {
         )
 }
 
-/// The store adds the routes of other namespaces. A change of any route wakes the query.
+/// Restricts the routes in `result`, also considering other namespaces' routes in `store`. A change of any route wakes the query.
 pub(super) fn close(store: &Store, result: &mut QueryResult) {
     let all = run_query(store, &Query::AllConfigEntries, &[]).0;
     if let (QueryResult::ConfigEntries(listed), QueryResult::ConfigEntries(all)) = (result, all) {

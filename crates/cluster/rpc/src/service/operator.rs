@@ -1,4 +1,4 @@
-//! What operators ask the leader of a datacenter.
+//! Operator requests, which a datacenter's leader serves.
 
 use super::{Service, unexpected};
 use crate::{
@@ -15,7 +15,7 @@ use types::{RequestError, SecretToken};
 const STALE_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Service {
-    /// The Raft configuration of a datacenter as its leader has it.
+    /// Returns a datacenter's Raft configuration from its leader.
     ///
     /// # Errors
     /// When there is no leader.
@@ -25,8 +25,8 @@ impl Service {
         token: &'a SecretToken,
     ) -> BoxFuture<'a, Result<RaftConfiguration, RequestError>> {
         Box::pin(async move {
-            let answer = self.ask(Envelope::new(datacenter, token, Body::RaftConfiguration)).await?;
-            if let Response::RaftConfiguration(c) = answer { Ok(c) } else { Err(unexpected(&answer)) }
+            let response = self.ask(Envelope::new(datacenter, token, Body::RaftConfiguration)).await?;
+            if let Response::RaftConfiguration(c) = response { Ok(c) } else { Err(unexpected(&response)) }
         })
     }
 
@@ -50,12 +50,12 @@ impl Service {
                 return Ok(found);
             }
             let request = Envelope::new(datacenter, token, Body::RaftConfiguration);
-            let answer = self.answer(server, request, Instant::now() + self.config.hold).await?;
-            if let Response::RaftConfiguration(c) = answer { Ok(c) } else { Err(unexpected(&answer)) }
+            let response = self.answer(server, request, Instant::now() + self.config.hold).await?;
+            if let Response::RaftConfiguration(c) = response { Ok(c) } else { Err(unexpected(&response)) }
         })
     }
 
-    /// How the leader of a datacenter sees the others, or with `here` this server.
+    /// Returns the federation status from a datacenter's leader, or with `here` from this server.
     ///
     /// # Errors
     /// When there is no leader.
@@ -73,12 +73,12 @@ impl Service {
                 self.permit(server, token, &Body::Federation)?;
                 return self.own_view();
             }
-            let answer = self.ask(Envelope::new(datacenter, token, Body::Federation)).await?;
-            if let Response::Federation(view) = answer { Ok(view) } else { Err(unexpected(&answer)) }
+            let response = self.ask(Envelope::new(datacenter, token, Body::Federation)).await?;
+            if let Response::Federation(view) = response { Ok(view) } else { Err(unexpected(&response)) }
         })
     }
 
-    /// What autopilot of a datacenter thinks of its servers, as the leader there tells it.
+    /// Returns the autopilot health report from a datacenter's leader.
     ///
     /// # Errors
     /// When there is no leader.
@@ -88,11 +88,11 @@ impl Service {
         token: &'a SecretToken,
     ) -> BoxFuture<'a, Result<AutopilotReport, RequestError>> {
         Box::pin(async move {
-            let answer = self.ask(Envelope::new(datacenter, token, Body::Autopilot)).await?;
-            if let Response::AutopilotUpgrade(both) = answer {
+            let response = self.ask(Envelope::new(datacenter, token, Body::Autopilot)).await?;
+            if let Response::AutopilotUpgrade(both) = response {
                 return Ok(AutopilotReport { upgrade: Some(both.1), ..both.0 });
             }
-            if let Response::Autopilot(report) = answer { Ok(report) } else { Err(unexpected(&answer)) }
+            if let Response::Autopilot(report) = response { Ok(report) } else { Err(unexpected(&response)) }
         })
     }
 
@@ -100,7 +100,7 @@ impl Service {
         self.server_tasks()?.federation().ok_or(RequestError::ShuttingDown)
     }
 
-    /// Asks the leader of a datacenter to take a server out of the Raft configuration.
+    /// Asks a datacenter's leader to remove a server from the Raft configuration.
     ///
     /// # Errors
     /// When there is no leader, or it refuses.
@@ -115,10 +115,10 @@ impl Service {
         })
     }
 
-    /// Asks the leader to hand leadership over, to the voter `to` or to the best one.
+    /// Transfers leadership to the voter `to`, or else to the best candidate.
     ///
     /// # Errors
-    /// When there is no leader, or nobody can take over.
+    /// There is no leader, or no voter can take over.
     pub fn transfer_leader<'a>(
         &'a self,
         token: &'a SecretToken,

@@ -22,7 +22,7 @@ use types::{
     query::{Query, QueryOptions, QueryResponse, QueryResult},
 };
 
-/// Bounds the requests to the primary for a waiting query when the TTL is zero.
+/// Minimum interval for re-resolving a blocked query's token in the primary, in case the cache TTL is zero.
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 impl Service {
@@ -90,14 +90,14 @@ impl Service {
         query: Query,
         options: QueryOptions,
     ) -> Result<QueryResponse, RequestError> {
-        // Without a state, nobody knows whether the token is a local one.
+        // Without state, this server cannot tell whether the token is local.
         if !server.has_state() {
             self.await_state(server).await?;
             if !self.needs_primary(server, &options.token) {
                 return self.read_with_retry(server, query, options).await;
             }
         }
-        // The sender takes this datacenter for the primary. Two that name each other must not forward for ever.
+        // The sender considers this datacenter the primary. Do not forward, or two datacenters that name each other would loop.
         if options.datacenter.is_some() && matches!(query, Query::Acl(AclQuery::Resolve)) {
             return Err(not_found());
         }
@@ -108,7 +108,7 @@ impl Service {
             check()?;
             return self.ask_primary(query, &token).await;
         }
-        // No local index dates the permissions of such a token.
+        // No local index tracks this token's permissions, so return the full listing instead of changes.
         let query = if let Query::Changes(query) = query { query.listing } else { query };
         let response = tokio::select! {
             biased;
@@ -125,13 +125,13 @@ impl Service {
 
     async fn ask_primary(&self, query: Query, token: &SecretToken) -> Result<QueryResponse, RequestError> {
         let primary = &self.config.primary;
-        let remote = self.place(Some(primary))?.ok_or(RequestError::NoPathToDatacenter)?;
+        let remote = self.remote_for(Some(primary))?.ok_or(RequestError::NoPathToDatacenter)?;
         let options = QueryOptions {
             datacenter: Some(primary.clone()),
             token: token.clone(),
             ..QueryOptions::default()
         };
-        let answer = self.ask_remote(&remote, Envelope::read(query, options)).await?;
+        let answer = self.call_remote(&remote, Envelope::read(query, options)).await?;
         if let Response::Query(response) = answer { Ok(response) } else { Err(unexpected(&answer)) }
     }
 }

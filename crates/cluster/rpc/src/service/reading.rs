@@ -1,4 +1,4 @@
-//! Reads: from the state of this server once it is fresh enough, or from another one.
+//! The read path: serves queries from local state once it is fresh enough, or forwards them.
 
 use super::{ServerSide, Service, formats, freshness::CUT_OFF_AFTER, routing::unexpected};
 use crate::{
@@ -19,7 +19,7 @@ use types::{
 
 /// How long a stale change query waits for this server to reach an index that another one reported.
 const LAG_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often it then asks a leader that has not changed. Thousands of queries may wait on a server that is cut off.
+/// Interval at which a lagging change query retries an unchanged leader. Thousands of queries may wait on a server that is cut off.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
 
 impl ports::Reader for Service {
@@ -29,11 +29,11 @@ impl ports::Reader for Service {
         options: QueryOptions,
     ) -> BoxFuture<'_, Result<QueryResponse, RequestError>> {
         // Each path has its own future, which keeps the many parked local reads small.
-        if let Query::Execute(asked) = query {
+        if let Query::Execute(execute) = query {
             Box::pin(async move {
-                let fails_over = self.fails_over(&asked, &options);
-                let response = self.route_read(Query::Execute(asked.clone()), options.clone()).await?;
-                Ok(self.executed(*asked, options, response, fails_over).await)
+                let fails_over = self.fails_over(&execute, &options);
+                let response = self.route_read(Query::Execute(execute.clone()), options.clone()).await?;
+                Ok(self.executed(*execute, options, response, fails_over).await)
             })
         } else {
             self.route_read(query, options)
@@ -62,7 +62,7 @@ impl ports::Reader for Service {
         query: &Query,
         options: &QueryOptions,
     ) -> Option<Result<QueryResponse, RequestError>> {
-        // What is executed may need other datacenters.
+        // A prepared query may fail over to other datacenters.
         if matches!(query, Query::Execute(_)) {
             return None;
         }
@@ -82,7 +82,7 @@ impl ports::Reader for Service {
         }
         let server = self.readable_now(options)?;
         let store = server.hub.load();
-        // A token that is refused has no version of anything.
+        // A rejected token gets no version.
         let caller = self.caller(server, &store, query, options).ok()?;
         let mut topics = topics_of(query, is_narrowed(options) || !caller.rights.allows_everything());
         topics.extend(acl::exports::topics(&caller, query).iter().cloned());
@@ -92,9 +92,9 @@ impl ports::Reader for Service {
 
 /// Why a server cannot answer a read of its own datacenter from its state alone.
 enum Detour {
-    /// It has no state yet, or lags behind the leader.
+    /// The server has no state yet, or lags behind the leader.
     NoState,
-    /// It has stopped applying the log.
+    /// The server has stopped applying the log.
     Leader,
     /// Only the primary datacenter can resolve the token.
     PrimaryToken,
@@ -102,11 +102,11 @@ enum Detour {
 
 impl Service {
     fn detour(&self, server: &ServerSide, options: &QueryOptions) -> Option<Detour> {
-        // Other reads wait for a first state, but not for a server that lags.
+        // Non-stale reads wait for the initial state, but are forwarded if this server lags.
         let may_leave = options.consistency == Consistency::Stale || server.consensus.is_stalled();
         if may_leave && self.lacks_state_for(server, &options.token) {
             Some(Detour::NoState)
-        } else if Self::passes_on(server, options) {
+        } else if Self::forwards_reads(server, options) {
             Some(Detour::Leader)
         } else {
             self.needs_primary(server, &options.token).then_some(Detour::PrimaryToken)
@@ -120,7 +120,7 @@ impl Service {
     ) -> BoxFuture<'_, Result<QueryResponse, RequestError>> {
         let remote = match &self.server {
             None => None,
-            Some(server) => match self.place(options.datacenter.as_deref()) {
+            Some(server) => match self.remote_for(options.datacenter.as_deref()) {
                 Ok(None) => match self.detour(server, &options) {
                     Some(Detour::NoState) if !server.has_state() && Instant::now() < self.startup_end => {
                         return Box::pin(async move {
@@ -141,12 +141,12 @@ impl Service {
         };
         Box::pin(async move {
             let ask = async |read: Envelope| match &remote {
-                None => self.ask_any_server(read).await,
-                Some(remote) => self.ask_remote(remote, read).await,
+                None => self.call_any_server(read).await,
+                Some(remote) => self.call_remote(remote, read).await,
             };
             let older = query.older().map(|older| (older, options.clone()));
             let answer = match (ask(Envelope::read(query, options)).await, older) {
-                // So answers a server that does not know the question.
+                // An older server returns `Malformed` for a query that it does not know. Retry with the fallback query.
                 (Err(RequestError::Malformed(_)), Some((older, options))) => {
                     ask(Envelope::read(older, options)).await.map(formats::newer)
                 }
@@ -170,19 +170,19 @@ impl Service {
         }
     }
 
-    /// Until when a local read waits for a change, and for a leader.
+    /// Returns a local read's deadlines for a change and for a leader.
     fn deadlines(&self, server: &ServerSide, options: &QueryOptions) -> (Instant, Instant) {
         let now = Instant::now();
         let (mut hold, deadline) = (now + self.config.hold, now + self.wait(options));
         if options.consistency == Consistency::Stale && !server.has_state() {
-            // One of this server's own watches. After an error it would back off, and see the first state late.
+            // Extend the hold for this server's internal watches, which would otherwise back off and see the initial state late.
             hold +=
                 options.max_wait.filter(|_| options.token == *self.access.own_token()).unwrap_or_default();
         }
         (deadline, hold)
     }
 
-    /// Time that a blocking query may park, with up to a sixteenth of jitter so that many do not return at once.
+    /// Returns a blocking query's wait time, with up to a sixteenth of jitter so that queries do not all return together.
     pub(super) fn wait(&self, options: &QueryOptions) -> Duration {
         if options.min_index == 0 {
             return Duration::ZERO;
@@ -212,7 +212,7 @@ impl Service {
             let until = if options.max_stale.is_some() { hold } else { hold.max(deadline) };
             Box::pin(self.await_index(server, query, until)).await;
         }
-        // A query that waits needs no leader of its own: whoever leads, this server applies only what is committed.
+        // A blocked query survives leader changes, because this server applies only committed entries.
         let confirm = move || -> BoxFuture<'_, Result<(), RequestError>> {
             Box::pin(async move {
                 if server.answers_stale(options) {
@@ -261,7 +261,7 @@ impl Service {
         }
     }
 
-    /// The local state, if it is fresh enough for these options without waiting.
+    /// Returns the local server, if its state is fresh enough for these options without waiting.
     pub(super) fn readable_now(&self, options: &QueryOptions) -> Option<&ServerSide> {
         let server = self.server.as_ref()?;
         if options.min_index > 0
@@ -278,7 +278,7 @@ impl Service {
     }
 }
 
-/// Describes a response of this server, and counts it.
+/// Builds the metadata of a local response, and records its metrics.
 fn meta(server: &ServerSide, found: &Found, consistency: Consistency) -> QueryMeta {
     if let (QueryResult::Changes(changes), Some(meter)) = (&found.result, &server.changes_meter) {
         meter.count(&changes.rows);

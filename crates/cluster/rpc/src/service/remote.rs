@@ -1,4 +1,4 @@
-//! Requests that another datacenter answers.
+//! Forwards requests to other datacenters.
 
 use super::{Service, failover::Forwarded};
 use crate::{
@@ -11,29 +11,28 @@ use std::{sync::Arc, time::Duration};
 use tokio::{task::JoinSet, time::Instant};
 use types::{Outcome, RequestError, SecretToken, Str};
 
-/// Servers of another datacenter that are asked before it counts as out of reach.
+/// Number of remote servers tried before a datacenter counts as unreachable.
 const REMOTE_TRIES: usize = 3;
-/// Between two measurements of the way to another datacenter that answers.
+/// Interval between probes of a reachable datacenter.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
-/// The same for one that has just stopped to answer: soon it is clear whether requests for it are to be refused, or welcome again.
-const PROBE_SOON: Duration = Duration::from_secs(1);
-/// Failures after which it is probed like the others: it is gone for longer.
-const SOON_MAX: u32 = 15;
-/// A datacenter that takes longer to say who leads it is not there.
-const PROBE_LIMIT: Duration = Duration::from_secs(3);
+/// Probe interval after a recent failure, so that an outage or a recovery is detected quickly.
+const FAST_PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// Consecutive failures after which probing returns to the normal interval.
+const FAST_PROBES_MAX: u32 = 15;
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Service {
-    /// Where a server gets the answer for `dc`: `None` is here.
-    pub(super) fn place(&self, dc: Option<&str>) -> Result<Option<Arc<Remote>>, RequestError> {
+    /// Returns the remote datacenter `dc`, or `None` if it is the local one.
+    pub(super) fn remote_for(&self, dc: Option<&str>) -> Result<Option<Arc<Remote>>, RequestError> {
         match dc {
             Some(name) if !self.is_own(dc) => {
-                self.datacenters.to_ask(name).map(Some).ok_or(RequestError::NoPathToDatacenter)
+                self.datacenters.for_request(name).map(Some).ok_or(RequestError::NoPathToDatacenter)
             }
             _ => Ok(None),
         }
     }
 
-    /// A request as it leaves this datacenter. Others do not know its local tokens, so a request with one becomes anonymous.
+    /// Strips a local token from a request for another datacenter, where it is unknown. The request becomes anonymous.
     ///
     /// # Errors
     /// This server has no state yet, so it cannot tell whether the token is local.
@@ -52,27 +51,27 @@ impl Service {
         Ok(envelope)
     }
 
-    /// Asks a server of another datacenter, and others there if it does not answer.
-    pub(super) async fn ask_remote(&self, remote: &Remote, envelope: Envelope) -> Answer {
+    /// Sends a request to another datacenter, trying further servers if one does not respond.
+    pub(super) async fn call_remote(&self, remote: &Remote, envelope: Envelope) -> Answer {
         if !remote.is_open() {
             return Err(RequestError::DatacenterUnreachable);
         }
         let envelope = self.without_local_token(envelope).await?;
         let facts = envelope.body.facts();
         let mut request =
-            Forwarded::new(self, envelope, &facts, facts.patience_with_datacenter(&self.config));
-        let mut error = Str::new_static("no server of it is alive");
+            Forwarded::new(self, envelope, &facts, facts.remote_timeout(&self.config));
+        let mut error = Str::new_static("the datacenter has no live servers");
         let (mut tries, mut lacks_leader) = (0, false);
         while tries < REMOTE_TRIES {
             let Some(server) = remote.servers.pick() else { break };
-            let answer = request.ask(self, (&remote.servers, Some(&remote.name)), server).await;
+            let result = request.ask(self, (&remote.servers, Some(&remote.name)), server).await;
             tries += 1;
-            if answer.as_ref().is_err_and(|error| request.resumes(error, self.config.hold)) {
+            if result.as_ref().is_err_and(|error| request.resumes(error, self.config.hold)) {
                 remote.servers.failed(server);
                 (tries, lacks_leader) = (0, false);
                 continue;
             }
-            match answer {
+            match result {
                 Err(e @ RequestError::Transport { .. }) => {
                     remote.servers.failed(server);
                     error = Str::from(e.to_string());
@@ -80,22 +79,22 @@ impl Service {
                         remote.failed(error);
                         return Err(RequestError::Unknown);
                     }
-                    if Instant::now() >= request.answer_by {
+                    if Instant::now() >= request.attempt_deadline {
                         break;
                     }
                 }
                 Err(RequestError::ShuttingDown) => remote.servers.failed(server),
-                // It has no state yet.
+                // The remote server has no state yet.
                 Err(RequestError::NotLeader) if facts.repeatable => {
                     remote.servers.failed(server);
                     lacks_leader = true;
                 }
-                answer => {
-                    if matches!(answer, Err(RequestError::NoLeader)) {
+                result => {
+                    if matches!(result, Err(RequestError::NoLeader)) {
                         remote.servers.failed(server);
                     }
                     remote.succeeded(None);
-                    return answer;
+                    return result;
                 }
             }
         }
@@ -106,15 +105,14 @@ impl Service {
         Err(RequestError::DatacenterUnreachable)
     }
 
-    /// Measures the way to every other datacenter from time to time, also to those that are not asked any more. Ends with
-    /// `shutdown`; only servers run it.
+    /// Periodically probes every other datacenter, including unreachable ones, until `shutdown`. Runs only on servers.
     pub fn probe_datacenters(self: Arc<Self>, shutdown: Shutdown) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut regular = Instant::now() + PROBE_INTERVAL;
             loop {
                 tokio::select! {
                     () = shutdown.wait() => return,
-                    () = tokio::time::sleep(PROBE_SOON) => {}
+                    () = tokio::time::sleep(FAST_PROBE_INTERVAL) => {}
                 }
                 let all = Instant::now() >= regular;
                 if all {
@@ -123,7 +121,7 @@ impl Service {
                 let mut probes = JoinSet::new();
                 for remote in self.datacenters.remotes() {
                     let reach = remote.reach();
-                    if all || (1..SOON_MAX).contains(&reach.failures) {
+                    if all || (1..FAST_PROBES_MAX).contains(&reach.failures) {
                         let this = self.clone();
                         probes.spawn(async move { this.probe(&remote).await });
                     }
@@ -138,11 +136,11 @@ impl Service {
 
     async fn probe(&self, remote: &Remote) {
         let Some(server) = remote.servers.pick() else {
-            return remote.failed(Str::new_static("no server of it is alive"));
+            return remote.failed(Str::new_static("the datacenter has no live servers"));
         };
         let begun = Instant::now();
         let request = Request::Status { datacenter: Some(remote.name.0.clone()) };
-        match self.call_there(server, Some(&remote.name), &request, begun + PROBE_LIMIT).await {
+        match self.call_server(server, Some(&remote.name), &request, begun + PROBE_TIMEOUT).await {
             Ok(_) => remote.succeeded(Some(begun.elapsed())),
             Err(e) => {
                 remote.servers.failed(server);

@@ -1,4 +1,4 @@
-//! Who sends a request to this agent itself. A client agent asks the servers and keeps what it learned for a while.
+//! Resolves tokens for requests that this agent serves itself. A client agent queries the servers and caches the result.
 
 use super::Service;
 use crate::{access::DownPolicy, ports::Reader as _};
@@ -14,48 +14,47 @@ use types::{
     query::{Consistency, Query, QueryOptions, QueryResult},
 };
 
-/// Tokens that a client agent remembers.
-const KEPT: NonZeroUsize = NonZeroUsize::new(4096).unwrap();
-/// Accessor of whoever asks while no server answers.
-const DOWN: &str = "primary-dc-down";
+/// Capacity of a client agent's token cache.
+const CACHE_CAPACITY: NonZeroUsize = NonZeroUsize::new(4096).unwrap();
+/// Accessor ID of callers that the down policy handles.
+const DOWN_ACCESSOR: &str = "primary-dc-down";
 
-/// How long a client agent relies on a token's partition and namespace. A token cannot move, so they change only when its secret
-/// is used for a new one.
+/// How long a client agent caches a token's tenancy. It changes only if the secret is reused for a new token.
 const TENANCY_TTL: Duration = Duration::from_secs(600);
-/// How long a request waits for them to be checked again before it uses the known ones.
+/// How long a request waits for a tenancy refresh before it uses the cached value.
 const TENANCY_REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The partition and namespace of a request that names `partition` and `namespace`, or leaves them empty.
+/// Returns the tenancy of a request with an optional `partition` and `namespace`.
 ///
-/// What it leaves out comes from its token, unless that is in the default namespace of the default partition or the request
-/// names another partition. Then it comes from the agent.
+/// Empty values default to the token's. They default to the agent's instead if the token is in the default partition and namespace,
+/// or if the request names another partition.
 pub fn request_tenancy(agent: &Tenancy, token: &Tenancy, partition: &str, namespace: &str) -> Tenancy {
     let inherits =
         !token.is_default() && (partition.is_empty() || partition.eq_ignore_ascii_case(token.partition()));
     if inherits { token } else { agent }.named(partition, namespace)
 }
 
-/// What a client agent learned of tokens.
-pub(super) struct Learned(Mutex<LruCache<Str, Known>>);
+/// A client agent's cache of resolved tokens.
+pub(super) struct Learned(Mutex<LruCache<Str, CachedToken>>);
 
-struct Known {
+struct CachedToken {
     caller: Caller,
     resolved_at: Instant,
-    /// When its partition and namespace were last asked for, with or without an answer.
+    /// Time of the last tenancy refresh, whether or not it succeeded.
     tenancy_checked: Instant,
 }
 
 impl Default for Learned {
     fn default() -> Self {
-        Self(Mutex::new(LruCache::new(KEPT)))
+        Self(Mutex::new(LruCache::new(CACHE_CAPACITY)))
     }
 }
 
 impl Service {
-    /// Who sends requests with this token, for what this agent answers by itself.
+    /// Resolves a token to a caller, for requests that this agent serves itself.
     ///
     /// # Errors
-    /// [`RequestError::PermissionDenied`] for a token that nobody knows, and a server's rate limit for one that is not cached.
+    /// [`RequestError::PermissionDenied`] for an unknown token, or a server's rate limit error if the token is not cached.
     pub fn identify<'a>(&'a self, token: &'a SecretToken) -> BoxFuture<'a, Result<Caller, RequestError>> {
         Box::pin(async move {
             let access = &self.access;
@@ -82,28 +81,28 @@ impl Service {
             }
             match self.resolve(token, Consistency::Stale).await {
                 found @ (Ok(_) | Err(RequestError::PermissionDenied(_))) => found,
-                // The servers are up, so a flood of requests must not gain what the down policy allows.
+                // The servers are up, so do not apply the down policy: a flood of requests must not gain its permissions.
                 Err(error @ (RequestError::Overloaded | RequestError::RateLimited(_))) => {
                     let cached = known.filter(|_| access.config().down_policy != DownPolicy::Deny);
                     cached.map(|(caller, _)| caller).ok_or(error)
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "no server answers about a token, the down policy decides");
-                    Ok(self.while_down(known.map(|(caller, _)| caller)))
+                    tracing::debug!(%error, "failed to resolve a token, applying the down policy");
+                    Ok(self.apply_down_policy(known.map(|(caller, _)| caller)))
                 }
             }
         })
     }
 
-    /// Asks the servers about a token. A client agent keeps the result.
+    /// Resolves a token on the servers. A client agent caches the result.
     async fn resolve(&self, token: &SecretToken, consistency: Consistency) -> Result<Caller, RequestError> {
         let options = QueryOptions { token: token.clone(), consistency, ..QueryOptions::default() };
-        let asked = Instant::now();
-        match self.query(Query::Acl(AclQuery::Resolve), options).await.map(|answer| answer.result) {
+        let started = Instant::now();
+        match self.query(Query::Acl(AclQuery::Resolve), options).await.map(|response| response.result) {
             Ok(QueryResult::Acl(AclAnswer::Resolved(Some(resolved)))) => {
                 let caller = Caller::of(&resolved.token, Arc::new(self.access.authorizer(&resolved)));
                 if self.server.is_none() {
-                    let known = Known { caller: caller.clone(), resolved_at: asked, tenancy_checked: asked };
+                    let known = CachedToken { caller: caller.clone(), resolved_at: started, tenancy_checked: started };
                     self.learned.0.lock().put(Str::new(token.expose()), known);
                 }
                 Ok(caller)
@@ -118,7 +117,7 @@ impl Service {
         }
     }
 
-    /// The partition and namespace of a token, if they are known without asking; otherwise see [`Self::token_tenancy`].
+    /// Returns a token's tenancy if it is known locally. Otherwise use [`Self::token_tenancy`].
     pub fn token_tenancy_now(&self, token: &SecretToken) -> Option<Tenancy> {
         if token.is_empty() || !self.access.config().enabled {
             return Some(Tenancy::default());
@@ -127,16 +126,16 @@ impl Service {
             return self.access.tenancy_of(&server.hub.load(), token.expose()).filter(|_| server.has_state());
         }
         let mut learned = self.learned.0.lock();
-        let Known { caller, tenancy_checked, .. } = learned.get(token.expose())?;
-        // Only the rarer tokens are refreshed as often as their permissions.
+        let CachedToken { caller, tenancy_checked, .. } = learned.get(token.expose())?;
+        // Only tokens outside the default tenancy, which are rarer, are refreshed at the ACL cache TTL.
         let ttl = if caller.tenancy.is_default() { TENANCY_TTL } else { self.access.config().ttl };
         (tenancy_checked.elapsed() < ttl).then(|| caller.tenancy.clone())
     }
 
-    /// The partition and namespace of a token. They are the default ones if it does not exist, for which its request is refused.
+    /// Returns a token's tenancy. An unknown token gets the default tenancy, and its request is rejected later.
     ///
     /// # Errors
-    /// No server can tell. A guess could send a request to the wrong namespace.
+    /// No server can resolve the token. Guessing could send a request to the wrong namespace.
     pub fn token_tenancy<'a>(
         &'a self,
         token: &'a SecretToken,
@@ -146,14 +145,14 @@ impl Service {
                 known.tenancy_checked = Instant::now();
                 known.caller.tenancy.clone()
             });
-            let Some(known) = known else { return self.ask_tenancy(token).await };
-            // Reads from the agent's cache go on while no server answers.
-            let refreshed = tokio::time::timeout(TENANCY_REFRESH_TIMEOUT, self.ask_tenancy(token)).await;
+            let Some(known) = known else { return self.fetch_tenancy(token).await };
+            // Fall back to the cached tenancy, so that reads from the agent cache keep working without servers.
+            let refreshed = tokio::time::timeout(TENANCY_REFRESH_TIMEOUT, self.fetch_tenancy(token)).await;
             Ok(refreshed.ok().and_then(Result::ok).unwrap_or(known))
         })
     }
 
-    async fn ask_tenancy(&self, token: &SecretToken) -> Result<Tenancy, RequestError> {
+    async fn fetch_tenancy(&self, token: &SecretToken) -> Result<Tenancy, RequestError> {
         let is_unknown =
             |found: &Result<Caller, RequestError>| matches!(found, Err(RequestError::PermissionDenied(_)));
         let mut found = match &self.server {
@@ -161,7 +160,7 @@ impl Service {
             None => self.resolve(token, Consistency::Stale).await,
         };
         if is_unknown(&found) {
-            // A follower may not have it yet, while the request itself will find it.
+            // Retry with default consistency: a lagging follower may lack a new token that the request itself would find.
             found = self.resolve(token, Consistency::Default).await;
         }
         if is_unknown(&found) {
@@ -170,9 +169,9 @@ impl Service {
         found.map(|caller| caller.tenancy)
     }
 
-    fn while_down(&self, known: Option<Caller>) -> Caller {
+    fn apply_down_policy(&self, known: Option<Caller>) -> Caller {
         let config = self.access.config();
-        let with = |rights| Caller::named(Str::new_static(DOWN), Arc::new(rights));
+        let with = |rights| Caller::named(Str::new_static(DOWN_ACCESSOR), Arc::new(rights));
         match (config.down_policy, known) {
             (DownPolicy::ExtendCache | DownPolicy::AsyncCache, Some(caller)) => caller,
             (DownPolicy::ExtendCache | DownPolicy::AsyncCache, None) => with(Authorizer::new(

@@ -26,7 +26,7 @@ pub struct Restore<'a> {
     datacenter: Option<&'a str>,
     token: &'a SecretToken,
     id: Str,
-    /// Whether a chunk was sent, so that servers may hold some.
+    /// Whether any chunk was sent, in which case servers may hold staged data.
     began: AtomicBool,
 }
 
@@ -35,7 +35,7 @@ impl<'a> Restore<'a> {
     /// replication request and the allocator reuses its buffer.
     pub const CHUNK_BYTES: usize = 511 << 10;
 
-    /// A restore of `datacenter` (`None` = the agent's own). `id` must be unique.
+    /// Creates a restore of `datacenter` (`None` for the local one). `id` must be unique.
     pub fn new(writer: &'a dyn Writer, datacenter: Option<&'a str>, token: &'a SecretToken, id: Str) -> Self {
         Self { writer, datacenter, token, id, began: AtomicBool::new(false) }
     }
@@ -56,7 +56,7 @@ impl<'a> Restore<'a> {
                 tracing::info!(chunks, "the state was replaced by a snapshot");
                 return Ok(result);
             }
-            // A failure to stage also ends the source, so it comes first.
+            // A staging error also makes the source fail, so it takes precedence.
             (_, Err(error)) => RestoreError::Request(error),
             (Err(error), Ok(_)) => RestoreError::Source(error),
         };

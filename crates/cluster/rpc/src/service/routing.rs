@@ -1,4 +1,4 @@
-//! Who answers a request, and the ways there.
+//! Routes each request to the server that handles it, and dispatches it there.
 
 use super::{
     ServerSide, Service, export_resources, failover::Forwarded, older_intentions::Inlining, older_routes,
@@ -7,7 +7,7 @@ use crate::{
     Reader as _,
     calls::{CallError, IdleTimeout},
     envelope::{Body, Envelope, lists_all_kinds},
-    facts::{Answerer, Load, Needs, WRITE_LIMIT, Wait, is_checker_report},
+    facts::{Responder, Load, Needs, WRITE_TIMEOUT, Wait, is_checker_report},
     message::{Answer, Enrolled, Request, Response, StatusAnswer},
     ports,
 };
@@ -20,7 +20,7 @@ use types::{
     query::{Query, QueryOptions, QueryResult},
 };
 
-/// Smallest pause between attempts while there is no leader; the real wake-up is the change of leadership.
+/// Minimum delay between retries while there is no leader. A leadership change normally triggers the retry.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
 
 impl Service {
@@ -29,11 +29,12 @@ impl Service {
     }
 
     pub(super) async fn call_within(&self, to: SocketAddr, request: &Request, deadline: Instant) -> Answer {
-        self.call_there(to, None, request, deadline).await
+        self.call_server(to, None, request, deadline).await
     }
 
-    /// Asks a server of `datacenter` (`None` = the own one). Whenever the call advances, it gets the time until `deadline` anew.
-    pub(super) async fn call_there(
+    /// Calls a server of `datacenter` (`None` for the local one). The time until `deadline` is an idle timeout, which progress
+    /// resets.
+    pub(super) async fn call_server(
         &self,
         to: SocketAddr,
         datacenter: Option<&str>,
@@ -42,8 +43,8 @@ impl Service {
     ) -> Answer {
         let begun = Instant::now();
         let timeout = IdleTimeout { since: begun, limit: deadline.saturating_duration_since(begun) };
-        let answer = match (self.pool.call_within(to, datacenter, request, timeout).await, request) {
-            // An older server cannot decode it, and has no entry of a newer kind.
+        let result = match (self.pool.call_within(to, datacenter, request, timeout).await, request) {
+            // An older server cannot decode `ListEntries`. A plain query is equivalent, since it has no entries of newer kinds.
             (
                 Err(CallError::Failed(RequestError::Malformed(_))),
                 Request::ListEntries { query, options, .. },
@@ -54,47 +55,47 @@ impl Service {
                 })
                 .await
             }
-            (answer, _) => answer,
+            (result, _) => result,
         };
-        match answer {
+        match result {
             Ok(response) => Ok(response),
             Err(CallError::Failed(error)) => Err(error),
             Err(CallError::Timeout) => Err({
                 self.pool.stalled(to, begun);
                 RequestError::Transport {
-                    text: Str::from(format!("no answer from {to} in time")),
+                    text: Str::from(format!("timed out waiting for a response from {to}")),
                     sent: true,
                 }
             }),
         }
     }
 
-    /// Has a request answered by whom its facts name. What it may take long to wait for is in a future of its own size.
+    /// Routes a request according to its `Facts`. Each path is boxed separately, to keep long-lived futures small.
     pub(super) fn ask(&self, envelope: Envelope) -> BoxFuture<'_, Answer> {
-        let Some(server) = &self.server else { return Box::pin(self.ask_any_server(envelope)) };
+        let Some(server) = &self.server else { return Box::pin(self.call_any_server(envelope)) };
         let facts = envelope.body.facts();
         let deadline = Instant::now() + self.config.hold;
         if facts.self_routing {
             return self.answer(server, envelope, deadline);
         }
-        match self.place(envelope.datacenter.as_deref()) {
+        match self.remote_for(envelope.datacenter.as_deref()) {
             Err(e) => Box::pin(std::future::ready(Err(e))),
-            Ok(Some(remote)) => Box::pin(async move { self.ask_remote(&remote, envelope).await }),
-            Ok(None) if facts.answerer == Answerer::Leader => {
-                Box::pin(self.ask_leader(server, envelope, deadline))
+            Ok(Some(remote)) => Box::pin(async move { self.call_remote(&remote, envelope).await }),
+            Ok(None) if facts.responder == Responder::Leader => {
+                Box::pin(self.call_leader(server, envelope, deadline))
             }
             Ok(None) => self.answer(server, envelope, deadline),
         }
     }
 
-    /// Asks servers in turn until one answers with something that is not transient.
-    pub(super) async fn ask_any_server(&self, envelope: Envelope) -> Answer {
+    /// Tries servers in turn until one returns a response or a non-transient error.
+    pub(super) async fn call_any_server(&self, envelope: Envelope) -> Answer {
         let facts = envelope.body.facts();
         let lacks_fallback = matches!(
             envelope.body,
             Body::Query { query: Query::External(_) | Query::KvHistory(_) | Query::KvReplicas(_), .. }
         ) || matches!(&envelope.body, Body::Submit { command, .. } if is_checker_report(command));
-        let mut request = Forwarded::new(self, envelope, &facts, facts.patience_with_server(&self.config));
+        let mut request = Forwarded::new(self, envelope, &facts, facts.server_timeout(&self.config));
         let mut deadline = Instant::now() + self.config.hold;
         let mut failures = 0;
         loop {
@@ -105,13 +106,13 @@ impl Service {
                 tokio::time::sleep(RETRY_PAUSE).await;
                 continue;
             };
-            let answer = request.ask(self, (&self.servers, None), server).await;
-            if answer.as_ref().is_err_and(|error| request.resumes(error, self.config.hold)) {
+            let result = request.ask(self, (&self.servers, None), server).await;
+            if result.as_ref().is_err_and(|error| request.resumes(error, self.config.hold)) {
                 (deadline, failures) = (Instant::now() + self.config.hold, 0);
             }
-            match answer {
+            match result {
                 Err(e @ RequestError::Transport { .. }) => {
-                    tracing::debug!(%server, error = %e, "server did not answer, trying another");
+                    tracing::debug!(%server, error = %e, "server did not respond, trying another");
                     self.servers.failed(server);
                     if !(facts.repeatable || e.outcome() == types::Outcome::NotApplied) {
                         return Err(RequestError::Unknown);
@@ -142,17 +143,17 @@ impl Service {
         }
     }
 
-    /// Has the leader of this datacenter answer, waiting for one until `deadline`.
-    async fn ask_leader(&self, server: &ServerSide, envelope: Envelope, deadline: Instant) -> Answer {
-        let answer_by = match envelope.body.facts().wait {
-            Wait::Commit => deadline.max(Instant::now() + WRITE_LIMIT),
+    /// Sends a request to the local leader, waiting until `deadline` for one to be elected.
+    async fn call_leader(&self, server: &ServerSide, envelope: Envelope, deadline: Instant) -> Answer {
+        let attempt_deadline = match envelope.body.facts().wait {
+            Wait::Commit => deadline.max(Instant::now() + WRITE_TIMEOUT),
             Wait::Hold | Wait::Change(_) => deadline,
         };
         loop {
             let leadership = server.consensus.leadership();
             let attempt = match leadership.leader {
                 _ if leadership.is_leader => self.answer(server, envelope.clone(), deadline).await,
-                Some(leader) => self.call_within(leader, &self.wire(envelope.clone()), answer_by).await,
+                Some(leader) => self.call_within(leader, &self.wire(envelope.clone()), attempt_deadline).await,
                 None => Err(RequestError::NoLeader),
             };
             match attempt {
@@ -173,7 +174,7 @@ impl Service {
             Some(s) => {
                 let mut rx = s.consensus.leadership_changes();
                 tokio::select! {
-                    // Either way the caller looks again.
+                    // The caller rechecks leadership in either case.
                     _ = rx.changed() => {}
                     () = tokio::time::sleep(RETRY_PAUSE * 4) => {}
                 }
@@ -183,7 +184,7 @@ impl Service {
         Ok(())
     }
 
-    /// Answers on this server, once the token is resolved. Reads and writes resolve it themselves.
+    /// Handles a request on this server, once its token can be resolved. Queries and commands resolve their own tokens.
     pub(super) fn answer<'a>(
         &'a self,
         server: &'a ServerSide,
@@ -204,7 +205,7 @@ impl Service {
         })
     }
 
-    /// Answers here what is to be answered here, each request in a future of its own size.
+    /// Authorizes a request and runs its handler. Each handler is boxed separately, to keep futures small.
     fn dispatch<'a>(
         &'a self,
         server: &'a ServerSide,
@@ -212,14 +213,14 @@ impl Service {
         deadline: Instant,
     ) -> BoxFuture<'a, Answer> {
         let consensus = &server.consensus;
-        let now = |answer: Answer| -> BoxFuture<'a, Answer> { Box::pin(std::future::ready(answer)) };
+        let now = |result: Answer| -> BoxFuture<'a, Answer> { Box::pin(std::future::ready(result)) };
         if let Err(refused) = self.permit(server, &token, &body) {
             return now(Err(refused));
         }
         match body {
             Body::Submit { command, hops, format } => {
                 let written = self.on_arrival(datacenter, token, command, hops, format);
-                Box::pin(async move { written.await.map(|(index, answer)| Response::Submit(index, answer)) })
+                Box::pin(async move { written.await.map(|(index, result)| Response::Submit(index, result)) })
             }
             Body::Query { query, options, format } => {
                 let options = QueryOptions { datacenter: datacenter.map(DatacenterName), token, ..options };
@@ -250,7 +251,8 @@ impl Service {
                 point.map_err(|_elapsed| RequestError::NoLeader)?.map(Response::ReadPoint)
             }),
             Body::Status => {
-                // A server that lost the majority with its leader may wait for both for ever.
+                // Report no leader when cut off: a server that lost both its leader and the quorum could otherwise name the old
+                // leader forever.
                 let leader = consensus.leadership().leader;
                 let leader = leader.filter(|_| !server.is_cut_off() && server.readiness.is_ready());
                 now(Ok(Response::Status(StatusAnswer { leader, peers: consensus.peers() })))
@@ -321,25 +323,25 @@ impl Service {
         csr: Str,
     ) -> BoxFuture<'a, Result<Enrolled, RequestError>> {
         Box::pin(async move {
-            let answer = self.ask(Envelope::new(None, token, Body::RenewCertificate { csr })).await;
-            if let (Err(_), Some(server)) = (&answer, self.servers.pick()) {
-                // It may be of an older release, or have `auto_config` switched off.
+            let response = self.ask(Envelope::new(None, token, Body::RenewCertificate { csr })).await;
+            if let (Err(_), Some(server)) = (&response, self.servers.pick()) {
+                // Try another server next time: this one may run an older release or have `auto_config` disabled.
                 self.servers.failed(server);
             }
-            let answer = answer?;
-            if let Response::Enrolled(enrolled) = answer { Ok(enrolled) } else { Err(unexpected(&answer)) }
+            let response = response?;
+            if let Response::Enrolled(enrolled) = response { Ok(enrolled) } else { Err(unexpected(&response)) }
         })
     }
 
-    /// A certificate for an agent that has none.
+    /// Issues an agent's first certificate.
     async fn enroll(&self, csr: Str) -> Result<Enrolled, RequestError> {
-        let told = self.pool.enrollment().ok_or_else(|| {
+        let trust = self.pool.enrollment().ok_or_else(|| {
             RequestError::Refused(Str::new_static("auto_encrypt.allow_tls is not set on this server"))
         })?;
-        self.sign_for_agent(csr, told).await
+        self.sign_for_agent(csr, trust).await
     }
 
-    /// Has the CA sign the certificate of a client agent. The caller has authorized the request.
+    /// Asks the CA to sign a client agent's certificate. The caller must have authorized the request.
     ///
     /// # Errors
     /// The CA is not ready, or refuses the request.
@@ -350,8 +352,8 @@ impl Service {
     ) -> BoxFuture<'_, Result<Enrolled, RequestError>> {
         Box::pin(async move {
             let request = CaRequest::Enroll { csr };
-            let answer = ports::Authority::authority(self, None, self.access.own_token(), request);
-            let CaAnswer::Leaf(cert) = answer.await? else {
+            let response = ports::Authority::authority(self, None, self.access.own_token(), request);
+            let CaAnswer::Leaf(cert) = response.await? else {
                 return Err(RequestError::Malformed("certificate expected".into()));
             };
             let tls::Enrollment { authorities, verify_server_hostname } = trust;
@@ -375,8 +377,8 @@ pub(super) fn unexpected(response: &Response) -> RequestError {
         Response::Enrolled(_) => "enrolled",
         Response::Session(_) => "session",
         Response::SnapshotOpened(_) => "snapshot",
-        Response::SnapshotPiece(_) => "piece of a snapshot",
-        Response::Desk(_) => "desk",
+        Response::SnapshotPiece(_) => "snapshot chunk",
+        Response::Desk(_) => "gossip",
         Response::Autopilot(_) | Response::AutopilotUpgrade(_) => "autopilot",
         Response::Login(_) => "login",
         Response::Peering(_) => "peering",
@@ -391,7 +393,7 @@ impl crate::server::Handler for Service {
         let admitted = match (&self.server, envelope.body.facts().load) {
             (None, _) => Err(RequestError::NoServers),
             // Every release tries another server after this error.
-            (Some(server), _) if self.turns_away(server, &envelope) => Err(RequestError::NotLeader),
+            (Some(server), _) if self.rejects_without_state(server, &envelope) => Err(RequestError::NotLeader),
             (Some(_), Some(load)) => self.limits.takes(load == Load::Write, Instant::now()),
             (Some(_), None) => Ok(()),
         };

@@ -1,4 +1,4 @@
-//! Renewals of sessions, which the leader counts.
+//! Session renewals, which the leader tracks.
 
 use super::{ServerSide, Service, routing::unexpected};
 use crate::{
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use types::{RequestError, SecretToken, Str, Tenancy, query::Query, record::Session};
 
 impl Service {
-    /// Begins the time to live of a session anew; answers the session, `None` when there is none (any more).
+    /// Restarts a session's TTL. Returns the session, or `None` if it does not exist.
     ///
     /// # Errors
     /// When there is no leader.
@@ -24,13 +24,13 @@ impl Service {
     ) -> BoxFuture<'a, Result<Option<Arc<Session>>, RequestError>> {
         Box::pin(async move {
             let renewal = Envelope::new(datacenter, token, Body::RenewSession { tenancy, id });
-            let answer = self.ask(renewal).await?;
-            if let Response::Session(session) = answer { Ok(session) } else { Err(unexpected(&answer)) }
+            let response = self.ask(renewal).await?;
+            if let Response::Session(session) = response { Ok(session) } else { Err(unexpected(&response)) }
         })
     }
 
-    /// Renews a session as the leader: that it leads is confirmed first, so that whoever leads next has not begun to count
-    /// before this answer.
+    /// Renews a session on the leader. Leadership is confirmed first, so that the next leader's TTL timer cannot predate this
+    /// renewal.
     pub(super) async fn renew_here(
         &self,
         server: &ServerSide,

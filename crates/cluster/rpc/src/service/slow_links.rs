@@ -1,4 +1,4 @@
-//! Tests of transfers over lines with little bandwidth.
+//! Tests of transfers over low-bandwidth links.
 
 use super::{
     Restore, Service,
@@ -73,11 +73,11 @@ async fn status(agent: &Service) {
 
 #[derive(Clone, Copy, Debug)]
 enum Path {
-    /// The slow line is between a client and the leader.
+    /// The slow link is between a client and the leader.
     Direct,
-    /// It is between the client's server and the leader.
+    /// The slow link is between the client's server and the leader.
     Follower,
-    /// It is between the client's datacenter and `dc1`.
+    /// The slow link is between the client's datacenter and `dc1`.
     Datacenter,
 }
 
@@ -100,7 +100,7 @@ async fn a_transfer_that_advances_completes_and_delays_no_other_request() {
             let world = world_with(8).await;
             let (agent, token) = (agent_behind(&world, path, rate), SecretToken::default());
             let transfers = async {
-                // Together they take longer than any limit of a write.
+                // Together these writes take longer than any write timeout.
                 let writes = join_all((8..14).map(|n| agent.submit(Some("dc1"), &token, large_write(n))));
                 for written in writes.await {
                     written.unwrap_or_else(|error| panic!("{path:?} {rate}: {error}"));
@@ -109,7 +109,7 @@ async fn a_transfer_that_advances_completes_and_delays_no_other_request() {
             };
             let (listed, delay) = beside(transfers, async || status(&agent).await).await;
             assert_eq!(listed, [Ok(14), Ok(14)], "{path:?} {rate}");
-            // A new connection sends up to twice its initial window before it has measured the line.
+            // A new connection sends up to twice its initial window before it has measured the link.
             let first_window = Duration::from_secs_f64(f64::from(32 << 10) / rate as f64);
             assert!(delay < first_window + SECOND / 4, "{path:?} {rate}: {delay:?}");
         }
@@ -137,7 +137,7 @@ async fn a_snapshot_is_saved_and_restored_beside_other_requests() {
         // No chunk was sent twice.
         assert_eq!(world.dc1(0).consensus.proposed.lock().len(), 10 + chunks.unwrap() + 1);
 
-        // Paused time stands still while a thread waits to hand on a piece, so the archive must fit its queue.
+        // The paused clock does not advance while a blocking thread waits to send a chunk, so the archive must fit in the channel.
         let world = world_with(1).await;
         let agent = agent_behind(&world, path, MBIT / 16);
         let save = async {

@@ -1,7 +1,7 @@
-//! Archives of the whole state, made by one server and handed on in pieces.
+//! Streams snapshot archives from a server in chunks.
 //!
-//! The receiver pulls: a piece is made when the one before is gone, so a slow reader costs a server a few buffers. A server holds
-//! few archives open, each for a short time without a pull.
+//! The receiver pulls each chunk, so a slow reader costs the server only a few buffers. Open streams are limited in number and expire
+//! when idle.
 
 use super::{Service, unexpected};
 use crate::{
@@ -26,51 +26,50 @@ use std::{
 use tokio::{sync::mpsc, time::Instant};
 use types::{RequestError, SecretToken, Str};
 
-/// Archives that a server makes or passes on at once.
+/// Maximum number of snapshot streams that a server produces or proxies concurrently.
 const OPEN_MAX: usize = 8;
-/// How long one stays open that nobody pulls from.
+/// Idle timeout of a snapshot stream.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// Bytes of a piece.
-const PIECE_BYTES: usize = 256 << 10;
-/// Pieces that are made ahead.
-const AHEAD: usize = 4;
+const CHUNK_BYTES: usize = 256 << 10;
+/// Number of chunks produced ahead of the reader.
+const CHUNKS_AHEAD: usize = 4;
 /// Threads that compress one archive. Beyond this, encoding and hashing limit the speed.
 const THREADS_MAX: usize = 4;
 
-/// Where pieces come from.
+/// The source of a stream's chunks.
 #[derive(Clone)]
 enum Source {
-    Here(Arc<tokio::sync::Mutex<mpsc::Receiver<io::Result<Bytes>>>>),
-    There { server: SocketAddr, datacenter: Option<Str>, id: u64 },
+    Local(Arc<tokio::sync::Mutex<mpsc::Receiver<io::Result<Bytes>>>>),
+    Remote { server: SocketAddr, datacenter: Option<Str>, id: u64 },
 }
 
-struct Open {
+struct OpenStream {
     source: Source,
-    used: Instant,
+    last_used: Instant,
 }
 
-/// The archives that are being handed on.
+/// The open snapshot streams.
 #[derive(Default)]
 pub(super) struct Snapshots {
     next: AtomicU64,
-    open: parking_lot::Mutex<HashMap<u64, Open>>,
+    open: parking_lot::Mutex<HashMap<u64, OpenStream>>,
 }
 
 impl Snapshots {
     fn put(&self, source: Source) -> Result<u64, RequestError> {
         let mut open = self.open.lock();
-        open.retain(|_, o| o.used.elapsed() < IDLE_MAX);
+        open.retain(|_, o| o.last_used.elapsed() < IDLE_MAX);
         if open.len() >= OPEN_MAX {
             return Err(RequestError::Overloaded);
         }
         let id = self.next.fetch_add(1, Ordering::Relaxed);
-        open.insert(id, Open { source, used: Instant::now() });
+        open.insert(id, OpenStream { source, last_used: Instant::now() });
         Ok(id)
     }
     fn source(&self, id: u64) -> Option<Source> {
         let mut open = self.open.lock();
         let open = open.get_mut(&id)?;
-        open.used = Instant::now();
+        open.last_used = Instant::now();
         Some(open.source.clone())
     }
     fn close(&self, id: u64) {
@@ -79,11 +78,11 @@ impl Snapshots {
 }
 
 impl Service {
-    /// Opens an archive of the state of `datacenter`; with `stale` any server makes it, otherwise it has every write that was
-    /// acknowledged before. The pieces come from [`Service::snapshot_piece`].
+    /// Opens a snapshot stream of `datacenter`. With `stale`, any server's state is used; otherwise the snapshot includes every
+    /// acknowledged write. Read the chunks with [`Service::snapshot_piece`].
     ///
     /// # Errors
-    /// When no server, or no leader, answers, or too many are open.
+    /// No server or leader responds, or too many streams are open.
     pub fn open_snapshot(
         &self,
         datacenter: Option<Str>,
@@ -96,7 +95,7 @@ impl Service {
             let Some(server) = &self.server else {
                 return self.open_at(&self.servers, None, &self.wire(opening), hold).await;
             };
-            if let Some(remote) = self.place(opening.datacenter.as_deref())? {
+            if let Some(remote) = self.remote_for(opening.datacenter.as_deref())? {
                 let request = self.wire(self.without_local_token(opening).await?);
                 return self.open_at(&remote.servers, Some(&remote.name), &request, hold).await;
             }
@@ -108,7 +107,7 @@ impl Service {
                 Box::pin(self.resolve_in_primary(&opening.token)).await;
             }
             self.permit_snapshot(server, &opening.token)?;
-            self.make_here(server, stale, hold).await
+            self.open_local(server, stale, hold).await
         })
     }
 
@@ -123,8 +122,8 @@ impl Service {
         let mut error =
             if datacenter.is_some() { RequestError::NoPathToDatacenter } else { RequestError::NoServers };
         for server in servers.all() {
-            error = match self.call_there(server, datacenter, request, hold).await {
-                Ok(answer) => return self.pass_on(answer, server, datacenter.map(Str::new)),
+            error = match self.call_server(server, datacenter, request, hold).await {
+                Ok(response) => return self.proxy_stream(response, server, datacenter.map(Str::new)),
                 Err(RequestError::NotLeader) => RequestError::NoLeader,
                 Err(e @ RequestError::Transport { sent: false, .. }) => e,
                 Err(e) => return Err(e),
@@ -133,48 +132,48 @@ impl Service {
         Err(error)
     }
 
-    fn pass_on(
+    fn proxy_stream(
         &self,
-        answer: Response,
+        response: Response,
         server: SocketAddr,
         datacenter: Option<Str>,
     ) -> Result<SnapshotHead, RequestError> {
-        let Response::SnapshotOpened(head) = answer else { return Err(unexpected(&answer)) };
-        let id = self.snapshots.put(Source::There { server, datacenter, id: head.id })?;
+        let Response::SnapshotOpened(head) = response else { return Err(unexpected(&response)) };
+        let id = self.snapshots.put(Source::Remote { server, datacenter, id: head.id })?;
         Ok(SnapshotHead { id, ..head })
     }
 
-    /// The next piece of an archive; `None` at its end.
+    /// Returns the next chunk of a snapshot stream, or `None` at its end.
     ///
     /// # Errors
-    /// When it cannot be made, or nobody asked for so long that it was given up.
+    /// The snapshot failed, or the stream expired.
     pub fn snapshot_piece(&self, id: u64) -> BoxFuture<'_, Result<Option<Bytes>, RequestError>> {
         Box::pin(async move {
             let source = self.snapshots.source(id).ok_or_else(|| {
-                RequestError::Refused(Str::new_static("the snapshot is not being made any more; start again"))
+                RequestError::Refused(Str::new_static("the snapshot stream expired; start again"))
             })?;
-            let piece = match source {
-                Source::Here(pieces) => {
-                    pieces.lock().await.recv().await.transpose().map_err(|e| failed(&e.to_string()))
+            let chunk = match source {
+                Source::Local(chunks) => {
+                    chunks.lock().await.recv().await.transpose().map_err(|e| failed(&e.to_string()))
                 }
-                Source::There { server, datacenter, id } => {
+                Source::Remote { server, datacenter, id } => {
                     let limit = Instant::now() + self.config.hold * 4;
                     let request = Envelope::bare(None, Body::SnapshotNext { id }).into();
-                    match self.call_there(server, datacenter.as_deref(), &request, limit).await {
-                        Ok(Response::SnapshotPiece(piece)) => Ok(piece),
+                    match self.call_server(server, datacenter.as_deref(), &request, limit).await {
+                        Ok(Response::SnapshotPiece(chunk)) => Ok(chunk),
                         Ok(other) => Err(unexpected(&other)),
                         Err(e) => Err(e),
                     }
                 }
             };
-            if !matches!(piece, Ok(Some(_))) {
+            if !matches!(chunk, Ok(Some(_))) {
                 self.snapshots.close(id);
             }
-            piece
+            chunk
         })
     }
 
-    async fn make_here(
+    async fn open_local(
         &self,
         server: &ServerSide,
         stale: bool,
@@ -185,8 +184,8 @@ impl Service {
         }
         let store = catalog::Store::clone(&server.hub.load());
         let (leadership, configuration) = (server.consensus.leadership(), server.consensus.configuration());
-        let (made, pieces) = mpsc::channel(AHEAD);
-        let id = self.snapshots.put(Source::Here(Arc::new(tokio::sync::Mutex::new(pieces))))?;
+        let (tx, chunks) = mpsc::channel(CHUNKS_AHEAD);
+        let id = self.snapshots.put(Source::Local(Arc::new(tokio::sync::Mutex::new(chunks))))?;
         let index = store.index();
         let head = SnapshotHead {
             id,
@@ -202,13 +201,13 @@ impl Service {
         });
         let configuration =
             (Configuration { servers: Some(servers.collect()) }, configuration.index, leadership.term);
-        // On a thread of its own: it is work for as long as the state is large. It ends when nobody takes its pieces any more.
+        // Use a blocking thread, because the work grows with the state. It stops when the reader stops pulling chunks.
         let runtime = tokio::runtime::Handle::current();
         tokio::task::spawn_blocking(move || {
-            let to = To { pieces: &made, runtime };
-            if let Err(e) = write(store, configuration, now, &to) {
-                // Whoever would hear of it may be gone, too.
-                let _ = to.pieces.try_send(Err(e));
+            let sender = ChunkSender { chunks: &tx, runtime };
+            if let Err(e) = write(store, configuration, now, &sender) {
+                // The reader may already be gone.
+                let _ = sender.chunks.try_send(Err(e));
             }
         });
         Ok(head)
@@ -216,67 +215,67 @@ impl Service {
 }
 
 fn failed(why: &str) -> RequestError {
-    RequestError::Refused(Str::from(format!("the snapshot could not be made: {why}")))
+    RequestError::Refused(Str::from(format!("failed to create the snapshot: {why}")))
 }
 
-/// Half of the cores, so that requests keep the others.
+/// Uses half of the cores, leaving the rest for requests.
 fn compression_threads() -> NonZeroUsize {
     let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
     NonZeroUsize::new((cores / 2).min(THREADS_MAX)).unwrap_or(NonZeroUsize::MIN)
 }
 
-/// Makes the archive. The state's size precedes it, so a first pass over the same version measures it.
+/// Writes the archive. The header needs the state's size, so a first pass over the same version measures it.
 fn write(
     store: catalog::Store,
     (configuration, configuration_index, term): (Configuration, u64, u64),
     now_ms: u64,
-    to: &To<'_>,
+    sender: &ChunkSender<'_>,
 ) -> io::Result<()> {
     let index = store.index();
     let (state, size) = catalog::snapshot::Writer::measured(store)
         .ok_or_else(|| io::Error::other("a row cannot be encoded"))?;
     let meta = Meta { configuration, configuration_index, ..Meta::new(index, term, size, now_ms) };
-    let out = Pieces { to, full: Vec::with_capacity(PIECE_BYTES) };
+    let out = ChunkWriter { sender, buffer: Vec::with_capacity(CHUNK_BYTES) };
     let mut archive = SnapshotWriter::begin_parallel(out, &meta, now_ms / 1000, compression_threads())
         .map_err(io::Error::other)?;
     for chunk in state {
         archive.put(&chunk).map_err(io::Error::other)?;
     }
-    archive.finish().map_err(io::Error::other)?.hand_on()
+    archive.finish().map_err(io::Error::other)?.send_chunk()
 }
 
-/// Who takes the pieces.
-struct To<'a> {
-    pieces: &'a mpsc::Sender<io::Result<Bytes>>,
+/// The sending side of the chunk channel.
+struct ChunkSender<'a> {
+    chunks: &'a mpsc::Sender<io::Result<Bytes>>,
     runtime: tokio::runtime::Handle,
 }
 
-/// Collects bytes to pieces, and waits while nobody takes them, but not for ever: it holds a version of the state.
-struct Pieces<'a> {
-    to: &'a To<'a>,
-    full: Vec<u8>,
+/// Buffers output into chunks. Sending blocks with a timeout, because the writer keeps a version of the state in memory.
+struct ChunkWriter<'a> {
+    sender: &'a ChunkSender<'a>,
+    buffer: Vec<u8>,
 }
 
-impl Pieces<'_> {
-    fn hand_on(&mut self) -> io::Result<()> {
-        if self.full.is_empty() {
+impl ChunkWriter<'_> {
+    fn send_chunk(&mut self) -> io::Result<()> {
+        if self.buffer.is_empty() {
             return Ok(());
         }
-        let piece = std::mem::replace(&mut self.full, Vec::with_capacity(PIECE_BYTES));
-        let taken = async { tokio::time::timeout(IDLE_MAX, self.to.pieces.send(Ok(piece.into()))).await };
-        match self.to.runtime.block_on(taken) {
+        let chunk = std::mem::replace(&mut self.buffer, Vec::with_capacity(CHUNK_BYTES));
+        let send = async { tokio::time::timeout(IDLE_MAX, self.sender.chunks.send(Ok(chunk.into()))).await };
+        match self.sender.runtime.block_on(send) {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(io::ErrorKind::BrokenPipe.into()),
         }
     }
 }
 
-impl io::Write for Pieces<'_> {
+impl io::Write for ChunkWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let taken = bytes.len().min(PIECE_BYTES - self.full.len());
-        self.full.extend_from_slice(&bytes[..taken]);
-        if self.full.len() == PIECE_BYTES {
-            self.hand_on()?;
+        let taken = bytes.len().min(CHUNK_BYTES - self.buffer.len());
+        self.buffer.extend_from_slice(&bytes[..taken]);
+        if self.buffer.len() == CHUNK_BYTES {
+            self.send_chunk()?;
         }
         Ok(taken)
     }

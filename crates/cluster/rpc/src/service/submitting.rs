@@ -8,7 +8,7 @@ mod route;
 use super::{ServerSide, Service, formats, routing::unexpected};
 use crate::{
     envelope::{Body, Envelope},
-    facts::WRITE_LIMIT,
+    facts::WRITE_TIMEOUT,
     message::Response,
     ports,
 };
@@ -21,7 +21,7 @@ use types::{
     command::{Command, CommandResponse},
 };
 
-/// How often a write may be passed on before a server gives up on leader hints.
+/// Maximum number of times that a write is forwarded along leader hints.
 const HOPS_MAX: u8 = 3;
 
 /// A write on its way to a leader.
@@ -41,13 +41,13 @@ impl From<Write> for Envelope {
 }
 
 impl Service {
-    /// Whether a write has to wait until this server reports its leader. Clients take an acknowledged write to mean that the
-    /// server is ready; its own writes are what makes it so.
+    /// Whether a write must wait until this server is ready, because clients treat an acknowledged write as a sign of readiness. The
+    /// server's own writes do not wait, since they initialize it.
     fn is_starting(&self, server: &ServerSide, token: &SecretToken) -> bool {
         !server.readiness.is_ready() && token != self.access.own_token()
     }
 
-    /// Takes a write through all stages, and repeats it while it has certainly not been applied and a leader may still appear.
+    /// Runs a write through all stages. Retries while it is known not to have been applied and a leader may still be elected.
     pub(super) async fn submit_inner(
         &self,
         datacenter: Option<Str>,
@@ -58,13 +58,13 @@ impl Service {
         let deadline = Instant::now() + self.config.hold;
         let mut write = Write { datacenter, token, command, hops };
         let Some(server) = &self.server else {
-            return submit_answer(Box::pin(self.ask_any_server(write.into())).await?);
+            return submit_answer(Box::pin(self.call_any_server(write.into())).await?);
         };
         prepare::before_routing(self, server, &mut write.command).await?;
         match self.route(server, &mut write)? {
             Route::Local => {}
             Route::Remote(remote) => {
-                return submit_answer(Box::pin(self.ask_remote(&remote, write.into())).await?);
+                return submit_answer(Box::pin(self.call_remote(&remote, write.into())).await?);
             }
             Route::PrimaryFirst => {
                 if let Some(done) =
@@ -95,7 +95,7 @@ impl Service {
         }
     }
 
-    /// One attempt on a follower.
+    /// Makes one attempt on a follower, by forwarding the write to the leader.
     async fn forward(
         &self,
         server: &ServerSide,
@@ -105,7 +105,7 @@ impl Service {
         let mut write = write.clone();
         prepare::before_forwarding(server, &mut write.command);
         write.hops += 1;
-        submit_answer(self.call_within(leader, &self.wire(write.into()), Instant::now() + WRITE_LIMIT).await?)
+        submit_answer(self.call_within(leader, &self.wire(write.into()), Instant::now() + WRITE_TIMEOUT).await?)
     }
 }
 
@@ -132,10 +132,10 @@ impl ports::Writer for Service {
         token: &SecretToken,
         command: Command,
     ) -> BoxFuture<'_, Result<(u64, CommandResponse), RequestError>> {
-        // A follower that starts holds back only its own API's writes. Those of other agents pass through to the leader.
+        // A starting follower delays only writes from its own API. Writes from other agents are forwarded to the leader.
         let starting = self.server.as_ref().filter(|s| self.is_starting(s, token) && self.is_own(datacenter));
         let (datacenter, token) = (datacenter.map(Str::new), token.clone());
-        let write: BoxFuture<'_, _> = if formats::is_for_all(&command) {
+        let write: BoxFuture<'_, _> = if formats::is_supported_by_all(&command) {
             Box::pin(self.submit_inner(datacenter, token, command, 0))
         } else if let Command::Export(command) = command {
             Box::pin(self.submit_export(datacenter, token, command))

@@ -97,14 +97,14 @@ impl Service {
                 "Permission denied: a local token cannot change a partition or namespace of the primary datacenter",
             )));
         }
-        // Hops count within a datacenter: the primary accepts them only from its own servers.
+        // Reset the hop count, because the primary accepts a nonzero count only from its own servers.
         let body = Body::submit(command.clone(), 0);
         let write = Envelope { datacenter: Some(self.config.primary.0.clone()), token: token.clone(), body };
         let done = submit_answer(self.send_to_primary(write).await?)?;
         if deletes {
             return Ok(None);
         }
-        // The write is committed whether or not this datacenter has it in time.
+        // Ignore a timeout: the write is committed even if it has not replicated here yet.
         let _ = tokio::time::timeout(REPLICATION_WAIT, self.wait_replicated(server, key)).await;
         Ok(Some(done))
     }
@@ -133,7 +133,7 @@ impl Service {
     }
 
     async fn send_to_primary(&self, envelope: Envelope) -> Result<Response, RequestError> {
-        let remote = self.place(Some(&self.config.primary))?.ok_or(RequestError::NoPathToDatacenter)?;
-        self.ask_remote(&remote, envelope).await
+        let remote = self.remote_for(Some(&self.config.primary))?.ok_or(RequestError::NoPathToDatacenter)?;
+        self.call_remote(&remote, envelope).await
     }
 }

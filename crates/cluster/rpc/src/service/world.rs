@@ -1,5 +1,5 @@
-//! Datacenters in memory, for tests: each server has the service, the pool and the port of a real one, over streams that are pipes
-//! and a consensus that a test moves by hand. On paused time.
+//! In-memory datacenters for tests, on a paused clock. Each server has a real service, connection pool and listener, over in-memory
+//! streams and a mock consensus that the test controls.
 
 mod line;
 
@@ -47,7 +47,7 @@ use types::{
 /// How long a request waits for a leader.
 pub(super) const HOLD: Duration = Duration::from_secs(7);
 
-/// The servers that have fallen silent.
+/// The servers whose traffic is dropped.
 type Silent = Arc<Mutex<HashSet<SocketAddr>>>;
 
 /// One end of a connection to a server.
@@ -82,7 +82,7 @@ impl AsyncWrite for Pipe {
     }
 }
 
-/// Who listens where.
+/// The in-memory network, with its listeners by address.
 #[derive(Default)]
 struct Wire(Mutex<HashMap<SocketAddr, mpsc::Sender<Pipe>>>, Silent, Mutex<HashMap<SocketAddr, Arc<Line>>>);
 
@@ -128,7 +128,7 @@ impl Net for Wire {
     }
 }
 
-/// The log that the servers of a datacenter share. What is written is applied by all of them at once, unless one lags.
+/// The log shared by a datacenter's servers. Each server applies writes immediately, unless it is lagging.
 #[derive(Default)]
 struct Log {
     store: Mutex<Store>,
@@ -137,28 +137,28 @@ struct Log {
     trailing: Mutex<u64>,
 }
 
-/// Consensus as a test wants it.
+/// A mock consensus that the test controls.
 pub(super) struct Mock {
     log: Arc<Log>,
     hub: Arc<ViewHub>,
     leadership: watch::Sender<Leadership>,
-    /// What reached it, also what it never answered.
+    /// All proposed commands, including those that got no response.
     pub proposed: Mutex<Vec<Command>>,
-    /// Servers that were to be taken out, and changes of leader.
+    /// Requested server removals and leadership transfers.
     pub changes: Mutex<Vec<Option<u128>>>,
-    /// It takes what it is asked for and never answers.
+    /// Whether the server accepts requests but never responds.
     pub mute: Mutex<bool>,
-    /// Since when it gets nothing from the others.
+    /// When the server was cut off from the others.
     cut_off: Mutex<Option<Instant>>,
-    /// It has not caught up since it started with an empty disk.
+    /// Whether the server started with an empty disk and has not caught up.
     pub empty: watch::Sender<bool>,
-    /// Its disk keeps it from following.
+    /// Whether a disk problem keeps the server from applying the log.
     pub is_stalled: Mutex<bool>,
     /// The error of its next linearizable read, if it leads.
     pub read_error: Mutex<Option<RequestError>>,
     /// The error of its next proposal.
     pub write_error: Mutex<Option<RequestError>>,
-    /// Why it expects the leader to refuse newer formats.
+    /// The error to report for commands in newer formats.
     pub format_refusal: Mutex<Option<Str>>,
 }
 
@@ -168,7 +168,7 @@ impl Mock {
         *self.log.trailing.lock() += 1;
     }
 
-    async fn heard(&self) -> Result<(), RequestError> {
+    async fn respond(&self) -> Result<(), RequestError> {
         if *self.mute.lock() {
             std::future::pending::<()>().await;
         }
@@ -183,7 +183,7 @@ impl Consensus for Mock {
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<(u64, CommandResponse), RequestError>> {
         self.proposed.lock().push(command.clone());
         Box::pin(async move {
-            self.heard().await?;
+            self.respond().await?;
             self.write_error.lock().take().map_or(Ok(()), Err)?;
             let mut store = self.log.store.lock();
             let index = store.index() + 1;
@@ -202,7 +202,7 @@ impl Consensus for Mock {
             if let Some(error) = self.read_error.lock().take() {
                 return Err(error);
             }
-            self.heard().await.map(|()| self.log.store.lock().index() + *self.log.trailing.lock())
+            self.respond().await.map(|()| self.log.store.lock().index() + *self.log.trailing.lock())
         })
     }
     fn wait_applied(&self, index: u64) -> BoxFuture<'_, bool> {
@@ -241,18 +241,18 @@ impl Consensus for Mock {
     }
     fn remove_server(&self, id: u128) -> BoxFuture<'_, Result<(), RequestError>> {
         self.changes.lock().push(Some(id));
-        Box::pin(self.heard())
+        Box::pin(self.respond())
     }
     fn promise_bootstrap(&self, _servers: &[u128]) -> bool {
         true
     }
     fn transfer_leader(&self, _to: Option<u128>) -> BoxFuture<'_, Result<(), RequestError>> {
         self.changes.lock().push(None);
-        Box::pin(self.heard())
+        Box::pin(self.respond())
     }
 }
 
-/// Signs nothing, and says of which datacenter it is.
+/// A mock CA that signs nothing and reports its datacenter.
 struct Authority(Str);
 
 impl ports::Authority for Authority {
@@ -340,12 +340,12 @@ fn config(datacenter: &str, access: AccessConfig) -> ServiceConfig {
 }
 
 impl World {
-    /// All servers run, and the first one of each datacenter leads.
+    /// Starts all servers, with the first of each datacenter as leader.
     pub async fn start() -> Self {
         Self::start_with(AccessConfig::default()).await
     }
 
-    /// The same with these settings of access control.
+    /// Like `start`, with these ACL settings.
     pub async fn start_with(access: AccessConfig) -> Self {
         let mut world = Self { wire: Arc::default(), access, servers: BTreeMap::new() };
         let names = ["dc1", "dc2"];
@@ -438,7 +438,7 @@ impl World {
         self.client_of("dc1", order)
     }
 
-    /// The same in any datacenter.
+    /// Like `client`, for any datacenter.
     pub fn client_of(&self, datacenter: &str, order: [usize; 3]) -> Arc<Service> {
         let seed = RngSeed::fixed(2);
         let tls = Arc::new(Tls::off(Arc::new(TestClock::at(0))));
@@ -491,7 +491,7 @@ impl World {
         &self.servers["dc2"][n]
     }
 
-    /// Makes a server the leader of its datacenter, or nobody.
+    /// Sets a datacenter's leader; `None` leaves it without one.
     pub fn elect(&self, datacenter: &str, leader: Option<usize>) {
         let servers = &self.servers[datacenter];
         let at = leader.map(|n| servers[n].at);
@@ -502,7 +502,7 @@ impl World {
         }
     }
 
-    /// Has a server believe that another one leads.
+    /// Makes `server` believe that `leader` is the leader.
     pub fn mislead(&self, server: &Server, leader: SocketAddr) {
         server
             .consensus
@@ -515,20 +515,20 @@ impl World {
         self.wire.1.lock().insert(server.at);
     }
 
-    /// Limits new connections to a server to `rate` bytes per second. One that `is_older` takes no fragments.
+    /// Limits new connections to a server to `rate` bytes per second. With `is_older`, the server rejects fragmentation.
     pub fn throttle(&self, server: &Server, rate: usize, is_older: bool) -> Arc<Line> {
         let line = Line::new(rate, is_older);
         self.wire.2.lock().insert(server.at, line.clone());
         line
     }
 
-    /// Keeps the log from a follower, which clients still reach.
+    /// Stops replication to a follower, which clients can still reach.
     pub fn cut_off(&self, server: &Server) {
         *server.consensus.cut_off.lock() = Some(Instant::now());
         server.consensus.log.hubs.lock().retain(|hub| !Arc::ptr_eq(hub, &server.hub));
     }
 
-    /// Has a follower return with an empty disk and without a leader.
+    /// Restarts a follower with an empty disk and no leader.
     pub fn wipe(&self, server: &Server) {
         self.cut_off(server);
         server.consensus.empty.send_replace(true);
@@ -536,14 +536,14 @@ impl World {
         server.hub.replace(Arc::new(Store::new()));
     }
 
-    /// Ends a server: its connections close, and nobody listens there any more.
+    /// Stops a server, closing its connections and its listener.
     pub fn kill(&self, server: &Server) {
         self.wire.0.lock().remove(&server.at);
         server.tasks.shutdown().trigger();
     }
 }
 
-/// A write.
+/// Builds a KV write.
 pub(super) fn put(key: &str, flags: u64) -> Command {
     let op = KvOp::Set { key: key.into(), value: Bytes::new(), flags };
     Command::Kv { tenancy: types::Tenancy::default(), op }

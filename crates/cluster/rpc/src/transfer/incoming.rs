@@ -15,7 +15,7 @@ struct Partial {
 #[derive(Default)]
 pub(crate) struct Incoming {
     partial: BTreeMap<u64, Partial>,
-    /// Their announced total size.
+    /// The declared total size of the partial messages.
     partial_bytes: usize,
 }
 

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 /// After this long without a fragment in flight, the window is out of date.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Bytes that are delivered between two reports for each message that waits, so that reports take at most a quarter of the link.
+/// Bytes to deliver per queued message between progress reports, so that reports use at most a quarter of the bandwidth.
 const BYTES_PER_REPORT: usize = 4 * HEADER;
 
 struct Message {
@@ -41,9 +41,9 @@ struct InFlight {
 /// The messages that an acknowledgement has advanced.
 #[derive(Default)]
 pub(crate) struct Advanced {
-    /// Fragments of these were delivered.
+    /// Messages with newly delivered fragments.
     pub delivered: Vec<u64>,
-    /// These wait for their turn on a link that is working. They are named once per [`PROGRESS_INTERVAL`] at most.
+    /// Messages queued behind others on a working link. Reported at most once per [`PROGRESS_INTERVAL`].
     pub queued: Vec<u64>,
 }
 
@@ -116,7 +116,7 @@ impl Outgoing {
         self.remove(id).inspect(|message| put_frame(out, message.kind, id, &message.payload)).is_some()
     }
 
-    /// The receiver has got `count` fragments in all.
+    /// Handles a cumulative acknowledgement of `count` fragments.
     pub(crate) fn acknowledge(&mut self, count: u64, now: Instant) -> Result<Advanced, TransferError> {
         let new = count.checked_sub(self.acknowledged).and_then(|new| usize::try_from(new).ok());
         let new = new.filter(|new| *new <= self.in_flight.len()).ok_or(TransferError::Acknowledgement)?;

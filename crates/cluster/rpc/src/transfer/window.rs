@@ -9,15 +9,15 @@ const MIN: usize = 8 << 10;
 const INITIAL: usize = 16 << 10;
 /// The largest window after a pause, in which the link may have changed.
 const AFTER_PAUSE: usize = 64 << 10;
-/// The largest window fills a link of this many bytes per second, within [`CEILING`]. More would only lengthen the queue if the
-/// link suddenly slows down.
+/// The bandwidth in bytes per second that the largest window can fill, capped by [`CEILING`]. A larger window would only lengthen the
+/// queue if the link suddenly slows down.
 const FULL_RATE: f64 = 125e6;
 const CEILING: (usize, usize) = (512 << 10, 4 << 20);
 const FRAGMENT_BYTES: (usize, usize) = (4 << 10, 64 << 10);
 
 pub(super) struct Window {
     size: usize,
-    /// The round-trip time without a queue of our own making.
+    /// The round-trip time without self-induced queueing delay.
     base_rtt: Duration,
 }
 
@@ -27,15 +27,15 @@ impl Default for Window {
     }
 }
 
-/// What an acknowledgement says.
+/// The measurements from one acknowledgement.
 pub(super) struct Sample {
-    /// The bytes that it acknowledges.
+    /// The number of acknowledged bytes.
     pub bytes: usize,
-    /// The round-trip time of the last of them.
+    /// The round-trip time of the last acknowledged fragment.
     pub rtt: Duration,
-    /// The window when those were sent.
+    /// The window size when the fragment was sent.
     pub window: usize,
-    /// The bytes in flight at that time, including them.
+    /// The bytes in flight when the fragment was sent, including its own.
     pub in_flight: usize,
 }
 
@@ -56,7 +56,7 @@ impl Window {
     pub(super) fn update(&mut self, sample: &Sample) {
         // A delay that remains at the smallest window comes from other traffic or a longer route, and yielding to it would starve us.
         self.base_rtt = if sample.window == MIN { sample.rtt } else { self.base_rtt.min(sample.rtt) };
-        // A window that doubles queues up to half a round trip before it fills the link.
+        // Allow half a round trip of queueing, which a doubling window causes before it fills the link.
         let allowed = self.base_rtt + DELAY_TARGET.max(self.base_rtt / 2);
         if sample.rtt > allowed {
             let drained = sample.window as f64 * allowed.div_duration_f64(sample.rtt);

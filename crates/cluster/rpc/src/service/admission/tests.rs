@@ -46,7 +46,7 @@ async fn a_write_is_counted_once_and_the_entry_can_always_be_changed() {
     assert!(text.contains(OVERLOADED), "older agents answer 429 to this text");
     assert_eq!(retry_seconds(text), Some(100));
     assert_eq!(world.dc1(0).consensus.proposed.lock().len(), 2, "the agent tries no other server");
-    // The leader has counted nothing of what followers forward.
+    // The leader does not count requests that followers forward.
     for n in [1, 2, 1] {
         world.dc1(n).service.submit(None, &token, put("k", 3)).await.unwrap();
     }

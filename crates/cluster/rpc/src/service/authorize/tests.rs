@@ -1,4 +1,4 @@
-//! Every request of the server port, by what the token permits.
+//! Tests the authorization of every RPC.
 
 use crate::{
     AccessConfig, Reader as _, Writer as _,
@@ -24,7 +24,7 @@ fn uuid(n: u8) -> Str {
     Str::from(format!("b0000000-0000-4000-8000-0000000000{n:02x}"))
 }
 
-/// A server of `dc1` that denies what no rule allows, a token that may do everything, and one that may do something else.
+/// Starts `dc1` with a default-deny policy. Also returns a management token and a token with unrelated permissions.
 async fn secured() -> (World, [SecretToken; 2]) {
     let world = World::start_with(AccessConfig { enabled: true, ..AccessConfig::default() }).await;
     let [all, other] = [uuid(1), uuid(2)].map(SecretToken::new);
@@ -45,7 +45,7 @@ async fn secured() -> (World, [SecretToken; 2]) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_done_or_told_without_its_permission() {
+async fn every_request_requires_its_permission() {
     let (world, [all, other]) = secured().await;
     let unknown = SecretToken::new(uuid(9));
     for (name, request) in samples() {
@@ -59,10 +59,10 @@ async fn nothing_is_done_or_told_without_its_permission() {
             (envelope.datacenter, envelope.token) = (None, token.clone());
             let open = match envelope.body.facts().needs {
                 Needs::Open => true,
-                // There is no such session, of which nobody learns anything.
+                // Renewing a nonexistent session reveals nothing, so it needs no permission.
                 _ => matches!(envelope.body, Body::RenewSession { .. }),
             };
-            // What leaders write for themselves is for no token that anybody has.
+            // No user token may submit the leader's internal commands.
             let own = match &envelope.body {
                 Body::Submit { command, .. } => command.facts().writer == Writer::Server,
                 body => body.facts().needs == Needs::Server,
@@ -86,9 +86,9 @@ async fn executing_or_explaining_a_query_does_not_reveal_its_token() {
         .await
         .unwrap();
     let token_seen_by = async |token: &SecretToken, explain| -> Result<String, RequestError> {
-        let asked = Execute { explain, ..Execute::new(ExecuteTarget::Named("any".into())) };
+        let execution = Execute { explain, ..Execute::new(ExecuteTarget::Named("any".into())) };
         let options = QueryOptions { token: token.clone(), ..QueryOptions::default() };
-        let response = service.query(Query::Execute(Box::new(asked)), options).await?;
+        let response = service.query(Query::Execute(Box::new(execution)), options).await?;
         let QueryResult::Executed(found) = response.result else { panic!("not an execution") };
         Ok(found.query.unwrap().token.expose().to_owned())
     };
@@ -187,7 +187,7 @@ fn policy(n: u8, rules: &str, create: bool) -> Command {
     Command::Acl(Box::new(AclCommand::PolicySet { policy: Box::new(policy), create }))
 }
 
-/// How many keys a blocking list returns, and after how many seconds, if the primary applies `change` after one.
+/// Runs a blocking key list while the primary applies `change` after one second. Returns the key count and the elapsed seconds.
 async fn keys_after(
     world: &World,
     reader: &crate::Service,

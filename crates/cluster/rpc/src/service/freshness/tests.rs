@@ -27,7 +27,7 @@ async fn finds(service: &Service, datacenter: Option<&str>) -> Result<bool, Requ
     Ok(matches!(service.query(key(), stale(datacenter)).await?.result, QueryResult::Kv(Some(_))))
 }
 
-/// Has the second server of `dc1` return without a state, and be the first that others ask.
+/// Restarts the second server of `dc1` without state, and makes it the first one that other agents try.
 fn wipe(world: &World) -> Arc<Service> {
     let empty = world.dc1(1);
     world.wipe(empty);

@@ -63,7 +63,7 @@ async fn a_blocked_read_ends_with_a_change_its_time_or_another_state() {
         assert_eq!(same.meta.index, second);
         assert!((60..65).contains(&begun.elapsed().as_secs()), "{:?}", begun.elapsed());
     }
-    // A restored state is news, although its index is lower than what is waited for.
+    // A restore wakes the query, although its index is lower than the query's.
     let hub = &world.dc1(2).hub;
     let restore = async {
         sleep(Duration::from_secs(1)).await;

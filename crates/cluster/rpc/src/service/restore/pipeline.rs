@@ -9,9 +9,9 @@ use std::{collections::VecDeque, pin::pin, time::Duration};
 use tokio::time::Instant;
 use types::RequestError;
 
-/// Chunks in flight. Other writes may wait behind all of them.
+/// Maximum number of chunks in flight. Other writes may wait behind all of them.
 const IN_FLIGHT_MAX: usize = 8;
-/// Fewer are in flight if they would take longer than this, so that a slow link between the servers does not time them out.
+/// The window shrinks if its chunks would take longer than this, so that they do not time out on a slow link.
 const LATENCY_TARGET: Duration = Duration::from_secs(5);
 
 /// Calls `send` with each chunk and its number until all are accepted, and returns their count.
@@ -20,15 +20,15 @@ pub(super) async fn submit<F: Future<Output = Result<(), RequestError>>>(
     send: impl Fn(u32, Bytes) -> F,
 ) -> Result<u32, RequestError> {
     let mut chunks = pin!(chunks.fuse());
-    // Both start with chunk number `accepted`.
+    // Both queues start at chunk number `accepted`.
     let (mut unacknowledged, mut in_flight) = (VecDeque::<Bytes>::new(), FuturesOrdered::new());
     let (mut accepted, mut window) = (0u32, IN_FLIGHT_MAX);
-    // The first chunk discards whatever was staged, so it goes alone.
+    // Send the first chunk alone, because it discards any staged data.
     let mut paced = 1;
     loop {
         let limit = window.min(paced);
         for (at, data) in (accepted..).zip(&unacknowledged).take(limit).skip(in_flight.len()) {
-            // A connection would let the shorter last chunk overtake.
+            // Hold back the shorter last chunk, because the connection would let it overtake the others.
             if !in_flight.is_empty() && data.len() < unacknowledged[0].len() {
                 break;
             }
@@ -51,7 +51,7 @@ pub(super) async fn submit<F: Future<Output = Result<(), RequestError>>>(
         paced = (LATENCY_TARGET.div_duration_f64(per_chunk) as usize).clamp(1, IN_FLIGHT_MAX);
         match (result, unacknowledged.pop_front()) {
             (Err(RequestError::Refused(why)), Some(data)) if accepted > 0 && window > 1 => {
-                // It may have overtaken its predecessor. Sent alone it cannot, so a second refusal is final.
+                // The chunk may have overtaken its predecessor. Resend it alone; a second rejection is final.
                 while in_flight.next().await.is_some() {}
                 match send(accepted, data).await {
                     Err(RequestError::Refused(_)) => return Err(RequestError::Refused(why)),
@@ -75,7 +75,7 @@ mod tests {
 
     const CHUNKS: u8 = 40;
 
-    /// Stages chunks by the rule of the state machine.
+    /// A mock leader that accepts chunks only in order, like the state machine.
     #[derive(Default)]
     struct Leader {
         staged: RefCell<Vec<u8>>,

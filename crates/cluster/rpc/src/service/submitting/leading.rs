@@ -17,7 +17,7 @@ impl Service {
         deadline: Instant,
     ) -> Result<(u64, CommandResponse), RequestError> {
         if self.access.config().enabled && !server.consensus.has_taken_over() {
-            // This ends as soon as tokens can be checked, well before a retry would. The check below reports a failure.
+            // Wait until this leader can check tokens, which is faster than a retry. The check below reports any failure.
             let _ = Box::pin(self.reach_read_point(server, deadline)).await;
         }
         if self.needs_primary(server, &write.token) {
@@ -32,7 +32,8 @@ impl Service {
         let (index, response) = propose(server, prepared).await?;
         let response = complete(caller.as_ref(), response)?;
         if restore::is_commit(&write.command) {
-            // The snapshot may lack the management token, the CA or this node. It is restored even if the wait times out.
+            // Wait for reinitialization, since the snapshot may lack the management token, the CA or this node. A timeout does not
+            // fail the restore.
             let _ = Box::pin(timeout(self.config.hold, server.readiness.initialized_after(index))).await;
         }
         Ok((index, response))

@@ -30,7 +30,7 @@ const RENEWED_FORMAT: u8 = 2;
 
 /// What the leader proposes for one write.
 pub(super) struct Prepared {
-    /// A log entry of its own that precedes the write.
+    /// A separate log entry to commit before the write.
     pub prerequisite: Option<Box<Command>>,
     pub command: Command,
     /// Whether `command` is a batch whose last element is the client's write.
@@ -57,7 +57,7 @@ impl Service {
     }
 }
 
-/// On every server that sees the write.
+/// Applies the rewrites that run on every server that handles the write.
 pub(super) async fn before_routing(
     service: &Service,
     server: &ServerSide,
@@ -72,12 +72,13 @@ pub(super) async fn before_routing(
     Ok(())
 }
 
-/// On a follower. The leader may run an earlier release, which knows only stored indexes.
+/// Applies a follower's rewrites. The leader may run an earlier release, which knows only stored indexes.
 pub(super) fn before_forwarding(server: &ServerSide, command: &mut Command) {
     server.hub.load().use_stored_cas(command);
 }
 
-/// On the leader, for an authorized write. A rewrite that needs a newer format applies only once every server has it.
+/// Applies the leader's rewrites to an authorized write. A rewrite that needs a newer format applies only once every server supports
+/// it.
 pub(super) async fn for_log(
     service: &Service,
     server: &ServerSide,

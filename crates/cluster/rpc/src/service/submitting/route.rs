@@ -11,7 +11,7 @@ use types::{RequestError, acl::AclCommand, command::Command};
 pub(super) enum Route {
     /// This datacenter.
     Local,
-    /// Another one.
+    /// Another datacenter.
     Remote(Arc<Remote>),
     /// The primary, or else this secondary: see [`Service::write_in_primary`].
     PrimaryFirst,
@@ -23,7 +23,7 @@ impl Service {
         if write.command.is_global() && !is_local_token(server, &write.command) {
             write.datacenter = Some(self.config.primary.0.clone());
         }
-        if let Some(remote) = self.place(write.datacenter.as_deref())? {
+        if let Some(remote) = self.remote_for(write.datacenter.as_deref())? {
             return Ok(Route::Remote(remote));
         }
         let primary_first =
@@ -32,7 +32,7 @@ impl Service {
     }
 }
 
-/// Whether a command writes a local token, which only the stored token shows.
+/// Whether a command writes a local token. This requires looking up the stored token.
 fn is_local_token(server: &ServerSide, command: &Command) -> bool {
     let Command::Acl(change) = command else { return false };
     let accessor = match &**change {

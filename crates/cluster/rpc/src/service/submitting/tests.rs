@@ -24,7 +24,7 @@ async fn a_write_reaches_the_leader_once_from_everywhere() {
         assert_eq!(done, Ok((n as u64 + 1, CommandResponse::Ok)));
     }
     assert_eq!(proposals(&world, "dc1"), [4, 0, 0]);
-    // What all share is the primary's, whichever was asked.
+    // Global data is written in the primary, whichever datacenter receives the request.
     let global = Command::FederationStateDelete { datacenter: "dc3".into() };
     world.dc2(1).service.submit(None, &token, global).await.unwrap();
     assert_eq!((proposals(&world, "dc1"), proposals(&world, "dc2")), (vec![5, 0, 0], vec![0, 0, 0]));

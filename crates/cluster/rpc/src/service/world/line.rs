@@ -1,4 +1,4 @@
-//! The access line of a server: limited bandwidth and latency, behind send buffers as large as a kernel's.
+//! A simulated network link to a server, with limited bandwidth, latency and kernel-sized send buffers.
 
 use crate::message::{HEADER, Kind, PREFACE, put_frame};
 use bytes::BytesMut;
@@ -13,11 +13,11 @@ use tokio::{
 
 const SEND_BUFFER: usize = 4 << 20;
 
-/// Its connections share the bandwidth of each direction.
+/// A link whose connections share the bandwidth in each direction.
 pub(in crate::service) struct Line {
     /// Bytes per second; nothing passes at zero.
     pub rate: watch::Sender<usize>,
-    /// One way.
+    /// One-way latency.
     pub latency: Mutex<Duration>,
     /// Whether the server refuses the offer of fragments, like one of an earlier release.
     is_older: bool,
@@ -36,7 +36,7 @@ impl Line {
         })
     }
 
-    /// The opener's and the server's end of a new connection.
+    /// Returns the client and server ends of a new connection.
     pub(super) fn connect(self: &Arc<Self>) -> (DuplexStream, DuplexStream) {
         let ((opener, near), (server, far)) = (duplex(SEND_BUFFER), duplex(SEND_BUFFER));
         let ((mut near_read, near_write), (far_read, mut far_write)) = (split(near), split(far));
@@ -63,7 +63,7 @@ impl Line {
         let (sent, mut travelling) = mpsc::channel(1 << 16);
         let transmit = async move {
             loop {
-                // Timers count milliseconds, so a fast line sends larger packets.
+                // Timers have millisecond resolution, so a fast link sends larger packets.
                 let mut packet = vec![0; (*self.rate.borrow() / 100).max(1500)];
                 let len = from.read(&mut packet).await?;
                 if len == 0 {
