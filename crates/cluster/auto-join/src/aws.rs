@@ -92,7 +92,7 @@ async fn instances(
     }
 }
 
-/// All elements at the end of a path of names.
+/// Returns all XML elements at `path` below `from`.
 fn select<'a, 'i>(from: Node<'a, 'i>, path: &[&str]) -> Vec<Node<'a, 'i>> {
     path.iter().fold(vec![from], |nodes, name| {
         nodes.iter().flat_map(Node::children).filter(|child| child.tag_name().name() == *name).collect()

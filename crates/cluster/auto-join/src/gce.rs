@@ -18,7 +18,7 @@ const FIELDS: &str = "nextPageToken,items/*/instances(status,tags/items,labels,n
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Page {
-    /// By `zones/NAME`.
+    /// Keyed by `zones/NAME`.
     items: BTreeMap<String, Zone>,
     next_page_token: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! What lookups use of the host, and the HTTP helpers that providers share.
+//! The host dependencies of lookups, and HTTP helpers shared by providers.
 
 use cloud_credentials::{Fetch, HttpFetch, Request};
 use runtime::WallClock;
@@ -29,7 +29,7 @@ pub struct Host {
 }
 
 impl Host {
-    /// Those of this process.
+    /// Uses the environment of this process.
     pub fn new(clock: Arc<dyn WallClock>) -> Self {
         let variables = platform::process::variable;
         let web = HttpFetch::new(&outbound::Environment::read(variables));

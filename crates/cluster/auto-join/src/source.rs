@@ -26,7 +26,7 @@ pub struct Targets {
 }
 
 impl Targets {
-    /// Sorts the entries. An invalid query becomes a source whose lookups fail.
+    /// Splits the entries into addresses and queries. An invalid query becomes a source whose lookups fail.
     pub fn new(entries: &[Str]) -> Self {
         let (queries, fixed): (Vec<_>, Vec<_>) =
             entries.iter().map(Str::to_string).partition(|entry| is_query(entry));
@@ -46,7 +46,7 @@ pub struct Source {
     redacted: String,
     query: Result<Query, String>,
     addresses: Mutex<Vec<Address>>,
-    /// Held by blocking work, which a timeout cannot cancel, so that it does not pile up.
+    /// Keeps blocking work from piling up, since a timeout cannot cancel it.
     blocking: Arc<Semaphore>,
 }
 

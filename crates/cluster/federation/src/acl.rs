@@ -16,9 +16,9 @@ use types::{
     record::RaftIndex,
 };
 
-/// Rows requested at once.
+/// Maximum number of rows per request.
 const FETCH_KEYS_MAX: usize = 4096;
-/// How often a round starts over because its rows changed in the primary meanwhile.
+/// Maximum restarts of a round whose rows change concurrently in the primary.
 const RESTARTS_MAX: usize = 2;
 
 /// One round of ACL replication.
@@ -29,7 +29,7 @@ pub(crate) struct AclReplicator<'a> {
     pub token: &'a SecretToken,
 }
 
-/// What a comparison of digests found.
+/// The result of comparing digests.
 #[derive(Default)]
 struct Differences {
     /// Rows to fetch, sorted.
@@ -126,7 +126,7 @@ impl AclReplicator<'_> {
         Ok(rows)
     }
 
-    /// The primary's rows for the first of `keys`.
+    /// Fetches one page of rows from the primary, for a prefix of `keys`.
     async fn fetch(&self, keys: &[ReplicaKey]) -> Result<AclReplica, RequestError> {
         if keys.is_empty() {
             return Ok(AclReplica::default());
@@ -149,7 +149,7 @@ impl AclReplicator<'_> {
             difference(&local.roles, &remote.roles, |r| &r.id, |r| AclRole { index, ..r.clone() });
         let (mut tokens, tokens_gone) =
             difference(&local.tokens, &remote.tokens, |t| &t.accessor, |t| AclToken { index, ..t.clone() });
-        // Tokens cannot be stored without their secrets, but deleted ones are revoked all the same.
+        // Tokens with redacted secrets cannot be stored, but deletions are still applied.
         let redacted = tokens.iter().any(|token| token.secret.expose() == HIDDEN);
         if redacted {
             tokens.clear();
@@ -224,7 +224,7 @@ fn commands(changes: AclReplica) -> Vec<Command> {
     if fits && commands.len() > 1 { vec![Command::Batch(commands)] } else { commands }
 }
 
-/// What differs between two lists: rows to store, and keys to remove.
+/// Diffs two lists into rows to store and keys to remove.
 fn difference<R: Clone + PartialEq>(
     ours: &[R],
     theirs: &[R],

@@ -1,8 +1,8 @@
-//! Opening tunnels: one gateway after the other until a server on the far side has taken our certificate.
+//! Opens tunnels by trying mesh gateways in turn until the TLS handshake with a remote server succeeds.
 
 use crate::{
     gateways::{Candidate, Endpoint, Gateways, Record, Records, Tier},
-    names::{ANY, Route, Routes, stands_for_a_name},
+    names::{ANY, Route, Routes, is_synthetic},
 };
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -21,47 +21,47 @@ use tls::{Lane, Refused, Tls, server_name};
 use tokio::time::{Instant, timeout};
 use types::Str;
 
-/// How long one gateway may take, lookup of its name, connection and handshake each.
-const STEP_LIMIT: Duration = Duration::from_secs(3);
-/// How long all gateways together may take.
-const OPEN_LIMIT: Duration = Duration::from_secs(12);
-/// A tunnel that is not the best one is used this long before a better way is looked for.
-const SECOND_BEST_FOR: Duration = Duration::from_secs(20);
-/// Addresses of one name that are tried.
+/// Timeout for each step with one gateway: name lookup, connect and handshake.
+const STEP_TIMEOUT: Duration = Duration::from_secs(3);
+/// Overall timeout for opening a tunnel, across all gateways.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(12);
+/// How long a tunnel through a fallback gateway is used before the preferred gateways are tried again.
+const FALLBACK_LIFETIME: Duration = Duration::from_secs(20);
+/// Maximum number of addresses tried per host name.
 const ADDRESSES_MAX: usize = 4;
 
 /// A server of another datacenter.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Target {
-    /// Node name, folded; `*` for any.
+    /// Case-folded node name; `*` for any server.
     pub node: Str,
-    /// Datacenter, folded.
+    /// Case-folded datacenter name.
     pub datacenter: Str,
 }
 
 impl Target {
-    /// The name that it carries and that gateways go by (SNI).
+    /// Returns the server's TLS name, which gateways use for SNI routing.
     pub fn server_name(&self, domain: &str) -> String {
         let any = server_name(&self.datacenter, domain);
         if self.node.as_str() == ANY { any } else { format!("{}.{any}", self.node.to_ascii_lowercase()) }
     }
 }
 
-/// An open connection.
+/// An open tunnel.
 pub struct Opened {
-    /// Its bytes.
+    /// The tunnel's byte stream.
     pub stream: Box<dyn Stream>,
-    /// The gateway that carries it.
+    /// The gateway that the tunnel uses.
     pub through: Candidate,
-    /// When to look for a better way; `None`: it is the best one.
+    /// When to retry a preferred gateway; `None` if the tunnel already uses one.
     pub until: Option<Instant>,
-    /// To be kept while it is used.
+    /// A guard to keep while the tunnel is in use.
     pub held: Held,
 }
 
-/// What the dialer needs.
+/// Dialer settings.
 pub struct DialerConfig {
-    /// DNS domain, which names of servers end in.
+    /// The DNS domain in server names.
     pub domain: Str,
     /// Address to connect from.
     pub source: Option<IpAddr>,
@@ -74,20 +74,20 @@ pub struct Dialer {
     tls: Arc<Tls>,
     /// The gateways known now.
     pub(crate) gateways: ArcSwap<Gateways>,
-    /// The ways of addresses that stand for names.
+    /// Routes for synthetic server addresses.
     pub routes: Arc<Routes>,
     records: Mutex<Records>,
     rng: Mutex<ChaCha8Rng>,
     in_use: Arc<InUse>,
 }
 
-/// The tunnels that are open, by the order in which they were opened.
+/// The open tunnels, keyed by sequence number.
 #[derive(Default)]
 struct InUse(Mutex<(u64, OpenTunnels)>);
 
 type OpenTunnels = BTreeMap<u64, (Target, Lane, Candidate)>;
 
-/// Takes a tunnel off the list when it ends.
+/// Removes a tunnel from the list of open tunnels when dropped.
 pub struct Held(u64, Arc<InUse>);
 
 impl Drop for Held {
@@ -106,19 +106,19 @@ impl InUse {
     }
 }
 
-/// One gateway on the way to a datacenter, for people.
+/// The status of one gateway to a datacenter, for display.
 #[derive(Clone, PartialEq, Debug)]
 pub struct GatewayView {
     /// The gateway.
     pub candidate: Candidate,
-    /// How tunnels through it went.
+    /// Recent successes and failures of the gateway.
     pub record: Record,
-    /// Servers whose tunnels it carries now.
+    /// Number of servers with an open tunnel through this gateway.
     pub carries: usize,
 }
 
 impl Dialer {
-    /// A dialer that knows `gateways`.
+    /// Creates a dialer with an initial set of `gateways`.
     pub fn new(
         config: DialerConfig,
         net: Arc<dyn Net>,
@@ -147,16 +147,16 @@ impl Dialer {
         }
     }
 
-    /// Opens a tunnel, within a bound of time for all gateways together.
+    /// Opens a tunnel, with one timeout across all gateways.
     ///
     /// # Errors
-    /// [`Refused::Io`] names every gateway that was tried and why it did not do; [`Refused::Tls`] when the server and we do
-    /// not trust each other, whichever gateway is between.
+    /// [`Refused::Io`] lists each gateway tried and its error. [`Refused::Tls`] means that certificate verification with the remote
+    /// server failed, regardless of the gateway.
     pub async fn open(&self, target: &Target, lane: Lane) -> Result<Opened, Refused> {
         let known = self.gateways.load().to(&target.datacenter);
         if known.is_empty() {
             let why = format!(
-                "no mesh gateway leads to datacenter {}: none is registered with consul-wan-federation=1, in good health and with an address that is known here",
+                "no mesh gateway leads to datacenter {}: none is registered with consul-wan-federation=1, healthy and with a known address",
                 target.datacenter
             );
             return Err(io::Error::other(why).into());
@@ -164,7 +164,7 @@ impl Dialer {
         let best = known.iter().map(|c| c.tier).min().unwrap_or(Tier::Primary);
         let list =
             self.records.lock().order(Instant::now(), &target.datacenter, known, &mut *self.rng.lock());
-        let by = Instant::now() + OPEN_LIMIT;
+        let by = Instant::now() + OPEN_TIMEOUT;
         let (mut failures, mut distrust) = (String::new(), None);
         for through in list {
             if Instant::now() >= by {
@@ -174,12 +174,12 @@ impl Dialer {
                 Ok(stream) => {
                     self.records.lock().worked(Instant::now(), &through.endpoint, &target.datacenter);
                     let held = self.in_use.hold(target, lane, &through);
-                    let until = (through.tier > best).then(|| Instant::now() + SECOND_BEST_FOR);
+                    let until = (through.tier > best).then(|| Instant::now() + FALLBACK_LIFETIME);
                     tracing::debug!(gateway = %through.endpoint, tier = through.tier.as_str(), ?target, ?lane, "tunnel opened");
                     return Ok(Opened { stream, through, until, held });
                 }
                 Err(error) => {
-                    // Whoever refuses certificates is behind the gateway, which has done its part.
+                    // Only I/O errors count against the gateway. TLS errors come from the server behind it.
                     if let Refused::Io(e) = &error {
                         let why = Str::from(e.to_string());
                         self.records.lock().failed(
@@ -232,45 +232,45 @@ impl Dialer {
             tunnel::taken(&mut stream).await?;
             Ok(stream)
         };
-        match timeout(STEP_LIMIT, handshake).await {
+        match timeout(STEP_TIMEOUT, handshake).await {
             Ok(Err(Refused::Io(e)))
                 if matches!(e.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) =>
             {
                 let why =
-                    "it ended the connection: it knows no way to that name, or the server behind it is away";
+                    "the gateway closed the connection: it has no route for that server name, or the server is down";
                 Err(io::Error::other(why).into())
             }
             Ok(done) => done,
-            Err(_elapsed) => Err(io::Error::other("it answers, but no server behind it does in time").into()),
+            Err(_elapsed) => Err(io::Error::other("connected to the gateway, but the server behind it timed out").into()),
         }
     }
 
     async fn connect(&self, gateway: &Endpoint) -> io::Result<Box<dyn Stream>> {
-        let lookup = timeout(STEP_LIMIT, runtime::resolver::lookup(&gateway.host, gateway.port));
+        let lookup = timeout(STEP_TIMEOUT, runtime::resolver::lookup(&gateway.host, gateway.port));
         let mut addresses =
             lookup.await.map_err(|_elapsed| io::Error::other("the DNS lookup timed out"))??;
         addresses.truncate(ADDRESSES_MAX);
         let mut last = io::Error::other("no such host");
         for to in addresses {
-            match self.net.connect(self.config.source, to, STEP_LIMIT).await {
+            match self.net.connect(self.config.source, to, STEP_TIMEOUT).await {
                 Ok(stream) => return Ok(stream),
                 Err(e) => last = e,
             }
         }
         Err(match last.kind() {
-            io::ErrorKind::TimedOut => io::Error::other("no answer in time"),
+            io::ErrorKind::TimedOut => io::Error::other("timed out"),
             io::ErrorKind::ConnectionRefused => io::Error::other("connection refused"),
             _ => last,
         })
     }
 
-    /// The tunnel that was opened last does not answer, although nobody closed it.
+    /// Records that the latest tunnel to `target` stopped responding without being closed.
     pub fn silent(&self, target: &Target, lane: Lane) {
         let newest =
             self.in_use.0.lock().1.values().rev().find(|(t, l, _)| t == target && *l == lane).cloned();
         if let Some((_, _, through)) = newest {
-            tracing::warn!(gateway = %through.endpoint, datacenter = %target.datacenter, "a tunnel fell silent, trying another mesh gateway");
-            let why = Str::new_static("a tunnel through it fell silent");
+            tracing::warn!(gateway = %through.endpoint, datacenter = %target.datacenter, "a tunnel stopped responding, trying another mesh gateway");
+            let why = Str::new_static("a tunnel through this gateway stopped responding");
             self.records.lock().failed(Instant::now(), &through.endpoint, &target.datacenter, why);
         }
     }
@@ -299,13 +299,13 @@ impl Dialer {
 
 impl Tunnels for Dialer {
     fn leads_to(&self, to: SocketAddr) -> bool {
-        stands_for_a_name(to)
+        is_synthetic(to)
     }
 
     fn open(&self, to: SocketAddr) -> BoxFuture<'_, Result<Tunnel, Refused>> {
         Box::pin(async move {
             let target =
-                self.target(to).ok_or_else(|| io::Error::other("this server is not known any more"))?;
+                self.target(to).ok_or_else(|| io::Error::other("the target server is no longer known"))?;
             let Opened { stream, until, held, .. } = self.open(&target, Lane::Requests).await?;
             Ok(Tunnel { stream, until, held: Some(Box::new(held)) })
         })

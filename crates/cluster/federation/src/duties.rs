@@ -1,10 +1,9 @@
-//! What the leader of a datacenter does for the others: it tells them its gateways, and in a secondary one keeps the shared
-//! configuration like that of the primary.
+//! The leader's federation tasks: publishing the local mesh gateways and, in a secondary datacenter, replicating from the primary.
 
 use crate::{
     acl::AclReplicator,
     prefixes,
-    replicate::{Kind, same_instances, told},
+    replicate::{Kind, same_instances, published},
     status::Status,
     tenancies::TenancyReplicator,
 };
@@ -23,34 +22,34 @@ use types::{
     record::{CheckServiceNode, FederationState, ServiceKind},
 };
 
-/// How long one question to the primary may wait for news. Longer saves nothing, and a way that died unseen is noticed later.
-const NEWS_WAIT: Duration = Duration::from_secs(30);
-/// How often everything is compared although nothing new was heard; repairs what a restored snapshot undid.
+/// Wait time of blocking queries to the primary. A longer wait saves nothing and delays detecting a dead connection.
+const REPLICATION_WAIT: Duration = Duration::from_secs(30);
+/// Interval between full comparisons, which repair the replicated data after a snapshot restore.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(600);
-/// After which time a datacenter's own gateways are compared again although nothing changed.
+/// Interval at which the local gateways are compared with the published state, even without a change.
 const PUBLISH_WAIT: Duration = Duration::from_secs(15);
-/// How the answers behind a duty are followed; each names its own wait.
+/// Backoff and rate limit of the blocking queries. Each task overrides `wait`.
 const PACE: Pace = Pace {
-    wait: NEWS_WAIT,
+    wait: REPLICATION_WAIT,
     pause: Duration::from_secs(1),
     pause_max: Duration::from_secs(10),
     gap: Duration::from_secs(1),
 };
-/// How often the primary forgets datacenters that are gone.
+/// Interval at which the primary deletes the federation states of departed datacenters.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(3600);
-/// A write to the primary comes back by replication; until then it is not repeated.
-const ECHO_LIMIT: Duration = Duration::from_secs(10);
+/// How long to wait for a write to the primary to replicate back before repeating it.
+const REPUBLISH_DELAY: Duration = Duration::from_secs(10);
 
-/// Which datacenter this is, and which one leads them.
+/// Federation settings of this datacenter.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {
-    /// Own datacenter.
+    /// The local datacenter.
     pub datacenter: DatacenterName,
-    /// The one whose configuration all share.
+    /// The primary datacenter.
     pub primary: DatacenterName,
-    /// Token for reading and writing there.
+    /// Token for requests to the primary.
     pub token: SecretToken,
-    /// Access control is on, and replicated as well.
+    /// Whether ACLs are enabled and therefore replicated.
     pub acl: bool,
 }
 
@@ -61,27 +60,27 @@ impl Settings {
     }
 }
 
-/// What the duties need.
+/// Dependencies of the federation tasks.
 pub struct Deps {
-    /// Writes.
+    /// Submits writes.
     pub submit: Arc<dyn Writer>,
-    /// Reads.
+    /// Runs queries.
     pub query: Arc<dyn Reader>,
-    /// The others.
+    /// The known datacenters.
     pub datacenters: Arc<Datacenters>,
     /// `Some(term)` while this server leads.
     pub leadership: watch::Receiver<Option<u64>>,
     /// Wall time.
     pub clock: Arc<dyn WallClock>,
-    /// Root of randomness.
+    /// Seed for random number generators.
     pub seed: RngSeed,
-    /// Owner.
+    /// Owner of the spawned tasks.
     pub tasks: Tasks,
-    /// Where progress is told.
+    /// Receives replication status updates.
     pub status: Status,
 }
 
-/// Starts the duties; they rest while another server leads.
+/// Starts the federation tasks, which run only while this server is the leader.
 pub fn start(settings: Settings, deps: Deps) {
     let tasks = deps.tasks.clone();
     tasks.spawn_critical("federation duties", async move {
@@ -89,16 +88,15 @@ pub fn start(settings: Settings, deps: Deps) {
         let mut leadership = deps.leadership.clone();
         let duties = Duties { settings, deps };
         loop {
-            let leads = leadership.borrow_and_update().is_some();
+            let is_leader = leadership.borrow_and_update().is_some();
             let work = async {
-                if leads {
+                if is_leader {
                     duties.run().await;
                 } else {
                     std::future::pending::<()>().await;
                 }
             };
-            // Dropping the work midway is harmless: what was sent runs to its end by itself, and the next leader compares
-            // everything.
+            // Cancelling the work is safe: submitted writes complete on their own, and the next leader does a full comparison.
             tokio::select! {
                 biased;
                 () = stop.wait() => return,
@@ -149,20 +147,20 @@ impl Duties {
         QueryOptions { datacenter: datacenter.cloned(), token, ..QueryOptions::default() }
     }
 
-    /// Asks this datacenter, without waiting for news.
-    async fn ask(&self, query: Query) -> Result<QueryResponse, RequestError> {
+    /// Runs a non-blocking query in the local datacenter.
+    async fn query_local(&self, query: Query) -> Result<QueryResponse, RequestError> {
         self.deps.query.query(query, self.options(None)).await
     }
 
-    /// Follows an answer, each time waiting for `wait` at most.
+    /// Creates a blocking query loop with the wait time `wait`.
     fn follower(&self, query: Query, datacenter: Option<&DatacenterName>, wait: Duration) -> Follower {
         let seed = self.deps.seed.fork(&format!("federation {query:?}")).random();
         Follower::new(query, self.options(datacenter), Pace { wait, ..PACE }, seed)
     }
 
-    /// Keeps one kind like that of the primary.
+    /// Replicates one kind of data from the primary.
     async fn replicate(&self, kind: Kind, tenancies: &TenancyReplicator) {
-        let mut primary = self.follower(kind.query(), Some(&self.settings.primary), NEWS_WAIT);
+        let mut primary = self.follower(kind.query(), Some(&self.settings.primary), REPLICATION_WAIT);
         let (status, mut compared) = (&self.deps.status, Instant::now());
         loop {
             if compared.elapsed() >= COMPARE_INTERVAL {
@@ -187,7 +185,7 @@ impl Duties {
         }
     }
 
-    /// One round; the index of the primary that this datacenter is like now.
+    /// Runs one round, and returns the primary's index up to which this datacenter is in sync.
     async fn replicate_once(
         &self,
         kind: Kind,
@@ -202,13 +200,13 @@ impl Duties {
             other => other,
         })?;
         if changed {
-            // What was read may be half applied after a failure; everything is compared anew.
-            self.take_over(kind, &response.result, tenancies).await.inspect_err(|_error| primary.failed())?;
+            // A failure may leave the changes partly applied, so the next round does a full comparison.
+            self.apply_remote(kind, &response.result, tenancies).await.inspect_err(|_error| primary.failed())?;
         }
         Ok(response.meta.index)
     }
 
-    async fn take_over(
+    async fn apply_remote(
         &self,
         kind: Kind,
         remote: &QueryResult,
@@ -222,9 +220,9 @@ impl Duties {
             let (primary, token) = (&self.settings.primary, &self.settings.token);
             return AclReplicator { query, submit, primary, token }.sync(remote).await;
         }
-        let local = self.ask(kind.query()).await?;
+        let local = self.query_local(kind.query()).await?;
         let commands = kind.plan(&local.result, remote).ok_or_else(|| {
-            RequestError::Malformed("the primary datacenter answered another question".into())
+            RequestError::Malformed("unexpected response type from the primary datacenter".into())
         })?;
         for command in commands {
             tenancies.submit(None, &self.settings.token, command).await?;
@@ -232,16 +230,16 @@ impl Duties {
         Ok(())
     }
 
-    /// Tells the primary the gateways of this datacenter.
+    /// Publishes this datacenter's mesh gateways to the primary.
     async fn publish(&self) {
         let kind = Query::KindHealth { tenancy: Tenancy::default(), kind: ServiceKind::MeshGateway };
         let (mut gateways, mut failures) = (self.follower(kind, None, PUBLISH_WAIT), 0);
         let mut sent: Option<(Vec<CheckServiceNode>, Instant)> = None;
         loop {
             let done = match gateways.next(&*self.deps.query).await {
-                // Compared also when nothing is new: what was sent may not have come back.
-                Ok(told) => {
-                    let done = self.publish_once(told.response, &mut sent).await;
+                // Compare even without a change, because the last write may not have replicated back.
+                Ok(update) => {
+                    let done = self.publish_once(update.response, &mut sent).await;
                     done.inspect_err(|_error| gateways.failed())
                 }
                 Err(error) => Err(error),
@@ -249,14 +247,14 @@ impl Duties {
             match done {
                 Ok(()) => {
                     if std::mem::take(&mut failures) > 0 {
-                        tracing::info!(primary = %self.settings.primary, "the primary datacenter knows the mesh gateways of this one again");
+                        tracing::info!(primary = %self.settings.primary, "resumed publishing mesh gateways to the primary datacenter");
                     }
                 }
                 Err(error) => {
                     failures += 1;
                     sent = None;
                     if failures == 1 {
-                        tracing::warn!(primary = %self.settings.primary, %error, "cannot tell the primary datacenter the mesh gateways of this one, trying again");
+                        tracing::warn!(primary = %self.settings.primary, %error, "failed to publish mesh gateways to the primary datacenter, trying again");
                     }
                 }
             }
@@ -269,9 +267,9 @@ impl Duties {
         sent: &mut Option<(Vec<CheckServiceNode>, Instant)>,
     ) -> Result<(), RequestError> {
         let QueryResult::ServiceHealth(rows) = found.result else { return Ok(()) };
-        let gateways = told(&rows);
+        let gateways = published(&rows);
         let own = Query::FederationState { datacenter: self.settings.datacenter.clone() };
-        let stored = match self.ask(own).await?.result {
+        let stored = match self.query_local(own).await?.result {
             QueryResult::FederationState(stored) => stored,
             _ => None,
         };
@@ -281,7 +279,7 @@ impl Duties {
         }
         if sent
             .as_ref()
-            .is_some_and(|(rows, at)| same_instances(rows, &gateways) && at.elapsed() < ECHO_LIMIT)
+            .is_some_and(|(rows, at)| same_instances(rows, &gateways) && at.elapsed() < REPUBLISH_DELAY)
         {
             return Ok(());
         }
@@ -296,21 +294,21 @@ impl Duties {
         Ok(())
     }
 
-    /// Forgets datacenters that no server has been seen of for days.
+    /// Deletes the federation states of datacenters whose servers have not been seen for days.
     async fn prune(&self) {
         loop {
             sleep(PRUNE_INTERVAL).await;
             let known = self.deps.datacenters.by_distance();
-            let Ok(answer) = self.ask(Query::FederationStates).await else {
+            let Ok(response) = self.query_local(Query::FederationStates).await else {
                 continue;
             };
-            let QueryResult::FederationStates(states) = answer.result else { continue };
+            let QueryResult::FederationStates(states) = response.result else { continue };
             for state in states.iter().filter(|s| !known.iter().any(|dc| dc.folded() == s.key())) {
                 let datacenter = state.datacenter.clone();
-                tracing::info!(%datacenter, "no server of this datacenter is known any more, forgetting its mesh gateways");
+                tracing::info!(%datacenter, "deleting the federation state of a datacenter with no known servers");
                 let command = Command::FederationStateDelete { datacenter };
                 if let Err(error) = self.deps.submit.submit(None, &self.settings.token, command).await {
-                    tracing::warn!(%error, "cannot forget the mesh gateways of a datacenter, trying again in an hour");
+                    tracing::warn!(%error, "failed to delete the federation state of a datacenter, trying again in an hour");
                 }
             }
         }
@@ -328,7 +326,7 @@ mod tests {
         entry::{ConfigEntry, EntryKind},
     };
 
-    /// What was written.
+    /// Records the submitted commands.
     #[derive(Default)]
     struct Written(Mutex<Vec<Command>>);
 
@@ -366,12 +364,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_primary_is_followed_through_failures_and_a_restored_state() {
+    async fn replication_survives_failures_and_a_restore() {
         let has = |index, name: &str| {
             let entry = Arc::new(ConfigEntry::new(EntryKind::ServiceDefaults, name));
             Ok((index, QueryResult::ConfigEntries(vec![entry])))
         };
-        // The primary, then this datacenter, each time.
+        // Each round queries the primary first, then the local datacenter.
         let lines = [
             has(9, "a"),
             has(1, "old"),
@@ -386,7 +384,7 @@ mod tests {
         let tenancies = duties.tenancies();
         tokio::select! {
             () = duties.replicate(Kind::ConfigEntries, &tenancies) => {}
-            asked = script.played() => assert_eq!(asked, [0, 0, 9, 0, 0, 9, 0, 4]),
+            indexes = script.played() => assert_eq!(indexes, [0, 0, 9, 0, 0, 9, 0, 4]),
         }
         assert_eq!(written.0.lock().len(), 2, "twice there was a difference");
         let (_, status) = duties.deps.status.all().remove(0);
@@ -394,7 +392,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn own_gateways_are_told_again_after_a_failure_and_once_while_they_are_known() {
+    async fn gateways_are_published_once_and_retried_after_a_failure() {
         let gateways = |index| Ok((index, QueryResult::ServiceHealth(Vec::new())));
         let stored = |state| Ok((1, QueryResult::FederationState(state)));
         let lines = [
@@ -410,7 +408,7 @@ mod tests {
         let duties = duties(&script, &written);
         tokio::select! {
             () = duties.publish() => {}
-            asked = script.played() => assert_eq!(asked, [0, 0, 9, 0, 0, 9, 0, 4]),
+            indexes = script.played() => assert_eq!(indexes, [0, 0, 9, 0, 0, 9, 0, 4]),
         }
         assert_eq!(written.0.lock().len(), 2);
     }

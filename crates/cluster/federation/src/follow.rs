@@ -1,4 +1,4 @@
-//! Keeps the dialer in step with what the datacenters tell of their gateways.
+//! Updates the dialer's gateways from the federation states.
 
 use crate::dial::Dialer;
 use rpc::{Follower, Pace, Reader};
@@ -6,7 +6,7 @@ use runtime::Tasks;
 use std::{sync::Arc, time::Duration};
 use types::query::{Consistency, Query, QueryOptions, QueryResult};
 
-/// Each change at once; this server's own state is soon there again.
+/// No rate limit and a short backoff, because the query reads local state, which recovers quickly.
 const PACE: Pace = Pace {
     wait: Duration::from_secs(60),
     pause: Duration::from_secs(1),
@@ -14,18 +14,18 @@ const PACE: Pace = Pace {
     gap: Duration::ZERO,
 };
 
-/// Follows this server's own state, also while there is no leader: old gateways are better than none.
+/// Watches the federation states with stale reads, so that gateways stay known while there is no leader.
 pub fn follow(dialer: Arc<Dialer>, query: Arc<dyn Reader>, tasks: &Tasks) {
     let shutdown = tasks.shutdown().clone();
     tasks.spawn_critical("federation gateways", async move {
         let options = QueryOptions { consistency: Consistency::Stale, ..QueryOptions::default() };
         let mut follower = Follower::new(Query::FederationStates, options, PACE, 0);
         loop {
-            let told = tokio::select! {
+            let update = tokio::select! {
                 () = shutdown.wait() => return,
-                told = follower.next(&*query) => told,
+                update = follower.next(&*query) => update,
             };
-            let states = match told.map(|told| told.response.result) {
+            let states = match update.map(|update| update.response.result) {
                 Ok(QueryResult::FederationStates(states)) => states,
                 Ok(_) => Vec::new(),
                 Err(error) => {

@@ -14,11 +14,11 @@ use types::{
     record::{CheckServiceNode, FederationState, status},
 };
 
-/// Metadata of gateways that lead to servers.
+/// Service metadata that marks a gateway for WAN federation.
 const FEDERATES: (&str, &str) = ("consul-wan-federation", "1");
-/// First and longest time for which a gateway that failed is tried last.
+/// Initial and maximum time for which a failed gateway is tried last.
 const PENALTY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(30));
-/// Gateways and datacenters that are remembered for having failed.
+/// Maximum number of (gateway, datacenter) pairs whose failures are tracked.
 const REMEMBERED_MAX: usize = 1024;
 
 /// Host and port.
@@ -41,38 +41,38 @@ impl fmt::Display for Endpoint {
 }
 
 impl Endpoint {
-    /// Reads `host:port`, `[v6]:port`.
+    /// Parses `host:port` or `[v6]:port`.
     ///
     /// # Errors
-    /// What is wrong with the text.
+    /// The address is malformed.
     pub fn parse(text: &str) -> Result<Self, String> {
         let wrong = |why: &str| format!("{text:?} is not an address of a mesh gateway: {why}");
         let (host, port) = text.rsplit_once(':').ok_or_else(|| wrong("it has no port, give host:port"))?;
         let port = port.parse().map_err(|_e| wrong("its port is not a number up to 65535"))?;
         let bare = host.strip_prefix('[').and_then(|h| h.strip_suffix(']'));
         match (bare, host.contains(':')) {
-            (None, true) => Err(wrong("an IPv6 address stands in brackets, [address]:port")),
+            (None, true) => Err(wrong("an IPv6 address must be in brackets, [address]:port")),
             _ if host.is_empty() || port == 0 => Err(wrong("host or port is missing, give host:port")),
             _ => Ok(Self { host: Str::new(bare.unwrap_or(host)), port }),
         }
     }
 }
 
-/// Where a gateway stands, in the order in which they are preferred.
+/// The location of a gateway, in order of preference.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Tier {
     /// In our own datacenter.
     Local,
-    /// In the datacenter to be reached.
+    /// In the target datacenter.
     Remote,
     /// Configured as `primary_gateways`.
     Configured,
-    /// In the primary datacenter, which passes on to the others.
+    /// In the primary datacenter, which forwards to the target.
     Primary,
 }
 
 impl Tier {
-    /// The word for logs and answers.
+    /// Returns the name used in logs and responses.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Local => "local",
@@ -86,9 +86,9 @@ impl Tier {
 /// A gateway to try.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Candidate {
-    /// Where it stands.
+    /// The gateway's location.
     pub tier: Tier,
-    /// Where to connect to.
+    /// The gateway's address.
     pub endpoint: Endpoint,
 }
 
@@ -104,18 +104,17 @@ pub struct Gateways {
 }
 
 impl Gateways {
-    /// None known but those configured.
+    /// Creates a set with only the configured gateways.
     pub fn new(own: &str, primary: &str, configured: Vec<Endpoint>) -> Self {
         Self { own: fold(own), primary: fold(primary), configured, ..Self::default() }
     }
 
-    /// The same with other `primary_gateways`.
+    /// Returns a copy with new `primary_gateways`.
     pub fn with_configured(&self, configured: Vec<Endpoint>) -> Self {
         Self { configured, ..self.clone() }
     }
 
-    /// The same with what the datacenters tell. Gateways with a critical check do not count, nor do those that are not for
-    /// servers.
+    /// Returns a copy with the gateways from `states`, skipping those that are critical or not marked for WAN federation.
     pub fn with_states(&self, states: &[Arc<FederationState>]) -> Self {
         let mut next = Self { local: Vec::new(), remote: BTreeMap::new(), ..self.clone() };
         for state in states {
@@ -147,7 +146,7 @@ impl Gateways {
             .collect()
     }
 
-    /// Datacenters that tell of gateways.
+    /// Returns the datacenters that have published gateways.
     pub fn datacenters(&self) -> impl Iterator<Item = &Str> {
         self.remote.keys()
     }
@@ -176,7 +175,7 @@ fn is_usable(gateway: &CheckServiceNode) -> bool {
         && gateway.checks.iter().all(|c| c.status.as_str() != status::CRITICAL)
 }
 
-/// The address of a gateway under a tag, or what it says without the tag.
+/// Returns a gateway's tagged address, or else its default address.
 fn address(gateway: &CheckServiceNode, tag: &str) -> Option<Endpoint> {
     let (node, service) = (&gateway.node, &gateway.service);
     if let Some(tagged) = service.tagged_addresses.as_ref().and_then(|t| t.get(tag))
@@ -190,30 +189,30 @@ fn address(gateway: &CheckServiceNode, tag: &str) -> Option<Endpoint> {
     Some(Endpoint { host: host.clone(), port: u16::try_from(service.port).ok()? }).filter(|e| e.port != 0)
 }
 
-/// How tunnels through one gateway to one datacenter went.
+/// The connection history of one gateway for one datacenter.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub struct Record {
-    /// Failures since it worked last.
+    /// Consecutive failures.
     pub failures: u32,
-    /// When it is tried again like the others.
+    /// When the failure penalty ends.
     pub until: Option<Instant>,
-    /// Why it failed last.
+    /// The most recent error.
     pub last_error: Str,
-    /// When it worked last.
+    /// Time of the last success.
     pub worked: Option<Instant>,
 }
 
-/// What is remembered of gateways.
+/// Connection histories by gateway and datacenter.
 #[derive(Clone, Default, Debug)]
 pub struct Records(BTreeMap<(Endpoint, Str), Record>);
 
 impl Records {
-    /// What is known of a gateway on the way to a datacenter.
+    /// Returns the history of a gateway for a datacenter.
     pub fn of(&self, endpoint: &Endpoint, datacenter: &Str) -> Record {
         self.0.get(&(endpoint.clone(), datacenter.clone())).cloned().unwrap_or_default()
     }
 
-    /// A tunnel was opened.
+    /// Records that a tunnel was opened.
     pub fn worked(&mut self, now: Instant, endpoint: &Endpoint, datacenter: &Str) {
         let record = self.entry(endpoint, datacenter);
         *record = Record {
@@ -223,7 +222,7 @@ impl Records {
         };
     }
 
-    /// No tunnel came about, or one fell silent. It is tried last for a time that doubles with each failure.
+    /// Records a failed or unresponsive tunnel. The gateway is tried last for a time that doubles with each failure.
     pub fn failed(&mut self, now: Instant, endpoint: &Endpoint, datacenter: &Str, error: Str) {
         let record = self.entry(endpoint, datacenter);
         let penalty = PENALTY.0.saturating_mul(1 << record.failures.min(8)).min(PENALTY.1);
@@ -241,7 +240,7 @@ impl Records {
         self.0.entry((endpoint.clone(), datacenter.clone())).or_default()
     }
 
-    /// The order in which to try: gateways that failed lately come last, else nearer ones first, and chance decides among equals.
+    /// Orders the candidates: recently failed gateways last, otherwise by tier, and randomly within a tier.
     pub fn order(
         &self,
         now: Instant,
@@ -320,7 +319,7 @@ mod tests {
         );
         assert_eq!(known.to("dc3").len(), 4);
         assert_eq!(shown(&known.to("dc3"))[2], "primary 198.51.100.1:443");
-        // What is gone from the states is forgotten, what is configured stays.
+        // Gateways missing from the states are dropped, and configured ones are kept.
         assert_eq!(known.with_states(&[]), fresh);
     }
 
@@ -396,8 +395,8 @@ mod tests {
             (":443", "missing"),
             ("2001:db8::1:443", "brackets"),
         ] {
-            let said = Endpoint::parse(bad).unwrap_err();
-            assert!(said.contains(why) && said.contains(bad), "{bad}: {said}");
+            let message = Endpoint::parse(bad).unwrap_err();
+            assert!(message.contains(why) && message.contains(bad), "{bad}: {message}");
         }
     }
 }

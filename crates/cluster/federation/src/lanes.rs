@@ -1,9 +1,9 @@
-//! Gossip packets to other datacenters: one connection for each server, opened with the first packet and closed when none comes
-//! any more. As on any network packets may get lost: when they come faster than they leave, and while no gateway leads on.
+//! Sends gossip packets to other datacenters over one tunnel per server, opened on demand and closed when idle. As with UDP, packets
+//! may be dropped: when the queue is full or no gateway is reachable.
 
 use crate::{
     dial::{Dialer, Opened, Target},
-    packets::{self, ARE_YOU_THERE},
+    packets::{self, PING},
 };
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
@@ -16,41 +16,39 @@ use tokio::{
     time::{Instant, sleep_until, timeout},
 };
 
-/// Packets that wait for one connection.
+/// Maximum number of queued packets per connection.
 const QUEUE: usize = 256;
-/// Bytes gathered into one write.
-const GATHER_BYTES: usize = 32 << 10;
-/// A connection without packets is closed after this.
-const IDLE_LIMIT: Duration = Duration::from_secs(120);
-/// How often the other side is asked whether it is there; an answer that is missing by the next time means it is not.
-const ASK_EVERY: Duration = Duration::from_secs(5);
-/// How long a write may take.
-const WRITE_LIMIT: Duration = Duration::from_secs(5);
-/// Pause after all gateways failed.
-const PAUSE: Duration = Duration::from_millis(500);
+/// Bytes batched into one write.
+const BATCH_BYTES: usize = 32 << 10;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Interval between pings. The peer counts as dead if it has not responded by the next ping.
+const PING_INTERVAL: Duration = Duration::from_secs(5);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Backoff after all gateways have failed.
+const BACKOFF: Duration = Duration::from_millis(500);
 
-/// The connections.
+/// The gossip packet tunnels, by target server.
 pub(crate) struct Lanes {
     dialer: Arc<Dialer>,
     tasks: Tasks,
     open: Mutex<HashMap<Target, mpsc::Sender<Bytes>>>,
 }
 
-/// Why a connection is not used any more.
+/// The reason for closing a tunnel.
 #[derive(Debug, thiserror::Error)]
-enum End {
-    /// No packets for a long time.
-    #[error("no packets for a long time")]
+enum CloseReason {
+    /// The idle timeout expired.
+    #[error("idle timeout")]
     Idle,
-    /// There may be a better way by now.
-    #[error("there may be a better way by now")]
-    SecondBest,
-    /// It was closed, or broke.
-    #[error("it was closed: {0}")]
+    /// The tunnel uses a fallback gateway, and a preferred one may be available again.
+    #[error("retrying a preferred gateway")]
+    FallbackExpired,
+    /// The connection was closed or failed.
+    #[error("connection closed: {0}")]
     Closed(io::Error),
-    /// Nothing comes back.
-    #[error("nothing comes back")]
-    Silent,
+    /// A ping or a write timed out.
+    #[error("the peer is unresponsive")]
+    Unresponsive,
 }
 
 impl Lanes {
@@ -58,7 +56,7 @@ impl Lanes {
         Arc::new(Self { dialer, tasks, open: Mutex::default() })
     }
 
-    /// Sends a packet, or loses it.
+    /// Queues a packet, or drops it if the queue is full.
     pub(crate) fn send(self: &Arc<Self>, target: Target, packet: &[u8]) {
         let mut open = self.open.lock();
         let mut packet = Bytes::copy_from_slice(packet);
@@ -69,12 +67,12 @@ impl Lanes {
             }
         }
         let (tx, rx) = mpsc::channel(QUEUE);
-        // A new queue has room.
+        // Cannot fail, because the queue is new.
         let _sent = tx.try_send(packet);
         open.insert(target.clone(), tx);
         let (this, shutdown) = (self.clone(), self.tasks.shutdown().clone());
         self.tasks.spawn("gossip tunnel", async move {
-            // Packets that are lost midway are lost as on any network.
+            // Cancellation only loses packets, which gossip tolerates.
             tokio::select! {
                 () = shutdown.wait() => {}
                 () = this.run(&target, rx) => {}
@@ -86,22 +84,22 @@ impl Lanes {
         loop {
             let end = match self.dialer.open(target, Lane::Packets).await {
                 Ok(mut opened) => {
-                    let end = carry(&mut opened, &mut queue).await;
-                    if matches!(end, End::Silent) {
+                    let end = forward(&mut opened, &mut queue).await;
+                    if matches!(end, CloseReason::Unresponsive) {
                         self.dialer.silent(target, Lane::Packets);
                     }
                     end
                 }
                 Err(error) => {
-                    tracing::debug!(?target, %error, "gossip packets are lost");
-                    tokio::time::sleep(PAUSE).await;
-                    // By now they are old.
+                    tracing::debug!(?target, %error, "failed to open a tunnel, dropping gossip packets");
+                    tokio::time::sleep(BACKOFF).await;
+                    // Drop the queued packets, which are stale after the backoff.
                     while queue.try_recv().is_ok() {}
-                    End::Idle
+                    CloseReason::Idle
                 }
             };
-            tracing::debug!(?target, why = %end, "a connection for gossip packets ends");
-            // Under the lock nobody can put a packet in between.
+            tracing::debug!(?target, why = %end, "closed a gossip tunnel");
+            // Hold the lock so that no packet is queued between the check and the removal.
             let mut open = self.open.lock();
             if queue.is_empty() {
                 open.remove(target);
@@ -111,56 +109,55 @@ impl Lanes {
     }
 }
 
-async fn carry(opened: &mut Opened, queue: &mut mpsc::Receiver<Bytes>) -> End {
+async fn forward(opened: &mut Opened, queue: &mut mpsc::Receiver<Bytes>) -> CloseReason {
     let until = opened.until;
     let (mut read, mut write) = tokio::io::split(&mut opened.stream);
     let mut buf = BytesMut::with_capacity(4 << 10);
-    let mut heard = [0; 64];
-    let (mut ask_at, mut asked) = (Instant::now() + ASK_EVERY, false);
-    let mut idle_at = Instant::now() + IDLE_LIMIT;
+    let mut pongs = [0; 64];
+    let (mut ping_at, mut awaits_pong) = (Instant::now() + PING_INTERVAL, false);
+    let mut idle_at = Instant::now() + IDLE_TIMEOUT;
     loop {
-        let better = async {
+        let fallback_expired = async {
             match until {
                 Some(at) => sleep_until(at).await,
                 None => pending().await,
             }
         };
-        // Each branch can be dropped: a packet leaves the queue only when its branch is taken, and what is heard means nothing
-        // but that somebody is there.
+        // All branches are cancel safe: a packet is dequeued only when its branch is taken, and received bytes only signal liveness.
         tokio::select! {
             packet = queue.recv() => match packet {
                 Some(packet) => {
                     packets::put(&mut buf, &packet);
-                    while buf.len() < GATHER_BYTES && let Ok(packet) = queue.try_recv() {
+                    while buf.len() < BATCH_BYTES && let Ok(packet) = queue.try_recv() {
                         packets::put(&mut buf, &packet);
                     }
-                    idle_at = Instant::now() + IDLE_LIMIT;
+                    idle_at = Instant::now() + IDLE_TIMEOUT;
                 }
-                None => return End::Idle,
+                None => return CloseReason::Idle,
             },
-            n = read.read(&mut heard) => match n {
-                Ok(0) => return End::Closed(io::ErrorKind::UnexpectedEof.into()),
-                Ok(_) => asked = false,
-                Err(e) => return End::Closed(e),
+            n = read.read(&mut pongs) => match n {
+                Ok(0) => return CloseReason::Closed(io::ErrorKind::UnexpectedEof.into()),
+                Ok(_) => awaits_pong = false,
+                Err(e) => return CloseReason::Closed(e),
             },
-            () = sleep_until(ask_at) => {
-                if asked {
-                    return End::Silent;
+            () = sleep_until(ping_at) => {
+                if awaits_pong {
+                    return CloseReason::Unresponsive;
                 }
-                buf.extend_from_slice(&ARE_YOU_THERE);
-                (ask_at, asked) = (Instant::now() + ASK_EVERY, true);
+                buf.extend_from_slice(&PING);
+                (ping_at, awaits_pong) = (Instant::now() + PING_INTERVAL, true);
             }
-            () = sleep_until(idle_at) => return End::Idle,
-            () = better => return End::SecondBest,
+            () = sleep_until(idle_at) => return CloseReason::Idle,
+            () = fallback_expired => return CloseReason::FallbackExpired,
         }
         let written = async {
             write.write_all(&buf).await?;
             write.flush().await
         };
-        match timeout(WRITE_LIMIT, written).await {
+        match timeout(WRITE_TIMEOUT, written).await {
             Ok(Ok(())) => buf.clear(),
-            Ok(Err(e)) => return End::Closed(e),
-            Err(_elapsed) => return End::Silent,
+            Ok(Err(e)) => return CloseReason::Closed(e),
+            Err(_elapsed) => return CloseReason::Unresponsive,
         }
     }
 }

@@ -1,14 +1,14 @@
-//! Several datacenters as one: what they share, and how they reach each other when only mesh gateways can.
+//! WAN federation: replication between datacenters, and tunnels through mesh gateways.
 //!
-//! - [`duties`]: the leader's part. It tells the others its gateways, and in a secondary datacenter replicates what the
-//!   primary has ([`replicate`] decides what to change, [`status`] tells how it goes).
-//! - [`gateways`]: which gateways lead where and in which order they are tried (pure); [`follow`] keeps that current.
-//! - [`dial`]: opens tunnels through them. Requests use them by `rpc::Pool`, gossip by [`net::WanNet`], to which
-//!   [`sink::Inbound`] brings what others send; [`packets`] is the form of gossip packets on a stream.
-//! - [`names`]: addresses that stand for servers of other datacenters.
+//! - [`duties`]: the leader publishes its gateways and, in a secondary datacenter, replicates from the primary. [`replicate`]
+//!   computes the changes, and [`status`] reports progress.
+//! - [`gateways`]: selects and orders the gateways to a datacenter, without I/O. [`follow`] keeps the set current.
+//! - [`dial`]: opens tunnels through the gateways. RPC uses them via `rpc::Pool`, and gossip via [`net::WanNet`], which gets inbound
+//!   traffic from [`sink::Inbound`]. [`packets`] frames gossip packets on a stream.
+//! - [`names`]: synthetic addresses for servers of other datacenters.
 //!
-//! Nothing here looks into what it carries, and it refuses to know HTTP, gossip and Raft themselves. Start with
-//! [`duties::start`] and [`dial::Dialer::open`].
+//! Tunnel payloads are opaque, and this crate has no knowledge of HTTP, gossip or Raft. Start with [`duties::start`] and
+//! [`dial::Dialer::open`].
 
 mod acl;
 pub mod dial;

@@ -1,8 +1,8 @@
-//! Addresses that stand for names.
+//! Synthetic server addresses.
 //!
-//! Datacenters that only gateways join may use the same private addresses, so a server of another one is known by its name
-//! alone. Gossip and the connection pool tell members apart by address; in such a federation each server is given one
-//! that is made of its name, in a unique local prefix (RFC 4193) that nothing routes.
+//! Datacenters federated through gateways may have overlapping private networks, so only the name identifies a remote server. Gossip
+//! and the connection pool identify members by address, so each server gets an address derived from its name, in an unrouted unique
+//! local prefix (RFC 4193).
 
 use crate::dial::Target;
 use arc_swap::ArcSwap;
@@ -15,14 +15,14 @@ use types::{Str, member::Member, names::fold};
 
 /// `fd70:7261:6574::/48`; the rest is a hash of the name.
 const PREFIX: [u8; 6] = [0xfd, 0x70, 0x72, 0x61, 0x65, 0x74];
-/// Tag of the WAN pool with the address that a server really listens on.
+/// WAN gossip tag with a server's real address.
 pub const ADDRESS_TAG: &str = "wan_addr";
-/// Tag of the WAN pool with the datacenter that a server takes its shared configuration from.
+/// WAN gossip tag with a server's primary datacenter.
 pub const PRIMARY_TAG: &str = "primary_dc";
 /// Node name that means any server of a datacenter.
 pub const ANY: &str = "*";
 
-/// The address of the member `name` (`node.datacenter`), without regard to case.
+/// Returns the synthetic address of the member `name` (`node.datacenter`), ignoring case.
 pub fn address_of(name: &str) -> Ipv6Addr {
     let hash = Sha256::digest(fold(name).as_bytes());
     let mut octets = [0; 16];
@@ -32,22 +32,22 @@ pub fn address_of(name: &str) -> Ipv6Addr {
     octets.into()
 }
 
-/// Whether an address stands for a name.
-pub fn stands_for_a_name(addr: SocketAddr) -> bool {
+/// Whether an address is synthetic.
+pub fn is_synthetic(addr: SocketAddr) -> bool {
     matches!(addr.ip(), IpAddr::V6(ip) if ip.octets().starts_with(&PREFIX))
 }
 
-/// Takes `node.datacenter` apart. Neither part may contain a dot in a federation through gateways.
+/// Splits `node.datacenter`. Neither part may contain a dot in a federation through gateways.
 pub fn split(name: &str) -> Option<(&str, &str)> {
     let (node, datacenter) = name.split_once('.')?;
     (!node.is_empty() && !datacenter.is_empty() && !datacenter.contains('.')).then_some((node, datacenter))
 }
 
-/// A member of the WAN pool as people know it: with the address that it really has, and without what servers tell each other.
+/// Prepares a WAN member for display: restores its real address and removes internal tags.
 pub fn shown(mut member: Member) -> Member {
     member.tags.remove(PRIMARY_TAG);
     let real = member.tags.remove(ADDRESS_TAG);
-    if stands_for_a_name(member.addr)
+    if is_synthetic(member.addr)
         && let Some(Ok(addr)) = real.map(|text| text.parse())
     {
         member.addr = addr;
@@ -55,27 +55,27 @@ pub fn shown(mut member: Member) -> Member {
     member
 }
 
-/// Where packets and streams to an address go.
+/// The route to an address.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Route {
-    /// To this address: the member is in the same datacenter.
+    /// Connect directly to this address, because the member is in the same datacenter.
     Direct(SocketAddr),
-    /// Through gateways.
+    /// Tunnel through mesh gateways.
     Tunnel(Target),
 }
 
-/// The way to each address that stands for a name; it follows the members of both pools.
+/// The route for each synthetic address, kept in sync with LAN and WAN membership.
 #[derive(Default, Debug)]
 pub struct Routes(ArcSwap<HashMap<Ipv6Addr, Route>>);
 
 impl Routes {
-    /// Takes over what both pools know: `near` are WAN addresses of servers of `own` by node name, `far` the members of the
-    /// WAN pool. Any server of each of `always` can be reached, too.
+    /// Rebuilds the routes. `local` has the WAN addresses of the servers of datacenter `own` by node name, and `wan_members` the
+    /// names in the WAN pool. Each datacenter in `always` also gets a route to any of its servers.
     pub fn set<'a>(
         &self,
         own: &str,
-        near: impl Iterator<Item = (Str, SocketAddr)>,
-        far: impl Iterator<Item = &'a str>,
+        local: impl Iterator<Item = (Str, SocketAddr)>,
+        wan_members: impl Iterator<Item = &'a str>,
         always: &[Str],
     ) {
         let mut routes = HashMap::new();
@@ -83,7 +83,7 @@ impl Routes {
             let target = Target { node: Str::new_static(ANY), datacenter: datacenter.clone() };
             routes.insert(address_of(&format!("{ANY}.{datacenter}")), Route::Tunnel(target));
         }
-        for name in far {
+        for name in wan_members {
             if let Some((node, datacenter)) = split(name)
                 && fold(datacenter) != own
             {
@@ -91,16 +91,16 @@ impl Routes {
                 routes.insert(address_of(name), Route::Tunnel(target));
             }
         }
-        for (node, addr) in near {
+        for (node, addr) in local {
             routes.insert(address_of(&format!("{node}.{own}")), Route::Direct(addr));
         }
         self.0.store(std::sync::Arc::new(routes));
     }
 
-    /// The way to `to`; `None` for a name that nobody has told of yet. Real addresses are their own way.
+    /// Returns the route to `to`, or `None` for an unknown synthetic address. Real addresses are routed directly.
     pub fn find(&self, to: SocketAddr) -> Option<Route> {
         match to.ip() {
-            IpAddr::V6(ip) if stands_for_a_name(to) => self.0.load().get(&ip).cloned(),
+            IpAddr::V6(ip) if is_synthetic(to) => self.0.load().get(&ip).cloned(),
             _ => Some(Route::Direct(to)),
         }
     }
@@ -117,13 +117,13 @@ mod tests {
         let a = address_of("node1.dc2");
         assert_eq!(a, address_of("NODE1.DC2"));
         assert_ne!(a, address_of("node1.dc3"));
-        assert!(stands_for_a_name(SocketAddr::new(a.into(), 8302)));
-        assert!(!stands_for_a_name("10.0.0.1:8302".parse().unwrap()));
-        assert!(!stands_for_a_name("[fd00::1]:8302".parse().unwrap()));
+        assert!(is_synthetic(SocketAddr::new(a.into(), 8302)));
+        assert!(!is_synthetic("10.0.0.1:8302".parse().unwrap()));
+        assert!(!is_synthetic("[fd00::1]:8302".parse().unwrap()));
     }
 
     #[test]
-    fn names_with_more_dots_have_no_way() {
+    fn names_with_extra_dots_have_no_route() {
         assert_eq!(split("a.dc1"), Some(("a", "dc1")));
         for bad in ["a", "a.", ".dc1", "a.b.dc1", ""] {
             assert_eq!(split(bad), None, "{bad}");
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn near_ones_are_direct_and_far_ones_go_through_gateways() {
+    fn local_servers_are_direct_and_remote_ones_are_tunneled() {
         let routes = Routes::default();
         let near: SocketAddr = "10.0.0.1:8302".parse().unwrap();
         let names = ["s1.dc1", "S2.dc2", "odd"];
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn people_see_the_real_address() {
+    fn members_are_shown_with_their_real_address() {
         let real: SocketAddr = "10.0.0.1:8302".parse().unwrap();
         let mut member = Member {
             name: "s1.dc1".into(),
@@ -162,6 +162,6 @@ mod tests {
         };
         assert_eq!(shown(member.clone()).addr, real);
         member.tags.clear();
-        assert!(stands_for_a_name(shown(member).addr), "without the tag there is nothing better to show");
+        assert!(is_synthetic(shown(member).addr), "without the tag there is nothing better to show");
     }
 }

@@ -1,4 +1,4 @@
-//! The WAN pool's network: members of the own datacenter by their sockets, all others through mesh gateways. Gossip sees neither.
+//! The WAN pool's transport: sockets for the local datacenter and mesh gateway tunnels for all others, transparently to gossip.
 
 use crate::{
     dial::{Dialer, Target},
@@ -25,7 +25,7 @@ pub struct WanNet {
 }
 
 impl WanNet {
-    /// Sockets over `inner` and the tunnels of `dialer`; what others send through gateways comes from `inbound`.
+    /// Combines the sockets of `inner` with outbound tunnels from `dialer` and inbound tunnels from `inbound`.
     pub fn new(inner: Arc<dyn Net>, dialer: Arc<Dialer>, inbound: Arc<Inbound>, tasks: Tasks) -> Arc<Self> {
         let lanes = Lanes::new(dialer.clone(), tasks);
         Arc::new(Self { inner, dialer, lanes, inbound })
@@ -34,7 +34,7 @@ impl WanNet {
     async fn exchange(&self, target: &Target, limit: Duration) -> io::Result<Box<dyn Stream>> {
         let opened = timeout(limit, self.dialer.open(target, Lane::Exchange)).await;
         match opened.map_err(io::Error::from)? {
-            // One exchange and its end: nobody needs to know what carries it.
+            // A state exchange is short-lived, so its tunnel is not tracked.
             Ok(opened) => Ok(opened.stream),
             Err(e) => Err(io::Error::other(e.to_string())),
         }
@@ -59,7 +59,7 @@ impl Net for WanNet {
             match self.dialer.routes.find(to) {
                 Some(Route::Direct(to)) => self.inner.connect(local, to, limit).await,
                 Some(Route::Tunnel(target)) => self.exchange(&target, limit).await,
-                None => Err(io::Error::other("this server is not known yet")),
+                None => Err(io::Error::other("the target server is not known yet")),
             }
         })
     }
@@ -115,7 +115,7 @@ impl Datagram for Packets {
                     self.lanes.send(target, packet);
                     Ok(packet.len())
                 }
-                // As on any network, a packet to nowhere is lost.
+                // Drop an unroutable packet silently, as UDP would.
                 None => Ok(packet.len()),
             }
         })
@@ -128,7 +128,7 @@ impl Datagram for Packets {
                 received = self.inner.recv_from(buf) => return received,
                 packet = self.inbound.packet() => packet,
             };
-            // What does not fit is cut, as on a socket; nothing that gossip sends is that long.
+            // Truncate like a UDP socket. Gossip never sends packets that long.
             let n = packet.len().min(buf.len());
             buf[..n].copy_from_slice(&packet[..n]);
             Ok((n, from))

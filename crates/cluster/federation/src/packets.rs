@@ -1,14 +1,14 @@
-//! Gossip packets on a byte stream: each behind its length (u32, big-endian). A length of zero asks whether the other side is still
-//! there, and is answered by another one.
+//! Frames gossip packets on a byte stream with a big-endian u32 length prefix. A zero-length frame is a ping, which the receiver
+//! echoes.
 
 use bytes::{Buf, Bytes, BytesMut};
 
 /// Largest packet, bytes. Gossip makes none above 1,400.
 pub const PACKET_BYTES_MAX: usize = 64 << 10;
-/// The frame that asks, and its answer.
-pub const ARE_YOU_THERE: [u8; 4] = [0; 4];
+/// The ping frame, which is also its response.
+pub const PING: [u8; 4] = [0; 4];
 
-/// Bytes that are not packets; the connection is of no further use.
+/// An invalid frame length. The connection must be closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("a gossip packet of {0} bytes, more than {PACKET_BYTES_MAX}")]
 pub struct FrameError(pub usize);
@@ -18,8 +18,8 @@ pub struct FrameError(pub usize);
 pub enum Frame {
     /// A packet.
     Packet(Bytes),
-    /// The other side wants to know whether we are there.
-    AreYouThere,
+    /// A liveness probe from the peer.
+    Ping,
 }
 
 /// Takes the next whole frame from the front of `buf`; `Ok(None)` when more bytes are needed.
@@ -36,10 +36,10 @@ pub fn take(buf: &mut BytesMut) -> Result<Option<Frame>, FrameError> {
         return Ok(None);
     }
     buf.advance(4);
-    Ok(Some(if len == 0 { Frame::AreYouThere } else { Frame::Packet(buf.split_to(len).freeze()) }))
+    Ok(Some(if len == 0 { Frame::Ping } else { Frame::Packet(buf.split_to(len).freeze()) }))
 }
 
-/// Appends a packet; one that is empty or too large is left out.
+/// Appends a framed packet. Empty and oversized packets are dropped.
 pub fn put(out: &mut BytesMut, packet: &[u8]) {
     if let Ok(len) = u32::try_from(packet.len())
         && (1..=PACKET_BYTES_MAX).contains(&packet.len())
@@ -58,7 +58,7 @@ mod tests {
         let mut wire = BytesMut::new();
         put(&mut wire, b"one");
         put(&mut wire, b"");
-        wire.extend_from_slice(&ARE_YOU_THERE);
+        wire.extend_from_slice(&PING);
         put(&mut wire, &[7; 1400]);
         put(&mut wire, &vec![7; PACKET_BYTES_MAX + 1]);
         let whole = wire.freeze();
@@ -72,7 +72,7 @@ mod tests {
             while let Some(f) = take(&mut buf).unwrap() {
                 got.push(f);
             }
-            let want = [Frame::Packet("one".into()), Frame::AreYouThere, Frame::Packet(vec![7; 1400].into())];
+            let want = [Frame::Packet("one".into()), Frame::Ping, Frame::Packet(vec![7; 1400].into())];
             assert_eq!(got, want, "cut at {cut}");
             assert!(buf.is_empty());
         }

@@ -20,19 +20,19 @@ use types::{
     query::{Consistency, Query, QueryOptions, QueryResponse, QueryResult},
 };
 
-/// How soon a change of the list of prefixes takes effect.
+/// Interval for polling the list of replicated prefixes.
 const LIST_INTERVAL: Duration = Duration::from_secs(1);
-/// The wait is also the lag that a quiet prefix reports at most.
+/// `wait` also bounds the replication lag reported for an idle prefix.
 const PACE: Pace = Pace {
     wait: Duration::from_secs(10),
     pause: Duration::from_secs(1),
     pause_max: Duration::from_secs(10),
     gap: Duration::from_millis(20),
 };
-/// How often the position of a quiet prefix is stored, from which the next leader computes the lag.
+/// Interval for storing an idle prefix's position, from which the next leader computes the lag.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The task of one prefix, which ends with this.
+/// The replication task of one prefix, which stops when this is dropped.
 struct Running {
     status: Status,
     stop: Shutdown,
@@ -44,7 +44,7 @@ impl Drop for Running {
     }
 }
 
-/// Runs a task for each prefix, and reports the worst of them.
+/// Runs a task for each prefix, and reports the worst status among them.
 pub(crate) async fn replicate(settings: &Settings, deps: &Deps) {
     let options = QueryOptions {
         consistency: Consistency::Stale,
@@ -82,7 +82,7 @@ fn worst(all: Vec<Replication>) -> Replication {
 
 fn start(settings: &Settings, deps: &Deps, row: ReplicaPrefix) -> Running {
     let running = Running { status: Status::default(), stop: deps.tasks.shutdown().child() };
-    // The lag continues from the stored position. That of a new prefix counts from now.
+    // Measure the lag from the stored position, or from now for a new prefix.
     let age = Duration::from_millis(
         row.position.map_or(0, |position| deps.clock.unix_ms().saturating_sub(position.time_ms)),
     );
@@ -127,18 +127,19 @@ fn unexpected() -> RequestError {
 }
 
 impl Replicator {
-    /// After any error it compares all keys again: a write may be half applied, or the primary recovered.
+    /// Replicates one prefix. After any error it compares all keys again, because a write may be partly applied or the primary
+    /// recovered.
     async fn run(mut self, mut poller: Poller, status: &Status) {
         let (tenancy, prefix) = (self.row.tenancy.clone(), self.row.prefix.clone());
         loop {
-            let asked = Instant::now();
+            let started = Instant::now();
             self.query.since = poller.after();
             let pause = match self.sync().await {
                 Ok(index) => {
                     if status.succeeded(Kind::Keys, index) {
                         tracing::info!(?tenancy, %prefix, "prefix replication works again");
                     }
-                    poller.answered(index, asked.elapsed()).pause
+                    poller.answered(index, started.elapsed()).pause
                 }
                 Err(error) => {
                     if status.failed(Kind::Keys, Str::from(format!("prefix {prefix:?}: {error}"))) == 1 {
@@ -158,7 +159,7 @@ impl Replicator {
     /// Waits for changes and stores them. Returns the primary's index.
     async fn sync(&mut self) -> Result<u64, RequestError> {
         if self.query.since == 0 {
-            // Before the primary is read, so that no older listing can replace a newer one.
+            // Read the revision before querying the primary, so that an older listing cannot replace a newer one.
             self.row.revision = self.stored_revision().await?;
         }
         let datacenter = Some(self.settings.primary.clone());

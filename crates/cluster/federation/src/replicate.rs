@@ -1,4 +1,4 @@
-//! What a secondary datacenter has to change to be like the primary one. Pure.
+//! Computes the writes that bring a secondary datacenter in sync with the primary, without I/O.
 
 use serde::Serialize;
 use std::{collections::BTreeMap, sync::Arc};
@@ -11,12 +11,12 @@ use types::{
     record::{CheckServiceNode, FederationState, RaftIndex},
 };
 
-/// Rows in one command, so that no entry of the log is too large.
+/// Maximum rows per command, to bound the size of log entries.
 const ROWS_MAX: usize = 128;
-/// A command ends with the row that takes it past this size, bytes.
+/// Soft size limit of a command, in bytes. The last row may exceed it.
 pub(crate) const ENTRY_BYTES: usize = 512 << 10;
 
-/// What is replicated.
+/// A kind of replicated data.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Kind {
     /// Configuration entries.
@@ -35,7 +35,7 @@ impl Kind {
     /// The kinds that every secondary datacenter replicates.
     pub const GLOBAL: [Self; 4] = [Self::ConfigEntries, Self::FederationStates, Self::Acl, Self::Tenancies];
 
-    /// The word of metrics and answers.
+    /// Returns the name used in metrics and responses.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::ConfigEntries => "config-entries",
@@ -46,7 +46,7 @@ impl Kind {
         }
     }
 
-    /// What is watched in the primary: all rows, or for ACLs their digests. For keys, the local list of prefixes.
+    /// Returns the query to watch in the primary: all rows, or their digests for ACLs. For keys, it lists the local prefixes.
     pub fn query(self) -> Query {
         match self {
             Self::ConfigEntries => Query::AllConfigEntries,
@@ -57,8 +57,8 @@ impl Kind {
         }
     }
 
-    /// Commands that make `local` like `remote`; `None` when an answer is not of this kind, and for ACLs and
-    /// namespaces, which have their own replicators.
+    /// Returns the commands that make `local` equal to `remote`. `None` if a result has the wrong type, and for ACLs and namespaces,
+    /// which have their own replicators.
     pub fn plan(self, local: &QueryResult, remote: &QueryResult) -> Option<Vec<Command>> {
         match (self, local, remote) {
             (Self::ConfigEntries, QueryResult::ConfigEntries(local), QueryResult::ConfigEntries(remote)) => {
@@ -88,7 +88,7 @@ fn entries(local: &[Arc<ConfigEntry>], remote: &[Arc<ConfigEntry>]) -> Vec<Comma
         .map(|(_, e)| ConfigEntry::clone(e))
         .collect();
     let delete: Vec<_> = ours.keys().filter(|place| !theirs.contains_key(*place)).cloned().collect();
-    // While an older server makes the leader refuse `*/*`, the entries that stand in for it must stay.
+    // The leader rejects `*/*` while an older server is present. Until it is stored, keep the entries that emulate it.
     let (wildcards, set): (Vec<_>, Vec<_>) = set.into_iter().partition(ConfigEntry::is_for_all_namespaces);
     let stands_in = |place: &(Tenancy, EntryKey)| {
         wildcards.iter().any(|wildcard| wildcard.tenancy.covers(&place.0) && wildcard.key() == place.1)
@@ -97,7 +97,7 @@ fn entries(local: &[Arc<ConfigEntry>], remote: &[Arc<ConfigEntry>]) -> Vec<Comma
     let (set_last, set): (Vec<_>, Vec<_>) =
         set.into_iter().partition(|e| stands_in(&(e.tenancy.clone(), e.key())));
     let (delete_last, delete) = delete.into_iter().partition(stands_in);
-    // These go last and alone: while an older server makes the leader refuse them, the others still replicate.
+    // Write request limits last and separately, so that other entries still replicate if an older server causes their rejection.
     let (limits, set): (_, Vec<_>) = set.into_iter().partition(|e| e.kind() == EntryKind::RequestLimit);
     let (gateways, set) = set.into_iter().partition(|e| e.enforcing_format().is_some());
     let command = |set, delete| Command::ReplicateConfigEntries { set, delete };
@@ -158,8 +158,8 @@ pub(crate) fn encoded_size(value: &impl Serialize) -> usize {
     types::codec::encode(value).map_or(0, |bytes| bytes.len())
 }
 
-/// The gateways as they are told to the other datacenters: indexes belong to the datacenter that counts them.
-pub fn told(rows: &[CheckServiceNode]) -> Vec<CheckServiceNode> {
+/// Returns the gateways as they are published, without Raft indexes, which are local to a datacenter.
+pub fn published(rows: &[CheckServiceNode]) -> Vec<CheckServiceNode> {
     let mut rows: Vec<CheckServiceNode> = rows.to_vec();
     for row in &mut rows {
         Arc::make_mut(&mut row.node).index = RaftIndex::default();
@@ -171,7 +171,7 @@ pub fn told(rows: &[CheckServiceNode]) -> Vec<CheckServiceNode> {
     rows
 }
 
-/// Whether two lists of gateways tell the others the same. What a check printed is not worth a write in every datacenter.
+/// Whether two gateway lists are equivalent. Check output is ignored, because it is not worth a write in every datacenter.
 pub fn same_instances(a: &[CheckServiceNode], b: &[CheckServiceNode]) -> bool {
     let same_checks = |a: &CheckServiceNode, b: &CheckServiceNode| {
         a.checks.len() == b.checks.len()
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_check_printed_is_not_told() {
+    fn check_output_is_not_a_change() {
         let row = |output: &str, status: &str, modify| {
             let check =
                 HealthCheck { output: output.into(), status: status.into(), ..HealthCheck::default() };
@@ -300,7 +300,7 @@ mod tests {
                 checks: vec![Arc::new(check)],
             };
             Arc::make_mut(&mut row.node).index.modify = modify;
-            told(&[row])
+            published(&[row])
         };
         assert!(same_instances(&row("a", "passing", 3), &row("b", "passing", 4)));
         assert!(!same_instances(&row("a", "passing", 3), &row("a", "critical", 3)));

@@ -1,6 +1,6 @@
 //! Gossip that arrives on the server port because it came through a mesh gateway.
 
-use crate::packets::{self, ARE_YOU_THERE, Frame};
+use crate::packets::{self, PING, Frame};
 use bytes::{Bytes, BytesMut};
 use rpc::TunnelSink;
 use runtime::{BoxFuture, Stream};
@@ -12,25 +12,25 @@ use tokio::{
     time::timeout,
 };
 
-/// Streams that wait for the pool.
+/// Maximum number of streams queued for the WAN pool.
 const STREAMS_MAX: usize = 64;
-/// Packets that wait for the pool; more are lost, as on a socket.
+/// Maximum number of packets queued for the WAN pool. Further packets are dropped.
 const PACKETS_MAX: usize = 1024;
-/// A connection for packets on which nothing comes for this long is closed. The other side asks more often whether we are there.
-const SILENCE_LIMIT: Duration = Duration::from_secs(60);
-/// How long an answer may take to leave.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+/// Idle timeout of a packet connection. The sender pings more often than this.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Write timeout for the response to a ping.
+const PONG_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Queue<T> = (mpsc::Sender<(T, SocketAddr)>, Mutex<mpsc::Receiver<(T, SocketAddr)>>);
 
-/// Between the server port and the WAN pool.
+/// Queues of inbound gossip, from the server port to the WAN pool.
 pub struct Inbound {
     streams: Queue<Box<dyn Stream>>,
     packets: Queue<Bytes>,
 }
 
 impl Inbound {
-    /// Nothing there yet.
+    /// Creates empty queues.
     pub fn new() -> Arc<Self> {
         let queue = |(tx, rx)| (tx, Mutex::new(rx));
         Arc::new(Self {
@@ -64,18 +64,18 @@ impl Inbound {
         loop {
             while let Some(frame) = packets::take(&mut buf).map_err(io::Error::other)? {
                 match frame {
-                    // Full: the packet is lost, as on a socket.
+                    // If the queue is full, drop the packet, as a UDP socket would.
                     Frame::Packet(packet) => drop(self.packets.0.try_send((packet, from))),
-                    Frame::AreYouThere => {
+                    Frame::Ping => {
                         let answer = async {
-                            stream.write_all(&ARE_YOU_THERE).await?;
+                            stream.write_all(&PING).await?;
                             stream.flush().await
                         };
-                        timeout(ANSWER_LIMIT, answer).await??;
+                        timeout(PONG_TIMEOUT, answer).await??;
                     }
                 }
             }
-            if timeout(SILENCE_LIMIT, stream.read_buf(&mut buf)).await?? == 0 {
+            if timeout(IDLE_TIMEOUT, stream.read_buf(&mut buf)).await?? == 0 {
                 return Ok(());
             }
         }
@@ -96,7 +96,7 @@ impl TunnelSink for Inbound {
                         tracing::debug!(%from, %error, "connection with gossip packets ended");
                     }
                 }
-                // The server port answers these itself.
+                // The RPC server handles request tunnels itself.
                 Lane::Requests => {}
             }
         })

@@ -1,4 +1,4 @@
-//! How replication goes, for metrics and for whoever asks.
+//! Replication status, for metrics and the API.
 
 use crate::replicate::Kind;
 use parking_lot::Mutex;
@@ -6,18 +6,18 @@ use std::{collections::BTreeMap, sync::Arc};
 use tokio::time::Instant;
 use types::Str;
 
-/// One kind.
+/// The replication status of one kind of data.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub struct Replication {
-    /// Index of the primary datacenter up to which this one is like it.
+    /// The primary's index up to which this datacenter is in sync.
     pub index: u64,
-    /// When the primary answered last.
+    /// Time of the last success.
     pub succeeded: Option<Instant>,
-    /// When it was asked in vain last.
+    /// Time of the last failure.
     pub failed: Option<Instant>,
-    /// Why.
+    /// The most recent error.
     pub last_error: Str,
-    /// Attempts that failed since it answered.
+    /// Consecutive failures.
     pub failures: u32,
 }
 
@@ -28,12 +28,12 @@ impl Replication {
     }
 }
 
-/// All kinds while this server leads a secondary datacenter; empty otherwise. Cloning shares it.
+/// The replication status by kind, shared between clones. Empty unless this server leads a secondary datacenter.
 #[derive(Clone, Default, Debug)]
 pub struct Status(Arc<Mutex<BTreeMap<Kind, Replication>>>);
 
 impl Status {
-    /// What is known now.
+    /// Returns the current status of each kind.
     pub fn all(&self) -> Vec<(Kind, Replication)> {
         self.0.lock().iter().map(|(k, r)| (*k, r.clone())).collect()
     }
@@ -46,7 +46,7 @@ impl Status {
         self.0.lock().insert(kind, replication);
     }
 
-    /// True when it had failed before.
+    /// Records a success. Returns whether the previous attempt had failed.
     pub(crate) fn succeeded(&self, kind: Kind, index: u64) -> bool {
         let mut all = self.0.lock();
         let one = all.entry(kind).or_default();
@@ -54,7 +54,7 @@ impl Status {
         std::mem::take(&mut one.failures) > 0
     }
 
-    /// How often it has failed in a row, with this one.
+    /// Records a failure, and returns the number of consecutive failures.
     pub(crate) fn failed(&self, kind: Kind, error: Str) -> u32 {
         let mut all = self.0.lock();
         let one = all.entry(kind).or_default();

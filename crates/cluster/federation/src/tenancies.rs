@@ -30,7 +30,7 @@ enum Row {
     Namespace(Namespace),
 }
 
-/// The answer to [`Query::Tenancies`].
+/// The result of [`Query::Tenancies`].
 struct Table {
     rows: BTreeMap<Key, Row>,
     replicated: BTreeSet<Key>,
@@ -61,12 +61,12 @@ impl Table {
     }
 }
 
-/// Commands that make `local` like `remote`; `None` if either is not an answer to [`Query::Tenancies`].
+/// Returns the commands that make `local` equal to `remote`; `None` if either is not a result of [`Query::Tenancies`].
 fn plan(local: &QueryResult, remote: &QueryResult) -> Option<Vec<Command>> {
     let (ours, theirs) = (Table::of(local)?, Table::of(remote)?);
     let is_current = |key: &Key, row: &Row| ours.replicated.contains(key) && ours.rows.get(key) == Some(row);
     let set = theirs.rows.iter().filter(|(key, row)| !is_current(key, row)).map(|(_, row)| row.clone());
-    // In reverse, so that namespaces go before their partition.
+    // Iterate in reverse, so that namespaces are removed before their partition.
     let removed = ours.replicated.iter().rev().filter(|key| !theirs.rows.contains_key(*key)).cloned();
     Some(batches(set.collect(), removed.collect(), |set, removed| {
         let mut changes = TenancyChanges::default();
@@ -92,8 +92,8 @@ pub(crate) struct TenancyReplicator {
     submit: Arc<dyn Writer>,
     primary: DatacenterName,
     token: SecretToken,
-    /// Whether the last round removed rows, which stay while they hold anything. The lock keeps rounds apart, so that one with an
-    /// older answer cannot undo another.
+    /// Whether the last round requested removals, which take effect only once a tenancy is empty. The lock serializes rounds, so that
+    /// a stale response cannot undo a newer one.
     removing: Mutex<bool>,
 }
 
@@ -134,7 +134,8 @@ impl TenancyReplicator {
         local.is_none_or(|local| !tenancies.iter().all(|tenancy| local.has(tenancy)))
     }
 
-    /// A failure must not hold up other replication, such as a revoked token. The regular round reports it.
+    /// Syncs and ignores errors, so that they do not delay other replication, such as a token revocation. The regular round reports
+    /// them.
     async fn try_sync(&self) {
         if let Err(error) = self.sync().await {
             tracing::debug!(%error, "failed to replicate partitions and namespaces along with their contents");

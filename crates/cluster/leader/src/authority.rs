@@ -1,4 +1,4 @@
-//! The first root of the certificate authority, made when a leader finds none.
+//! Creates the initial CA root when a leader finds none.
 
 use connect_ca::{CaError, RootParams, Settings, default_config, first_ca};
 use rand::{Rng, RngCore};
@@ -6,40 +6,40 @@ use types::{Opaque, Str, ca::CaConfig, command::Command};
 
 const NAME_ID_CHARS: usize = 8;
 
-/// The first root, before it has a key.
-pub(crate) struct Planned {
+/// The initial root's parameters, before its key is generated.
+pub(crate) struct RootPlan {
     params: RootParams,
     config: CaConfig,
     settings: Settings,
 }
 
-impl Planned {
-    /// Whether its key takes a while to make.
-    pub(crate) fn takes_long(&self) -> bool {
+impl RootPlan {
+    /// Whether key generation is slow.
+    pub(crate) fn has_slow_keygen(&self) -> bool {
         self.settings.key.rsa && self.settings.private_key.is_empty()
     }
 
-    /// The command that stores configuration and root of a new authority, if there still is none then.
+    /// Builds the command that stores the CA configuration and root, unless a CA exists when it is applied.
     ///
     /// # Errors
-    /// A defect of the key, or a kind that can only be given.
+    /// The key is invalid, or its type cannot be generated and must be supplied.
     pub(crate) fn make(self) -> Result<Command, CaError> {
         let ca = first_ca(&self.params, self.config, &self.settings)?;
         Ok(Command::CaSet { expect_index: 0, config: ca.config, state: ca.state, roots: ca.roots })
     }
 }
 
-/// Plans the first root.
+/// Plans the initial root.
 ///
 /// # Errors
-/// A setting that breaks a rule.
+/// The CA configuration is invalid.
 pub(crate) fn first_root(
     provider: &str,
     cluster_id: Option<&Str>,
     overrides: Option<&Opaque>,
     unix_ms: u64,
     rng: &mut impl RngCore,
-) -> Result<Planned, CaError> {
+) -> Result<RootPlan, CaError> {
     let cluster_id = cluster_id.cloned().unwrap_or_else(|| {
         let mut bytes = [0; 16];
         rng.fill_bytes(&mut bytes);
@@ -50,7 +50,7 @@ pub(crate) fn first_root(
     let params = RootParams {
         cluster_id: cluster_id.clone(),
         name_id: Str::from(name_id),
-        // Positive and small enough for every reader of certificates and JSON.
+        // Positive and small enough for every certificate and JSON parser.
         serial_number: rng.random_range(1..1 << 31),
         now: i64::try_from(unix_ms / 1000).unwrap_or(i64::MAX),
     };
@@ -60,5 +60,5 @@ pub(crate) fn first_root(
         )));
     }
     let (config, settings) = default_config(&cluster_id, overrides)?;
-    Ok(Planned { params, config, settings })
+    Ok(RootPlan { params, config, settings })
 }

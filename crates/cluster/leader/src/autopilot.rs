@@ -1,4 +1,4 @@
-//! Who should be in the Raft configuration, and who should vote.
+//! Decides which servers belong in the Raft configuration, and which of them vote.
 
 use crate::{
     membership::{RaftServer, ServerHealth, ServerId},
@@ -19,42 +19,42 @@ use types::{
     member::{Member, MemberStatus},
 };
 
-/// A server that failed counts as dead after this long: until then it may only be restarting, and one that is taken out has to
-/// earn its vote again.
+/// Time after which a failed server counts as dead. It may only be restarting, and once removed it must stabilize again before
+/// voting.
 const FAILED_GRACE: Duration = Duration::from_secs(20);
 /// A server that gossip does not list at all counts as dead after this long; right after a restart the list is incomplete.
 const ABSENT_GRACE: Duration = Duration::from_secs(60);
 /// Time for the servers of a new cluster to sync their node metadata.
 const METADATA_GRACE: Duration = Duration::from_secs(30);
 
-/// The gossip tag in which a server names a problem of its disk. A healthy one has none.
+/// The gossip tag in which a server reports a disk problem. Absent if the disk is healthy.
 pub const DISK_TAG: &str = "disk";
 
-/// Why a server is taken out.
+/// The reason for removing a server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RemoveReason {
-    /// It said goodbye, or was made to leave.
+    /// The server left gracefully or was force-left.
     Left,
-    /// It is dead, and enough others live.
+    /// The server is dead, and enough other servers are alive.
     Dead,
 }
 
 /// One change of the Raft configuration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Action {
-    /// Add a follower without a vote, or correct its address.
+    /// Adds a non-voter, or updates a server's address.
     AddLearner(ServerId, SocketAddr),
-    /// Give it a vote.
+    /// Promotes a server to voter.
     Promote(ServerId),
-    /// Take its vote away; it goes on following.
+    /// Demotes a voter to non-voter.
     Demote(ServerId),
-    /// Take it out.
+    /// Removes a server.
     Remove(ServerId, RemoveReason),
-    /// Make it the leader.
+    /// Transfers leadership to a server.
     Transfer(ServerId),
 }
 
-/// For the log, which names the server beside it.
+/// Omits the server, which the log line has in a separate field.
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -69,7 +69,7 @@ impl fmt::Display for Action {
 }
 
 impl Action {
-    /// Whom it is about.
+    /// Returns the affected server.
     pub fn server(&self) -> ServerId {
         match *self {
             Self::AddLearner(id, _)
@@ -81,7 +81,7 @@ impl Action {
     }
 }
 
-/// What the decision is made from.
+/// The inputs of an autopilot decision.
 #[derive(Debug)]
 pub struct MembershipView<'a> {
     /// The LAN pool.
@@ -96,13 +96,13 @@ pub struct MembershipView<'a> {
     pub datacenter: &'a DatacenterName,
     /// Settings.
     pub config: &'a AutopilotConfig,
-    /// Until there are so many voters, a healthy server need not wait for its vote.
+    /// Below this number of voters, a healthy server is promoted without the stabilization time.
     pub bootstrap_expect: u32,
-    /// Metadata of the servers' nodes by name; of no use where `config` names no tag for zones or versions.
+    /// Node metadata of the servers, by name. Only used if `config` sets a zone or version tag.
     pub metadata: &'a BTreeMap<Str, BTreeMap<Str, Str>>,
 }
 
-/// The zone of each server that has one; empty where servers are not divided into zones.
+/// Returns each server's redundancy zone. Empty if zones are not configured.
 pub(crate) fn zones_of(view: &MembershipView<'_>) -> BTreeMap<ServerId, Str> {
     let tag = &view.config.redundancy_zone_tag;
     let zone = |member: &Member| {
@@ -121,9 +121,9 @@ fn version_of(view: &MembershipView<'_>, member: &Member) -> Option<Version> {
     }
 }
 
-/// A server as gossip has it.
+/// A server's state according to gossip.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct GossipServer {
     pub status: MemberStatus,
     pub addr: SocketAddr,
     pub read_replica: bool,
@@ -132,13 +132,13 @@ pub(crate) struct Seen {
 }
 
 /// The servers of the datacenter that gossip knows.
-pub(crate) fn seen(view: &MembershipView<'_>) -> BTreeMap<ServerId, Seen> {
-    let mut gossip: BTreeMap<ServerId, Seen> = BTreeMap::new();
+pub(crate) fn seen(view: &MembershipView<'_>) -> BTreeMap<ServerId, GossipServer> {
+    let mut gossip: BTreeMap<ServerId, GossipServer> = BTreeMap::new();
     for member in view.members {
         let Some(server) = member.server().filter(|s| s.datacenter == *view.datacenter) else { continue };
         let Some(id) = server_id(&server.id) else { continue };
-        // Two members with one id (a renamed node): the living one counts.
-        let entry = Seen {
+        // If two members share an ID, as after a rename, prefer the live one.
+        let entry = GossipServer {
             status: member.status,
             addr: server.rpc_addr,
             read_replica: server.read_replica,
@@ -153,13 +153,13 @@ pub(crate) fn seen(view: &MembershipView<'_>) -> BTreeMap<ServerId, Seen> {
     gossip
 }
 
-/// Raft id of a node id, `None` if that is no UUID.
+/// Converts a node ID to a Raft ID. Returns `None` if it is not a UUID.
 pub fn server_id(node_id: &str) -> Option<ServerId> {
     uuid::Uuid::parse_str(node_id).ok().map(|u| u.as_u128()).filter(|id| *id != 0)
 }
 
-/// The changes that are due at `now_ms`, in the order in which to make them. At most one vote is taken away or one server
-/// removed at a time, so that each is decided on what is then true.
+/// Returns the actions due at `now_ms`, in order. A pass demotes or removes at most one server, so that each such decision uses the
+/// current configuration.
 pub fn plan_membership(view: &MembershipView<'_>, stability: &mut Stability, now_ms: u64) -> Vec<Action> {
     let gossip = seen(view);
     stability.observe(view, &gossip, now_ms);
@@ -180,14 +180,14 @@ pub fn plan_membership(view: &MembershipView<'_>, stability: &mut Stability, now
     }
     actions.extend(votes.promote.iter().map(|id| Action::Promote(*id)));
     let last = removal(view, &gossip, stability, now_ms).or_else(|| {
-        // Not in one pass with a new vote: what it replaces goes once it is there.
+        // Never demote in the same pass as a promotion: the replacement must be a voter first.
         votes.promote.is_empty().then(|| demotion(view, &gossip, &votes.surplus)).flatten()
     });
     actions.extend(last.or(votes.successor.map(Action::Transfer)));
     actions
 }
 
-/// Who should vote, and how far an upgrade is.
+/// The planned voter changes and the upgrade status.
 pub(crate) struct Votes {
     plan: zones::Plan,
     /// Stable nonvoters that the plan does not promote, although every voter is alive.
@@ -196,10 +196,10 @@ pub(crate) struct Votes {
     pub target: Version,
 }
 
-/// Who should vote: everyone but read replicas, or one server of each zone. An upgrade limits that to one version.
+/// Selects the voters: all servers except read replicas, or one per zone. During an upgrade, only servers of one version.
 pub(crate) fn votes(
     view: &MembershipView<'_>,
-    gossip: &BTreeMap<ServerId, Seen>,
+    gossip: &BTreeMap<ServerId, GossipServer>,
     stability: &Stability,
     now_ms: u64,
 ) -> Votes {
@@ -241,7 +241,7 @@ pub(crate) fn votes(
         (UpgradeStatus::Disabled, zones::plan(&candidates, view.own_id))
     } else {
         let configured = view.bootstrap_expect.max(view.config.min_quorum) as usize;
-        // While one of three servers is away for its upgrade, the other two are not a server and its replacement.
+        // While one of three servers is down for an upgrade, do not mistake the other two for a single server and its replacement.
         let observed = if gossip.len() >= upgrade::TOLERANT { upgrade::TOLERANT } else { 0 };
         let has_vacancy = gossip.values().any(|seen| !is_alive(seen.status));
         upgrade::plan(&candidates, view.own_id, configured.max(observed), has_vacancy)
@@ -256,10 +256,10 @@ pub(crate) fn votes(
     Votes { plan, held_back, status, target: upgrade::target(&candidates) }
 }
 
-/// The first vote to take away, if enough living voters remain without it.
+/// Selects the next voter to demote, if enough live voters would remain.
 fn demotion(
     view: &MembershipView<'_>,
-    gossip: &BTreeMap<ServerId, Seen>,
+    gossip: &BTreeMap<ServerId, GossipServer>,
     surplus: &[ServerId],
 ) -> Option<Action> {
     let id = *surplus.first()?;
@@ -270,8 +270,8 @@ fn demotion(
     enough.then_some(Action::Demote(id))
 }
 
-/// Another member in bootstrap mode, if this server is in it too: then each formed a cluster of its own, and to add one
-/// would replace what it has stored.
+/// Returns the names of server `id` and another server, if both are in bootstrap mode. Each has then formed its own cluster, and
+/// adding one would overwrite its data.
 fn bootstrap_rival(view: &MembershipView<'_>, id: ServerId) -> Option<(Str, Str)> {
     let alone = || {
         let servers = view.members.iter().filter_map(Member::server);
@@ -282,7 +282,7 @@ fn bootstrap_rival(view: &MembershipView<'_>, id: ServerId) -> Option<(Str, Str)
     Some((this.name, rival.name))
 }
 
-/// Mistakes of the operator that keep servers out of the Raft configuration, or out of an upgrade.
+/// Returns misconfigurations that keep servers out of the Raft configuration or out of an upgrade.
 pub fn mistakes(view: &MembershipView<'_>) -> BTreeSet<String> {
     let unknown = view.members.iter().filter(|m| is_alive(m.status)).filter_map(|m| {
         let id = server_id(&m.server()?.id)?;
@@ -329,7 +329,7 @@ fn is_alive(status: MemberStatus) -> bool {
 
 fn removal(
     view: &MembershipView<'_>,
-    gossip: &BTreeMap<ServerId, Seen>,
+    gossip: &BTreeMap<ServerId, GossipServer>,
     stability: &Stability,
     now_ms: u64,
 ) -> Option<Action> {
@@ -339,13 +339,13 @@ fn removal(
         return Some(Action::Remove(left.id, RemoveReason::Left));
     }
     let voters = view.servers.iter().filter(|s| s.voter).count();
-    // Those that failed a moment ago count, too: the living must be a majority, as only they can decide on the change.
+    // Count recently failed voters too, because the live voters must form a quorum to commit the removal.
     let lost = others().filter(|s| s.voter && !status(s).is_some_and(is_alive)).count();
     let decidable = lost <= voters.saturating_sub(1) / 2;
-    // Where another server lives now, this one cannot come back, whatever the settings say of the dead.
+    // A server whose address another live server has taken cannot return, so remove it even if dead server cleanup is off.
     let replaced = |s: &RaftServer| {
         let at_its_place =
-            |(id, seen): (&ServerId, &Seen)| *id != s.id && is_alive(seen.status) && seen.addr == s.addr;
+            |(id, seen): (&ServerId, &GossipServer)| *id != s.id && is_alive(seen.status) && seen.addr == s.addr;
         !status(s).is_some_and(is_alive) && gossip.iter().any(at_its_place)
     };
     let now_client = |s: &RaftServer| {

@@ -1,4 +1,4 @@
-//! Who a node of the catalog belongs to: a member is known by name, id and address, and each can be claimed by several.
+//! Decides which gossip member owns a catalog node, since several members can claim the same name, ID or address.
 
 use crate::{
     autopilot::server_id,
@@ -14,22 +14,22 @@ use types::{
     query::NodeState,
 };
 
-/// Why a node without a member may go.
+/// The reason why a node without a member may be deregistered.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Gone {
-    /// Nothing says that it may.
+    /// No reason is known, so the node stays.
     Unknown,
-    /// The member with this node id was forgotten.
+    /// Gossip reaped the member with this node ID.
     Reaped(Str),
-    /// Full passes have found none for long enough.
+    /// Full reconciliations have found no member for the grace period.
     Missing,
 }
 
-/// The members of a pool by what they claim.
+/// The members of a pool, indexed by name and node ID.
 pub(crate) struct Claims<'a> {
-    /// By folded name: the catalog knows no case.
+    /// Members by case-folded name, because catalog names are case-insensitive.
     names: BTreeMap<Str, Vec<&'a Member>>,
-    /// By folded node id, living ones alone.
+    /// Live members by case-folded node ID.
     ids: BTreeMap<Str, Vec<&'a Member>>,
 }
 
@@ -38,53 +38,52 @@ impl<'a> Claims<'a> {
         let (mut names, mut ids) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
         for member in pool {
             names.entry(fold(&member.name)).or_default().push(member);
-            if lives(member) && !member.tag("id").is_empty() {
+            if is_live(member) && !member.tag("id").is_empty() {
                 ids.entry(fold(member.tag("id"))).or_default().push(member);
             }
         }
         Self { names, ids }
     }
 
-    /// The member that the node `name` belongs to. Of several living ones it is the one that the catalog has already, so that
-    /// a new leader, which may have met them in another order, does not give the node to another machine.
+    /// Returns the member that owns the node `name`. Among live members it prefers the one already in the catalog, so that a new
+    /// leader, which may list them in another order, does not reassign the node.
     fn holder(&self, name: &str, rows: &NodeState) -> Option<&'a Member> {
         let node_id = row_id(rows);
-        // The first of those that are alike.
+        // `max_by_key` returns the last maximum, so reverse to break ties in favor of the first member.
         let claimants = self.names.get(name)?.iter().rev();
-        claimants.max_by_key(|m| (lives(m), m.tag("id").eq_ignore_ascii_case(node_id))).copied()
+        claimants.max_by_key(|m| (is_live(m), m.tag("id").eq_ignore_ascii_case(node_id))).copied()
     }
 
-    /// Whether a living member has the folded name `name`.
+    /// Whether a live member has the case-folded name `name`.
     pub(crate) fn is_alive(&self, name: &str) -> bool {
-        self.names.get(name).is_some_and(|members| members.iter().any(|m| lives(m)))
+        self.names.get(name).is_some_and(|members| members.iter().any(|m| is_live(m)))
     }
 
-    /// Living members of other names that have the node id `id`.
+    /// Returns the live members with node ID `id` and a name other than `name`.
     fn others<'b>(&'b self, id: &str, name: &'b str) -> impl Iterator<Item = &'a Member> + use<'a, 'b> {
         let named = self.ids.get(&fold(id)).into_iter().flatten().copied();
         named.filter(move |m| *fold(&m.name) != *name)
     }
 
-    /// Folded names under which those live whose nodes are among `nodes`, whose members do not: a renamed member takes its node
-    /// with it.
-    pub(crate) fn heirs(&self, nodes: &BTreeMap<Str, Gone>) -> Vec<Str> {
-        let mut heirs = Vec::new();
+    /// Returns the new, case-folded names of renamed `nodes`: live members with the node ID of a dead or reaped one.
+    pub(crate) fn new_names(&self, nodes: &BTreeMap<Str, Gone>) -> Vec<Str> {
+        let mut new_names = Vec::new();
         for (name, gone) in nodes {
             let reaped = if let Gone::Reaped(id) = gone { Some(id.as_str()) } else { None };
-            let dead = self.names.get(name).into_iter().flatten().filter(|m| !lives(m)).map(|m| m.tag("id"));
+            let dead = self.names.get(name).into_iter().flatten().filter(|m| !is_live(m)).map(|m| m.tag("id"));
             let found = dead.chain(reaped).flat_map(|id| self.others(id, name));
-            heirs.extend(found.map(|m| fold(&m.name)));
+            new_names.extend(found.map(|m| fold(&m.name)));
         }
-        heirs
+        new_names
     }
 
-    /// Those whose nodes have to be known to decide on the node `name`: living members with the id of the one that has the name.
+    /// Returns the other live members with the same node ID as the owner of `name`. `plan` needs their catalog rows.
     pub(crate) fn twins(&self, name: &str, rows: &NodeState) -> Vec<&'a Member> {
-        let holder = self.holder(name, rows).filter(|m| lives(m));
+        let holder = self.holder(name, rows).filter(|m| is_live(m));
         holder.into_iter().flat_map(|m| self.others(m.tag("id"), name)).collect()
     }
 
-    /// What to write about the node of the folded name `name`, whose rows are `rows`. `twins` are the rows of [`Self::twins`].
+    /// Plans the write for the node with the case-folded `name` and catalog `rows`. `twins` are the rows of [`Self::twins`].
     pub(crate) fn plan(
         &self,
         name: &str,
@@ -95,19 +94,19 @@ impl<'a> Claims<'a> {
         own_node: &str,
     ) -> Option<Command> {
         let Some(member) = self.holder(name, rows) else {
-            let goes = match gone {
+            let may_deregister = match gone {
                 Gone::Unknown => false,
                 Gone::Reaped(id) => rows.node.as_ref().is_some_and(|n| has_id(n, id)),
                 Gone::Missing => true,
             };
-            return (goes && !self.lives_elsewhere(name, rows)).then(|| deregister(rows, own_node)).flatten();
+            return (may_deregister && !self.is_renamed(name, rows)).then(|| deregister(rows, own_node)).flatten();
         };
-        if !lives(member) {
-            let moves = self.lives_elsewhere(name, rows);
+        if !is_live(member) {
+            let moves = self.is_renamed(name, rows);
             return if moves { None } else { plan_member(member, rows, datacenter, own_node) };
         }
-        // Two agents have one id, or one moved and took another name, and its past has not been found dead. There is one node
-        // for an id: it stays whose it is, and is the first one's if it is nobody's.
+        // Several live members share an ID if an agent was cloned, or was renamed and its old name has not failed yet. The catalog
+        // has one node per ID: its current owner keeps it, and otherwise the lowest name gets it.
         let id = member.tag("id");
         let has = |rows: &NodeState| row_id(rows).eq_ignore_ascii_case(id);
         let first = || self.others(id, name).all(|m| *fold(&m.name) > *name);
@@ -115,8 +114,8 @@ impl<'a> Claims<'a> {
         ours.then(|| plan_member(member, rows, datacenter, own_node)).flatten()
     }
 
-    /// Whether the node's agent lives under another name, to which its rows will move.
-    fn lives_elsewhere(&self, name: &str, rows: &NodeState) -> bool {
+    /// Whether the node's agent is alive under another name, to which its rows will move.
+    fn is_renamed(&self, name: &str, rows: &NodeState) -> bool {
         self.others(row_id(rows), name).next().is_some()
     }
 }
@@ -125,17 +124,17 @@ fn row_id(rows: &NodeState) -> &str {
     rows.node.as_ref().map_or("", |n| n.id.as_str())
 }
 
-/// Whether gossip counts it among the living.
-pub(crate) fn lives(member: &Member) -> bool {
+/// Whether gossip considers the member alive.
+pub(crate) fn is_live(member: &Member) -> bool {
     matches!(member.status, MemberStatus::Alive | MemberStatus::Leaving)
 }
 
-/// The pool as autopilot may act on it. Of living servers with one node id (a machine was cloned) it is told of one alone: the one
-/// that the Raft configuration has, because votes that are sent to another one would be those of a server with another log.
+/// Filters cloned servers out of the pool for autopilot, or returns `None` if there are none. Of live servers with the same node ID,
+/// it keeps the one in the Raft configuration, because a clone would vote with a different log.
 pub(crate) fn without_clones(pool: &[Member], servers: &[RaftServer]) -> Option<Vec<Member>> {
     let mut chosen: BTreeMap<u128, &Member> = BTreeMap::new();
     let mut cloned = false;
-    let living = || pool.iter().filter(|m| lives(m));
+    let living = || pool.iter().filter(|m| is_live(m));
     for member in living() {
         let Some((id, server)) = member.server().and_then(|s| Some((server_id(&s.id)?, s))) else { continue };
         match chosen.get(&id) {
@@ -151,7 +150,7 @@ pub(crate) fn without_clones(pool: &[Member], servers: &[RaftServer]) -> Option<
         }
     }
     let kept = |m: &&Member| {
-        let id = m.server().filter(|_| lives(m)).and_then(|s| server_id(&s.id));
+        let id = m.server().filter(|_| is_live(m)).and_then(|s| server_id(&s.id));
         id.is_none_or(|id| chosen.get(&id).is_none_or(|c| c.name == m.name && c.addr == m.addr))
     };
     cloned.then(|| pool.iter().filter(kept).cloned().collect())

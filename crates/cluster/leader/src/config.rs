@@ -27,11 +27,11 @@ pub struct LeaderConfig {
     pub makes_root: bool,
     /// `connect.ca_provider`
     pub ca_provider: Str,
-    /// `connect.ca_config.cluster_id`, the UUID of the trust domain; `None` makes one.
+    /// `connect.ca_config.cluster_id`, the UUID of the trust domain. Generated if `None`.
     pub ca_cluster_id: Option<Str>,
     /// `connect.ca_config` as a JSON object, merged over the defaults.
     pub ca_config: Option<types::Opaque>,
-    /// Configuration entries to create where there is none of that kind and name, ready to be stored.
+    /// Bootstrap config entries, ready to store. Each is created unless its kind and name already exist.
     pub config_entries: Vec<types::entry::ConfigEntry>,
     /// Token of the leader's own writes.
     pub token: SecretToken,
@@ -39,7 +39,7 @@ pub struct LeaderConfig {
     pub access: bool,
     /// Secret of the initial management token (`acl.tokens.initial_management`); empty if unset and in secondary datacenters.
     pub initial_management: SecretToken,
-    /// Secrets of the agent tokens created with it, by node (`acl.tokens.initial_nodes`).
+    /// Secrets of the agent tokens created with the initial management token, by node (`acl.tokens.initial_nodes`).
     pub initial_nodes: BTreeMap<Str, SecretToken>,
 }
 

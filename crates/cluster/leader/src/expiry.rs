@@ -1,4 +1,4 @@
-//! What ends by itself: sessions that are not renewed, and keys with a time to live.
+//! Expiry of sessions and keys with a TTL.
 
 use crate::duties::BATCH_MAX;
 use rpc::{Follower, Pace, Reader, Renewals, Update, Writer};
@@ -14,65 +14,65 @@ use types::{
     query::{Consistency, Deadlines, Query, QueryOptions, QueryResult},
 };
 
-/// Keys that are looked at ahead, the soonest first.
+/// Number of upcoming key expirations fetched per query.
 const KEYS_MAX: u32 = 4096;
-/// A session ends when it was not renewed for so many times its time to live.
-const GRACE: u32 = 2;
-/// While keys have a TTL, the time is written to the log this often. A restart continues from there.
+/// A session expires after this multiple of its TTL without a renewal.
+const TTL_MULTIPLIER: u32 = 2;
+/// Interval for writing the log clock to the log while any key has a TTL. After a restart, the clock resumes from the last write.
 const CHECKPOINT: Duration = Duration::from_secs(30);
-/// Pause before a failed write is tried again.
+/// Delay before retrying a failed write.
 const RETRY: Duration = Duration::from_secs(1);
-/// How the list is followed: thousands of sessions that come and go are listed in lots.
+/// Rate-limits the deadline query, so that heavy session churn is processed in batches.
 const PACE: Pace =
     Pace { wait: Duration::from_secs(300), pause: RETRY, pause_max: RETRY, gap: Duration::from_millis(100) };
 
-/// When sessions end, as far as is known.
+/// The expiry timers of sessions.
 #[derive(Default)]
 pub(crate) struct Timers(BTreeMap<(Tenancy, Str), Timer>);
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 struct Timer {
-    /// Since when it counts.
+    /// Start of the timer.
     since: Instant,
-    /// How long it lives from there.
-    life: Duration,
+    /// Time from `since` until the session expires.
+    lifetime: Duration,
 }
 
 impl Timers {
-    /// Takes the list of sessions over: new ones count from `now`.
-    pub fn take_over(&mut self, deadlines: &Deadlines, now: Instant) {
-        let mut left: BTreeSet<(Tenancy, Str)> = self.0.keys().cloned().collect();
+    /// Syncs the timers with the session list. Timers of new sessions start at `now`.
+    pub fn sync(&mut self, deadlines: &Deadlines, now: Instant) {
+        let mut removed: BTreeSet<(Tenancy, Str)> = self.0.keys().cloned().collect();
         for session in &deadlines.sessions {
             let key = (session.tenancy.clone(), session.id.clone());
-            let life = Duration::from_nanos(session.ttl_ns).saturating_mul(GRACE);
-            left.remove(&key);
-            self.0.entry(key).or_insert(Timer { since: now, life });
+            let lifetime = Duration::from_nanos(session.ttl_ns).saturating_mul(TTL_MULTIPLIER);
+            removed.remove(&key);
+            self.0.entry(key).or_insert(Timer { since: now, lifetime });
         }
-        for key in left {
+        for key in removed {
             self.0.remove(&key);
         }
     }
 
-    /// When the next one ends, unless it was renewed.
+    /// Returns the earliest expiry, not counting pending renewals.
     pub fn next(&self) -> Option<Instant> {
-        self.0.values().map(|t| t.since + t.life).min()
+        self.0.values().map(|t| t.since + t.lifetime).min()
     }
 
-    /// Those that end now: their end is announced, so that it is too late to renew them.
+    /// Returns the expired sessions, and marks them so that they can no longer be renewed.
     pub fn due(&mut self, now: Instant, renewals: &Renewals) -> Vec<(Tenancy, Str)> {
-        let mut over = Vec::new();
+        let mut expired = Vec::new();
         for ((tenancy, id), timer) in &mut self.0 {
-            while timer.since + timer.life <= now {
+            while timer.since + timer.lifetime <= now {
                 match renewals.end(tenancy, id, timer.since) {
                     Some(renewed) => timer.since = renewed,
                     None => {
-                        over.push((tenancy.clone(), id.clone()));
+                        expired.push((tenancy.clone(), id.clone()));
                         break;
                     }
                 }
             }
         }
-        over
+        expired
     }
 
     pub fn has(&self, tenancy: &Tenancy, id: &Str) -> bool {
@@ -80,7 +80,7 @@ impl Timers {
     }
 }
 
-/// What the loop works with.
+/// Dependencies of the expiry loop.
 pub(crate) struct Expiry<'a> {
     pub submit: &'a dyn Writer,
     pub query: &'a dyn Reader,
@@ -90,36 +90,36 @@ pub(crate) struct Expiry<'a> {
 }
 
 impl Expiry<'_> {
-    /// Ends what is over, as long as this server leads; the caller drops it with leadership.
+    /// Expires sessions and keys. The caller drops this future when it loses leadership.
     pub async fn run(&self) {
         self.renewals.clear();
         let mut timers = Timers::default();
         loop {
-            if let Err(error) = self.follow(&mut timers).await {
-                tracing::warn!(%error, "failed to end expired sessions and keys, trying again");
-                // Whatever could not be ended lives on, and may be renewed again.
+            if let Err(error) = self.watch(&mut timers).await {
+                tracing::warn!(%error, "failed to expire sessions and keys, trying again");
+                // Sessions that could not be destroyed stay valid, and may be renewed again.
                 self.renewals.retain(|tenancy, id| timers.has(tenancy, id));
                 sleep(RETRY).await;
             }
         }
     }
 
-    async fn follow(&self, timers: &mut Timers) -> Result<(), RequestError> {
+    async fn watch(&self, timers: &mut Timers) -> Result<(), RequestError> {
         let options = QueryOptions {
             consistency: Consistency::Stale,
             token: self.token.clone(),
             ..QueryOptions::default()
         };
         let mut list = Follower::new(Query::Deadlines { keys_max: KEYS_MAX }, options, PACE, 0);
-        let mut told = list.next(self.query).await?;
+        let mut update = list.next(self.query).await?;
         loop {
-            let QueryResult::Deadlines(deadlines) = told.response.result else {
+            let QueryResult::Deadlines(deadlines) = update.response.result else {
                 return Err(RequestError::Malformed("deadlines expected".into()));
             };
-            timers.take_over(&deadlines, Instant::now());
+            timers.sync(&deadlines, Instant::now());
             self.renewals.retain(|tenancy, id| timers.has(tenancy, id));
-            told = match self.changed(&mut list, timers, &deadlines).await? {
-                Some(told) => told,
+            update = match self.changed(&mut list, timers, &deadlines).await? {
+                Some(update) => update,
                 None => {
                     list.restart();
                     list.next(self.query).await?
@@ -128,7 +128,8 @@ impl Expiry<'_> {
         }
     }
 
-    /// Ends what is over until the list changes, or something was written: then it is `None`, and the list is to be read anew.
+    /// Waits for the deadlines to change, expiring whatever becomes due. Returns `None` after an expiry, so that the caller reloads
+    /// them.
     async fn changed(
         &self,
         list: &mut Follower,
@@ -154,14 +155,14 @@ impl Expiry<'_> {
                     checkpoint = Some(Instant::now() + CHECKPOINT);
                 }
             }
-            if self.end_what_is_over(timers, deadlines).await? {
+            if self.expire_due(timers, deadlines).await? {
                 return Ok(None);
             }
         }
     }
 
-    /// Whether anything was written.
-    async fn end_what_is_over(
+    /// Expires the sessions and keys that are due. Returns whether anything was written.
+    async fn expire_due(
         &self,
         timers: &mut Timers,
         deadlines: &Deadlines,
@@ -173,20 +174,20 @@ impl Expiry<'_> {
         for keys in keys.chunks(BATCH_MAX) {
             self.write(Command::ExpireKeys { keys: keys.to_vec() }).await?;
         }
-        for lot in sessions.chunks(BATCH_MAX) {
-            for (_, id) in lot {
+        for batch in sessions.chunks(BATCH_MAX) {
+            for (_, id) in batch {
                 tracing::info!(session = %id, "Session TTL expired");
             }
-            let ends = lot
+            let destroys = batch
                 .iter()
                 .map(|(tenancy, id)| Command::SessionDestroy { tenancy: tenancy.clone(), id: id.clone() });
-            self.write(Command::Batch(ends.collect())).await?;
+            self.write(Command::Batch(destroys.collect())).await?;
         }
         Ok(wrote)
     }
 
     async fn write(&self, command: Command) -> Result<(), RequestError> {
-        self.submit.submit(None, self.token, command).await.map(|_answer| ())
+        self.submit.submit(None, self.token, command).await.map(|_response| ())
     }
 }
 
@@ -211,21 +212,21 @@ mod tests {
     }
 
     #[test]
-    fn a_session_ends_at_twice_its_time_after_the_last_renewal() {
+    fn a_session_expires_twice_its_ttl_after_the_last_renewal() {
         let (start, s) = (Instant::now(), Duration::from_secs(1));
         let (mut timers, renewals) = (Timers::default(), Renewals::default());
-        timers.take_over(&listed(&["a", "b"]), start);
+        timers.sync(&listed(&["a", "b"]), start);
         assert_eq!(timers.next(), Some(start + 20 * s));
         assert!(renewals.renew(&Tenancy::default(), &"a".into(), start + 9 * s));
         assert!(timers.due(start + 19 * s, &renewals).is_empty());
         assert_eq!(timers.due(start + 20 * s, &renewals), [(Tenancy::default(), Str::new("b"))]);
-        timers.take_over(&listed(&["a"]), start + 21 * s);
+        timers.sync(&listed(&["a"]), start + 21 * s);
         assert_eq!(timers.next(), Some(start + 29 * s), "the renewal counts, not the look at the list");
         assert_eq!(timers.due(start + 29 * s, &renewals).len(), 1);
         assert!(!renewals.renew(&Tenancy::default(), &"a".into(), start + 29 * s));
     }
 
-    /// What was written.
+    /// Records the submitted commands.
     #[derive(Default)]
     struct Written(parking_lot::Mutex<Vec<Command>>);
 
@@ -242,7 +243,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_list_is_followed_through_failures_and_a_restored_state() {
+    async fn expiry_survives_failures_and_a_restore() {
         let list = |index, ids: &[&str]| Ok((index, QueryResult::Deadlines(listed(ids))));
         let lines = [
             list(9, &["a"]),
@@ -257,7 +258,7 @@ mod tests {
             Expiry { submit: &written, query: &script, renewals: &renewals, clock: &clock, token: &token };
         tokio::select! {
             () = expiry.run() => {}
-            asked = script.played() => assert_eq!(asked, [0, 9, 0, 9, 4, 5]),
+            indexes = script.played() => assert_eq!(indexes, [0, 9, 0, 9, 4, 5]),
         }
         assert!(written.0.lock().is_empty(), "nothing was over yet");
         let (script, begun) = (rpc::Script::new([list(9, &["a"]), list(4, &["b"])]), Instant::now());
@@ -267,7 +268,7 @@ mod tests {
             () = async { while written.0.lock().is_empty() { sleep(Duration::from_secs(1)).await } } => {}
         }
         assert!((20..=22).contains(&begun.elapsed().as_secs()));
-        let ends = Command::SessionDestroy { tenancy: Tenancy::default(), id: "b".into() };
-        assert_eq!(written.0.lock()[0], Command::Batch(vec![ends]));
+        let destroys = Command::SessionDestroy { tenancy: Tenancy::default(), id: "b".into() };
+        assert_eq!(written.0.lock()[0], Command::Batch(vec![destroys]));
     }
 }

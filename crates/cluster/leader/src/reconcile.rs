@@ -1,4 +1,4 @@
-//! What the catalog should say about a gossip member, and the writes that make it so.
+//! Plans the catalog writes that reconcile a node with its gossip member.
 
 use std::net::IpAddr;
 use types::{
@@ -15,13 +15,13 @@ const CHECK_NAME: &str = "Serf Health Status";
 const ALIVE: &str = "Agent alive and reachable";
 const FAILED: &str = "Agent not live or unreachable";
 
-/// The write that brings the rows of one member's node in line; none if they are already.
+/// Plans the write that reconciles a member's node, or returns `None` if it is up to date.
 ///
-/// Alive: the node has the member's id and address, its gossip check passes, a server's `consul` service is there. Failed: the
-/// check is critical. Left: the node goes, unless it is `own_node`.
+/// For a live member, the node gets the member's ID and address, a passing `serfHealth` check and, for a server, the `consul`
+/// service. For a failed member, the check turns critical. A member that left is deregistered, unless it is `own_node`.
 ///
-/// What the agent wrote of its own node stays. Everything happens only if the node is still the one in `rows` when the write
-/// is applied: the agent, or another one that takes its name, writes rows, too. Refused writes are to be planned anew.
+/// Data that the agent registered is preserved. The write is a check-and-set against `rows`, because agents write the node
+/// concurrently. If it is rejected, plan again.
 pub fn plan_member(
     member: &Member,
     rows: &NodeState,
@@ -33,7 +33,7 @@ pub fn plan_member(
         MemberStatus::Left if rows.node.as_ref().is_some_and(|n| is_node_of(n, member)) => {
             return deregister(rows, own_node);
         }
-        // Another machine has the name, and gossip does not know that it lives.
+        // `Left` reaches this arm if the node belongs to another machine, which gossip does not list as alive.
         MemberStatus::Failed | MemberStatus::Left => failed(member, rows),
         MemberStatus::None => Vec::new(),
     };
@@ -41,7 +41,7 @@ pub fn plan_member(
     (!ops.is_empty()).then_some(Command::Txn { datacenter, ops })
 }
 
-/// What a write of [`plan_member`] means for its member, for the log; nothing if its health stays.
+/// Returns the log message for a write from [`plan_member`], or `None` if the member's health is unchanged.
 pub(crate) fn change(write: &Command) -> Option<&'static str> {
     let Command::Txn { ops, .. } = write else { return None };
     ops.iter().rev().find_map(|op| match op {
@@ -63,12 +63,12 @@ pub(crate) fn deregister(rows: &NodeState, own_node: &str) -> Option<Command> {
     Some(Command::Txn { datacenter: node.datacenter.clone(), ops: vec![remove] })
 }
 
-/// Whether the row can be that of this member by its id. Rows that were registered by hand may have none.
+/// Whether the node's ID is compatible with the member's. Manually registered nodes may have no ID.
 pub(crate) fn is_node_of(node: &Node, member: &Member) -> bool {
     has_id(node, member.tag("id"))
 }
 
-/// The same for the id alone.
+/// Whether the node's ID matches `id`. An empty ID matches any.
 pub(crate) fn has_id(node: &Node, id: &str) -> bool {
     node.id.is_empty() || id.is_empty() || node.id.eq_ignore_ascii_case(id)
 }
@@ -91,20 +91,20 @@ fn alive(member: &Member, rows: &NodeState, datacenter: &DatacenterName) -> Vec<
         ops.push(write(if moved { at_address(node, ip) } else { node.clone() }));
         passes = has_status(rows, status::PASSING);
     } else if moved {
-        // Another machine took the name of one that is gone: nothing that ran there runs here, and what it held is free.
+        // A different machine took over the name. Recreate the node, to drop the old machine's services and release its locks.
         ops.push(TxnOp::Node { verb: RowVerb::DeleteCas, node: Box::new(node.clone()) });
         ops.push(write(new_node(member)));
         services = &[];
     } else {
-        // The machine lost its disk. What ran there may still run, so it is served until the agent says otherwise.
+        // Same address with a new ID: the machine lost its disk. Its services may still run, so keep them until the agent syncs.
         ops.push(write(node.clone()));
-        // A name whose gossip check passes is reserved.
+        // Delete `serfHealth` first, because a passing check reserves the name for the old ID.
         ops.push(TxnOp::Check { verb: RowVerb::Delete, check: Box::new(check(node, "", "")) });
         let node = Node { id: Str::new(member.tag("id")), ..node.clone() };
         ops.push(TxnOp::Node { verb: RowVerb::Set, node: Box::new(node) });
     }
     if member.server().is_none() {
-        // A former server. The metadata tells its row from a service of this name that the client agent registered.
+        // Remove a former server's `consul` service. The metadata distinguishes it from one that the client agent registered.
         let is_server_service = |s: &NodeService| {
             s.id.as_str() == SERVER_SERVICE
                 && s.meta.as_ref().is_some_and(|meta| meta.contains_key("raft_version"))
@@ -129,7 +129,7 @@ fn alive(member: &Member, rows: &NodeState, datacenter: &DatacenterName) -> Vec<
     if !passes {
         ops.push(write_check(node, status::PASSING, ALIVE));
     }
-    // The first one alone holds the others to the row that was read.
+    // Unless the node moved, the first operation is only a check-and-set guard, so alone it needs no write.
     if ops.len() == 1 && !moved { Vec::new() } else { ops }
 }
 
@@ -146,7 +146,7 @@ fn has_status(rows: &NodeState, wanted: &str) -> bool {
     rows.checks.iter().any(|c| c.check_id.as_str() == SERF_HEALTH && c.status == wanted)
 }
 
-/// Writes a row if the stored one is still that of its index. Writing what is stored changes nothing.
+/// Builds a check-and-set write of a node. With an unchanged node, it acts only as a guard.
 fn write(node: Node) -> TxnOp {
     TxnOp::Node { verb: RowVerb::Cas, node: Box::new(node) }
 }
@@ -159,13 +159,13 @@ fn write_check(node: &Node, status: &str, output: &str) -> TxnOp {
     TxnOp::Check { verb: RowVerb::Set, check: Box::new(check(node, status, output)) }
 }
 
-/// Tagged addresses that gossip knows.
+/// Returns the tagged addresses that can be derived from the gossip address.
 fn lan_addresses(ip: IpAddr) -> [(Str, Str); 2] {
     let family = if ip.is_ipv4() { "lan_ipv4" } else { "lan_ipv6" };
     ["lan", family].map(|tag| (tag.into(), Str::from(ip.to_string())))
 }
 
-/// A node that its agent has not written yet.
+/// Builds the node for a member whose agent has not registered yet.
 fn new_node(member: &Member) -> Node {
     let ip = member.addr.ip();
     let meta = Map::from([
@@ -179,13 +179,13 @@ fn new_node(member: &Member) -> Node {
         tenancy: member.tenancy(),
         tagged_addresses: Some(Map::from(lan_addresses(ip))),
         meta: Some(meta),
-        // There must be none.
+        // Index 0 makes the check-and-set require that the node does not exist.
         index: RaftIndex::default(),
         ..Node::default()
     }
 }
 
-/// The node at its new address. Its agent will say more of its addresses; until then none is told that it had.
+/// Returns the node at a new address, without its stale tagged addresses. The agent's next sync supplies the rest.
 fn at_address(node: &Node, ip: IpAddr) -> Node {
     let mut tagged = node.tagged_addresses.clone().unwrap_or_default();
     tagged.retain(|tag, address| !tag.starts_with("lan") && *address != node.address);

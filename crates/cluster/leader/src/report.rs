@@ -1,4 +1,4 @@
-//! What the leader tells of the servers' health.
+//! Builds the autopilot health report.
 
 use crate::{
     autopilot::{MembershipView, Votes, seen, votes, zones_of},
@@ -16,7 +16,7 @@ use types::{
     member::{Member, MemberStatus},
 };
 
-/// What Raft and the catalog know of a server.
+/// A server's state in Raft and the catalog.
 #[derive(Clone, Debug)]
 pub struct ServerFacts {
     /// Raft id.
@@ -25,14 +25,14 @@ pub struct ServerFacts {
     pub name: Str,
     /// RPC address that the Raft configuration holds.
     pub address: SocketAddr,
-    /// Term of the last entry known to be in its log.
+    /// Term of the last entry known to be in the server's log.
     pub last_term: u64,
-    /// Index of that entry.
+    /// Index of the last entry known to be in the server's log.
     pub last_index: u64,
 }
 
-/// Judges the servers as the next pass of autopilot would. `now_ms` is the time that `stability` counts by, `unix_ms` what
-/// the clock on the wall shows then.
+/// Evaluates server health as the next autopilot pass would. `now_ms` is the monotonic time of `stability`, and `unix_ms` the
+/// corresponding wall time.
 pub fn report(
     view: &MembershipView<'_>,
     mut facts: Vec<ServerFacts>,
@@ -43,23 +43,23 @@ pub fn report(
     let gossip = seen(view);
     let mut out = AutopilotReport { healthy: true, ..AutopilotReport::default() };
     let mut zones: BTreeMap<Str, ZoneReport> = BTreeMap::new();
-    let mut kept: BTreeSet<Str> = BTreeSet::new();
+    let mut zones_with_voter: BTreeSet<Str> = BTreeSet::new();
     let zone_of = zones_of(view);
-    // The leader is its zone's voter, whoever else has a vote there; then one that is well.
+    // The first voter of a zone becomes its zone voter, so sort the leader first, then healthy servers.
     facts.sort_by_key(|f| (f.id != view.own_id, !is_healthy(view, &gossip, f.id)));
     for server in facts {
         let id = Str::from(uuid::Uuid::from_u128(server.id).to_string());
-        let there = gossip.get(&server.id);
+        let member = gossip.get(&server.id);
         let voter = view.servers.iter().any(|s| s.id == server.id && s.voter);
         let keeps_up = is_healthy(view, &gossip, server.id);
-        // Only the report counts the disk: a server with a slow or nearly full one is still worth promoting.
-        let healthy = keeps_up && !there.is_some_and(|s| s.has_disk_problem);
+        // Disk problems affect only the report: a server with a slow or nearly full disk can still be promoted.
+        let healthy = keeps_up && !member.is_some_and(|s| s.has_disk_problem);
         let zone = zone_of.get(&server.id).cloned().unwrap_or_default();
-        let role = match (there.is_some_and(|s| s.read_replica), zone.is_empty(), voter) {
+        let role = match (member.is_some_and(|s| s.read_replica), zone.is_empty(), voter) {
             (true, ..) => ServerRole::ReadReplica,
             (false, true, _) => ServerRole::Voter,
             (false, false, false) => ServerRole::ZoneStandby,
-            (false, false, true) if kept.insert(zone.clone()) => ServerRole::ZoneVoter,
+            (false, false, true) if zones_with_voter.insert(zone.clone()) => ServerRole::ZoneVoter,
             (false, false, true) => ServerRole::ZoneExtraVoter,
         };
         if !zone.is_empty() && role != ServerRole::ReadReplica {
@@ -74,7 +74,7 @@ pub fn report(
         out.healthy &= healthy;
         out.servers.push(ServerReport {
             address: server.address,
-            status: there.map_or(MemberStatus::None, |s| s.status),
+            status: member.map_or(MemberStatus::None, |s| s.status),
             version: Str::new_static(API_LEVEL),
             leader: server.id == view.own_id,
             voter,
@@ -116,7 +116,7 @@ fn tolerances(out: &mut AutopilotReport) {
     out.optimistic_failure_tolerance = (alive.saturating_sub(1) / 2 + standbys) as u64;
 }
 
-/// The member of an id: a living one, if a node was renamed.
+/// Finds the member with a node ID, preferring a live one in case the node was renamed.
 fn member_of<'a>(members: &'a [Member], id: &str) -> Option<&'a Member> {
     let mut found = members.iter().filter(|m| m.tag("id") == id);
     let first = found.next()?;

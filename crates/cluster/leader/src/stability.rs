@@ -1,7 +1,7 @@
-//! Which servers keep up, and since when.
+//! Tracks how long each server has been healthy.
 
 use crate::{
-    autopilot::{MembershipView, Seen},
+    autopilot::{MembershipView, GossipServer},
     membership::ServerId,
     upgrade::{TOLERANT, Version},
 };
@@ -17,46 +17,45 @@ use types::member::MemberStatus;
 const READMIT_AFTER_MS: u64 = 1000;
 
 #[derive(Clone, Copy, Debug)]
-struct Standing {
+struct HealthRecord {
     healthy: bool,
     since: u64,
 }
 
-/// Since when each server has been healthy or not, and since when gossip has called it failed, or not listed it at all.
-/// Milliseconds of a monotonic clock.
+/// When each server's health last changed, and when it failed in or disappeared from gossip. Times are monotonic milliseconds.
 #[derive(Clone, Default, Debug)]
 pub struct Stability {
-    standings: BTreeMap<ServerId, Standing>,
+    health_records: BTreeMap<ServerId, HealthRecord>,
     failed_since: BTreeMap<ServerId, u64>,
     absent_since: BTreeMap<ServerId, u64>,
     removed_at: BTreeMap<ServerId, u64>,
     /// The version of each server when it was last seen without a vote.
     nonvoter_versions: BTreeMap<ServerId, Version>,
-    /// For each server without a vote, whether it only fills a vacancy among the voters, usually its own. Then it replaces nobody.
+    /// For each non-voter, whether it fills a vacant voter slot (usually its own) rather than replacing a voter.
     fills_vacancy: BTreeMap<ServerId, bool>,
 }
 
 /// Whether a server of the configuration is alive and keeps up with the log.
-pub(crate) fn is_healthy(view: &MembershipView<'_>, gossip: &BTreeMap<ServerId, Seen>, id: ServerId) -> bool {
+pub(crate) fn is_healthy(view: &MembershipView<'_>, gossip: &BTreeMap<ServerId, GossipServer>, id: ServerId) -> bool {
     let alive = gossip.get(&id).is_some_and(|g| g.status == MemberStatus::Alive);
-    let follows = view.health.get(&id).is_some_and(|h| {
+    let caught_up = view.health.get(&id).is_some_and(|h| {
         h.last_contact <= Duration::from_nanos(view.config.last_contact_threshold_ns)
             && h.lag <= view.config.max_trailing_logs
             && !h.is_detached
     });
-    alive && follows
+    alive && caught_up
 }
 
 impl Stability {
     pub(crate) fn observe(
         &mut self,
         view: &MembershipView<'_>,
-        gossip: &BTreeMap<ServerId, Seen>,
+        gossip: &BTreeMap<ServerId, GossipServer>,
         now_ms: u64,
     ) {
         let configured: BTreeSet<ServerId> = view.servers.iter().map(|s| s.id).collect();
-        // Autopilot itself removes no healthy server.
-        let removed = self.standings.extract_if(.., |id, _| !configured.contains(id));
+        // Autopilot never removes a healthy server, so an operator must have.
+        let removed = self.health_records.extract_if(.., |id, _| !configured.contains(id));
         self.removed_at.extend(removed.filter(|(_, last)| last.healthy).map(|(id, _)| (id, now_ms)));
         self.removed_at.retain(|_, at| now_ms < *at + READMIT_AFTER_MS);
         self.absent_since.retain(|id, _| configured.contains(id) && !gossip.contains_key(id));
@@ -65,8 +64,8 @@ impl Stability {
         self.nonvoter_versions.retain(|id, _| configured.contains(id));
         self.observe_nonvoters(view, gossip);
         for &id in &configured {
-            let now = Standing { healthy: is_healthy(view, gossip, id), since: now_ms };
-            let known = self.standings.entry(id).or_insert(now);
+            let now = HealthRecord { healthy: is_healthy(view, gossip, id), since: now_ms };
+            let known = self.health_records.entry(id).or_insert(now);
             if known.healthy != now.healthy {
                 *known = now;
             }
@@ -79,7 +78,7 @@ impl Stability {
         }
     }
 
-    fn observe_nonvoters(&mut self, view: &MembershipView<'_>, gossip: &BTreeMap<ServerId, Seen>) {
+    fn observe_nonvoters(&mut self, view: &MembershipView<'_>, gossip: &BTreeMap<ServerId, GossipServer>) {
         self.fills_vacancy.retain(|id, _| gossip.contains_key(id));
         let voters: BTreeSet<_> = view.servers.iter().filter(|s| s.voter).map(|s| s.id).collect();
         let waiting = gossip.iter().filter(|(id, seen)| {
@@ -89,7 +88,7 @@ impl Stability {
             voters.len() > TOLERANT && voters.len().is_multiple_of(2) && waiting.count() == 1;
         for (&id, seen) in gossip {
             match (seen.status, view.servers.iter().find(|server| server.id == id)) {
-                // A new leader does not know its role, and assumes the one that demotes nobody.
+                // A new leader does not know whether this server was a voter. Assume that it was, which causes no demotion.
                 (MemberStatus::Left, _) | (MemberStatus::Failed, None) => {
                     self.fills_vacancy.entry(id).or_insert(true);
                 }
@@ -106,7 +105,7 @@ impl Stability {
         }
     }
 
-    /// Notes a stable server for which there is no vacancy, whatever its earlier role.
+    /// Records that a stable server has no vacant voter slot to fill, regardless of its earlier role.
     pub(crate) fn mark_held_back(&mut self, id: ServerId) {
         self.fills_vacancy.insert(id, false);
     }
@@ -120,7 +119,7 @@ impl Stability {
     }
 
     pub(crate) fn healthy_since(&self, id: ServerId) -> Option<u64> {
-        self.standings.get(&id).filter(|s| s.healthy).map(|s| s.since)
+        self.health_records.get(&id).filter(|s| s.healthy).map(|s| s.since)
     }
 
     pub(crate) fn healthy_for(&self, id: ServerId, now_ms: u64) -> Option<Duration> {
@@ -135,14 +134,14 @@ impl Stability {
         self.absent_since.get(&id).map(|since| Duration::from_millis(now_ms.saturating_sub(*since)))
     }
 
-    /// For how long a server has been as healthy (or not) as it is; zero if the last pass saw it otherwise, or not at all.
+    /// Returns how long a server's health has equalled `healthy`; zero if the last pass saw a different value or none.
     pub(crate) fn unchanged_for(&self, id: ServerId, healthy: bool, now_ms: u64) -> Duration {
-        let same = self.standings.get(&id).filter(|s| s.healthy == healthy);
+        let same = self.health_records.get(&id).filter(|s| s.healthy == healthy);
         same.map_or(Duration::ZERO, |s| Duration::from_millis(now_ms.saturating_sub(s.since)))
     }
 }
 
-/// What the passes of autopilot remember, for those who ask in between.
+/// Autopilot's state between passes, shared with the health report.
 #[derive(Debug)]
 pub struct Memory {
     stability: Mutex<Stability>,
@@ -156,12 +155,12 @@ impl Default for Memory {
 }
 
 impl Memory {
-    /// Forgets everything: a new term began.
+    /// Resets the state at the start of a term.
     pub(crate) fn clear(&self) {
         *self.stability.lock() = Stability::default();
     }
 
-    /// Looks at what is remembered, or changes it, with the time that it is counted by.
+    /// Calls `act` with the state and the current monotonic time in milliseconds.
     pub fn with<T>(&self, act: impl FnOnce(&mut Stability, u64) -> T) -> T {
         let now_ms = self.started.elapsed().as_millis() as u64;
         act(&mut self.stability.lock(), now_ms)

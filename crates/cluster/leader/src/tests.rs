@@ -94,7 +94,7 @@ fn a_new_server_follows_first_and_votes_when_stable() {
     assert_eq!(w.at(0), []);
     assert_eq!(w.at(9_999), []);
     assert_eq!(w.at(10_000), [Action::Promote(id(2))]);
-    // A silence starts the time again.
+    // A failure resets the stabilization time.
     w.members[1].status = Failed;
     w.config.cleanup_dead_servers = false;
     assert_eq!(w.at(11_000), []);
@@ -145,12 +145,12 @@ fn one_bootstrap_server_never_takes_another_in() {
         member.tags.insert("bootstrap".into(), "1".into());
     }
     assert_eq!(w.at(0), []);
-    // Once in, an address may change; and a single one in bootstrap mode may come back.
+    // A configured server may change its address, and a single server in bootstrap mode may rejoin.
     w.members[0].tags.remove("bootstrap");
     assert_eq!(w.at(0), [Action::AddLearner(id(2), addr(2))]);
 }
 
-/// Servers 1, 2, … that vote; those named have failed, and were seen to at 0.
+/// Builds voters 1 to `count`. The servers in `failed` are observed as failed at time 0.
 fn voters_of_which_failed(count: u8, failed: &[u8]) -> World {
     let status = |n| if failed.contains(&n) { Failed } else { Alive };
     let members = (1..=count).map(|n| member(n, status(n), true)).collect();
@@ -160,11 +160,11 @@ fn voters_of_which_failed(count: u8, failed: &[u8]) -> World {
 }
 
 #[test]
-fn a_dead_server_goes_and_one_that_restarts_stays() {
+fn a_dead_server_is_removed_but_a_restarting_one_is_not() {
     let mut w = voters_of_which_failed(3, &[3]);
     assert_eq!(w.at(19_999), []);
     assert_eq!(w.at(20_000), [Action::Remove(id(3), RemoveReason::Dead)]);
-    // It was back for a moment: the time begins anew.
+    // A brief recovery resets the grace period.
     w.members[2].status = Alive;
     assert_eq!(w.at(21_000), []);
     w.members[2].status = Failed;
@@ -175,10 +175,10 @@ fn a_dead_server_goes_and_one_that_restarts_stays() {
     assert_eq!(w.at(42_000), [], "fewer than min_quorum would be left");
     w.config = AutopilotConfig { cleanup_dead_servers: false, ..AutopilotConfig::default() };
     assert_eq!(w.at(42_000), []);
-    // Who was made to leave goes whatever the settings are.
+    // A force-left server is removed regardless of the settings.
     w.members[2].status = Left;
     assert_eq!(w.at(42_000), [Action::Remove(id(3), RemoveReason::Left)]);
-    // Later it comes back, and earns its vote again.
+    // The server rejoins, and must stabilize before it is promoted.
     w.servers.pop();
     w.members[2].status = Alive;
     assert_eq!(w.at(60_000), [Action::AddLearner(id(3), addr(3))]);
@@ -188,17 +188,17 @@ fn a_dead_server_goes_and_one_that_restarts_stays() {
 }
 
 #[test]
-fn whoever_lives_where_a_dead_server_lived_takes_its_place() {
+fn a_new_server_at_a_dead_servers_address_replaces_it() {
     let mut w = voters_of_which_failed(3, &[3]);
     w.config = AutopilotConfig { cleanup_dead_servers: false, min_quorum: 3, ..AutopilotConfig::default() };
-    // A new machine with the address and the name of the old one: gossip forgets that one.
+    // A new machine takes the old one's name and address, so gossip drops the old member.
     w.members[2] = Member { addr: member(3, Alive, true).addr, ..member(4, Alive, true) };
     let at = addr(3);
     assert_eq!(w.at(1_000), [Action::AddLearner(id(4), at), Action::Remove(id(3), RemoveReason::Dead)]);
     w.servers = vec![raft(1, true), raft(2, true), RaftServer { id: id(4), addr: at, voter: false }];
     assert_eq!(w.at(2_000), []);
     assert_eq!(w.at(12_000), [Action::Promote(id(4))]);
-    // Without a majority nobody could decide on it.
+    // Without a quorum, the removal could not be committed.
     let mut w = voters_of_which_failed(3, &[2, 3]);
     w.members[2] = Member { addr: member(3, Alive, true).addr, ..member(4, Alive, true) };
     assert_eq!(w.at(1_000), [Action::AddLearner(id(4), at)]);
@@ -212,7 +212,7 @@ fn a_server_that_returns_as_a_client_is_removed_at_once() {
 }
 
 #[test]
-fn two_of_five_go_one_after_the_other_and_a_majority_never() {
+fn a_dead_minority_is_removed_one_at_a_time_but_never_a_majority() {
     let mut w = voters_of_which_failed(5, &[4, 5]);
     assert_eq!(w.at(20_000), [Action::Remove(id(4), RemoveReason::Dead)]);
     w.servers.retain(|s| s.id != id(4));
@@ -221,7 +221,7 @@ fn two_of_five_go_one_after_the_other_and_a_majority_never() {
         let mut w = voters_of_which_failed(count, failed);
         assert_eq!(w.at(60_000), [], "{failed:?} of {count}");
     }
-    // A third one that fails meanwhile keeps the others in: only a majority can decide.
+    // A third failure loses the quorum, which blocks the removals.
     let mut w = voters_of_which_failed(5, &[4, 5]);
     w.members[2].status = Failed;
     assert_eq!(w.at(20_000), []);

@@ -29,7 +29,7 @@ impl Version {
         Some(Self(parts))
     }
 
-    /// The release that a server runs. Those before 0.3.0 have only the tag `build`.
+    /// Returns the release that a server runs. Releases before 0.3.0 have only the tag `build`.
     pub fn of_release(member: &Member) -> Option<Self> {
         let earlier = || member.tag("build").ends_with(":praetor020").then_some(Self([0, 2, 0]));
         Self::parse(member.tag(RELEASE_TAG).split('-').next()?).or_else(earlier)
@@ -53,12 +53,12 @@ fn is_new(server: &Candidate, target: Version) -> bool {
     server.version.is_none_or(|version| version >= target)
 }
 
-/// How many votes these servers would have: one for each zone, and for each server without one.
+/// Counts the voters that these servers would provide: one per zone, plus one per server without a zone.
 fn votes_of<'a>(servers: impl Iterator<Item = &'a Candidate>) -> usize {
     servers.map(|c| c.zone.as_ref().ok_or(c.id)).collect::<BTreeSet<_>>().len()
 }
 
-/// Who should vote. `size` is the number of voters that the settings ask for at least. With `has_vacancy`, a server is down and may rejoin.
+/// Selects the voters. `size` is the configured minimum number of voters. With `has_vacancy`, a server is down and may rejoin.
 pub(crate) fn plan(
     candidates: &[Candidate],
     leader: ServerId,
@@ -75,8 +75,8 @@ pub(crate) fn plan(
     let available = votes_of(new.iter().filter(|c| c.alive && (c.voter || c.ready)));
     // Demoted servers count, so that the requirement does not fall during the upgrade.
     let replaced = votes_of(old.iter());
-    // Three of five servers that are upgraded in place must not demote the others. A new leader has not seen any promotion, so it
-    // recognizes a replacement by the even total of two odd sets.
+    // In an in-place upgrade, three upgraded servers of five must not demote the other two. A new leader has seen no promotions, so
+    // it detects a replacement by an even total: an old and a new set, each of odd size.
     let has_two_sets =
         (votes_of(new.iter()) + replaced).is_multiple_of(2) && !(has_vacancy && new.iter().all(|c| c.voter));
     let is_in_place = old.iter().all(|c| c.voter) && !new.iter().any(|c| c.was_nonvoter) && !has_two_sets;
@@ -104,8 +104,8 @@ pub(crate) fn plan(
     (status, plan)
 }
 
-/// Keeps the vote from servers whose version most voters do not have, unless the datacenter lacks a voter. So servers that leave
-/// and return one by one do not shrink the quorum.
+/// Withholds promotion from servers whose version differs from that of most voters, unless a voter is missing. The exception keeps a
+/// rolling restart from shrinking the quorum.
 fn hold_back(candidates: &[Candidate], leader: ServerId, size: usize) -> Plan {
     let mut plan = zones::plan(candidates, leader);
     // A zone gets a voter only if it lacks one.

@@ -1,7 +1,6 @@
-//! Redundancy zones: one server of each votes, the others stand by.
+//! Redundancy zones: each zone has one voter, and its other servers are standbys.
 //!
-//! A zone that is lost as a whole is made up for by a second voter elsewhere, until it is back. Servers without a zone are
-//! each their own.
+//! If a whole zone fails, another zone gets an extra voter until it recovers. A server without a zone counts as its own zone.
 
 use crate::{membership::ServerId, upgrade::Version};
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,26 +10,26 @@ use types::Str;
 #[derive(Clone, Debug)]
 pub(crate) struct Candidate {
     pub id: ServerId,
-    /// `None` for a server of its own.
+    /// `None` if the server has no zone.
     pub zone: Option<Str>,
     pub voter: bool,
     pub alive: bool,
-    /// A learner that may have a vote now.
+    /// Whether this is a learner that is ready for promotion.
     pub ready: bool,
-    /// Since when it has been healthy, if it is. Milliseconds.
+    /// When the server became healthy, in milliseconds. `None` if it is unhealthy.
     pub healthy_since: Option<u64>,
-    /// `None` if gossip does not list it.
+    /// `None` if gossip does not list the server.
     pub version: Option<Version>,
-    /// Whether this leader has seen it with that version and without a vote.
+    /// Whether this leader has seen the server as a non-voter with its current version.
     pub was_nonvoter: bool,
 }
 
-/// Who should vote and who should not.
+/// Planned changes to the voter set.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Plan {
-    /// Learners to give a vote.
+    /// Learners to promote.
     pub promote: Vec<ServerId>,
-    /// Voters that their zones do not need, those to demote first in front.
+    /// Voters that their zones do not need, in demotion order.
     pub surplus: Vec<ServerId>,
     /// The voter that should take over leadership.
     pub successor: Option<ServerId>,
@@ -42,7 +41,7 @@ enum Zone {
     Own(ServerId),
 }
 
-/// Decides from all servers that gossip or the configuration knows; `leader` keeps its vote.
+/// Plans the voters from all servers in gossip or the Raft configuration. `leader` is never demoted.
 pub(crate) fn plan(candidates: &[Candidate], leader: ServerId) -> Plan {
     if candidates.iter().all(|c| c.zone.is_none()) {
         return Plan {
@@ -55,18 +54,18 @@ pub(crate) fn plan(candidates: &[Candidate], leader: ServerId) -> Plan {
     for candidate in candidates {
         zones.entry(zone_of(candidate)).or_default().push(candidate);
     }
-    // The leader first, then who has been well for longest.
-    let steadiest = |c: &Candidate| (c.id != leader, c.healthy_since.unwrap_or(u64::MAX), c.id);
+    // Prefer the leader, then the server that has been healthy the longest.
+    let rank = |c: &Candidate| (c.id != leader, c.healthy_since.unwrap_or(u64::MAX), c.id);
     let mut kept = BTreeSet::new();
     let mut promote = Vec::new();
-    // Zones without anybody, and those whose servers are not ready yet.
+    // Count the zones with no live server, and the zones whose servers are not ready yet.
     let (mut lost, mut waiting) = (0, 0);
     for members in zones.values() {
-        let votes = members.iter().filter(|c| c.voter && c.alive).min_by_key(|c| steadiest(c));
-        let stands_by = || members.iter().filter(|c| !c.voter && c.ready).min_by_key(|c| steadiest(c));
+        let votes = members.iter().filter(|c| c.voter && c.alive).min_by_key(|c| rank(c));
+        let best_standby = || members.iter().filter(|c| !c.voter && c.ready).min_by_key(|c| rank(c));
         if let Some(voter) = votes {
             kept.insert(voter.id);
-        } else if let Some(standby) = stands_by() {
+        } else if let Some(standby) = best_standby() {
             promote.push(standby.id);
         } else if members.iter().all(|c| !c.alive) {
             lost += 1;
@@ -76,19 +75,19 @@ pub(crate) fn plan(candidates: &[Candidate], leader: ServerId) -> Plan {
     }
     let mut extras: Vec<_> =
         candidates.iter().filter(|c| c.voter && c.alive && !kept.contains(&c.id)).collect();
-    extras.sort_by_key(|c| steadiest(c));
+    extras.sort_by_key(|c| rank(c));
     for _ in extras.len()..lost {
         let votes_in = |zone: &Zone| {
-            let there = |c: &&&Candidate| c.alive && (c.voter || promote.contains(&c.id));
-            zones.get(zone).map_or(0, |members| members.iter().filter(there).count())
+            let is_live_voter = |c: &&&Candidate| c.alive && (c.voter || promote.contains(&c.id));
+            zones.get(zone).map_or(0, |members| members.iter().filter(is_live_voter).count())
         };
         let spare = candidates.iter().filter(|c| c.ready && !c.voter && !promote.contains(&c.id));
-        match spare.min_by_key(|c| (votes_in(&zone_of(c)), steadiest(c))) {
+        match spare.min_by_key(|c| (votes_in(&zone_of(c)), rank(c))) {
             Some(spare) => promote.push(spare.id),
             None => break,
         }
     }
-    // What made up for a zone goes on until the zone votes again.
+    // Keep an extra voter until the zone that it replaces has a voter again.
     let surplus = extras.iter().skip(lost + waiting).rev().map(|c| c.id).collect();
     Plan { promote, surplus, successor: None }
 }

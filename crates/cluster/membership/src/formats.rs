@@ -1,5 +1,4 @@
-//! What servers of the datacenter say of themselves in gossip, and what follows from it: the format that each understands, and whether it
-//! denies connections that no intention is about.
+//! Tracks the servers' gossip tags: the format that each supports, and whether its default intention policy is deny.
 
 use crate::{
     Settings,
@@ -16,18 +15,18 @@ use types::{
     member::{Member, MemberStatus},
 };
 
-/// Tag of a server that applies nothing any more.
+/// Tag of a server that has stopped applying the log.
 const STOPPED_TAG: &str = "stopped";
-/// Tag of a server that denies what no intention is about.
+/// Tag of a server whose default intention policy is deny.
 pub(crate) const STRICT_TAG: &str = "strict";
 /// Tag with a server's advertised WAN address, if that differs from its LAN address.
 pub const WAN_ADDRESS_TAG: &str = "wan_ip";
-/// Period in which all is compared although nothing was heard.
+/// Interval for rechecking the tags without a membership change.
 const RECHECK: Duration = Duration::from_secs(10);
-/// Servers that are remembered although gossip has forgotten them.
+/// Maximum number of tracked servers, including those that gossip has reaped.
 const SEEN_MAX: usize = 1024;
 
-struct Seen {
+struct ServerState {
     name: Str,
     build: Str,
     format: u8,
@@ -35,20 +34,20 @@ struct Seen {
     alive: bool,
 }
 
-impl Seen {
-    /// A server that has already stopped at a newer entry loses nothing by another one.
+impl ServerState {
+    /// Whether this server blocks writes in `format`. One that has already stopped applying the log does not.
     fn holds_back(&self, format: u8) -> bool {
         self.format < format && !self.stopped
     }
 }
 
-/// What the servers of this datacenter said last; those that are down count as they were.
+/// The last known tags of this datacenter's servers, including those that are down.
 #[derive(Default)]
-pub struct Formats(Mutex<HashMap<u128, Seen>>, watch::Sender<bool>);
+pub struct Formats(Mutex<HashMap<u128, ServerState>>, watch::Sender<bool>);
 
 impl Formats {
-    /// Takes over what gossip says.
-    fn hear(&self, members: &[Member], datacenter: &str) {
+    /// Updates the tags from the gossip members.
+    fn update(&self, members: &[Member], datacenter: &str) {
         let mut seen = self.0.lock();
         if seen.len() > SEEN_MAX {
             seen.clear();
@@ -56,7 +55,7 @@ impl Formats {
         let servers = || members.iter().filter(|m| m.tag("role") == "consul" && m.tag("dc") == datacenter);
         for m in servers() {
             let Ok(id) = m.tag("id").parse::<raft::ServerId>() else { continue };
-            let now = Seen {
+            let now = ServerState {
                 name: m.name.clone(),
                 build: Str::new(m.tag("build")),
                 format: of_tag(m.tag(TAG)),
@@ -67,28 +66,28 @@ impl Formats {
         }
         drop(seen);
         let present = servers().filter(|m| m.status != MemberStatus::Left);
-        // Without any server the last policy stays, or an outage would open the mesh.
+        // With no servers, keep the last policy, so that an outage does not switch the mesh to default allow.
         if let Some(strict) = present.map(|m| !m.tag(STRICT_TAG).is_empty()).max() {
             self.1.send_if_modified(|before| std::mem::replace(before, strict) != strict);
         }
     }
 
-    /// Why something that needs `format` may not be written, if one of the servers `ids` could not apply it. One that was never
-    /// heard of is taken for the oldest.
+    /// Returns an error message if one of the servers `ids` cannot apply a write in `format`. A server never seen in gossip is
+    /// assumed to have the oldest format.
     pub fn refuse(&self, format: u8, mut ids: impl Iterator<Item = (u128, Str)>) -> Option<Str> {
-        // Not locked while `ids` advances, which may call `knows`.
+        // Do not hold the lock while `ids` advances, because it may call `knows`.
         ids.find_map(|(id, name)| match self.0.lock().get(&id) {
-            Some(server) => server.holds_back(format).then(|| behind(server, format)),
+            Some(server) => server.holds_back(format).then(|| outdated_message(server, format)),
             None => Some(Str::from(format!(
-                "this needs servers that understand format {format}, and server {name:?} was not heard of yet: start it, or remove it from the datacenter; nothing was changed"
+                "this needs servers that understand format {format}, and server {name:?} has not been seen in gossip yet: start it, or remove it from the datacenter; nothing was changed"
             ))),
         })
     }
 
-    /// The same for living servers, whether they take part or not: any of them may have to pass the write on.
+    /// Like `refuse`, but checks all live servers, even outside the Raft configuration, because any of them may forward the write.
     pub fn refuse_now(&self, format: u8) -> Option<Str> {
         let seen = self.0.lock();
-        seen.values().filter(|s| s.alive && s.holds_back(format)).map(|s| behind(s, format)).min()
+        seen.values().filter(|s| s.alive && s.holds_back(format)).map(|s| outdated_message(s, format)).min()
     }
 
     /// Whether gossip has listed a server since this agent started.
@@ -96,20 +95,20 @@ impl Formats {
         self.0.lock().contains_key(&id)
     }
 
-    /// Whether a server said that it applies nothing any more.
+    /// Whether a server has reported that it stopped applying the log.
     pub fn is_stopped(&self, id: u128) -> bool {
         self.0.lock().get(&id).is_some_and(|s| s.stopped)
     }
 }
 
-fn behind(server: &Seen, format: u8) -> Str {
+fn outdated_message(server: &ServerState, format: u8) -> Str {
     Str::from(format!(
         "this needs servers that understand format {format}, and server {:?} (version {}) understands {}: upgrade it first; nothing was changed",
         server.name, server.build, server.format
     ))
 }
 
-/// A member as programs know it: without what agents tell each other here.
+/// Prepares a member for API clients by removing internal tags.
 pub fn shown(mut member: Member) -> Member {
     member.name = Str::new(partitions::node_name(&member));
     member.tags.remove(partitions::POOLS_TAG);
@@ -123,8 +122,8 @@ pub fn shown(mut member: Member) -> Member {
     member
 }
 
-/// Keeps `formats` in step with gossip, and tells the others
-/// when this server has met something newer than itself. Answers whether a server denies what no intention is about.
+/// Keeps `formats` in sync with gossip, and advertises when this server stops at a log entry in a newer format. The returned receiver
+/// reports whether any server's default intention policy is deny.
 pub fn follow(
     settings: &Settings,
     members: &Members,
@@ -139,7 +138,7 @@ pub fn follow(
         let mut changes = members.changes();
         loop {
             changes.mark_unchanged();
-            formats.hear(&members.pool().servers(), &datacenter);
+            formats.update(&members.pool().servers(), &datacenter);
             let own = members.pool().local_member();
             if raft.as_ref().is_some_and(|raft| raft.stopped().is_some())
                 && own.tag(STOPPED_TAG).is_empty()
@@ -147,7 +146,7 @@ pub fn follow(
                 let mut tags = own.tags;
                 tags.insert(Str::new_static(STOPPED_TAG), "1".into());
                 if let Err(error) = members.pool().set_tags(tags).await {
-                    tracing::warn!(%error, "the others do not hear that this server applies nothing any more");
+                    tracing::warn!(%error, "failed to advertise that this server has stopped applying the log");
                 }
             }
             tokio::select! {
@@ -178,20 +177,20 @@ mod tests {
         let formats = Formats::default();
         let all = || (1..=3).map(|n: u128| (n, Str::from(format!("s{n}"))));
         formats
-            .hear(&[server(1, Some("2"), MemberStatus::Alive), server(2, None, MemberStatus::Failed)], "dc1");
+            .update(&[server(1, Some("2"), MemberStatus::Alive), server(2, None, MemberStatus::Failed)], "dc1");
         let why = formats.refuse(2, all()).unwrap();
         assert!(why.contains("server \"s2\" (version 1.21.4:praetor010) understands 1"), "{why}");
         assert_eq!(formats.refuse_now(2), None, "nobody sends it anything");
-        formats.hear(&[server(2, None, MemberStatus::Alive)], "dc1");
+        formats.update(&[server(2, None, MemberStatus::Alive)], "dc1");
         assert_eq!(formats.refuse_now(2), Some(why));
-        // It was forgotten by gossip, and still counts as it was.
-        formats.hear(&[server(1, Some("2"), MemberStatus::Alive)], "dc1");
+        // A server that gossip has reaped still counts with its last known format.
+        formats.update(&[server(1, Some("2"), MemberStatus::Alive)], "dc1");
         assert!(formats.refuse(2, all()).is_some());
-        formats.hear(&[server(2, Some("2"), MemberStatus::Alive)], "dc1");
-        assert!(formats.refuse(2, all()).unwrap().contains("\"s3\" was not heard of"));
+        formats.update(&[server(2, Some("2"), MemberStatus::Alive)], "dc1");
+        assert!(formats.refuse(2, all()).unwrap().contains("\"s3\" has not been seen"));
         assert_eq!(formats.refuse(2, all().take(2)), None);
         assert_eq!(formats.refuse_now(2), None);
-        formats.hear(&[server(3, None, MemberStatus::Alive)], "dc2");
+        formats.update(&[server(3, None, MemberStatus::Alive)], "dc2");
         assert_eq!(formats.refuse_now(2), None, "another datacenter has its own servers");
     }
 
@@ -199,7 +198,7 @@ mod tests {
     fn a_server_that_has_stopped_holds_back_no_write() {
         let (formats, mut old) = (Formats::default(), server(1, Some("4"), MemberStatus::Alive));
         old.tags.insert(STOPPED_TAG.into(), "1".into());
-        formats.hear(&[old], "dc1");
+        formats.update(&[old], "dc1");
         assert_eq!((formats.refuse(5, [(1, "s1".into())].into_iter()), formats.refuse_now(5)), (None, None));
     }
 
@@ -207,13 +206,13 @@ mod tests {
     fn one_server_that_denies_is_enough() {
         let (formats, mut strict) = (Formats::default(), server(1, None, MemberStatus::Failed));
         strict.tags.insert(STRICT_TAG.into(), "1".into());
-        let heard = formats.1.subscribe();
-        formats.hear(&[strict.clone(), server(2, None, MemberStatus::Alive)], "dc1");
-        assert!(*heard.borrow());
-        formats.hear(&[Member { status: MemberStatus::Left, ..strict.clone() }], "dc1");
-        assert!(*heard.borrow(), "the policy outlives the last server");
+        let denies = formats.1.subscribe();
+        formats.update(&[strict.clone(), server(2, None, MemberStatus::Alive)], "dc1");
+        assert!(*denies.borrow());
+        formats.update(&[Member { status: MemberStatus::Left, ..strict.clone() }], "dc1");
+        assert!(*denies.borrow(), "the policy outlives the last server");
         assert!(!shown(strict).tags.contains_key(STRICT_TAG));
-        formats.hear(&[server(2, None, MemberStatus::Alive)], "dc1");
-        assert!(!*heard.borrow());
+        formats.update(&[server(2, None, MemberStatus::Alive)], "dc1");
+        assert!(!*denies.borrow());
     }
 }

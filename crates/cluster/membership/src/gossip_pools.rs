@@ -1,4 +1,4 @@
-//! The gossip pools of an agent: that of its partition, and on a server those of all partitions and the WAN pool.
+//! An agent's gossip pools. A client joins its partition's pool; a server joins every partition's pool and the WAN pool.
 
 mod client;
 mod keys;
@@ -71,14 +71,14 @@ pub struct AmbiguousNode(String);
 pub struct GossipPools {
     /// The members of the LAN pools.
     pub members: Members,
-    /// On a server that has a WAN address.
+    /// The WAN pool, on a server that has a WAN address.
     pub wan: Option<GossipHandle>,
-    /// On a client agent outside the default partition.
+    /// Set on a client agent outside the default partition.
     client: Option<Arc<PartitionClient>>,
 }
 
 impl GossipPools {
-    /// Starts them, and has the other datacenters followed. Answers also what happens to members of the LAN pool.
+    /// Starts the pools and the tracking of other datacenters. Also returns the LAN pool's member events.
     ///
     /// # Errors
     /// [`StartError`]
@@ -122,7 +122,7 @@ impl GossipPools {
             None => (net, None),
         };
         let wan = DriverConfig { cluster, ..wan };
-        // The driver logs what happens to members, and nobody else asks.
+        // WAN member events have no consumer; the driver logs them.
         let (wan, _events) = GossipHandle::start(wan, wan_net, clock, seed, tasks.clone())
             .await
             .map_err(|source| StartError { pool: "WAN", source })?;
@@ -154,8 +154,8 @@ impl GossipPools {
         futures_util::future::join_all(pools.iter().map(GossipHandle::leave)).await;
     }
 
-    /// The LAN pools that have the member `node` of `partition`. Without a partition, the agent's own pool decides, and then
-    /// any other that has the name.
+    /// Returns the LAN pools that contain the member `node` of `partition`. Without a partition, the agent's own pool is searched
+    /// first, then the others.
     ///
     /// # Errors
     /// No partition is given and several have the name.

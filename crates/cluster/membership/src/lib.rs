@@ -1,4 +1,4 @@
-//! An agent's gossip pools, and what follows from their members: the addresses and formats of the servers, the other
+//! An agent's gossip pools, and the state derived from their members: the addresses and formats of the servers, the other
 //! datacenters, events for the leader, and the first Raft configuration.
 //!
 //! The gossip protocol is in `gossip`, and `leader` writes members to the catalog. This crate reads no configuration: the agent

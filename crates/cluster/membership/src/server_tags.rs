@@ -1,4 +1,4 @@
-//! What servers report to each other in gossip tags: the problem of their disk, and the identity of their log.
+//! The gossip tags in which servers report disk problems and the identity of their Raft log.
 
 use crate::{Members, Settings};
 use gossip_driver::GossipHandle;
@@ -17,7 +17,7 @@ fn identity(member: &Member) -> Option<Identity> {
     Identity::from_tag(member.tag(IDENTITY_TAG))
 }
 
-/// The servers among `members`, without those that a recovery left out. A recovered server counts for that while it is down too.
+/// Returns the servers in `members`, except those left out of a recovery. A recovered server supersedes them even while it is down.
 pub(crate) fn usable(members: &[Member]) -> Vec<ServerInfo> {
     let identities: Vec<_> = members.iter().filter_map(identity).collect();
     let is_left_out =
@@ -25,7 +25,7 @@ pub(crate) fn usable(members: &[Member]) -> Vec<ServerInfo> {
     members.iter().filter(|member| !is_left_out(member)).filter_map(Member::server).collect()
 }
 
-/// Keeps this server's tags current, and tells Raft those of the others.
+/// Keeps this server's tags current, and passes the other servers' tags to Raft.
 pub(crate) fn follow(
     settings: &Settings,
     members: &Members,

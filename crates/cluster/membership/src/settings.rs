@@ -22,7 +22,7 @@ pub struct Settings {
     pub server: Option<ServerSettings>,
 }
 
-/// What a server advertises in addition.
+/// Additional settings that a server advertises.
 #[derive(Clone, Debug)]
 pub struct ServerSettings {
     /// Whether it forms a cluster alone.

@@ -1,4 +1,4 @@
-//! What this agent says of itself in gossip. Keys and values are those that programs read from the members list.
+//! The gossip tags of this agent. API clients read their keys and values from the member list.
 
 use crate::{Settings, formats, members::partitions::POOLS_TAG};
 use std::collections::BTreeMap;
@@ -71,7 +71,7 @@ pub fn wan(settings: &Settings) -> BTreeMap<Str, Str> {
         && server.wan_through_gateways
         && let Some(addr) = server.wan_gossip
     {
-        // The member itself goes by an address that stands for its name.
+        // The member's gossip address is synthetic, so advertise the real one in a tag.
         tags.insert(Str::new_static(federation::names::ADDRESS_TAG), Str::from(addr.to_string()));
     }
     tags
@@ -100,7 +100,7 @@ mod tests {
         }
     }
 
-    /// The tags that a client in the default partition does not have with the same value.
+    /// Returns the tags that differ from those of a client in the default partition.
     fn added(tags: &BTreeMap<Str, Str>) -> BTreeMap<&str, &str> {
         let common = lan(&client());
         tags.iter()

@@ -1,4 +1,4 @@
-//! What all parts of the driver share.
+//! State shared by all parts of the driver.
 
 use crate::link::Link;
 use catalog::{Store, TableTopic, Topic};
@@ -27,9 +27,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The server's settings.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Its datacenter.
+    /// The server's datacenter.
     pub datacenter: Str,
-    /// Its region and zone.
+    /// The server's region and zone.
     pub locality: Option<Locality>,
     /// `peering.enabled`.
     pub enabled: bool,
@@ -41,7 +41,7 @@ pub struct Config {
 pub type Forward =
     dyn Fn(PeeringRequest) -> BoxFuture<'static, Result<PeeringAnswer, RequestError>> + Send + Sync;
 
-/// What the driver needs from the agent.
+/// The driver's dependencies.
 pub struct Deps {
     /// Writes with the server's own permissions.
     pub writer: Arc<dyn Writer>,
@@ -49,7 +49,7 @@ pub struct Deps {
     pub hub: Arc<ViewHub>,
     /// `Some(term)` while this server leads.
     pub leadership: watch::Receiver<Option<u64>>,
-    /// Reaches the leader.
+    /// Forwards requests to the leader.
     pub leader: Arc<Forward>,
     /// `host:grpc_tls_port` of the live servers.
     pub servers: watch::Receiver<Vec<Str>>,
@@ -59,7 +59,7 @@ pub struct Deps {
     pub clock: Arc<dyn WallClock>,
     /// Seeds the jitter of retries. Secrets come from the operating system.
     pub seed: RngSeed,
-    /// Owner of the manager.
+    /// Owner of the manager task.
     pub tasks: Tasks,
     /// The metrics registry.
     pub metrics: Metrics,
@@ -91,7 +91,7 @@ impl Context {
         self.deps.clock.unix_ms()
     }
 
-    /// This cluster as a peer of `partition` sees it.
+    /// Returns this cluster's location as reported to the peers of `partition`.
     pub fn remote(&self, partition: &Str) -> Remote {
         Remote {
             partition: if partition == DEFAULT { Str::default() } else { partition.clone() },
@@ -140,7 +140,7 @@ pub(crate) fn new_id() -> Str {
     Str::from(uuid::Uuid::new_v4().to_string())
 }
 
-/// A failed write as the reason to end a stream.
+/// Converts a write error into a stream failure.
 pub(crate) fn write_failure(error: RequestError) -> Failure {
     match error {
         RequestError::NoLeader
@@ -151,7 +151,7 @@ pub(crate) fn write_failure(error: RequestError) -> Failure {
     }
 }
 
-/// An error of the transport, or a status from the peer.
+/// Converts a transport error or a peer's gRPC status into a stream failure.
 pub(crate) fn receive_failure(error: grpc::ReceiveError) -> Failure {
     match error {
         grpc::ReceiveError::Status(code, message) => Failure::Peer(code as i32, peering::excerpt(&message)),

@@ -1,4 +1,4 @@
-//! The dialer's calls.
+//! Outbound gRPC calls of the dialing side.
 
 use crate::{
     context::{Context, receive_failure},
@@ -17,17 +17,16 @@ use std::{io, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 use types::{SecretToken, Str, peering::Peering};
 
-/// Time limit for a TCP connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time limit for one address, from its lookup to the first response.
+/// Timeout per address, from its lookup to the first response.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Consul's listener drops a client that pings more often than every 15 s.
 const KEEPALIVE: Keepalive =
     Keepalive { interval: Duration::from_secs(30), timeout: Duration::from_secs(10) };
-/// How long an exchange is repeated through the local gateways, and then again at all addresses.
+/// How long a secret exchange is retried: first through the local gateways, then for as long again at all addresses.
 const EXCHANGE_WINDOW: Duration = Duration::from_secs(3);
 const EXCHANGE_PAUSE: Duration = Duration::from_millis(150);
-/// Time limit for an exchange. Two of them fit in a request to the leader.
+/// Timeout of a secret exchange. Two exchanges fit within the timeout of a request to the leader.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(13);
 
 async fn connect(context: &Context, peering: &Peering, address: &str) -> Result<Client, Failure> {
@@ -57,8 +56,8 @@ fn uri(peering: &Peering, method: &str) -> String {
     format!("https://{}/{SERVICE}/{method}", peering.peer_server_name)
 }
 
-/// Tries the addresses in order until one works or denies access. Returns the position of the one that worked, or else the most
-/// telling failure.
+/// Tries the addresses in order until one succeeds or denies access. Returns the index of the successful address, or else the most
+/// informative failure.
 async fn first_of<'a, T, F>(
     addresses: &'a [Str],
     attempt: impl Fn(&'a str) -> F,
@@ -85,14 +84,14 @@ where
     Err(best)
 }
 
-/// A stream that the acceptor has taken.
+/// A stream that the peer has accepted.
 pub(crate) struct Opened {
     /// The connection.
     pub client: Client,
     pub stream: Stream,
-    /// Nothing acknowledges `Open`, but an acceptor subscribes at once.
+    /// The acceptor's first message. `Open` has no acknowledgement, but an acceptor subscribes immediately.
     pub first_message: Bytes,
-    /// Which address worked.
+    /// Index of the address that succeeded.
     pub position: usize,
 }
 

@@ -31,7 +31,7 @@ pub(crate) struct Stream {
 /// An authenticated stream on its way to the worker.
 pub(crate) struct Accepted {
     pub stream: Stream,
-    /// Takes the status that ends the call.
+    /// Receives the final status of the gRPC call.
     pub done: oneshot::Sender<Result<(), Failure>>,
 }
 

@@ -50,7 +50,7 @@ async fn lead(context: &Arc<Context>, workers: &mut JoinSet<Str>) {
         tokio::select! {
             () = changes.next() => {}
             Some(ended) = workers.join_next() => {
-                // Nothing cancels a single worker, so it panicked.
+                // Workers are never cancelled individually, so a join error is a panic.
                 let id = ended.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic()));
                 context.links.lock().remove(&id).inspect(|link| link.retire());
             }

@@ -33,7 +33,7 @@ pub(crate) async fn handle(
         }
         PeeringOp::Establish { name, token, meta } => {
             let local = local_part(context, partition, name, meta)?;
-            // It outlives a cancelled request, which would otherwise lose the stream secret or skip restoring the record.
+            // Run in a separate task, so that cancelling the request cannot lose the stream secret or skip restoring the record.
             let (shared, (done, result)) = (context.clone(), oneshot::channel());
             context.deps.tasks.spawn("establish peering", async move {
                 tokio::select! {
@@ -150,7 +150,8 @@ async fn establish(context: &Context, local: Peering, token: &SecretToken) -> Re
         stored.filter(|stored| stored.is_live() && stored.is_dialer() && has_secret(&stored.id)).cloned()
     };
     let result = match &working {
-        // Local gateways learn the route to the peer from the record, so it is stored first. A failure leaves it, as in Consul.
+        // Store the record first, because local gateways learn the route to the peer from it. As in Consul, it stays after a
+        // failure.
         None => {
             context.submit(dial(&peering)).await?;
             exchange().await

@@ -1,4 +1,4 @@
-//! The gRPC service that dialers call. Until a caller is authenticated, it costs one small message, bounded in time and number.
+//! The gRPC service that dialers call. Unauthenticated calls are limited in number and duration, and may send one small message.
 
 use crate::{
     context::{Context, receive_failure, write_failure},
@@ -36,7 +36,7 @@ use types::{
     peering::{PeeringAnswer, PeeringCommand, PeeringOp, PeeringRequest},
 };
 
-/// Most calls that wait for authentication. The oldest gives way, so idle callers cannot lock out a peer.
+/// Maximum number of unauthenticated calls. The oldest is evicted, so idle callers cannot lock out a peer.
 pub(crate) const UNAUTHENTICATED_MAX: usize = 256;
 /// Time limit for the first message of a call.
 pub(crate) const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -154,7 +154,7 @@ impl PeerStream {
             {
                 Ok(CommandResponse::Bool(true)) => {}
                 Ok(_) => return Err(Failure::StreamSecret),
-                // The peering is being deleted, which the worker tells the dialer.
+                // The peering is being deleted. The worker notifies the dialer.
                 Err(RequestError::Refused(_))
                     if context.store().peering(&link.id).is_some_and(|p| !p.is_live()) => {}
                 Err(error) => return Err(write_failure(error)),
@@ -175,8 +175,8 @@ impl PeerStream {
     }
 }
 
-/// The largest message that a dialer accepts. The protocol does not state it, but gRPC libraries send a user agent, and no release of
-/// Praetor does.
+/// Returns the largest message that a dialer accepts. The protocol does not state it, so it is inferred from the user agent, which
+/// gRPC libraries send and Praetor does not.
 pub(crate) fn dialer_limit(headers: &http::HeaderMap) -> usize {
     if headers.contains_key(http::header::USER_AGENT) { CONSUL_DIALER_BYTES_MAX } else { MESSAGE_BYTES_MAX }
 }

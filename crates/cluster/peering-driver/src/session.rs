@@ -9,7 +9,7 @@ use crate::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 use peering::{
-    Answer, Direction, Event, Exporter, Failure, Importer, Protocol, Refusal, Step, Update,
+    Ack, Direction, Event, Exporter, Failure, Importer, Protocol, Refusal, Step, Update,
     limits::{HEARTBEAT_INTERVAL, MESSAGE_BYTES_MAX, TRUST_BUNDLE_TIMEOUT, UNANSWERED_MAX},
     message::{Kind, Message, Payload},
     pacing::MESSAGE_COST_MIN,
@@ -26,11 +26,11 @@ use types::{
     peering::{Peering, PeeringCommand, PeeringState},
 };
 
-/// Bytes of received resources that may wait for the importer. A larger one waits alone.
+/// Maximum bytes of received resources queued for the importer. A larger resource is queued on its own.
 const QUEUE_BYTES: usize = 8 << 20;
-/// Time limit for sending what one version of the state has changed. That version stays in memory meanwhile.
+/// Timeout for exporting the changes of one state version, which stays in memory meanwhile.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(600);
-/// How long the peer gets to take `Terminated`, or to deliver the status of a call that it has ended.
+/// How long to wait for the peer to read `Terminated`, or to deliver the status of a call that it has ended.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Shorter pauses between exports are skipped.
 const EXPORT_PAUSE_MIN: Duration = Duration::from_millis(2);
@@ -99,7 +99,7 @@ pub(crate) async fn run(
         result = session.watch_record(&secret) => result,
         result = transfer => result,
     };
-    // An import fails if the peering is deleted under it.
+    // Check the record first, because deleting the peering makes a concurrent import fail.
     match session.check_record(&secret).unwrap_or(result)? {
         Deleted::Here => {
             let Session { sender, .. } = session;
@@ -124,12 +124,12 @@ impl Session<'_> {
         if self.sender.send(message).await.is_ok() {
             return Ok(());
         }
-        // If the call has ended, the reader is about to learn why.
+        // If the call has ended, give the reader time to receive its status.
         sleep(CLOSE_TIMEOUT).await;
         Err(Failure::NotReading)
     }
 
-    /// Why the stream must end, if the record or its secret says so.
+    /// Returns the reason to end the stream, if the stored peering or its secret requires that.
     fn check_record(&self, secret: &SecretToken) -> Option<Result<Deleted, Failure>> {
         let store = self.context.store();
         match store.peering(&self.link.id).map(|peering| peering.state) {
@@ -168,7 +168,7 @@ impl Session<'_> {
             };
             let cost = bytes.len().max(MESSAGE_COST_MIN);
             self.link.throttle(|rates| &mut rates.received_bytes, cost).await;
-            // Many small messages can arrive in one chunk.
+            // Yield to the runtime, because one chunk can hold many small messages.
             tokio::task::coop::consume_budget().await;
             let event = self.protocol.lock().receive(bytes, self.opened.elapsed())?;
             let now_ms = self.context.now_ms();
@@ -252,7 +252,7 @@ impl Session<'_> {
                 ),
                 Ok(_) => {}
                 Err(RequestError::Refused(why)) if is_bundle => conflict = Some(Refusal::Conflict(why)),
-                // The importer no longer knows what is stored. The next stream starts over.
+                // After a failed write, the importer's view of the stored rows is unreliable. The next stream starts over.
                 Err(error) => return Err(write_failure(error)),
             }
         }
@@ -260,7 +260,7 @@ impl Session<'_> {
             self.link.health.lock().retain_services(true, &names);
         }
         let now_ms = self.context.now_ms();
-        for Answer { kind, id, nonce, refusal } in step.answers {
+        for Ack { kind, id, nonce, refusal } in step.answers {
             let refusal = refusal.or_else(|| conflict.take());
             self.link.settle(Direction::Import, &id, refusal.as_ref(), now_ms);
             self.queue_answer(Protocol::answer(kind.url(), &nonce, refusal.as_ref()))?;
@@ -314,7 +314,7 @@ impl Session<'_> {
             if busy >= EXPORT_PAUSE_MIN {
                 sleep(busy).await;
             }
-            // After subscribing, look again for a change that came before.
+            // After resubscribing, refresh again to catch changes made before the subscription.
             if !rewatch {
                 tokio::select! {
                     () = changes.next() => {}

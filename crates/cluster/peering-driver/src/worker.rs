@@ -29,23 +29,23 @@ use types::{
 const PURGE_BATCH: u32 = 1000;
 /// Pause after a failed purge.
 const PURGE_RETRY: Duration = Duration::from_secs(1);
-/// A stream that has been without a heartbeat for this long gives way to a new one.
+/// A new stream may replace one that has had no heartbeat for this long.
 const TAKEOVER_AFTER: Duration = HEARTBEAT_INTERVAL.saturating_add(Duration::from_secs(5));
 /// A stream that lasted this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
-/// Pause before dialing again, in which the acceptor notices that the previous stream is closed.
+/// Delay before redialing, so that the acceptor can notice that the previous stream is closed.
 const REDIAL_PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs until the record is gone.
 pub(crate) async fn run(context: &Context, link: &Link, mut accepted: mpsc::Receiver<Accepted>) {
-    // In the loop's condition, the store would stay in memory for as long as the body runs.
+    // Use a closure, because a temporary in the loop condition would keep the store version alive for the whole body.
     let stored = || context.store().peering(&link.id).cloned();
     while let Some(peering) = stored() {
         if !peering.is_live() {
             *link.health.lock() = Default::default();
             tokio::select! {
                 () = purge(context, &peering) => {}
-                () = turn_away(&mut accepted) => {}
+                () = reject_streams(&mut accepted) => {}
             }
         } else if peering.is_dialer() {
             keep_dialing(context, link).await;
@@ -56,7 +56,7 @@ pub(crate) async fn run(context: &Context, link: &Link, mut accepted: mpsc::Rece
     tracing::info!(peer = %link.name, "peering deleted");
 }
 
-/// Resolves once `read` gives another value than `known`. It sees changes to peerings, the `mesh` entry and mesh gateways.
+/// Resolves once `read` returns a value other than `known`. Watches peerings, the `mesh` entry and mesh gateways.
 async fn changed<T: PartialEq>(context: &Context, known: &T, read: impl Fn(&Store) -> T) {
     loop {
         let topics = addresses::topics(&context.store());
@@ -72,7 +72,8 @@ async fn changed<T: PartialEq>(context: &Context, known: &T, read: impl Fn(&Stor
     }
 }
 
-/// Removes the imported rows. A deleted peering's record goes with them; a terminated one waits to be deleted or renewed.
+/// Removes the imported rows, and the record of a deleted peering. A terminated peering's record stays until it is deleted or
+/// renewed.
 async fn purge(context: &Context, peering: &Peering) {
     let state = |store: &Store| store.peering(&peering.id).map(|stored| stored.state);
     let mut is_empty =
@@ -90,7 +91,7 @@ async fn purge(context: &Context, peering: &Peering) {
 }
 
 /// Tells dialers that the peering has ended.
-async fn turn_away(accepted: &mut mpsc::Receiver<Accepted>) {
+async fn reject_streams(accepted: &mut mpsc::Receiver<Accepted>) {
     while let Some(Accepted { stream, done }) = accepted.recv().await {
         // The dialer may be gone already.
         let _ = stream.sender.send(Payload::Terminated(()).into()).await;
@@ -148,7 +149,7 @@ fn record_end(context: &Context, link: &Link, result: &Result<(), Failure>) {
     }
 }
 
-/// What a dialer needs. A change ends the pause between attempts.
+/// The inputs for dialing. A change interrupts the backoff.
 #[derive(Clone, PartialEq)]
 struct Route {
     peering: Arc<Peering>,
@@ -169,7 +170,7 @@ fn route(store: &Store, id: &str) -> Option<Route> {
 async fn keep_dialing(context: &Context, link: &Link) {
     let mut rng = context.deps.seed.fork(&format!("peering {}", link.id));
     let mut retry = Retry::default();
-    // Where the next round begins, so that an unreachable first address does not delay every reconnection.
+    // Index of the address to try first, so that an unreachable address does not delay every reconnection.
     let mut first = 0;
     let stored = || route(&context.store(), &link.id);
     while let Some(current) = stored() {

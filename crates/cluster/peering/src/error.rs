@@ -1,4 +1,4 @@
-//! Why a stream ends or a resource is refused, and what the operator can do.
+//! Stream and resource errors, with remedies for the operator.
 
 use crate::limits::HEARTBEAT_TIMEOUT;
 use types::Str;
@@ -81,7 +81,7 @@ pub enum Failure {
     /// The peer sends no heartbeats.
     #[error("no heartbeat for {} s", HEARTBEAT_TIMEOUT.as_secs())]
     Silent,
-    /// The peer does not take what is sent.
+    /// The peer is not reading from the stream.
     #[error("the peer stopped reading the stream")]
     NotReading,
     /// The peer closed the stream without deleting the peering.
@@ -127,7 +127,7 @@ impl Failure {
         matches!(self, Self::Peer(code::FAILED_PRECONDITION, _))
     }
 
-    /// What the operator can do.
+    /// Returns advice for the operator.
     pub fn remedy(&self) -> &'static str {
         match self {
             Self::Disabled => "Set peering.enabled on the servers.",
@@ -162,19 +162,19 @@ impl Failure {
 /// Why a resource, or a part of it, was not transferred. The stream continues.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Refusal {
-    /// It is malformed or breaks a rule.
+    /// The resource is malformed or invalid.
     #[error("{0}")]
     Invalid(String),
-    /// There are too many of something.
+    /// The resource exceeds a count limit.
     #[error("more than {1} {0}")]
     Limit(&'static str, usize),
-    /// The state machine refused it.
+    /// The state machine rejected the resource.
     #[error("{0}")]
     Conflict(Str),
     /// An exported service does not fit in a message, and is sent without instances.
     #[error("its instances exceed the peer's message limit of {0} bytes")]
     TooLarge(usize),
-    /// The peer refused it.
+    /// The peer rejected the resource.
     #[error("the peer answered: {0}")]
     Peer(String),
 }
@@ -193,7 +193,7 @@ impl Refusal {
         }
     }
 
-    /// What the operator can do.
+    /// Returns advice for the operator.
     pub fn remedy(&self) -> &'static str {
         match self {
             Self::Invalid(_) => "Correct it on the exporting cluster.",

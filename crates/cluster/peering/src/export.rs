@@ -40,13 +40,13 @@ const ENVELOPE_BYTES: usize = 4096;
 /// A resource to send.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Outgoing {
-    /// Its type.
+    /// The resource type.
     pub kind: Kind,
-    /// Its ID.
+    /// The resource ID.
     pub id: Str,
-    /// Its content.
+    /// The encoded resource.
     pub value: Bytes,
-    /// Why it is sent without instances, so that the peer does not keep outdated ones.
+    /// Set if the instances could not be exported. The service is then sent empty, so that the peer drops stale instances.
     pub problem: Option<Refusal>,
 }
 
@@ -69,7 +69,7 @@ pub struct Exporter {
     datacenter: Str,
     /// The largest message that the peer accepts.
     message_bytes_max: usize,
-    /// By name on the wire.
+    /// Keyed by wire name.
     services: BTreeMap<Str, Service>,
     exports: Watch,
     roots: Watch,
@@ -127,7 +127,7 @@ impl Exporter {
         self.services.keys().cloned().collect()
     }
 
-    /// Queues what may have changed. Returns whether [`Self::topics`] or [`Self::names`] changed.
+    /// Queues the resources that may have changed. Returns whether [`Self::topics`] or [`Self::names`] changed.
     pub fn refresh(&mut self, store: &Store, subscriptions: &Subscriptions, servers: &[Str]) -> bool {
         let subscribed = *subscriptions != self.subscriptions;
         self.subscriptions.clone_from(subscriptions);
@@ -162,7 +162,7 @@ impl Exporter {
                 mesh_changed =
                     self.chains.changed(store) | (self.gateways.changed(store) && self.read_gateways(store));
             }
-            // A name with the suffix would collide with a synthetic sidecar.
+            // A name with the sidecar suffix would collide with a synthetic sidecar.
             for (name, service) in
                 self.services.iter_mut().filter(|(name, _)| !name.ends_with(SIDECAR_SUFFIX))
             {
@@ -244,7 +244,8 @@ impl Exporter {
         self.jobs.is_empty()
     }
 
-    /// Encodes some of the queued resources. `store` must be that of the last refresh, so that resources agree about shared nodes.
+    /// Encodes a batch of queued resources. `store` must be the version of the last refresh, so that resources agree about shared
+    /// nodes.
     pub fn next_batch(&mut self, store: &Store) -> Vec<Outgoing> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         while bytes < BATCH_BYTES
@@ -261,7 +262,7 @@ impl Exporter {
         batch
     }
 
-    /// A service or its sidecar, unless the peer already has it.
+    /// Encodes a service or its sidecar, unless the peer already has this version.
     fn encode(&mut self, store: &Store, name: &Str, sidecar: bool) -> Option<Outgoing> {
         let export = &self.services.get(name)?.export;
         let encoded = if !sidecar {
@@ -302,7 +303,7 @@ impl Exporter {
         let gateway =
             Identity::MeshGateway { partition: tenancy.partition().into(), datacenter: datacenter.into() };
         let mut ids = vec![own.clone(), SpiffeId { who: gateway, ..own }];
-        // The gateway terminates HTTP. It passes TCP through, so the target of a redirect may answer.
+        // The gateway terminates HTTP but passes TCP through, so with TCP the peer may see the identity of a redirect's target.
         if !service_config::is_http(&chain.protocol) {
             let targets = chain.nodes.values().filter_map(|node| match node {
                 chain::Node::Resolver(resolver) => chain.targets.get(&resolver.target),

@@ -19,19 +19,19 @@ const REFUSALS_MAX: usize = 256;
 pub enum Direction {
     /// From the peer.
     Import,
-    /// To the peer, which answers it.
+    /// To the peer, which ACKs or NACKs it.
     Export,
     /// To the peer, but it could not be encoded.
     Encode,
 }
 
-/// See the module.
+/// The status of one peering's stream, as tracked by the leader.
 #[derive(Default, Debug)]
 pub struct Health {
     connected: bool,
     /// Why there is no stream.
     failure: Option<StreamError>,
-    /// Whether that failure makes the peering `Failing`.
+    /// Whether `failure` puts the peering in the `Failing` state.
     failing: bool,
     refusals: BTreeMap<(Direction, Str), StreamError>,
     /// Names exported to the peer.
@@ -45,26 +45,26 @@ pub struct Health {
 }
 
 impl Health {
-    /// A stream opened. It transfers every resource again, so earlier refusals no longer apply.
+    /// Records that a stream opened. It transfers every resource again, so earlier refusals are cleared.
     pub fn connect(&mut self) {
         (self.connected, self.failing, self.failure) = (true, false, None);
         self.refusals.clear();
     }
 
-    /// The stream ended without a fault.
+    /// Records that the stream closed cleanly.
     pub fn disconnect(&mut self) {
         self.connected = false;
         self.refusals.clear();
     }
 
-    /// The stream broke or cannot be opened. Returns whether this is news.
+    /// Records that the stream broke or cannot be opened. Returns whether the failure is new.
     pub fn fail(&mut self, failure: &Failure, now_ms: u64) -> bool {
         self.disconnect();
         self.failing = true;
         self.note(failure, now_ms)
     }
 
-    /// Records why there is no stream without changing the state. Returns whether this is news.
+    /// Records a failure without changing the peering's state. Returns whether the failure is new.
     pub fn note(&mut self, failure: &Failure, now_ms: u64) -> bool {
         let error = StreamError {
             message: failure.to_string().into(),
@@ -80,7 +80,7 @@ impl Health {
         self.failing
     }
 
-    /// Records the outcome for a resource. Returns the message if the resource has just begun to be refused.
+    /// Records the outcome for a resource. Returns the error message if the resource is newly rejected.
     pub fn settle(
         &mut self,
         direction: Direction,

@@ -47,33 +47,33 @@ pub struct Write {
     pub bytes: usize,
 }
 
-/// The answer to a resource.
+/// The ACK or NACK for a resource.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Answer {
+pub struct Ack {
     /// Type of the resource.
     pub kind: Kind,
-    /// Its ID.
+    /// The resource ID.
     pub id: Str,
-    /// Its nonce.
+    /// The nonce to acknowledge.
     pub nonce: Str,
-    /// The first reason why it, or a part of it, is refused.
+    /// The first reason for rejecting the resource or part of it. `None` for an ACK.
     pub refusal: Option<Refusal>,
 }
 
-/// Writes to make in order, and the answers to send afterwards.
+/// Writes to submit in order, and the acknowledgements to send afterwards.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub struct Step {
     /// The writes.
     pub writes: Vec<Write>,
-    /// The answers. Only services share a step.
-    pub answers: Vec<Answer>,
-    /// The names on the wire, if the step is for a list.
+    /// The acknowledgements. Only service resources are batched into one step.
+    pub answers: Vec<Ack>,
+    /// The wire names of the exported services, if this step imports the service list.
     pub listed: Option<Vec<Str>>,
 }
 
 struct Queued {
     update: Update,
-    /// For a service with a valid name.
+    /// Set if the resource is a service with a valid name.
     key: Option<ServiceKey>,
 }
 
@@ -84,16 +84,16 @@ pub struct Importer {
     queued_bytes: usize,
     /// How many versions of each service are queued, by folded key.
     versions: HashMap<ServiceKey, usize>,
-    /// Whether this stream has brought a trust bundle.
+    /// Whether this stream has delivered a trust bundle.
     has_bundle: bool,
-    /// The trust domain of its first valid one.
+    /// The trust domain of the stream's first valid bundle.
     trust_domain: Option<Str>,
-    /// What is stored, by namespace and folded name.
+    /// Usage of the stored imports, by namespace and case-folded name.
     usage: BTreeMap<Str, BTreeMap<Str, Usage>>,
     total: Usage,
     /// Bytes written since `usage` was counted.
     written: usize,
-    /// Digests of large services, with the index of the rows that they describe. It is `None` until the write is visible.
+    /// Digests of large services, with the index of the rows that they describe. The index is `None` until the write is visible.
     digests: HashMap<ServiceKey, (Digests, Option<u64>)>,
 }
 
@@ -151,7 +151,7 @@ impl Importer {
         for (key, (_, index)) in self.digests.iter_mut().filter(|(_, (_, index))| index.is_none()) {
             *index = Some(rows_index(store, &self.peering, key));
         }
-        // Services share nodes, so a write to one can make others larger.
+        // Recount the usage periodically: services share nodes, so a write to one can make others larger.
         if self.written > IMPORTED_BYTES_MAX / 4 {
             self.recount(store);
         }
@@ -179,7 +179,7 @@ impl Importer {
         Some(next)
     }
 
-    fn services(&mut self, store: &Store, batch: &mut Batch, answers: &mut Vec<Answer>) {
+    fn services(&mut self, store: &Store, batch: &mut Batch, answers: &mut Vec<Ack>) {
         while let Some(next) = self.queue.front().map(|next| &next.update) {
             // A large service gets a step of its own: its digests must describe exactly the rows after that step.
             let is_large = next.value.len() >= LARGE_SERVICE_BYTES;
@@ -368,8 +368,8 @@ fn rows_index(store: &Store, peering: &Peering, key: &ServiceKey) -> u64 {
     store.topic_index(&Topic::Service(scope(peering, key), fold(&key.name)))
 }
 
-fn answer(update: Update, result: Result<(), Refusal>) -> Answer {
+fn answer(update: Update, result: Result<(), Refusal>) -> Ack {
     // The ID of a refused resource may be of any length.
     let id = if result.is_ok() { update.id } else { crate::error::excerpt(&update.id).into() };
-    Answer { kind: update.kind, id, nonce: update.nonce, refusal: result.err() }
+    Ack { kind: update.kind, id, nonce: update.nonce, refusal: result.err() }
 }

@@ -28,6 +28,6 @@ mod wire;
 pub use error::{Failure, Refusal, code, excerpt};
 pub use export::{Exporter, Outgoing};
 pub use health::{Direction, Health};
-pub use import::{Answer, Importer, Step, Write};
+pub use import::{Ack, Importer, Step, Write};
 pub use names::{check_peer_name, server_name};
 pub use protocol::{Event, Protocol, Subscriptions, Update};

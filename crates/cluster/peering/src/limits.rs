@@ -1,4 +1,4 @@
-//! What one peer may cost.
+//! Per-peer resource limits.
 
 use std::time::Duration;
 
@@ -14,13 +14,13 @@ pub const TOKEN_BYTES_MAX: usize = 512 << 10;
 pub const INSTANCE_BYTES_MAX: usize = 512 << 10;
 /// Most entries of an instance's or node's metadata or tagged addresses.
 pub const MAP_ENTRIES_MAX: usize = 2048;
-/// Longest key or value of such an entry, in bytes.
+/// Longest key or value in metadata or tagged addresses, in bytes.
 pub const MAP_TEXT_LEN_MAX: usize = 4096;
 /// Most SPIFFE IDs of an imported sidecar.
 pub const SPIFFE_IDS_MAX: usize = 64;
 /// Most instances imported from one peer.
 pub const INSTANCES_MAX: usize = 100_000;
-/// Most memory for them, in bytes, as estimated from their fields.
+/// Maximum estimated memory of the instances imported from one peer, in bytes.
 pub const IMPORTED_BYTES_MAX: usize = 512 << 20;
 /// Most services imported from one peer, not counting sidecars.
 pub const SERVICES_MAX: usize = 20_000;
@@ -34,11 +34,11 @@ pub const ROOT_BYTES_MAX: usize = 16 << 10;
 pub const ADDRESSES_MAX: usize = 256;
 /// Longest nonce, in bytes.
 pub const NONCE_LEN_MAX: usize = 64;
-/// Most resources that may be unanswered in each direction. It exceeds the size of a first sync.
+/// Maximum number of unacknowledged resources in each direction. It exceeds the size of an initial sync.
 pub const UNANSWERED_MAX: usize = 65_536;
 /// Most bytes of resources that may wait for the peer's trust bundle.
 pub const HELD_BYTES_MAX: usize = 64 << 20;
-/// How long they may wait.
+/// How long resources may wait for the peer's trust bundle.
 pub const TRUST_BUNDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time between heartbeats.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);

@@ -149,7 +149,7 @@ impl From<&Remote> for RemoteInfo {
 }
 
 impl From<RemoteInfo> for Remote {
-    /// The values are only displayed, so they are cleaned instead of refused.
+    /// The values are only displayed, so they are sanitized rather than rejected.
     fn from(remote: RemoteInfo) -> Self {
         let text = |text: &str| Str::from(crate::error::excerpt(text));
         let locality = |l: Locality| record::Locality { region: text(&l.region), zone: text(&l.zone) };
@@ -161,7 +161,7 @@ impl From<RemoteInfo> for Remote {
     }
 }
 
-/// A subscription or, with a nonce, the answer to a [`Response`].
+/// A subscription or, with a nonce, the ACK or NACK of a [`Response`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Request {
     #[prost(string, tag = "1")]

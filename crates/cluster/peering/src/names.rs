@@ -84,12 +84,12 @@ impl ServiceKey {
         Ok(Self { namespace: Str::new(namespace), name: Str::new(name) })
     }
 
-    /// The key under which the catalog finds it.
+    /// Returns the case-folded key that the catalog uses.
     pub fn folded(&self) -> Self {
         Self { namespace: self.namespace.clone(), name: fold(&self.name) }
     }
 
-    /// The service that it is the sidecar of.
+    /// Returns the destination service, if this is a synthetic sidecar.
     pub fn destination(&self) -> Option<&str> {
         self.name.strip_suffix(SIDECAR_SUFFIX)
     }

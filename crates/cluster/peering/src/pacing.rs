@@ -1,15 +1,15 @@
-//! When to dial again, and how fast a peer may make the leader work. Times count from any fixed moment.
+//! Dial backoff and per-peer rate limits. Times are relative to an arbitrary epoch.
 
 use std::time::Duration;
 
-/// Rounds that are repeated at once after reaching a follower. Behind a gateway, each connection reaches a random server.
+/// Number of fast retries after reaching a follower. Behind a gateway, each connection reaches a random server.
 const FAST_ROUNDS: u32 = 8;
 const FAST_PAUSE: Duration = Duration::from_millis(8);
 const FAST_PAUSE_MAX: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(16);
 
-/// Counts the rounds over all addresses that failed in a row.
+/// Backoff state: counts consecutive rounds in which every address failed.
 #[derive(Default, Debug)]
 pub struct Retry {
     rounds: u32,
@@ -59,7 +59,7 @@ impl Rate {
     }
 }
 
-/// What a message counts as at least, in bytes, so that [`Rates::received_bytes`] also limits their number.
+/// Minimum bytes charged per message, so that [`Rates::received_bytes`] also limits the message rate.
 pub const MESSAGE_COST_MIN: usize = 2048;
 
 /// The rate limits of one peering. They outlast its streams.

@@ -18,17 +18,17 @@ pub type Subscriptions = BTreeSet<Kind>;
 /// A resource from the peer, not yet decoded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Update {
-    /// Its type.
+    /// The resource type.
     pub kind: Kind,
-    /// Its ID.
+    /// The resource ID.
     pub id: Str,
-    /// The nonce to answer with.
+    /// The nonce to acknowledge.
     pub nonce: Str,
-    /// Its content.
+    /// The encoded resource.
     pub value: Bytes,
 }
 
-/// What a received message means.
+/// The result of handling a received message.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Event {
     /// Nothing to do.
@@ -39,15 +39,15 @@ pub enum Event {
     Subscribed,
     /// The peer accepted or refused the resource with this ID.
     Answered(Str, Option<Refusal>),
-    /// A resource to import and answer.
+    /// A resource to import and acknowledge.
     Update(Update),
-    /// A response that cannot be imported, and the answer to send.
+    /// A response that cannot be imported, and the NACK to send.
     Unusable(Refusal, Message),
     /// The peer deleted the peering.
     Terminated,
 }
 
-/// See the module.
+/// The protocol state of one open stream.
 #[derive(Debug)]
 pub struct Protocol {
     /// Empty on the acceptor.
@@ -60,7 +60,7 @@ pub struct Protocol {
 }
 
 impl Protocol {
-    /// A stream on which `Open` has just passed.
+    /// Creates the state of a stream just after its `Open` message.
     pub fn new(peering: &Peering) -> Self {
         Self {
             peer_id: peering.peer_id.clone(),
@@ -75,7 +75,7 @@ impl Protocol {
         kind != Kind::Addresses || !self.peer_id.is_empty()
     }
 
-    /// This side's subscriptions. They must precede every answer, which the peer would otherwise take for a malformed subscription.
+    /// Builds this side's subscriptions. Send them before any ACK, which the peer would otherwise treat as a malformed subscription.
     pub fn subscribe(&self) -> Vec<Message> {
         let request = |kind: Kind| Request {
             peer_id: self.peer_id.to_string(),
@@ -86,7 +86,7 @@ impl Protocol {
         kinds.map(|kind| Payload::Request(request(kind)).into()).collect()
     }
 
-    /// What the peer has subscribed to. No other type may be sent.
+    /// Returns the types that the peer has subscribed to. No other type may be sent.
     pub fn subscriptions(&self) -> &Subscriptions {
         &self.subscriptions
     }

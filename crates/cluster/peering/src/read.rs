@@ -20,7 +20,7 @@ impl Watch {
         Self { topics: topics.into_iter().collect(), index: None }
     }
 
-    /// Whether a topic changed since the last call. The first call answers `true`.
+    /// Whether a topic changed since the last call. The first call returns `true`.
     pub fn changed(&mut self, store: &Store) -> bool {
         let index = self.topics.iter().map(|topic| store.topic_index(topic)).max().unwrap_or(0);
         self.index.replace(index) != Some(index)

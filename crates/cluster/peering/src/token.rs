@@ -21,22 +21,22 @@ use types::{
 /// Longest ID or secret that a peer may issue, in bytes.
 pub const SECRET_LEN_MAX: usize = 256;
 
-/// What an acceptor gives to a dialer.
+/// A peering token, which an acceptor issues to a dialer.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Token {
     /// The acceptor's CA roots.
     pub roots: Vec<Str>,
-    /// Addresses that its operator gave.
+    /// Addresses set by the acceptor's operator.
     pub manual_addresses: Vec<Str>,
-    /// Addresses of its servers or gateways.
+    /// Addresses of the acceptor's servers or gateways.
     pub addresses: Vec<Str>,
-    /// TLS server name of its servers.
+    /// TLS server name of the acceptor's servers.
     pub server_name: Str,
-    /// ID of its record.
+    /// ID of the acceptor's peering record.
     pub peer_id: Str,
     /// The establishment secret.
     pub secret: SecretToken,
-    /// Where it is.
+    /// The acceptor's location.
     pub remote: Remote,
 }
 
@@ -101,7 +101,7 @@ impl Token {
         })
     }
 
-    /// The text that operators pass on.
+    /// Encodes the token for the operator to pass to the dialer.
     pub fn encode(&self) -> SecretToken {
         let list = |list: &[Str]| (!list.is_empty()).then(|| list.to_vec());
         let RemoteInfo { partition, datacenter, locality } = (&self.remote).into();
@@ -159,7 +159,7 @@ impl Token {
         let problem = if self.server_name.is_empty() {
             "server name value is empty"
         } else if server_trust_domain(&self.server_name).is_none() {
-            // Local gateways route on this name, so it must not be that of a service.
+            // Local gateways route on this name, so it must not match a service's SNI.
             "server name must have the form server.<datacenter>.peering.<trust domain>"
         } else if self.peer_id.is_empty() {
             "peer ID value is empty"
@@ -212,9 +212,9 @@ pub fn matches(stored: &SecretToken, presented: &SecretToken) -> bool {
 /// The secret with which a dialer opened a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Credential {
-    /// The active one.
+    /// The active stream secret.
     Active,
-    /// The pending one, which must be promoted.
+    /// The pending stream secret, which must be promoted.
     Pending,
 }
 

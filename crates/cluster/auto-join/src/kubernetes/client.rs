@@ -41,7 +41,7 @@ pub(super) async fn connect(
     built.await.map_err(|e| e.to_string())?
 }
 
-/// The library's messages quote the output of plugins and the URL of a proxy, which may hold credentials.
+/// Describes an error without the library's message, which may quote credentials from plugin output or a proxy URL.
 pub(super) fn describe(error: &Error) -> String {
     match error {
         Error::Auth(AuthError::AuthExecRun { cmd, out }) => {
@@ -64,7 +64,7 @@ pub(super) fn describe(error: &Error) -> String {
     }
 }
 
-/// A syntax error would quote the lines around it, tokens included.
+/// Describes a kubeconfig error without quoting the file, which may contain tokens.
 fn describe_file(error: &KubeconfigError) -> String {
     match error {
         KubeconfigError::Parse(error) => {

@@ -9,7 +9,7 @@ use types::{
     query::{QueryMeta, QueryResponse},
 };
 
-/// The states of two datacenters, and the sizes of what the last round moved.
+/// The states of two datacenters, and the amount of data that the last round transferred.
 #[derive(Default)]
 struct Pair {
     primary: Mutex<Store>,

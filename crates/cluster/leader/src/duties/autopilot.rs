@@ -13,7 +13,7 @@ use types::{
 };
 
 impl<R> Duties<'_, R> {
-    /// Runs one autopilot pass, stopping at the first change that fails. A server that cannot be added holds up nothing.
+    /// Runs one autopilot pass, stopping at the first failed change. A failure to add a server does not stop the pass.
     pub(crate) async fn autopilot(&mut self) -> Result<(), Halt> {
         let QueryResult::Autopilot(config, _) = self.read(Query::Autopilot).await? else { return Ok(()) };
         let (pool, servers) = (self.members.of_partition(&Tenancy::default()), self.membership.servers());

@@ -1,4 +1,4 @@
-//! Removes silent checkers of external nodes, and fails the checks that no checker is left for.
+//! Removes unresponsive checkers of external nodes, and fails the checks once no checker remains.
 
 use super::{Duties, Halt};
 use std::{collections::BTreeMap, time::Duration};
@@ -13,13 +13,13 @@ use types::{
 pub(crate) const CHECKERS_INTERVAL: Duration = Duration::from_secs(1);
 /// Four heartbeats.
 const CHECKER_TIMEOUT: Duration = Duration::from_secs(12);
-/// Further time for the only checker to restart.
+/// Additional time before checks fail, so that a sole checker can restart.
 const UNCHECKED_TIMEOUT: Duration = Duration::from_secs(18);
 
 /// A partition, with a checker and its heartbeat or without any checker.
 type Observation = (Str, Option<(Str, u64)>);
 
-/// Since when this leader has seen each heartbeat unchanged, and each partition without checkers.
+/// When this leader first observed each current heartbeat, and each partition without checkers.
 #[derive(Default)]
 pub(crate) struct Silence(BTreeMap<Observation, Instant>);
 

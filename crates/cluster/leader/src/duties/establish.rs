@@ -36,7 +36,7 @@ impl<R: RngCore> Duties<'_, R> {
                 self.rng,
             );
             let made = match planned {
-                Ok(planned) => runtime::beside(planned.takes_long(), move || planned.make()).await,
+                Ok(planned) => runtime::beside(planned.has_slow_keygen(), move || planned.make()).await,
                 Err(error) => Err(error),
             };
             match made {

@@ -65,7 +65,7 @@ impl<R> Duties<'_, R> {
         for _ in 0..ATTEMPTS_MAX {
             let (is_complete, pool) = (self.members.is_complete(owner), self.members.of_partition(owner));
             let claims = Claims::new(pool.iter().filter(|m| m.tenancy() == *owner));
-            for name in claims.heirs(&nodes) {
+            for name in claims.new_names(&nodes) {
                 nodes.entry(name).or_insert(Gone::Unknown);
             }
             nodes.retain(|name, _| is_complete || claims.is_alive(name));
@@ -159,7 +159,7 @@ impl<R> Duties<'_, R> {
         }
         let is_member = |owner: &Tenancy, name: &Str| nodes.get(owner).is_some_and(|n| n.contains_key(name));
         gossip.retain(|(owner, name)| !is_member(owner, name));
-        // Right after a start the list is incomplete. Later, such rows are from a snapshot that was restored.
+        // Nodes can lack a member because the member list is still incomplete after a start, or because a snapshot was restored.
         let now = self.started.elapsed();
         let is_complete = now >= self.config.reconcile_interval;
         for (owner, node) in

@@ -9,7 +9,7 @@ use types::command::Command;
 /// Log index samples per tombstone TTL, used to estimate the age of a tombstone.
 pub(crate) const TOMBSTONE_SAMPLES: u32 = 5;
 
-/// When log indexes were applied. Followers sample too, or leaders that change within the TTL would never remove a tombstone.
+/// Samples of when log indexes were applied. Followers also sample, so that frequent leader changes do not prevent tombstone GC.
 pub(crate) struct IndexAges {
     ttl: Duration,
     /// Oldest first.

@@ -1,4 +1,4 @@
-//! Whose node it is: members and agents write to a real catalog, in any order.
+//! Node ownership tests, in which the leader and agents write to a real catalog in any order.
 
 use super::{member, raft};
 use crate::claims::{Claims, Gone, without_clones};
@@ -15,7 +15,7 @@ use types::{
 
 use MemberStatus::{Alive, Failed, Left};
 
-/// A member of this name on the machine `n`, which has an id and an address of its own.
+/// Builds a member named `name` with the ID and address of machine `n`.
 fn named(name: &str, n: u8, status: MemberStatus) -> Member {
     Member { name: name.into(), ..member(n, status, false) }
 }
@@ -24,7 +24,7 @@ fn named(name: &str, n: u8, status: MemberStatus) -> Member {
 struct Catalog {
     store: Store,
     index: u64,
-    /// Whose nodes are looked at.
+    /// The partition under test.
     owner: Tenancy,
 }
 
@@ -41,12 +41,12 @@ impl Catalog {
         rows
     }
 
-    /// What the leader would write of these nodes.
+    /// Returns the leader's planned writes for these nodes.
     fn plan(&self, pool: &[Member], nodes: &[(&str, Gone)]) -> Vec<Command> {
         let claims = Claims::new(pool);
         let mut nodes: BTreeMap<Str, Gone> =
             nodes.iter().map(|(name, gone)| (fold(name), gone.clone())).collect();
-        for heir in claims.heirs(&nodes) {
+        for heir in claims.new_names(&nodes) {
             nodes.entry(heir).or_insert(Gone::Unknown);
         }
         let plan = |(name, gone): (&Str, &Gone)| {
@@ -57,7 +57,7 @@ impl Catalog {
         nodes.iter().filter_map(plan).collect()
     }
 
-    /// The leader looks at these nodes and writes until there is nothing to write.
+    /// Reconciles these nodes until no write is left.
     fn settle(&mut self, pool: &[Member], nodes: &[(&str, Gone)]) {
         for _ in 0..4 {
             let writes = self.plan(pool, nodes);
@@ -74,7 +74,7 @@ impl Catalog {
         self.settle(pool, &names);
     }
 
-    /// The agent of a member writes its node with the service `api`; whether it was let.
+    /// Registers the node and the service `api` as the member's agent would. Returns whether the write was accepted.
     fn agent(&mut self, member: &Member) -> bool {
         let register = Register {
             datacenter: "dc1".into(),
@@ -131,7 +131,7 @@ fn a_member_of_a_partition_is_registered_there_alone() {
     let mut member = named("web", 2, Alive);
     member.tags.insert(PARTITION_TAG.into(), "team".into());
     assert_eq!(member.tenancy(), team);
-    // Before there is such a partition nothing is written elsewhere.
+    // While the partition does not exist, nothing is written to another one.
     for write in c.plan(std::slice::from_ref(&member), &[("web", Gone::Unknown)]) {
         c.apply(&write);
     }
@@ -166,7 +166,7 @@ fn failed_turns_critical_and_left_goes_but_never_ourselves() {
 
 /// The leader reads, the agent writes its own row, then the leader's write is applied.
 #[test]
-fn what_an_agent_wrote_of_itself_meanwhile_stays() {
+fn a_concurrent_agent_write_is_preserved() {
     let mut c = Catalog::default();
     let pool = [named("web", 2, Alive)];
     let planned = c.plan(&pool, &[("web", Gone::Unknown)]);
@@ -238,10 +238,10 @@ fn a_renamed_agent_is_healthy_all_along() {
             assert!(c.agent(&new));
             assert_eq!(c.node("new"), is(&new, status::PASSING, 1));
         }
-        // The leader hears that the old name is gone, and of nothing else.
+        // The leader only gets the event for the old name.
         c.settle(std::slice::from_ref(&new), std::slice::from_ref(&gone));
         assert_eq!((c.node("old"), c.node("new")), (None, is(&new, status::PASSING, 1)));
-        // And back, with the former name still among the failed.
+        // Rename it back, while gossip still lists the other name as failed.
         let pool = [Member { status: Failed, ..new.clone() }, old.clone()];
         c.settle(&pool, &[("new", Gone::Unknown)]);
         assert_eq!((c.node("new"), c.node("old")), (None, is(&old, status::PASSING, 1)));
@@ -249,13 +249,13 @@ fn a_renamed_agent_is_healthy_all_along() {
 }
 
 #[test]
-fn a_renamed_agent_that_moved_is_not_taken_back_by_its_past() {
+fn a_stale_member_does_not_reclaim_a_renamed_and_moved_node() {
     let mut c = Catalog::default();
     let old = named("a-old", 2, Alive);
     c.pass(std::slice::from_ref(&old));
     let new = Member { name: "new".into(), addr: "10.0.0.9:8301".parse().unwrap(), ..old.clone() };
     assert!(c.agent(&new));
-    // Nobody has found out yet that the old address is silent.
+    // Gossip has not yet detected that the old address has failed.
     let pool = [old.clone(), new.clone()];
     c.pass(&pool);
     assert_eq!((c.node("a-old"), c.node("new")), (None, is(&new, status::PASSING, 1)));
@@ -277,7 +277,7 @@ fn a_copied_machine_does_not_take_the_node_of_the_first() {
 
 #[test]
 fn of_two_living_machines_with_one_name_the_one_in_the_catalog_stays() {
-    // The pool tells names apart by case, the catalog does not.
+    // Names are case-sensitive in gossip, but not in the catalog.
     let (a, b) = (named("WEB", 2, Alive), named("web", 3, Alive));
     let mut c = Catalog::default();
     c.pass(std::slice::from_ref(&b));
@@ -289,13 +289,13 @@ fn of_two_living_machines_with_one_name_the_one_in_the_catalog_stays() {
 }
 
 #[test]
-fn a_forgotten_member_takes_only_its_own_node_along() {
+fn reaping_a_member_deregisters_only_its_own_node() {
     let mut c = Catalog::default();
     let (old, new) = (named("web", 2, Alive), named("web", 3, Alive));
     assert!(c.agent(&new));
     let reaped = |of: &Member| [("web", Gone::Reaped(of.tag("id").into()))];
     assert_eq!(c.plan(&[], &reaped(&old)), []);
-    // It comes back between the look and the write.
+    // The member rejoins between the leader's read and its write.
     let planned = c.plan(&[], &reaped(&new));
     let back = Member { addr: "10.0.0.9:8301".parse().unwrap(), ..new.clone() };
     assert!(c.agent(&back));
@@ -306,14 +306,14 @@ fn a_forgotten_member_takes_only_its_own_node_along() {
 }
 
 #[test]
-fn autopilot_is_not_told_of_copies_of_a_server() {
+fn cloned_servers_are_hidden_from_autopilot() {
     let first = member(2, Alive, true);
     let copy = Member { name: "a-copy".into(), addr: "10.0.0.9:8301".parse().unwrap(), ..first.clone() };
     let pool = [copy.clone(), member(1, Alive, true), first.clone(), member(3, Alive, false)];
-    let told = without_clones(&pool, &[raft(1, true), raft(2, true)]).expect("there is a copy");
-    assert_eq!(told, pool[1..]);
+    let filtered = without_clones(&pool, &[raft(1, true), raft(2, true)]).expect("there is a copy");
+    assert_eq!(filtered, pool[1..]);
     assert_eq!(without_clones(&pool[1..], &[]), None);
-    // It moved: the past is over, and the Raft configuration is to follow.
+    // Once the original has failed, this counts as a move, and the Raft configuration must get the new address.
     let pool = [copy, Member { status: Failed, ..first }];
     assert_eq!(without_clones(&pool, &[raft(2, true)]), None);
 }

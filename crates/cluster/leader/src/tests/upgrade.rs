@@ -1,7 +1,7 @@
 use super::{zones::divided, *};
 use std::collections::BTreeSet;
 
-/// Servers with the given zones and versions, of which those in front vote.
+/// Builds servers with the given zones and versions. The first `voters` of them are voters.
 fn mixed(zones: &str, versions: &[&str], voters: u8) -> World {
     let mut w = divided(zones, voters);
     w.config.upgrade_version_tag = "build".into();

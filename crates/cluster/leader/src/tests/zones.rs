@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 const STABLE: u64 = 20_000;
 
-/// Servers 1, 2, … in the zones that the letters name; `.` has none. Those in front vote.
+/// Builds one server per character of `zones`, which names its zone (`.` for none). The first `voters` of them are voters.
 pub(super) fn divided(zones: &str, voters: u8) -> World {
     let servers = zones.len() as u8;
     let members = (1..=servers).map(|n| member(n, Alive, true)).collect();
@@ -20,7 +20,7 @@ pub(super) fn divided(zones: &str, voters: u8) -> World {
 }
 
 impl World {
-    /// Does what is planned, as Raft would.
+    /// Applies the planned actions, as Raft would.
     pub(super) fn settle(&mut self, mut now: u64) -> u64 {
         for _ in 0..50 {
             let actions = self.at(now);
@@ -75,18 +75,18 @@ fn one_server_of_each_zone_votes() {
     let mut w = divided("aabbcc", 6);
     let mut now = w.settle(STABLE);
     assert_eq!(w.voters(), [1, 3, 5].into());
-    // A voter dies: who stands by in its zone takes its place, nobody else.
+    // When a voter fails, only the standby in its zone is promoted.
     w.set(3, Failed);
     now = w.settle(now);
     assert_eq!(w.voters(), [1, 3, 4, 5].into(), "the dead one might only be restarting");
     now = w.settle(now + STABLE);
     assert_eq!(w.voters(), [1, 4, 5].into());
-    // It comes back and stands by.
+    // The failed voter returns as a standby.
     w.set(3, Alive);
     now = w.settle(now);
     now = w.settle(now + STABLE);
     assert_eq!(w.voters(), [1, 4, 5].into());
-    // A whole zone is lost: another makes up for it, until the zone is back.
+    // When a whole zone fails, another zone gets an extra voter until it recovers.
     w.set(5, Failed);
     w.set(6, Failed);
     now = w.settle(now);
@@ -101,7 +101,7 @@ fn one_server_of_each_zone_votes() {
 
 #[test]
 fn a_new_zone_gets_its_vote_and_the_leader_keeps_its_own() {
-    // The leader stands second in its zone.
+    // The leader is the second server of its zone.
     let mut w = divided("aab", 0);
     w.servers[0].id = id(2);
     w.servers[0].addr = addr(2);
@@ -113,7 +113,7 @@ fn a_new_zone_gets_its_vote_and_the_leader_keeps_its_own() {
 }
 
 #[test]
-fn without_a_zone_a_server_is_its_own() {
+fn a_server_without_a_zone_forms_its_own() {
     let mut w = divided("aa..", 1);
     w.settle(STABLE);
     assert_eq!(w.voters(), [1, 3, 4].into());
@@ -126,7 +126,7 @@ fn a_zone_waits_for_its_own_server_to_be_stable() {
     w.at(0);
     assert_eq!(w.at(STABLE), [Action::AddLearner(id(3), addr(3))]);
     w.apply(Action::AddLearner(id(3), addr(3)));
-    // No second vote in the other zone meanwhile.
+    // The other zone gets no extra voter in the meantime.
     assert_eq!(w.at(STABLE), []);
     assert_eq!(w.at(STABLE + 10_000), [Action::Promote(id(3))]);
 }
@@ -135,7 +135,7 @@ fn a_zone_waits_for_its_own_server_to_be_stable() {
 fn a_vote_is_not_taken_where_it_is_needed() {
     let mut w = divided("aab", 3);
     w.set(3, Failed);
-    // Without the second server of zone a one of two voters would live.
+    // Demoting the second server of zone a would leave only one of two voters alive.
     assert_eq!(w.at(STABLE), []);
     w.set(3, Alive);
     w.config.min_quorum = 3;
@@ -156,8 +156,8 @@ fn a_server_that_became_a_read_replica_gives_its_vote_up() {
     assert_eq!(w.at(STABLE), [], "and neither votes again");
 }
 
-/// Servers die and return at random: in the end each zone that lives has one vote, each that is lost is made up for where
-/// somebody stands by, and no step on the way takes the majority.
+/// Servers fail and recover at random. In the end each live zone has one voter, each lost zone is replaced by a standby if one
+/// exists, and no step loses the quorum.
 #[test]
 fn any_history_ends_with_one_vote_for_each_zone() {
     for seed in 0..300 {
@@ -170,7 +170,7 @@ fn any_history_ends_with_one_vote_for_each_zone() {
         for _ in 0..6 {
             let n = rng.random_range(2..=count as u8);
             let alive = w.voters().iter().filter(|v| w.is_alive(**v)).count();
-            // A cluster that has lost its majority decides nothing.
+            // Avoid failures that lose the quorum, since the cluster could then commit nothing.
             let spare = !w.voters().contains(&n) || alive - 1 > w.voters().len() / 2;
             if w.is_alive(n) && spare {
                 w.set(n, Failed);
@@ -206,7 +206,7 @@ fn any_history_ends_with_one_vote_for_each_zone() {
 }
 
 #[test]
-fn the_report_tells_zones_and_parts() {
+fn the_report_lists_zones_and_roles() {
     let mut w = divided("aab.", 4);
     w.members[3].tags.insert("read_replica".into(), "1".into());
     w.server(id(4)).voter = false;
@@ -229,10 +229,10 @@ fn the_report_tells_zones_and_parts() {
             },
         )
     }));
-    let told = w.with_view(&health, |view, stability| {
+    let reported = w.with_view(&health, |view, stability| {
         report(view, facts.to_vec(), stability, STABLE + 7_000, 100_000)
     });
-    let roles: Vec<_> = told.servers.iter().map(|s| (s.name.as_str(), s.role, s.healthy, s.voter)).collect();
+    let roles: Vec<_> = reported.servers.iter().map(|s| (s.name.as_str(), s.role, s.healthy, s.voter)).collect();
     assert_eq!(
         roles,
         [
@@ -242,13 +242,13 @@ fn the_report_tells_zones_and_parts() {
             ("n4", ServerRole::ReadReplica, false, false),
         ]
     );
-    // Healthy since the beginning; failed since the last pass; silent since nobody knows when.
+    // The three cases: healthy from the start, failed since the last pass, and unresponsive for an unknown time.
     assert_eq!(
-        told.servers.iter().map(|s| s.stable_since_ms).collect::<Vec<_>>(),
+        reported.servers.iter().map(|s| s.stable_since_ms).collect::<Vec<_>>(),
         [73_000, 73_000, 93_000, 100_000]
     );
-    assert_eq!((told.healthy, told.failure_tolerance, told.optimistic_failure_tolerance), (false, 0, 0));
-    let zones: Vec<_> = told
+    assert_eq!((reported.healthy, reported.failure_tolerance, reported.optimistic_failure_tolerance), (false, 0, 0));
+    let zones: Vec<_> = reported
         .zones
         .iter()
         .map(|z| (z.name.as_str(), z.servers.len(), z.voters.len(), z.failure_tolerance))

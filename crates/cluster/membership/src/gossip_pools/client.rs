@@ -1,7 +1,7 @@
 //! The pools of a client agent outside the default partition.
 //!
-//! It gossips in its partition's pool alone. Only while a server of an earlier release, which has no such pool, belongs to the
-//! datacenter is it also in the default pool. It leaves that one after every live server has accepted it in the other.
+//! The client normally gossips only in its partition's pool. While the datacenter has an older server without partition pools, it
+//! also joins the default pool, and leaves that once every live server has accepted it in the partition's pool.
 
 use super::lan::Lan;
 use crate::members::{
@@ -22,7 +22,7 @@ use types::{
 
 /// First and longest delay between attempts to reach the servers.
 const RETRY: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(8));
-/// Targets that are contacted at a time, and members of the previous run that are tried in one attempt.
+/// Limits both concurrent join targets and the members from the previous run that are tried per attempt.
 const TARGETS_AT_ONCE: usize = 8;
 
 pub(super) struct PartitionClient {
@@ -37,7 +37,8 @@ pub(super) struct PartitionClient {
     targets: Mutex<Vec<String>>,
 }
 
-/// The default pool's settings. The partition's pool has `local.snapshot`, which a rollback then finds.
+/// Builds the default pool's settings. `local.snapshot` stays with the partition's pool, so that an older release finds it after a
+/// rollback.
 fn default_pool(lan: &Lan, own: &GossipHandle, participation: Participation) -> DriverConfig {
     let snapshot_file = lan.config.snapshot_file.as_ref().map(|file| file.with_file_name("default.snapshot"));
     DriverConfig { snapshot_file, keyring: own.keys(), participation, ..lan.config.clone() }
@@ -76,7 +77,7 @@ impl PartitionClient {
         Ok((this, members, events))
     }
 
-    /// The partition's pool, which is not the agent's own one during a fallback.
+    /// Returns the partition's pool. During a fallback, the agent's primary pool is the default pool instead.
     pub(super) fn partition_pool(&self) -> &GossipHandle {
         &self.own
     }
@@ -86,7 +87,7 @@ impl PartitionClient {
         Some(self.members.pool()).filter(|pool| pool.partition().is_none())
     }
 
-    /// Whether the partition's pool has servers, and is all that they need.
+    /// Whether the partition's pool has servers, and none of them requires the fallback to the default pool.
     fn is_served(&self) -> bool {
         let members = self.own.members();
         live_servers(&members).map(|m| m.tag(FALLBACK_TAG).is_empty()).min() == Some(true)
@@ -98,7 +99,7 @@ impl PartitionClient {
 
     /// Joins through servers, clients of this partition or clients of the default partition. Returns how many worked.
     pub(super) async fn join(&self, targets: &[String]) -> Result<usize, JoinError> {
-        // Its own cluster comes first.
+        // Try this client's own cluster first.
         let mut joined = self.join_all(targets.to_vec(), false).await;
         if joined.is_err() || live_servers(&self.members.local()).next().is_none() {
             joined = self.join_all(targets.to_vec(), true).await;
@@ -198,7 +199,7 @@ impl PartitionClient {
             changes.mark_unchanged();
             if self.settle().await {
                 delay = RETRY.0;
-                // Keys change without notice.
+                // Also wake on a timeout, because keyring changes send no notification.
                 let _ = tokio::time::timeout(RETRY.1, changes.changed()).await;
                 continue;
             }
@@ -212,7 +213,7 @@ impl PartitionClient {
         }
     }
 
-    /// Moves out of the default pool if it can. Returns whether this client is where it should be.
+    /// Leaves the default pool if possible. Returns whether this client is in the right pool.
     async fn settle(&self) -> bool {
         let Some(pool) = self.default_pool() else { return self.is_served() };
         copy_keys(&pool, &self.own).await;
@@ -228,7 +229,7 @@ impl PartitionClient {
         moved
     }
 
-    /// Where to look for the servers. Other clients are tried only while no server is known, so that an outage of the servers
+    /// Returns the join targets for finding servers. Other clients are tried only while no server is known, so that a server outage
     /// does not make all clients sync with each other.
     fn candidates(&self, former: &[SocketAddr]) -> Vec<String> {
         let members = self.members.local();

@@ -11,9 +11,9 @@ use types::{
     member::{Member, MemberStatus},
 };
 
-/// Pools of partitions that are asked at a time.
+/// Maximum number of partition pools queried concurrently.
 const POOLS_AT_ONCE: usize = 64;
-/// Timeout for each of them, so that one partition's members cannot hold up the answer for all.
+/// Timeout per pool, so that one partition cannot delay the whole response.
 const POOL_TIMEOUT: Duration = Duration::from_secs(4);
 
 impl GossipPools {
@@ -47,7 +47,7 @@ impl GossipPools {
             }
             out.push(self.local_keyring(datacenter, op).await);
         }
-        // In a pool without clients, the servers are not members to each other.
+        // In a pool without clients, the servers do not see each other as members.
         let local = self.members.local();
         let servers: Vec<Member> =
             local.iter().filter(|m| m.status == MemberStatus::Alive && has_pools(m)).cloned().collect();

@@ -1,4 +1,4 @@
-//! A server's pools of partitions, which start and stop with the partitions in its state.
+//! A server's per-partition gossip pools, which start and stop as partitions are created and deleted.
 
 use super::{
     lan::Lan,
@@ -17,7 +17,7 @@ use types::{
     query::{Consistency, PartitionDetails, Query, QueryOptions, QueryResult},
 };
 
-/// Partitions that get a pool; the oldest come first.
+/// Maximum number of partitions with a pool. The oldest partitions have priority.
 const POOLS_MAX: usize = 1024;
 /// Delay before a pool that failed to start is tried again.
 const RETRY: Duration = Duration::from_secs(10);
@@ -49,9 +49,9 @@ struct Pools {
     partitions_dir: Option<PathBuf>,
     raft: RaftHandle,
     default: watch::Sender<DefaultPool>,
-    /// What is in effect of [`Wanted`], with the tasks of each pool.
+    /// The applied state of [`Wanted`], with the tasks of each pool.
     current: BTreeMap<Str, Option<(u64, Tasks)>>,
-    /// The default pool's keys at the last look, while a server lacks partition pools.
+    /// The default pool's keys at the last check. Tracked only while some server lacks partition pools.
     keys: Option<Keyring>,
 }
 
@@ -102,11 +102,11 @@ impl Pools {
         }
     }
 
-    /// Publishes what the pools need to know of the default pool.
+    /// Publishes the default pool's state to the partition pools.
     async fn observe_default(&mut self) {
         let own = self.members.pool();
         let seen = DefaultPool::of(&own.members(), &own.local_member().name);
-        // A server without partition pools rotates the keys of the default pool alone.
+        // A server without partition pools rotates keys only in the default pool.
         let keys = own.keys().filter(|_| seen.fallback);
         self.default.send_if_modified(|before| std::mem::replace(before, seen.clone()) != seen);
         if let (Some(before), Some(now)) = (std::mem::replace(&mut self.keys, keys.clone()), keys)
@@ -144,7 +144,7 @@ impl Pools {
                 Ok(tasks) => drop(self.current.insert(name.clone(), Some((index, tasks)))),
                 Err(error) => tracing::error!(partition = %name, %error, "failed to start the gossip pool"),
             }
-            // Starting a pool writes files.
+            // Yield between pools, because starting one writes files.
             tokio::task::yield_now().await;
         }
         self.current.len() == target.len()

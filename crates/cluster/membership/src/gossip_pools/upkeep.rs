@@ -1,6 +1,6 @@
-//! Keeps one partition's pool on a server in step with the other servers.
+//! Keeps one partition's pool on a server in sync with the other servers.
 //!
-//! The servers join each other in it only once it has a client. Until then each is alone, and the pool runs no timer and sends nothing.
+//! The servers join each other in the pool only once it has a client. Until then the pool runs no timers and sends nothing.
 
 use super::lan::shares_a_key;
 use crate::members::{
@@ -24,11 +24,11 @@ use types::{
     member::{Member, MemberStatus, PARTITION_TAG},
 };
 
-/// First and longest delay before unfinished work is tried again.
+/// Initial and maximum retry backoff.
 const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 /// Timeout of a request to another server.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the default pool keeps a client that has moved. Removed sooner, it is revived by updates that still circulate.
+/// How long the default pool keeps a client that has moved. If it were removed sooner, gossip still in flight would revive it.
 const REMOVE_AFTER: Duration = Duration::from_secs(5);
 
 /// The part of the default pool that the partitions' pools depend on.
@@ -156,7 +156,8 @@ impl Upkeep {
         answered && clients.is_empty()
     }
 
-    /// Takes over the keys of a pool that an operator has separated from the default pool, which a new server cannot know.
+    /// Adopts a peer's keys for a pool whose keyring an operator has separated from the default pool's. A new server lacks those
+    /// keys.
     async fn adopt_keys(&self, peer: &Member) -> bool {
         let default = self.members.pool();
         let Some(shared) = default.keys().filter(|shared| shares_a_key(&self.pool, shared)) else {
@@ -176,7 +177,7 @@ impl Upkeep {
         true
     }
 
-    /// Joins the servers that are missing from the pool. Returns whether none was.
+    /// Joins the servers that are missing from the pool. Returns `true` if none was missing.
     async fn connect(&self, peers: &[Member]) -> bool {
         let members = self.pool.members();
         let missing =
@@ -226,7 +227,8 @@ impl Upkeep {
             .into_iter()
             .map(|name| (name.clone(), moved_at.remove(&name).unwrap_or_else(Instant::now)))
             .collect();
-        // Only the leader: if it heard of the removal before it knew the client in this pool, it would deregister the node.
+        // Only the leader removes moved clients. If it saw the removal before it saw the client in this pool, it would deregister
+        // the node.
         if self.raft.status_now().is_leader() {
             for (name, _) in moved_at.iter().filter(|(_, at)| at.elapsed() >= REMOVE_AFTER) {
                 let _ = self.members.pool().force_leave(name, true).await;

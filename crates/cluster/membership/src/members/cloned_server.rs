@@ -1,5 +1,5 @@
-//! A server whose machine was copied. Two servers that vote and store under one id could lose what was acknowledged, so the copy ends
-//! itself, and does not start again before somebody has decided what it shall be.
+//! Detects that this server is a clone. Two Raft servers with one ID could lose acknowledged writes, so the clone shuts down and
+//! refuses to restart until an operator intervenes.
 
 use super::{Members, duplicate_node_id};
 use crate::Settings;
@@ -12,20 +12,20 @@ use types::{
     query::{Consistency, Query, QueryOptions, QueryResult},
 };
 
-/// How long to wait before the catalog is asked once more whose the node id is.
-const AGAIN: Duration = Duration::from_secs(10);
+/// Interval for rechecking which node owns the ID in the catalog.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Whether the catalog has the node id of this server under another name: then it is the other one's.
+/// Whether the catalog has this server's node ID registered to `twin`, which makes `twin` the original.
 async fn is_registered(own: &AsServer, twin: &NodeName, id: &str) -> bool {
     let query = Query::NodeState { tenancy: Tenancy::default(), node: twin.clone() };
     let options = QueryOptions { consistency: Consistency::Stale, ..QueryOptions::default() };
-    match own.query(query, options).await.map(|answer| answer.result) {
+    match own.query(query, options).await.map(|response| response.result) {
         Ok(QueryResult::NodeState(found)) => found.node.is_some_and(|node| node.id.eq_ignore_ascii_case(id)),
         _ => false,
     }
 }
 
-/// Ends this server when another one lives that has its id, and was there first.
+/// Shuts this server down if another live server registered the same node ID first.
 ///
 /// `mark_copied` records the other server's name, so that this one refuses to start again.
 pub fn watch(
@@ -37,7 +37,7 @@ pub fn watch(
 ) {
     let (name, node_id) = (settings.node_name.clone(), settings.node_id.clone());
     let (members, shutdown) = (members.clone(), tasks.shutdown().clone());
-    tasks.spawn_critical("guard against copies", async move {
+    tasks.spawn_critical("clone detection", async move {
         let mut changes = members.changes();
         let mut since = None;
         loop {
@@ -45,25 +45,25 @@ pub fn watch(
             let twins = duplicate_node_id::names(&members.local(), &name, &node_id);
             if twins.is_empty() {
                 since = None;
-            } else if since.get_or_insert_with(Instant::now).elapsed() >= duplicate_node_id::TELL_AFTER {
+            } else if since.get_or_insert_with(Instant::now).elapsed() >= duplicate_node_id::REPORT_AFTER {
                 for twin in &twins {
                     if !is_registered(&own, twin, &node_id).await {
                         continue;
                     }
                     if let Err(error) = mark_copied(twin) {
-                        tracing::warn!(%error, "a restart of this server will not know that it is a copy");
+                        tracing::warn!(%error, "failed to mark this server as a copy, so a restart will not be refused");
                     }
                     tracing::error!(
-                        "this server is a copy of {twin}, which lives and has the same node id {}: it ends, since two servers with one id could lose acknowledged writes. Empty its data directory, and start it again to add it as a server of its own",
+                        "this server is a copy of {twin}, which is alive and has the same node id {}: shutting down, because two servers with one id could lose acknowledged writes. Empty its data directory, and start it again to add it as a new server",
                         node_id
                     );
                     return;
                 }
             }
-            // Once both have lived for long enough; after that, the catalog may still change its mind.
+            // Wake when the grace period ends, then periodically, because the catalog's owner may still change.
             let now = Instant::now();
-            let due = since.map(|at| at + duplicate_node_id::TELL_AFTER);
-            let next = due.map(|due| if due > now { due } else { now + AGAIN });
+            let due = since.map(|at| at + duplicate_node_id::REPORT_AFTER);
+            let next = due.map(|due| if due > now { due } else { now + RECHECK_INTERVAL });
             tokio::select! {
                 () = shutdown.wait() => return,
                 changed = changes.changed() => if changed.is_err() { return },

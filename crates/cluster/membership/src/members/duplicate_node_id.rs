@@ -1,5 +1,5 @@
-//! Agents that share a node id because a machine was copied with an agent's data directory in it. The catalog has one node for
-//! an id, so all but one of them are missing there.
+//! Detects agents that share a node ID because a data directory was cloned. The catalog has one node per ID, so it lists only one of
+//! them.
 
 use gossip_driver::CLONE_TAG;
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
@@ -10,13 +10,13 @@ use types::{
     names::fold,
 };
 
-/// How long two have to live before it is told. One that came up elsewhere under another name seems to live where it was until
-/// the pool has found out.
-pub const TELL_AFTER: Duration = Duration::from_secs(10);
-/// A scan sorts all members, so the pause after it is this long for each of them. Its cost is then the same in a pool of any size.
+/// How long two members must both be alive before they are reported. An agent that restarts elsewhere under a new name looks like a
+/// duplicate until gossip detects that the old member has failed.
+pub const REPORT_AFTER: Duration = Duration::from_secs(10);
+/// Delay between scans, per member. A scan sorts all members, so this keeps the CPU load independent of the pool size.
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(20);
 
-/// Living members of other names than `own_name` that have the node id `id`.
+/// Returns the live members with node ID `id` and a name other than `own_name`.
 pub fn twins<'a>(members: &'a [Member], own_name: &'a str, id: &'a str) -> impl Iterator<Item = &'a Member> {
     let shares = move |m: &&Member| {
         m.status == MemberStatus::Alive
@@ -26,13 +26,13 @@ pub fn twins<'a>(members: &'a [Member], own_name: &'a str, id: &'a str) -> impl 
     members.iter().filter(shares)
 }
 
-/// Their names, for whoever writes the node of this agent. They include `own_name` while this agent is a clone with that name.
+/// Returns the names of the members that share this agent's node ID. Includes `own_name` while this agent is a clone with that name.
 pub fn names(members: &[Member], own_name: &str, id: &str) -> Vec<NodeName> {
     let clone = members.iter().filter(|m| *m.name == *own_name && !m.tag(CLONE_TAG).is_empty());
     twins(members, own_name, id).chain(clone).map(|m| NodeName(m.name.clone())).collect()
 }
 
-/// Pairs of living members with one node id: since when, and whether it was told.
+/// Tracks pairs of live members with the same node ID: when each pair was first seen, and whether it was reported.
 #[derive(Default)]
 pub struct Clones {
     pairs: BTreeMap<(Str, Str), (Instant, bool)>,
@@ -40,8 +40,8 @@ pub struct Clones {
 }
 
 impl Clones {
-    /// Answers the pairs that are to be told now, each once as long as it lasts, and when to look again.
-    pub fn look<'a>(
+    /// Returns the pairs to report now, each once per conflict, and the time of the next scan.
+    pub fn scan<'a>(
         &mut self,
         members: &'a [Member],
         now: Instant,
@@ -60,21 +60,21 @@ impl Clones {
         let mut known = BTreeMap::new();
         let mut due = Vec::new();
         for pair in pairs {
-            let (since, told) = self.pairs.get(&name(&pair)).copied().unwrap_or((now, false));
-            let due_now = !told && now.duration_since(since) >= TELL_AFTER;
+            let (since, reported) = self.pairs.get(&name(&pair)).copied().unwrap_or((now, false));
+            let due_now = !reported && now.duration_since(since) >= REPORT_AFTER;
             if due_now {
                 due.push(pair);
             }
-            known.insert(name(&pair), (since, told || due_now));
+            known.insert(name(&pair), (since, reported || due_now));
         }
         self.pairs = known;
-        let next = self.pairs.values().filter(|(_, told)| !told).map(|(since, _)| *since + TELL_AFTER).min();
+        let next = self.pairs.values().filter(|(_, reported)| !reported).map(|(since, _)| *since + REPORT_AFTER).min();
         (due, next)
     }
 
-    /// Tells the log of this agent what [`Self::look`] found.
+    /// Logs the duplicates that [`Self::scan`] finds.
     pub fn log(&mut self, members: &[Member], own_name: &str) -> Option<Instant> {
-        let (due, next) = self.look(members, Instant::now());
+        let (due, next) = self.scan(members, Instant::now());
         for (a, b) in due {
             let id = a.tag("id");
             let text = format!(
@@ -94,8 +94,8 @@ impl Clones {
     }
 }
 
-/// Where each server is by its id. Of several members with one id the living one counts, and of several living ones the one
-/// that was known before: a copy has another log, and requests to it would be answered in the name of the first.
+/// Maps server IDs to addresses. For a duplicate ID it prefers a live member, then the previously known address, because a clone
+/// would respond as the original but from a different log.
 pub fn places(
     servers: &[ServerInfo],
     before: &BTreeMap<u128, SocketAddr>,
@@ -126,20 +126,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn clones_are_told_of_once_and_a_move_is_not() {
+    async fn clones_are_reported_once_and_a_move_is_not() {
         use MemberStatus::{Alive, Failed};
         let start = Instant::now();
         let at = |s: u64| start + Duration::from_secs(s);
         let mut clones = Clones::default();
         let mut pool = [member("a", "1", 1, Alive), member("b", "1", 2, Alive), member("c", "2", 3, Alive)];
-        assert_eq!(clones.look(&pool, at(0)), (vec![], Some(at(10))));
-        // It has moved: nobody answers where it was.
+        assert_eq!(clones.scan(&pool, at(0)), (vec![], Some(at(10))));
+        // The agent moved, so its old address has failed.
         pool[0].status = Failed;
-        assert_eq!(clones.look(&pool, at(5)), (vec![], None));
+        assert_eq!(clones.scan(&pool, at(5)), (vec![], None));
         pool[0].status = Alive;
-        assert_eq!(clones.look(&pool, at(20)), (vec![], Some(at(30))));
-        assert_eq!(clones.look(&pool, at(30)), (vec![(&pool[0], &pool[1])], None));
-        assert_eq!(clones.look(&pool, at(99)), (vec![], None));
+        assert_eq!(clones.scan(&pool, at(20)), (vec![], Some(at(30))));
+        assert_eq!(clones.scan(&pool, at(30)), (vec![(&pool[0], &pool[1])], None));
+        assert_eq!(clones.scan(&pool, at(99)), (vec![], None));
     }
 
     #[test]
@@ -149,15 +149,15 @@ mod tests {
         let mut clones = Clones::default();
         let mut pool: Vec<_> =
             (0..250).map(|n| member(&format!("n{n}"), &n.to_string(), n, MemberStatus::Alive)).collect();
-        assert_eq!(clones.look(&pool, at(0)), (vec![], None));
+        assert_eq!(clones.scan(&pool, at(0)), (vec![], None));
         pool.push(member("copy", "7", 251, MemberStatus::Alive));
-        assert_eq!(clones.look(&pool, at(1)), (vec![], Some(at(5))));
-        assert_eq!(clones.look(&pool, at(5)), (vec![], Some(at(15))));
-        assert_eq!(clones.look(&pool, at(15)).0, [(&pool[7], &pool[250])]);
+        assert_eq!(clones.scan(&pool, at(1)), (vec![], Some(at(5))));
+        assert_eq!(clones.scan(&pool, at(5)), (vec![], Some(at(15))));
+        assert_eq!(clones.scan(&pool, at(15)).0, [(&pool[7], &pool[250])]);
     }
 
     #[test]
-    fn a_server_is_where_it_lives_and_a_copy_is_not_it() {
+    fn a_server_id_maps_to_the_live_original() {
         let server = |name: &str, last: u8, status| ServerInfo {
             name: name.into(),
             id: "7".into(),

@@ -18,10 +18,10 @@ use types::{
     member::{Member, MemberStatus, ServerInfo},
 };
 
-/// Events of each kind that wait for the agent.
+/// Capacity of each event queue.
 const EVENTS_MAX: usize = 1024;
 
-/// Forgotten servers that are remembered.
+/// Maximum number of tracked servers that gossip has removed.
 const FORGOTTEN_MAX: usize = 64;
 
 type List = Arc<Vec<Member>>;
@@ -35,7 +35,7 @@ pub struct Members(Arc<Shared>);
 
 struct Shared {
     own: ArcSwap<GossipHandle>,
-    /// On a server.
+    /// The partition pools. Only servers have them.
     partitions: Mutex<BTreeMap<Str, PartitionPool>>,
     /// The result of [`Members::all`], with the lists that it was built from.
     merged: Mutex<(Vec<List>, List)>,
@@ -51,7 +51,7 @@ struct Shared {
 struct PartitionPool {
     /// `None` if the partition has no pool.
     handle: Option<GossipHandle>,
-    /// It knows the clients that the other servers know.
+    /// Whether the pool has learned the clients that the other servers know.
     synced: bool,
 }
 
@@ -153,7 +153,7 @@ impl Members {
         self.0.changes.send_modify(|version| *version += 1);
     }
 
-    /// Passes on all that happens in a pool that is or may become the agent's own, until `tasks` shut down.
+    /// Forwards all events of a pool that is or may become the agent's own, until `tasks` shut down.
     pub(crate) fn attach(&self, pool: &GossipHandle, mut events: mpsc::Receiver<MemberEvent>, tasks: &Tasks) {
         let Some(mut user_events) = pool.user_events() else { return };
         let (this, pool, stop) = (self.clone(), pool.clone(), tasks.shutdown().clone());
@@ -171,7 +171,7 @@ impl Members {
         });
     }
 
-    /// Passes on what happens to the clients in a partition's pool on a server. Its user events are not for servers.
+    /// Forwards the member events of clients in a server's partition pool. Servers ignore that pool's user events.
     pub(crate) fn attach_partition(
         &self,
         pool: &GossipHandle,
@@ -204,7 +204,7 @@ impl Members {
         }
     }
 
-    /// A prune removes a server from the list before the leader can see that it has left.
+    /// Records a removed server, because a prune drops it from the member list before the leader can see that it has left.
     fn note_forgotten(&self, event: &MemberEvent) {
         let member = event.member();
         if member.server().is_none() {

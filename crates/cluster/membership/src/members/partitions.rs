@@ -1,4 +1,4 @@
-//! What the members of a partition's pool count as. Pure.
+//! Classifies and merges the members of partition pools, without I/O.
 
 use std::collections::{BTreeMap, btree_map::Entry};
 use types::{
@@ -9,9 +9,9 @@ use types::{
 
 /// Tag of a server that runs a pool for each partition.
 pub(crate) const POOLS_TAG: &str = "pools";
-/// Tag by which a server tells a partition's clients that another server has no such pool, so that they must be in the default one.
+/// Tag that tells a partition's clients to also join the default pool, because some server has no partition pools.
 pub(crate) const FALLBACK_TAG: &str = "fallback";
-/// Ends a server's name in a partition's pool, which leaves the plain name to a client.
+/// Suffix of a server's name in a partition's pool, so that a client can use the same node name.
 pub(crate) const SERVER_SUFFIX: &str = "@server";
 
 /// Whether the member is a server.
@@ -24,7 +24,7 @@ pub(crate) fn has_pools(member: &Member) -> bool {
     is_server(member) && !member.tag(POOLS_TAG).is_empty()
 }
 
-/// Whether it is a server that knows only the default pool, and may lead or return.
+/// Whether the member is a server without partition pools that could still become leader or rejoin.
 pub(crate) fn lacks_pools(member: &Member) -> bool {
     is_server(member) && !has_pools(member) && member.status != MemberStatus::Left
 }
@@ -42,7 +42,7 @@ pub fn node_name(member: &Member) -> &str {
 
 /// Combines the default pool with the admitted members of the partitions' pools, sorted by name.
 ///
-/// A client that has changed pools is in both. A living record wins over a failed one, and that over one that left, so that
+/// A client that has changed pools is in both. Alive takes precedence over failed, and failed over left, so that
 /// leaving one pool never deregisters a node that the other still has. On a tie the partition's pool wins.
 pub(crate) fn merge<'a>(
     default: impl Iterator<Item = &'a Member>,

@@ -11,7 +11,7 @@ use types::{
 
 /// A write is closed at this estimated size of its rows, in bytes: about 1,000 small instances.
 const WRITE_BYTES: usize = 4 << 20;
-/// What a removal counts as, in bytes.
+/// Estimated size of a removal, in bytes.
 const REMOVAL_BYTES: usize = 1024;
 
 /// The writes of one step.
@@ -20,7 +20,7 @@ pub(super) struct Batch {
     closed: Vec<Write>,
     imports: Vec<Import>,
     bytes: usize,
-    /// The nodes that it writes, by folded name.
+    /// The nodes written by this batch, by case-folded name.
     nodes: HashMap<Str, Arc<Node>>,
 }
 
@@ -29,12 +29,12 @@ impl Batch {
         Self { id, closed: Vec::new(), imports: Vec::new(), bytes: 0, nodes: HashMap::new() }
     }
 
-    /// Whether it should take no further resource.
+    /// Whether the batch should accept no more resources.
     pub fn is_full(&self) -> bool {
         !self.closed.is_empty()
     }
 
-    /// Whether it already writes other content for this node, so that the stored row no longer counts.
+    /// Whether the batch already writes a different version of this node, which makes the stored row stale.
     pub fn overwrites(&self, node: &Node) -> bool {
         !self.nodes.is_empty()
             && self.nodes.get(&node.name.folded()).is_some_and(|written| **written != *node)

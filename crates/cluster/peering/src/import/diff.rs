@@ -23,7 +23,7 @@ const MAP_BYTES: usize = 512;
 const ENTRY_BYTES: usize = 96;
 /// Estimated memory of a tag without its text. The service, its check and the index of tags each have it.
 const TAG_BYTES: usize = 128;
-/// After this many refused instances, the rest of a resource is left out unread.
+/// After this many rejected instances, the rest of the resource is skipped.
 const REFUSED_MAX: usize = 10_000;
 
 /// Folded node name and service ID.
@@ -31,7 +31,7 @@ type InstanceKey = (Str, Str);
 /// The instances of a service by the digest of their encoding.
 pub(super) type Digests = HashMap<u64, InstanceKey>;
 
-/// What imported instances take.
+/// The number and estimated memory of imported instances.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Usage {
     pub instances: usize,
@@ -44,7 +44,7 @@ pub(super) struct Input<'a> {
     pub value: &'a [u8],
     pub stored: &'a [CheckServiceNode],
     pub trust_domain: Option<&'a str>,
-    /// What the service may take.
+    /// The quota available to this service.
     pub room: Usage,
     /// The digests of `stored`, if digests are kept.
     pub known: Option<Digests>,
@@ -64,7 +64,7 @@ fn key_of(row: &CheckServiceNode) -> InstanceKey {
 /// Adds the difference to `batch`. Removals come last, so that a service does not appear empty between two writes.
 pub(super) fn service(input: Input<'_>, batch: &mut Batch) -> Outcome {
     let Input { key, value, stored, trust_domain, room, known } = input;
-    // An entry becomes `None` once its instance is in the resource.
+    // An entry is set to `None` when its instance is found in the resource.
     let mut rows: HashMap<_, _> = stored.iter().map(|row| (key_of(row), Some(row))).collect();
     let (mut usage, mut digests) =
         (Usage::default(), Digests::with_capacity(known.as_ref().map_or(0, Digests::len)));

@@ -133,7 +133,7 @@ fn read_service(
                 trust_domain.ok_or_else(|| Refusal::invalid("the peer has no trust bundle"))?;
             service.peer_meta = Some(Arc::new(peer_meta(connect, trust_domain)?));
             let settings = service.proxy.get_or_insert_default();
-            // The resource's name decides, so that a sidecar leaves with its service.
+            // Derive the destination from the resource name, so that a sidecar is removed together with its service.
             settings.destination_service_name = Str::new(destination);
             let id = Value::Delimited(text_field(proxy, 2)?.as_bytes());
             settings.destination_service_id = name("destination service ID", id)?;
@@ -162,7 +162,7 @@ fn peer_meta(connect: &[u8], trust_domain: &str) -> Result<PeerMeta, Refusal> {
             2 if meta.spiffe_ids.len() == SPIFFE_IDS_MAX => {
                 return Err(Refusal::Limit("SPIFFE IDs", SPIFFE_IDS_MAX));
             }
-            // Consul lists a TCP service's failover to a peer like this. No certificate has such an ID.
+            // Consul sends such an ID for a TCP service that fails over to a peer. Skip it, because no certificate has it.
             2 if value.text()?.contains("/dc//svc/") => {}
             2 => {
                 let id = value.text()?;
@@ -196,7 +196,7 @@ fn text_field(message: &[u8], wanted: u64) -> Result<&str, Refusal> {
     Ok(found)
 }
 
-/// Adds an entry to a map, unless `read` answers `None` for its key and value.
+/// Adds an entry to a map, unless `read` returns `None` for its key and value.
 fn entry<T>(
     entry: Value<'_>,
     map: &mut Option<BTreeMap<Str, T>>,

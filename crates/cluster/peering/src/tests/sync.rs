@@ -1,4 +1,4 @@
-//! Imports follow exports.
+//! Tests that imported rows track the peer's exports.
 
 use super::*;
 use crate::addresses;

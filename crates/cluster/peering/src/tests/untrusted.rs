@@ -1,4 +1,4 @@
-//! What a misbehaving peer sends.
+//! Tests with invalid input from a peer.
 
 use super::*;
 use crate::{
@@ -240,7 +240,7 @@ fn instances_and_namespaces_are_limited() {
     (0..NAMESPACES_MAX).for_each(|n| pair.push(Kind::Service, &format!("p/ns{n}/web"), one.clone()));
     assert_eq!(pair.offer(Kind::Service, "p/excess/web", one), "more than 1000 namespaces");
 
-    // The count survives the stream. Planning alone shows the limit.
+    // The usage count survives a reconnect. Planning the import is enough to hit the limit.
     pair.reconnect();
     let rows: Vec<_> =
         (0..=INSTANCES_MAX - NAMESPACES_MAX).map(|n| row(instance("db", &n.to_string()))).collect();
