@@ -1,4 +1,4 @@
-//! The text file that examples are held against.
+//! The golden file that examples are compared with.
 
 use crate::maker::{Step, make};
 use serde::{Serialize, de::DeserializeOwned};
@@ -9,13 +9,13 @@ use std::{
 };
 use types::{codec, format::TAGGED, hash::fnv1a};
 
-const MOVED: &str = "Released versions write and read other bytes. Types that are stored or sent are closed: leave them as \
+const MOVED: &str = "The encoding differs from that of released versions. Stored and wire types are frozen: leave them as \
 they were, and add a tagged field, a variant at the end, or a new type (ARCHITECTURE.md, \"Formats\"). If only a name of a field or \
 variant changed and all bytes stayed, change the name in the file.";
-const NEW: &str = "Something that is stored or sent is new. Once it is certain that nobody gets it who does not know it \
+const NEW: &str = "A stored or wire type has a new form. Once you have ensured that older releases never receive it \
 (ARCHITECTURE.md, \"Formats\"), add these lines at the end of the file; from then on they never change:";
 
-/// Lines of a file, and what differs from them. [`Book::finish`] tells it.
+/// A golden file and the differences found so far, which [`Book::finish`] reports.
 #[derive(Debug)]
 pub struct Book {
     path: PathBuf,
@@ -23,7 +23,7 @@ pub struct Book {
     order: Vec<String>,
     used: BTreeSet<String>,
     shapes: BTreeSet<String>,
-    /// Enum and variant: each needs one line in a file, wherever it comes up.
+    /// The (enum, variant) pairs already covered. Each needs only one line per file, wherever it occurs.
     seen: BTreeSet<(String, String)>,
     elsewhere: BTreeSet<&'static str>,
     /// Whether the examples are also recorded in the tagged layout.
@@ -34,7 +34,7 @@ pub struct Book {
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, b| {
-        // Writing to a text cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = write!(text, "{b:02x}");
         text
     })
@@ -45,7 +45,7 @@ fn bytes(hex: &str) -> Option<Vec<u8>> {
     digits.map(|d| u8::from_str_radix(std::str::from_utf8(d).ok()?, 16).ok()).collect()
 }
 
-/// `Label::Variant/Enum::Variant/…`; the first part has no variant when the value is no enum.
+/// Builds the key `Label::Variant/Enum::Variant/…`. The first part has no variant if the value is not an enum.
 fn key(label: &str, steps: &[Step]) -> String {
     steps.iter().fold(label.to_owned(), |key, s| {
         if s.name.is_empty() {
@@ -97,7 +97,7 @@ impl Book {
         }
     }
 
-    /// Enums whose variants another file has: here they come with their first one.
+    /// Skips enums that another file covers. Only their first variant is used here.
     #[must_use]
     pub fn without(mut self, enums: &[&'static str]) -> Self {
         self.elsewhere.extend(enums);
@@ -120,10 +120,11 @@ impl Book {
         self.line(&format!("Tagged{key}"), &hash(bytes), |_| again.map(hash));
     }
 
-    /// Holds examples of `T` with each variant of each enum in it against the lines that begin with `label`, and reads the lines.
+    /// Compares examples of `T`, covering every nested enum variant, with the lines labelled `name`. Also checks that those lines
+    /// decode.
     pub fn check<T: Serialize + DeserializeOwned>(&mut self, name: &str) {
         let first = make::<T>(&[]);
-        // What the file has comes before what is new, so that no line ever makes way for another.
+        // Process recorded lines first, so that a new example never displaces one.
         let mut waiting: VecDeque<Vec<Step>> =
             self.order.iter().filter(|k| label(k) == name).map(|k| steps(k)).collect();
         let whole = match first.as_ref().ok().and_then(|m| m.choices.first()).filter(|c| c.outermost) {
@@ -151,7 +152,7 @@ impl Book {
             }
             self.shapes.extend(made.shapes);
             for choice in made.choices.iter().filter(|c| !self.elsewhere.contains(c.name)) {
-                // The first variant is in this example.
+                // This example already covers the first variant.
                 let new = choice.variants[1..].iter().map(|v| (choice.name.to_owned(), (*v).to_owned()));
                 for (name, variant) in new.filter(|v| self.seen.insert(v.clone())).collect::<Vec<_>>() {
                     waiting.push_back(steps.iter().cloned().chain([Step { name, variant }]).collect());
@@ -160,7 +161,7 @@ impl Book {
         }
     }
 
-    /// Holds the bytes of an example that is not the codec's against its line. `again` reads bytes and writes what it read.
+    /// Compares bytes in any encoding with the recorded line for `key`. `again` decodes and re-encodes bytes.
     pub fn line(&mut self, key: &str, now: &[u8], again: impl FnOnce(&[u8]) -> Result<Vec<u8>, String>) {
         self.used.insert(key.to_owned());
         let now = hex(now);
@@ -181,7 +182,7 @@ impl Book {
     /// Ends the comparison.
     ///
     /// # Panics
-    /// Something differs from the file; the text says what to do.
+    /// An example differs from the file. The message explains how to fix it.
     #[allow(clippy::panic, reason = "this is how a test fails")]
     pub fn finish(mut self) {
         for shape in std::mem::take(&mut self.shapes) {

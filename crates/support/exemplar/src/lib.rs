@@ -1,8 +1,8 @@
-//! Examples of everything that is stored or sent, held against the bytes that released versions write. For tests only.
+//! Golden tests for stored and wire types, which compare generated examples with the bytes that released versions write.
 //!
-//! [`Book`] is a text file in the repository with a line `Type::Variant <hex>` for each variant of a type. Its examples are made from
-//! the type alone ([`make`]), so a field or variant that moves, comes or goes changes a line, and the test says what to do instead.
-//! Lines `struct Name: fields` tell fields of one type apart that change places.
+//! A [`Book`] is a text file in the repository with a line `Type::Variant <hex>` for each variant of a type. Examples are generated
+//! from the type alone ([`make`]), so moving, adding or removing a field or variant changes a line and fails the test with
+//! instructions. Lines of the form `struct Name: fields` detect swapped fields of the same type.
 
 mod book;
 mod maker;

@@ -1,4 +1,4 @@
-//! Makes a value of any type from what its `Deserialize` asks for.
+//! Generates a value of any type by driving its `Deserialize` implementation.
 
 use serde::de::{
     self, Deserialize, DeserializeSeed, EnumAccess, IntoDeserializer, MapAccess, SeqAccess, VariantAccess,
@@ -6,10 +6,10 @@ use serde::de::{
 };
 use std::{collections::BTreeSet, fmt};
 
-/// Below this depth options are `None` and sequences empty, so that types which hold themselves come to an end.
+/// Beyond this depth, options are `None` and sequences are empty, so that recursive types terminate.
 const DEPTH_MAX: u32 = 24;
 
-/// Which variant an enum is to have: the first one of this name that comes after the steps before.
+/// Selects the variant of the next enum with this name, after the previous steps have been applied.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Step {
     /// Name of the enum, empty for the value itself.
@@ -18,48 +18,48 @@ pub struct Step {
     pub variant: String,
 }
 
-/// An enum that came up after all steps were taken, where it got its first variant.
+/// An enum encountered after all steps were applied, which therefore got its first variant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Choice {
-    /// Its name.
+    /// The enum's name.
     pub name: &'static str,
     /// All its variants.
     pub variants: &'static [&'static str],
-    /// It is the value itself.
+    /// Whether the enum is the top-level value.
     pub outermost: bool,
 }
 
-/// A value and what was seen on the way.
+/// A generated value and the types encountered while generating it.
 #[derive(Debug)]
 pub struct Made<T> {
     /// The value.
     pub value: T,
-    /// Enums that other steps would have made something else of.
+    /// Enums whose other variants further steps could select.
     pub choices: Vec<Choice>,
     /// `Name: fields` of each struct.
     pub shapes: BTreeSet<String>,
 }
 
-/// A full example: options are `Some`, sequences have two elements (the second one small, so that a sequence never looks like an
-/// option), texts and numbers differ, and numbers fill their type. Equal steps give equal values.
+/// Generates a deterministic, fully populated example. Options are `Some`, strings and numbers are distinct, and numbers use their
+/// full width. Sequences have two elements, the second minimal, so that they never encode like an option.
 ///
 /// # Errors
-/// A step was not taken: there is no such enum or variant. Or the type asks for something that the codec does not have either.
+/// A step names an unknown enum or variant, or the type needs a serde feature that the codec lacks.
 pub fn make<T: for<'de> Deserialize<'de>>(steps: &[Step]) -> Result<Made<T>, String> {
     let mut maker = Maker { steps, ..Maker::default() };
     let value = T::deserialize(&mut maker).map_err(|e| e.0)?;
     match maker.steps.first() {
-        Some(step) => Err(format!("{}::{} does not come up", step.name, step.variant)),
+        Some(step) => Err(format!("{}::{} does not occur", step.name, step.variant)),
         None => Ok(Made { value, choices: maker.choices, shapes: maker.shapes }),
     }
 }
 
-/// What a value is made of at random. Numbers are small, so that equal ones meet.
+/// The random input for generating a value. Numbers are kept small so that they often collide.
 #[derive(Clone, Copy, Debug)]
 pub struct Dice<'d> {
-    /// A byte for each choice. When they are at an end, every choice is the first one, which ends every value.
+    /// One byte per choice. Once exhausted, every choice takes the first option, so generation terminates.
     pub thrown: &'d [u8],
-    /// Texts to choose from.
+    /// Strings to choose from.
     pub words: &'d [&'d str],
 }
 
@@ -69,7 +69,7 @@ impl Dice<'_> {
         self.thrown = rest;
         *first
     }
-    /// One of so many.
+    /// Picks an index below `count`.
     fn one_of(&mut self, count: usize) -> usize {
         usize::from(self.next()) % count.max(1)
     }
@@ -81,7 +81,7 @@ pub fn variants<T: for<'de> Deserialize<'de>>() -> &'static [&'static str] {
     first.filter(|choice| choice.outermost).map_or(&[], |choice| choice.variants)
 }
 
-/// Any value with this variant of its outermost enum, for tests that try whatever there is.
+/// Generates a random value with the given top-level variant, for property tests.
 ///
 /// # Errors
 /// As for [`make`].
@@ -117,17 +117,17 @@ struct Maker<'s> {
     depth: u32,
     small: bool,
     begun: bool,
-    /// Inside a Raft membership, which is valid only if its voters are among its nodes.
+    /// Set inside a Raft membership, which is valid only if its voter IDs are among its node IDs.
     equal_ids: bool,
 }
 
 impl Maker<'_> {
-    /// Differs from one leaf to the next.
+    /// Returns a number that differs between consecutive leaf values.
     fn next(&mut self) -> u8 {
         self.count = self.count % 120 + 1;
         self.count
     }
-    /// How many elements something is to have.
+    /// Returns the length of the next collection.
     fn elements(&mut self) -> usize {
         match &mut self.dice {
             _ if self.small || self.depth > DEPTH_MAX => 0,
@@ -147,7 +147,8 @@ macro_rules! numbers {
             if self.equal_ids && <$t>::BITS == 128 {
                 return v.$visit(<$t>::MAX - 1);
             }
-            // Near the end of what the type holds, so that a wider or narrower type writes other bytes; a `Duration` adds a few.
+            // Stay near the type's maximum, so that changing its width changes the bytes. The margin is for the carry in a
+            // `Duration`.
             v.$visit(<$t>::MAX - 8 - <$t>::from(self.next()))
         }
     )*};
@@ -289,7 +290,7 @@ impl<'de> de::Deserializer<'de> for &mut Maker<'_> {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, _v: V) -> Result<V::Value, Refused> {
-        Err(Refused("the codec has nothing that describes itself".into()))
+        Err(Refused("the codec is not self-describing".into()))
     }
     fn deserialize_identifier<V: Visitor<'de>>(self, v: V) -> Result<V::Value, Refused> {
         self.deserialize_any(v)
@@ -302,11 +303,11 @@ impl<'de> de::Deserializer<'de> for &mut Maker<'_> {
     }
 }
 
-/// Elements of something.
+/// Generates the elements of a compound value.
 struct Items<'m, 's> {
     maker: &'m mut Maker<'s>,
     left: usize,
-    /// From the second element on they are small.
+    /// Whether elements after the first are minimal.
     shrinks: bool,
     was_small: bool,
     begun: bool,
@@ -371,7 +372,7 @@ impl<'de> EnumAccess<'de> for Variant<'_, '_> {
     type Error = Refused;
     type Variant = Self;
     fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, Self), Refused> {
-        // Derived code takes a variant by its number, as the codec writes it.
+        // Derived impls identify a variant by its index, as the codec writes it.
         let number = u32::try_from(self.variant).unwrap_or(u32::MAX);
         Ok((seed.deserialize(number.into_deserializer())?, self))
     }

@@ -1,34 +1,33 @@
-//! Mistakes that a test build can be told to make, so that what looks for mistakes can be shown to find them.
+//! Deliberate bugs that a test build can enable, to verify that the test harnesses detect them.
 //!
-//! Owns the names of the faults and one switch for the process. Refuses to be on by accident: without the feature `switch`,
-//! which only the program `praetor-faults` has, [`on`] is a constant `false` and costs nothing. What each fault breaks is
-//! written where it is asked for.
+//! This crate defines the faults and one process-wide switch. Without the `switch` feature, which only `praetor-faults` enables,
+//! [`on`] is a constant `false` and costs nothing. Each fault's effect is documented where it is checked.
 
 use std::fmt;
 
-/// A mistake.
+/// An injectable bug.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum Fault {
-    /// The Raft log says that it has written what it still holds in memory.
+    /// The Raft log acknowledges entries that are still only in memory.
     AckBeforeFsync = 1,
-    /// A leader gives out read points without asking whether it still leads.
+    /// A leader returns a read index without confirming its leadership.
     ReadWithoutQuorum,
-    /// A deleted key leaves no mark.
+    /// A deleted key leaves no tombstone.
     LostTombstone,
     /// Some writes keep the index of the version that they replace.
     SkippedIndex,
-    /// A lock that is held is given to whoever asks.
+    /// A held lock is granted to another session.
     DoubleLockGrant,
-    /// A session ends, its locks stay.
+    /// An invalidated session keeps its locks.
     DroppedSessionInvalidation,
-    /// One voter that does not answer counts as if it had agreed.
+    /// One unresponsive voter counts towards the quorum.
     QuorumOffByOne,
-    /// Snapshots have no keys.
+    /// Snapshots omit the KV table.
     SnapshotMissingTable,
-    /// Gossip packets are taken twice.
+    /// Replayed gossip packets are accepted.
     ReplayedGossipAccepted,
-    /// Reads that ask for nothing in particular are answered as `stale`.
+    /// Reads with default consistency are served as `stale`.
     StaleReadByDefault,
     /// Gossip and Raft accept the agents of another cluster, and gossip contacts members that left.
     ForeignClusterAccepted,
@@ -59,7 +58,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// Those that jepsen-lite finds with real processes.
+    /// The faults that jepsen-lite detects with real processes.
     pub const ALL: [Self; 13] = [
         Self::AckBeforeFsync,
         Self::ReadWithoutQuorum,
@@ -76,7 +75,7 @@ impl Fault {
         Self::WatchOnSilentServer,
     ];
 
-    /// Those that the simulation of agents finds.
+    /// The faults that the agent simulation detects.
     pub const SIMULATED: [Self; 10] = [
         Self::SnapshotErrorIsFatal,
         Self::FixedRaftTimeouts,
@@ -119,7 +118,7 @@ impl Fault {
         }
     }
 
-    /// The fault of this name.
+    /// Looks up a fault by name.
     pub fn of(name: &str) -> Option<Self> {
         Self::ALL.into_iter().chain(Self::SIMULATED).find(|f| f.name() == name)
     }
@@ -134,20 +133,20 @@ impl fmt::Display for Fault {
 #[cfg(feature = "switch")]
 static ARMED: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(0);
 
-/// Makes this process make a mistake from now on; called once, at start.
+/// Enables a fault for this process. Called once, at startup.
 #[cfg(feature = "switch")]
 pub fn arm(fault: Fault) {
     ARMED.store(fault as u8, std::sync::atomic::Ordering::Relaxed);
 }
 
-/// Whether the mistake is to be made.
+/// Whether `fault` is enabled.
 #[cfg(feature = "switch")]
 #[inline]
 pub fn on(fault: Fault) -> bool {
     ARMED.load(std::sync::atomic::Ordering::Relaxed) == fault as u8
 }
 
-/// Whether the mistake is to be made: never, in this build.
+/// Always `false`, because this build has no fault injection.
 #[cfg(not(feature = "switch"))]
 #[inline(always)]
 pub const fn on(_fault: Fault) -> bool {
