@@ -21,19 +21,19 @@ from google.protobuf.descriptor_pb2 import (
 )
 
 VALIDATE = importlib.import_module("validate.validate_pb2")
-# Packages whose messages can stand in a configuration, and the protocol that carries them.
+# Packages with configuration messages, and with the xDS protocol.
 PACKAGES = ("envoy/config", "envoy/extensions", "envoy/type", "envoy/service/discovery/v3", "xds", "udpa/type")
 BOUNDS = ("gt", "gte", "lt", "lte", "min_len", "min_bytes", "max_len", "max_bytes", "min_items", "max_items")
 
 
 def is_wanted(path: str) -> bool:
-    """Whether a file belongs to a version of the API that supported Envoys read."""
+    """Whether a file belongs to an API version that the supported Envoy releases use."""
     parts = path.split("/")
     return path.startswith(PACKAGES) and "filter" not in parts[2:3] and not any(part.startswith("v2") for part in parts)
 
 
 def packaged() -> Iterator[FileDescriptorProto]:
-    """The files of xds-protos, with their imports."""
+    """Returns the file descriptors of xds-protos, with their imports."""
     root = next(path for path in map(pathlib.Path, sys.path) if (path / "envoy" / "config").is_dir())
     paths = [path.relative_to(root) for package in PACKAGES for path in sorted((root / package).rglob("*_pb2.py"))]
     todo = [importlib.import_module(".".join(path.with_suffix("").parts)).DESCRIPTOR for path in paths if is_wanted(str(path))]
@@ -47,7 +47,7 @@ def packaged() -> Iterator[FileDescriptorProto]:
 
 
 def embedded(binary: bytes) -> Iterator[FileDescriptorProto]:
-    """The files in a binary. Each begins with its name and package, and ends with its syntax."""
+    """Extracts the file descriptors from a binary. Each starts with its name and package, and ends with its syntax."""
     for found in re.finditer(rb"\n([\x01-\x7f])([\w/]+\.proto)\x12", binary):
         end = binary.find(b"b\x06proto3", found.end())
         if found[1][0] == len(found[2]) and found[2].startswith((b"envoy/", b"xds/", b"cel/")) and end > 0:
@@ -55,7 +55,7 @@ def embedded(binary: bytes) -> Iterator[FileDescriptorProto]:
 
 
 def type_name(field: FieldDescriptorProto) -> str:
-    """The type of a field, without a word on how often it may occur."""
+    """Returns the type of a field, without its cardinality."""
     return str(field.type_name.lstrip(".") or FieldDescriptorProto.Type.Name(field.type).removeprefix("TYPE_").lower())
 
 
@@ -81,14 +81,14 @@ class Schema:
         self.found: dict[str, str] = {}
 
     def declare(self, scope: str, messages: Any, enums: Any) -> None:
-        """Notes the types of a file or message, in the place of earlier ones."""
+        """Records the types of a file or message, replacing earlier definitions."""
         for one in (*messages, *enums):
             self.declared[f"{scope}.{one.name}"] = one
         for message in messages:
             self.declare(f"{scope}.{message.name}", message.nested_type, message.enum_type)
 
     def field_line(self, message: DescriptorProto, field: FieldDescriptorProto) -> str:
-        """A field as the schema has it: number, name, type, and its rules after a bar."""
+        """Formats a field for the schema: number, name, type, and its rules after a `|`."""
         of = self.declared.get(type_name(field))
         if isinstance(of, DescriptorProto) and of.options.map_entry:
             return f" {field.number} {field.name} map {' '.join(map(type_name, of.field))}"
@@ -101,7 +101,7 @@ class Schema:
         return f" {field.number} {field.name} {many}{type_name(field)}" + (f" | {' '.join(found)}" if found else "")
 
     def add(self, name: str) -> None:
-        """Adds a type and all that it can hold."""
+        """Adds a type and all types reachable from it."""
         if name in self.found:
             return
         one = self.declared[name]

@@ -1,8 +1,8 @@
-//! The calls whose outcome a change of entries changes.
+//! Finds the calls whose outcome differs after a change of config entries.
 //!
-//! Each upstream or gateway host has a table of rules (`table`). The paths and methods in the old and new rules and intentions divide
-//! all requests into classes that behave alike (`requests`), and one request of each class is followed through both (`outcomes`).
-//! Other conditions are not evaluated but compared, so that a change of one is never missed.
+//! Each upstream or gateway host has a table of rules (`table`). The paths and methods in the old and new rules and intentions
+//! partition all requests into equivalence classes (`requests`), and one request of each class is evaluated against both versions
+//! (`outcomes`). Other conditions are compared instead of evaluated, so a changed condition is never missed.
 
 mod branch;
 mod budget;
@@ -21,7 +21,7 @@ use crate::{
     report::Call,
 };
 use budget::Budget;
-use callers::{Callers, Upstream, Way};
+use callers::{Callers, Upstream, CallMode};
 use outcomes::Side;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,10 +31,10 @@ use table::{Rule, Table};
 use types::{entry::ConfigEntry, record::ServiceKind};
 use version::Version;
 
-/// Most changed calls that a plan lists.
+/// Maximum number of changed calls in a plan.
 const CALLS_MAX: usize = 5_000;
 
-/// The changed calls, and whether there are more.
+/// Returns the changed calls, and whether the list was truncated.
 pub(crate) fn compare(
     cluster: &Cluster,
     after: &[Arc<ConfigEntry>],
@@ -44,8 +44,8 @@ pub(crate) fn compare(
     let callers = versions.each_ref().map(Callers::new);
     let mut groups = BTreeMap::<_, BTreeSet<_>>::new();
     for source in callers.iter().flat_map(|callers| callers.implicit.keys()) {
-        let ways = callers.each_ref().map(|callers| callers.implicit.get(source).copied());
-        groups.entry((&source.tenancy, ways)).or_default().insert(source);
+        let call_modes = callers.each_ref().map(|callers| callers.implicit.get(source).copied());
+        groups.entry((&source.tenancy, call_modes)).or_default().insert(source);
     }
     let comparison = Comparison {
         versions: &versions,
@@ -71,11 +71,12 @@ pub(crate) fn compare(
     Ok((calls, truncated))
 }
 
-/// Each pair is before and after the change.
+/// The state of a comparison. Two-element arrays hold the values before and after the change.
 struct Comparison<'a> {
     versions: &'a [Version<'a>; 2],
     callers: &'a [Callers; 2],
-    /// The services that need no upstream for a call. Those of a group differ only where an entry names one of them.
+    /// Services that can call without a declared upstream, grouped by tenancy and call mode. Members of a group behave identically
+    /// unless an entry names them.
     groups: Vec<BTreeSet<&'a ServiceId>>,
     changed_intentions: BTreeSet<&'a ServiceId>,
     has_same_modes: bool,
@@ -121,7 +122,7 @@ impl Comparison<'_> {
                 let version = &self.versions[i];
                 Side {
                     version,
-                    rules: tables[i].of(self.callers[i].way(source, upstream), version, source, upstream),
+                    rules: tables[i].of(self.callers[i].call_mode(source, upstream), version, source, upstream),
                 }
             });
             outcomes::compare(source, &upstream.to_string(), sides, &self.budget)
@@ -164,7 +165,7 @@ impl Comparison<'_> {
     }
 }
 
-/// The rules for one upstream, by the way in which it is called.
+/// The rule tables of one upstream, one per call mode.
 struct Tables {
     routed: Table,
     tcp: Table,
@@ -189,19 +190,19 @@ impl Tables {
 
     fn of(
         &self,
-        way: Option<Way>,
+        call_mode: Option<CallMode>,
         version: &Version<'_>,
         source: &ServiceId,
         upstream: &Upstream,
     ) -> &[Rule] {
-        match way {
+        match call_mode {
             None => &[],
-            Some(Way::Transparent) if !version.intentions.is_upstream(source, &upstream.service) => {
+            Some(CallMode::Transparent) if !version.intentions.is_upstream(source, &upstream.service) => {
                 &self.closed
             }
-            Some(Way::Routed | Way::Transparent) => &self.routed,
-            Some(Way::Tcp) => &self.tcp,
-            Some(Way::Native) => &self.native,
+            Some(CallMode::Routed | CallMode::Transparent) => &self.routed,
+            Some(CallMode::Tcp) => &self.tcp,
+            Some(CallMode::Native) => &self.native,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a plan is computed from.
+//! The inputs of a plan.
 
 use entries::lint::qualified;
 use std::{
@@ -20,15 +20,15 @@ pub struct Cluster {
     pub datacenter: Str,
     /// The partition of the request. Only its entries are checked for problems.
     pub partition: Str,
-    /// The partitions that were read: that of the request, and those that entries refer to.
+    /// The partitions that were read: the request's partition, and any that entries refer to.
     pub partitions: BTreeSet<Str>,
-    /// Their namespaces.
+    /// The namespaces in `partitions`.
     pub namespaces: BTreeSet<Tenancy>,
-    /// Their stored entries.
+    /// The stored config entries in `partitions`.
     pub entries: Vec<Arc<ConfigEntry>>,
-    /// Their instances.
+    /// The service instances in `partitions`.
     pub instances: Vec<CheckServiceNode>,
-    /// The peers of the request's partition, unless they are hidden.
+    /// The peers of the request's partition; `None` if the requester cannot list them.
     pub peers: Option<Vec<Str>>,
     /// All datacenters.
     pub datacenters: Vec<Str>,
@@ -38,11 +38,11 @@ pub struct Cluster {
     pub is_filtered: bool,
 }
 
-/// What the requester may do with entries, whether or not they exist.
+/// The requester's permissions on config entries, whether or not the entries exist.
 pub trait Permissions {
-    /// If not, the entry's absence from [`Cluster::entries`] says nothing.
+    /// Whether the requester may read this entry. An unreadable entry may exist without being in [`Cluster::entries`].
     fn may_read(&self, kind: EntryKind, tenancy: &Tenancy, name: &str) -> bool;
-    /// Whether it may write or delete an entry of this kind and name.
+    /// Whether the requester may write or delete an entry of this kind and name.
     fn may_write(&self, entry: &ConfigEntry) -> bool;
 }
 
@@ -66,7 +66,7 @@ impl ServiceId {
         Some(Self::new(&instance.tenancy, name))
     }
 
-    /// The names that cover it, from the most specific one.
+    /// Returns this ID and the wildcards that match it, most specific first.
     pub(crate) fn with_wildcards(&self) -> [Self; 3] {
         [self.clone(), Self::new(&self.tenancy, ANY), Self::new(&self.tenancy.all_namespaces(), ANY)]
     }
@@ -85,7 +85,7 @@ impl Cluster {
         instances.map(|service| ServiceId::new(&service.tenancy, &service.service)).collect()
     }
 
-    /// The registered terminating gateways by the services, or wildcards, that these entries link to them.
+    /// Maps each service or wildcard that the entries link to a terminating gateway to its registered gateways.
     pub(crate) fn terminating_gateways(
         &self,
         entries: &[Arc<ConfigEntry>],

@@ -17,12 +17,12 @@ const SOURCE_NAME: [(&str, &str); 5] = [
     ("Namespace", ""),
     ("Name", ""),
 ];
-/// The endings of fields, headers and opaque keys whose values are hidden, because plans end up in CI logs.
+/// Name suffixes of fields, headers and opaque keys whose values are redacted, because plans end up in CI logs.
 const SECRETS: [&str; 7] = ["key", "jwks", "authorization", "cookie", "token", "secret", "password"];
-/// A value whose path is longer is compared as a whole, because each of its parts would repeat the path.
+/// Maximum length of a field path. Deeper values are compared as a whole, since every nested change would repeat the path.
 const PATH_BYTES_MAX: usize = 256;
 
-/// What the author of an entry controls; `null` without an entry.
+/// Returns the user-defined fields of an entry, or `null` for `None`.
 pub(crate) fn content(entry: Option<&ConfigEntry>) -> Json {
     let Some(entry) = entry else { return Json::Null };
     let mut bytes = Vec::new();

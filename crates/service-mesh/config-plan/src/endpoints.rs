@@ -1,4 +1,4 @@
-//! The instances that calls to each service can reach, healthy or not.
+//! The instances of each service that mesh traffic can reach, regardless of health.
 
 use crate::cluster::{Cluster, ServiceId};
 use filter::Filter;
@@ -7,7 +7,7 @@ use types::{Str, entry::ConfigEntry, record::CheckServiceNode};
 
 pub(crate) struct Endpoints<'a> {
     rows: BTreeMap<ServiceId, Vec<&'a CheckServiceNode>>,
-    /// Many routes may lead to one subset.
+    /// Caches filter results, since many routes may target the same subset.
     has_subset: RefCell<BTreeMap<(ServiceId, Str), bool>>,
 }
 
@@ -25,7 +25,7 @@ impl<'a> Endpoints<'a> {
         Self { rows, has_subset: RefCell::default() }
     }
 
-    /// Whether an instance matches the filter of a subset, which is empty for all.
+    /// Whether any instance matches a subset filter. An empty filter matches all instances.
     pub(crate) fn has(&self, service: &ServiceId, filter: &Str) -> bool {
         let Some(rows) = self.rows.get(service) else { return false };
         let search = || {

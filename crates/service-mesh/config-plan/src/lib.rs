@@ -23,10 +23,10 @@ use entries::lint::Finding;
 use report::Plan;
 use std::collections::BTreeSet;
 
-/// Compares the cluster with what the accepted proposals would make of it. No two proposals may be for the same entry.
+/// Compares the cluster before and after the accepted proposals. Each proposal must be for a different entry.
 ///
 /// # Errors
-/// The calls are too many to compare.
+/// There are too many calls to compare.
 pub fn plan(
     cluster: &Cluster,
     proposals: &[Proposal],
@@ -39,13 +39,13 @@ pub fn plan(
     Ok(Plan { changes, new_problems, resolved_problems, calls, truncated, is_filtered: cluster.is_filtered })
 }
 
-/// Only the changes of a plan, for which the cluster needs no instances.
+/// Builds a plan with only the entry changes. `cluster.instances` may be empty.
 pub fn changes(cluster: &Cluster, proposals: &[Proposal], permissions: &dyn Permissions) -> Plan {
     let (changes, _) = order::apply(cluster, proposals, permissions);
     Plan { changes, is_filtered: cluster.is_filtered, ..Plan::default() }
 }
 
-/// A problem stays the same one when its item moves in a list.
+/// Returns the findings that are not in `others`. List indexes are ignored, so moving an item does not create a new finding.
 fn without(findings: &[Finding], others: &[Finding]) -> Vec<Finding> {
     let identity =
         |one: &Finding| Finding { field: one.field.replace(|c: char| c.is_ascii_digit(), ""), ..one.clone() };

@@ -17,25 +17,25 @@ use types::{
     names::{ANY, fold},
 };
 
-/// Most times that a refused change is tried, which bounds the length of a sequence of entries that need each other.
+/// Maximum attempts for a rejected change. This bounds the length of a dependency chain between entries.
 const PASSES_MAX: usize = 64;
 
 /// A write or a deletion.
 pub struct Proposal {
-    /// A prepared entry. Of a deletion, only the kind, name and tenancy count.
+    /// A prepared entry. For a deletion, only the kind, name and tenancy are used.
     pub entry: Arc<ConfigEntry>,
-    /// Whether to delete it.
+    /// Whether to delete the entry.
     pub is_deletion: bool,
 }
 
-/// The preferred order: what a route needs comes before the route, so that no request is sent to a target that still denies it.
+/// The preferred write order. A route's dependencies come first, so no request is routed to a target that still denies it.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Foundation,
     Protocol,
     Intention,
     WildcardIntention,
-    /// A source that is removed falls to the wildcard, which must by then be the new one.
+    /// A removed source falls back to the wildcard intention, so the wildcard must be updated first.
     ShrunkIntention,
     Resolver,
     Splitter,
@@ -116,7 +116,7 @@ fn sources(entry: &ConfigEntry) -> BTreeSet<[Str; 5]> {
     parts.map(|parts| parts.map(|part| fold(part))).collect()
 }
 
-/// The changes in order, and all entries after those that are accepted.
+/// Returns the ordered changes, and the entries that result from applying the accepted ones.
 pub(crate) fn apply(
     cluster: &Cluster,
     proposals: &[Proposal],

@@ -1,4 +1,4 @@
-//! The findings of `config check`, completed with the catalog.
+//! The findings of `config check`, including the checks that need the catalog.
 
 use crate::{
     cluster::{Cluster, ServiceId},
@@ -8,7 +8,7 @@ use entries::lint::{self, Finding, Referent};
 use std::sync::Arc;
 use types::{Str, Tenancy, entry::ConfigEntry};
 
-/// The problems that the cluster has with these entries, in order.
+/// Returns the sorted problems that the cluster would have with `entries`.
 pub fn problems(cluster: &Cluster, entries: &[Arc<ConfigEntry>]) -> Vec<Finding> {
     let report = lint::check_selected(entries, |entry| entry.tenancy.partition() == cluster.partition);
     let mut findings = report.findings;

@@ -5,17 +5,17 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 
-/// What a set of entries would change.
+/// The predicted effects of a set of entry changes.
 #[derive(Default, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Plan {
-    /// In an order that the servers accept. Refused ones come last, and the rest of the plan is without them.
+    /// The changes, in an order that the servers accept. Rejected changes come last and are excluded from the rest of the plan.
     pub changes: Vec<Change>,
     /// The problems that would appear.
     pub new_problems: Vec<Finding>,
     /// The problems that would disappear.
     pub resolved_problems: Vec<Finding>,
-    /// The calls with another outcome.
+    /// The calls whose outcome would change.
     pub calls: Vec<Call>,
     /// Whether more calls change than are listed.
     pub truncated: bool,
@@ -24,21 +24,21 @@ pub struct Plan {
     pub is_filtered: bool,
 }
 
-/// What would happen to one entry.
+/// The planned change to one entry.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Change {
-    /// The entry, as in a [`Finding`].
+    /// The entry's label, as in a [`Finding`].
     pub entry: String,
-    /// Its position in the request. Deletions count after the entries.
+    /// The entry's position in the request. Deletions are numbered after writes.
     pub position: usize,
     /// The kind of change.
     pub action: Action,
-    /// That of the stored entry, or 0.
+    /// The modify index of the stored entry, or 0 if there is none.
     pub modify_index: u64,
     /// The values that differ.
     pub fields: Vec<FieldChange>,
-    /// Why the servers would refuse it; empty if they would not.
+    /// The error with which the servers would reject the change; empty if they would accept it.
     pub error: String,
     /// Whether the requester may write the entry.
     pub writable: bool,
@@ -47,7 +47,7 @@ pub struct Change {
 /// The kind of a [`Change`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[expect(missing_docs, reason = "the names say it")]
+#[expect(missing_docs, reason = "the names are self-explanatory")]
 pub enum Action {
     Create,
     Update,
@@ -59,11 +59,11 @@ pub enum Action {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct FieldChange {
-    /// Such as `Sources[web].Action`.
+    /// The field path, such as `Sources[web].Action`.
     pub path: String,
-    /// `null` if it is added.
+    /// The old value; `null` for an added field.
     pub before: Json,
-    /// `null` if it is removed.
+    /// The new value; `null` for a removed field.
     pub after: Json,
 }
 
@@ -71,22 +71,22 @@ pub struct FieldChange {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Call {
-    /// The service or gateway that sends them.
+    /// The calling service or gateway.
     pub source: String,
     /// The upstream, or `HOST:PORT` of an API gateway.
     pub destination: String,
     /// [`Self::requests`] as text; empty for all requests and for connections.
     pub request: String,
-    /// Which requests.
+    /// The affected requests.
     #[serde(flatten)]
     pub requests: Requests,
-    /// The first of the effects.
+    /// The first item of `effects`.
     pub change: Effect,
     /// How the outcomes differ.
     pub effects: BTreeSet<Effect>,
-    /// Empty without a route.
+    /// The outcomes before the change; empty if there is no route.
     pub before: Vec<Outcome>,
-    /// Empty without a route.
+    /// The outcomes after the change; empty if there is no route.
     pub after: Vec<Outcome>,
 }
 
@@ -94,13 +94,13 @@ pub struct Call {
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Requests {
-    /// Their path.
+    /// The exact path or path prefix.
     pub path: String,
-    /// The paths below it that are not included.
+    /// Excluded paths under `path`.
     pub except_paths: Vec<String>,
-    /// Their methods; empty for all.
+    /// The HTTP methods; empty for all methods.
     pub methods: Vec<String>,
-    /// The methods that are not included.
+    /// Excluded methods.
     pub except_methods: Vec<String>,
 }
 
@@ -110,25 +110,25 @@ pub struct Requests {
 pub enum Effect {
     /// Requests that succeed now would be denied, or have no route.
     Denied,
-    /// The reverse.
+    /// Requests that are denied or have no route would succeed.
     Allowed,
-    /// They would go to other targets, or in other shares.
+    /// Requests would go to different targets, or be split differently.
     Rerouted,
     /// Access would depend on other headers, tokens or addresses.
     Conditions,
 }
 
-/// What happens to a share of the requests.
+/// The outcome for a share of the requests.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Outcome {
-    /// Where they go, and the condition under which they do.
+    /// The target, with the condition that selects it.
     pub target: String,
-    /// Whether that takes a condition, such as a header or a failover.
+    /// Whether the target is only used under a condition, such as a header match or a failover.
     pub alternative: bool,
-    /// Their share.
+    /// The percentage of requests.
     pub percent: f64,
-    /// Whether the target accepts them.
+    /// Whether the target accepts the requests.
     pub access: Access,
 }
 
@@ -136,12 +136,12 @@ pub struct Outcome {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Access {
-    /// It does not.
+    /// The request is denied.
     Denied,
-    /// That depends on more than the method and the path.
+    /// Access depends on more than the method and path.
     Conditional,
-    /// A peer decides, or an entry that the requester cannot read.
+    /// Access depends on a peer, or on an entry that the requester cannot read.
     Unknown,
-    /// It does.
+    /// The request is allowed.
     Allowed,
 }

@@ -8,7 +8,7 @@ use types::{
     record::{CheckServiceNode, NodeService, ServiceKind, ServiceProxy, Upstream},
 };
 
-/// May read all entries but those of this name.
+/// Permissions that hide the entries with this name.
 struct Hides(&'static str);
 
 impl Permissions for Hides {
@@ -175,7 +175,7 @@ fn gateways_are_callers() {
 
 #[test]
 fn transparent_proxies_are_not_compared_pair_by_pair() {
-    // Their pairs would exceed the budget.
+    // Comparing every pair of these services would exceed the budget.
     let instances = (0..1500).map(|n| sidecar(&format!("s{n}"), "transparent", &[])).collect();
     let large = Cluster { instances, ..cluster(&[]) };
     let one = write(&large, &[intention("s7", "*", "deny".into())]);
@@ -200,7 +200,7 @@ fn changes_are_ordered_so_that_the_servers_accept_them() {
         [(1, true), (0, true)]
     );
     assert_eq!(order(write(&stored, &[defaults("tcp")])), [(0, false)]);
-    // `web` must not fall to the old default in between.
+    // `web` must not fall back to the old default between the two writes.
     let moved = [
         intention("pay", "api", "allow".into()),
         intention("*", "*", "deny".into()),

@@ -1,4 +1,4 @@
-//! Which intention decides about a connection.
+//! Finds the intention that applies to a connection.
 
 use crate::intentions::Intention;
 use types::{
@@ -6,12 +6,12 @@ use types::{
     entry::{ConfigEntry, EntryBody, IntentionSource},
 };
 
-/// What an intention says about a connection.
+/// The result of evaluating intentions for a connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Decision {
-    /// Whether it allows the connection as a whole.
+    /// Whether the connection is allowed unconditionally.
     pub allowed: bool,
-    /// Which one it was, for people.
+    /// A human-readable description of the matching intention.
     pub text: String,
 }
 
@@ -21,10 +21,10 @@ pub fn allowed_by_default(policy: &str, acl_default_policy: &str) -> bool {
     policy == "allow" || (policy.is_empty() && acl_default_policy == "allow")
 }
 
-/// Whether what an intention says of its source holds for a service, given the owner of the destination.
+/// Whether an intention source matches a service, given the destination's tenancy.
 ///
-/// `peer` is empty for a local service; a peer's service has the partition of its peering. A group matches only once expanded.
-pub(crate) fn is_about(
+/// `peer` is empty for a local service; a peer's service has the partition of its peering. Sameness groups must be expanded first.
+pub(crate) fn matches_source(
     source: &IntentionSource,
     destination: &Tenancy,
     peer: &str,
@@ -36,10 +36,10 @@ pub(crate) fn is_about(
         && source.owner(destination).covers(owner)
 }
 
-/// The decision of the intention that counts most among those of `entries` (which are for the destination or for all) whose
-/// source is the service `source` or any; `None` when there is none.
+/// Returns the decision of the highest-precedence intention that matches `source`, if any. `entries` are the service-intentions
+/// entries for the destination and its wildcards.
 ///
-/// Permissions and JWT requirements need more than the source's name, so they never allow here.
+/// Intentions with permissions or JWT requirements need more than the source's name, so they never allow here.
 pub fn decide<'a>(
     entries: impl IntoIterator<Item = &'a ConfigEntry>,
     source: (&Tenancy, &str),
@@ -47,7 +47,7 @@ pub fn decide<'a>(
     decide_for_peer(entries, "", source)
 }
 
-/// As [`decide`], for a service of `peer`, or a local one if that is empty.
+/// Like [`decide`], for a source in `peer`. An empty `peer` means a local source.
 pub fn decide_for_peer<'a>(
     entries: impl IntoIterator<Item = &'a ConfigEntry>,
     peer: &str,
@@ -56,7 +56,7 @@ pub fn decide_for_peer<'a>(
     let mut best: Option<(&ConfigEntry, &IntentionSource)> = None;
     for entry in entries {
         let EntryBody::ServiceIntentions(intentions) = &entry.body else { continue };
-        for s in intentions.sources.iter().filter(|s| is_about(s, &entry.tenancy, peer, source)) {
+        for s in intentions.sources.iter().filter(|s| matches_source(s, &entry.tenancy, peer, source)) {
             // Ties are broken by name, as in `intentions::all`.
             if best.is_none_or(|(_, b)| (s.precedence, &b.name) > (b.precedence, &s.name)) {
                 best = Some((entry, s));

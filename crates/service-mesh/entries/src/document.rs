@@ -1,6 +1,7 @@
-//! An entry as it was written: each value with its line and the field that it sets.
+//! The source form of a config entry: each value with its line number and field.
 //!
-//! The API's errors are Consul's, which clients match. [`Document`] explains the same mistakes to the author of a file.
+//! The API must return Consul's error texts, which clients match. [`Document`] gives file authors clearer diagnostics for the same
+//! errors.
 
 mod choices;
 mod mistakes;
@@ -15,7 +16,7 @@ use std::{collections::BTreeMap, slice, sync::LazyLock};
 use syntax::{Data, Member, Node};
 use types::entry::{EntryKind, Field, Origin, Shape};
 
-/// The fields of each kind, with those that all kinds have.
+/// The fields of each kind, including the common fields.
 static FIELDS: LazyLock<BTreeMap<EntryKind, Vec<Field>>> = LazyLock::new(|| {
     let common = |name, shape| Field { record: "", name, aliases: &[], shape, origin: Origin::Consul };
     let of_kind = |kind: &EntryKind| {
@@ -30,26 +31,26 @@ static FIELDS: LazyLock<BTreeMap<EntryKind, Vec<Field>>> = LazyLock::new(|| {
     EntryKind::ALL.iter().map(of_kind).collect()
 });
 
-/// Keys of a response that may be written back, and are then ignored.
+/// Response keys that are accepted but ignored in a write.
 const READ_ONLY: [&str; 6] = ["CreateIndex", "ModifyIndex", "Hash", "create_index", "modify_index", "Status"];
 
 pub(crate) fn fields_of(kind: EntryKind) -> &'static [Field] {
     FIELDS.get(&kind).map_or(&[], Vec::as_slice)
 }
 
-/// A value of a known field, or one item of it.
+/// The value of a known field, or one element of that value.
 pub(crate) struct Value<'a> {
-    /// Such as `Routes[0].Match`.
+    /// The field path, such as `Routes[0].Match`.
     pub(crate) path: String,
     pub(crate) field: &'static Field,
     pub(crate) shape: &'static Shape,
     pub(crate) node: &'a Node,
-    /// The keys of the object that has the field.
+    /// All members of the enclosing object.
     pub(crate) siblings: &'a [Member],
 }
 
 impl Value<'_> {
-    /// Empty unless it is a string.
+    /// Returns the string value, or an empty string for other types.
     pub(crate) fn text(&self) -> &str {
         if let Data::Text(text) = &self.node.data { text } else { "" }
     }
@@ -100,7 +101,7 @@ impl<'a> Document<'a> {
         }
     }
 
-    /// The recursion is as deep as the shapes are.
+    /// Adds a value and its children. The schema bounds the recursion depth.
     fn add(&mut self, value: Value<'a>) {
         let items =
             if let Data::List(items) = &value.node.data { items } else { slice::from_ref(value.node) };
@@ -126,7 +127,7 @@ impl<'a> Document<'a> {
         }
     }
 
-    /// The line of the value at `path`, or else of the innermost one that contains it.
+    /// Returns the line of the value at `path`, falling back to its closest ancestor.
     pub fn line_of(&self, path: &str) -> Option<u32> {
         let rest = |value: &Value<'_>| {
             path.strip_prefix(&value.path).filter(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
@@ -137,10 +138,10 @@ impl<'a> Document<'a> {
         Some(key.map_or(node.line, |member| member.line))
     }
 
-    /// The line that a validation error is about, if its list positions, field names and values single one out.
+    /// Returns the line of a validation error, if the indexes, field names and values in `message` identify a unique line.
     pub fn line_of_error(&self, message: &str) -> Option<u32> {
         let message = format!("{message:.1024}");
-        // Errors name an item in the singular or the plural.
+        // Error messages may use the singular or the plural of a list's name.
         let plain = |text: &str| text.to_lowercase().replace("s[", "[").replace('_', "");
         let text = plain(&message);
         let words: Vec<_> = text.split(|c: char| !c.is_alphanumeric()).collect();
@@ -157,7 +158,7 @@ impl<'a> Document<'a> {
     }
 }
 
-/// The mistakes of a refused entry that has no file of its own.
+/// Returns diagnostics for a rejected entry that was not read from its own file.
 pub fn explain(value: &serde_json::Value) -> Vec<String> {
     let Ok(node) = syntax::json::read(&value.to_string()) else { return Vec::new() };
     let document = Document::new(&node);

@@ -21,7 +21,7 @@ pub(crate) fn one_line(of: &str, names: [(&str, &Str); 3]) -> Checked {
     })
 }
 
-/// The limits that metadata exceeds.
+/// Returns an error for each metadata limit that is exceeded.
 pub(crate) fn meta(meta: &Map) -> Vec<String> {
     let mut out = Vec::new();
     if meta.len() > META_PAIRS_MAX {

@@ -1,13 +1,13 @@
-//! Intentions one by one: each source of a service-intentions entry is one, for the entry's service.
+//! Individual intentions. Each source in a service-intentions entry is one intention, with the entry's service as its destination.
 //!
-//! An intention that was made by the older API has an id, times and metadata of its own. It keeps them until somebody writes it in
-//! another way, and can be changed by its id while all others of its destination are of that kind.
+//! An intention created through the legacy API has its own ID, timestamps and metadata until it is written through another API. It
+//! can be edited by ID as long as all intentions of its destination are legacy ones.
 
 pub(crate) mod admission;
 pub mod conditions;
 pub mod jwks;
 
-use crate::{Refusal, decide::is_about, finish};
+use crate::{Refusal, decide::matches_source, finish};
 use service_config::permissions::{has_conditions, jwts, needs_http, with_dry_run};
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 use types::{
@@ -20,9 +20,9 @@ use types::{
 /// One intention.
 #[derive(Clone, Copy, Debug)]
 pub struct Intention<'a> {
-    /// The entry of its destination.
+    /// The destination's service-intentions entry.
     pub entry: &'a ConfigEntry,
-    /// Its source, and what it says.
+    /// The source, with its action or permissions.
     pub source: &'a IntentionSource,
 }
 
@@ -33,7 +33,7 @@ fn body(entry: &ConfigEntry) -> Option<&ServiceIntentions> {
     }
 }
 
-/// The entries as if their dry runs were enforced; `None` if none has one.
+/// Returns the entries with their dry-run sources enforced, or `None` if there are no such sources.
 pub fn dry_run(entries: &[Arc<ConfigEntry>]) -> Option<Vec<Arc<ConfigEntry>>> {
     let enforced = |entry: &Arc<ConfigEntry>| {
         let mut out = ConfigEntry::clone(entry);
@@ -52,7 +52,7 @@ pub fn required_jwts(entries: &[Arc<ConfigEntry>]) -> impl Iterator<Item = &Inte
     enforced.flat_map(|b| b.jwt.iter().chain(jwts(&b.sources)))
 }
 
-/// All intentions of some entries, those that count most first.
+/// Returns all intentions in `entries`, highest precedence first.
 pub fn all(entries: &[Arc<ConfigEntry>]) -> Vec<Intention<'_>> {
     let of = |entry| body(entry).into_iter().flat_map(move |b| b.sources.iter().map(move |s| (entry, s)));
     let mut out: Vec<_> =
@@ -73,52 +73,52 @@ pub fn all(entries: &[Arc<ConfigEntry>]) -> Vec<Intention<'_>> {
 }
 
 impl<'a> Intention<'a> {
-    /// The JWT that its entry requires of every request, if any.
+    /// Returns the entry-level JWT requirement, if any.
     pub fn jwt(&self) -> Option<&'a IntentionJwt> {
         body(self.entry)?.jwt.as_ref().filter(|jwt| !jwt.providers.is_empty())
     }
-    /// Whether it can only be evaluated for an HTTP request.
+    /// Whether the intention can only be evaluated for an HTTP request.
     pub fn needs_http(&self) -> bool {
         self.depends_on_request() && (self.jwt().is_some() || self.source.permissions.iter().any(needs_http))
     }
-    /// Whether the caller's name does not settle it, because it has permissions or requires a JWT.
+    /// Whether the decision needs more than the caller's identity: the intention has permissions or requires a JWT.
     pub fn depends_on_request(&self) -> bool {
         !self.source.permissions.is_empty() || (self.source.action == "allow" && self.jwt().is_some())
     }
-    /// Whether it allows every connection of its source.
+    /// Whether the intention allows every connection from its source.
     pub fn allows_connection(&self) -> bool {
         self.source.action == "allow" && !self.depends_on_request()
     }
-    /// Whether it may decide about connections from a service.
+    /// Whether the intention's source matches this service.
     pub fn is_from(&self, owner: &Tenancy, name: &str) -> bool {
-        is_about(self.source, &self.entry.tenancy, "", (owner, name))
+        matches_source(self.source, &self.entry.tenancy, "", (owner, name))
     }
-    /// Whether it may decide about connections to a service.
+    /// Whether the intention's destination matches this service.
     pub fn is_to(&self, owner: &Tenancy, name: &str) -> bool {
         let own = &self.entry.name;
         self.entry.tenancy.covers(owner) && (own == "*" || own.eq_ignore_ascii_case(name))
     }
 }
 
-/// What is to happen to the entry of a destination.
+/// The change to make to a destination's entry.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Change {
-    /// Nothing: it says so already.
+    /// No change is needed.
     None,
-    /// It becomes this one.
+    /// Write this entry.
     Set(Box<ConfigEntry>),
-    /// It goes.
+    /// Delete the entry.
     Delete,
 }
 
-/// Who an intention is about.
+/// The source and destination that identify an intention.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Pair {
-    /// Owner of the destination.
+    /// Tenancy of the destination.
     pub tenancy: Tenancy,
-    /// Owner of the source.
+    /// Tenancy of the source.
     pub from: Tenancy,
-    /// Peer that the source is of, empty for none.
+    /// Peer of the source; empty for a local source.
     pub peer: Str,
     /// Sameness group of the source, empty for none.
     pub sameness_group: Str,
@@ -129,15 +129,15 @@ pub struct Pair {
 }
 
 impl Pair {
-    fn is(&self, source: &IntentionSource) -> bool {
+    fn matches_identity(&self, source: &IntentionSource) -> bool {
         source.peer.eq_ignore_ascii_case(&self.peer)
             && source.sameness_group.eq_ignore_ascii_case(&self.sameness_group)
             && source.owner(&self.tenancy) == self.from
             && source.name.eq_ignore_ascii_case(&self.source)
     }
 
-    /// What an intention says of the two, from what somebody wants of it.
-    fn says(&self, wanted: &IntentionSource) -> IntentionSource {
+    /// Returns `requested` with its source identity taken from this pair.
+    fn to_source(&self, requested: &IntentionSource) -> IntentionSource {
         let own = |part: &str, of_destination: &str| match part == of_destination && part != "*" {
             true => Str::default(),
             false => Str::new(part),
@@ -149,13 +149,13 @@ impl Pair {
             sameness_group: self.sameness_group.clone(),
             namespace: own(from.namespace(), to.namespace()),
             partition: own(from.partition(), to.partition()),
-            ..wanted.clone()
+            ..requested.clone()
         }
     }
 
-    /// The intention about the two in the entry of the destination.
+    /// Finds this pair's intention in the destination's entry.
     pub fn find<'a>(&self, entry: &'a ConfigEntry) -> Option<Intention<'a>> {
-        let source = body(entry)?.sources.iter().find(|s| self.is(s))?;
+        let source = body(entry)?.sources.iter().find(|s| self.matches_identity(s))?;
         Some(Intention { entry, source })
     }
 
@@ -167,7 +167,7 @@ impl Pair {
     }
 }
 
-/// Changes the sources of an entry; one without any goes.
+/// Applies `edit` to an entry's sources. An entry with no remaining sources is deleted.
 fn edited(mut entry: ConfigEntry, edit: impl FnOnce(&mut Vec<IntentionSource>)) -> Result<Change, Refusal> {
     let EntryBody::ServiceIntentions(body) = &mut entry.body else { return Ok(Change::None) };
     let key = |s: &IntentionSource| {
@@ -178,10 +178,10 @@ fn edited(mut entry: ConfigEntry, edit: impl FnOnce(&mut Vec<IntentionSource>)) 
     if body.sources.is_empty() && body.dry_run_sources.is_empty() {
         return Ok(Change::Delete);
     }
-    // A single intention is always enforced; the dry run continues beside it.
+    // An individually written intention is always enforced. Existing dry-run sources are kept.
     body.dry_run &= body.sources.is_empty();
     finish(&mut entry)?;
-    // A bad expression that was stored long ago must not keep anybody from being denied.
+    // Validate only changed sources, so that an invalid stored regex cannot block a new deny intention.
     let new = self::body(&entry).into_iter().flat_map(|b| b.sources.iter().enumerate());
     let mut budget = crate::rules::patterns::entry_budget();
     for (i, source) in new.filter(|(_, source)| before.get(&key(source)) != Some(*source)) {
@@ -190,10 +190,10 @@ fn edited(mut entry: ConfigEntry, edit: impl FnOnce(&mut Vec<IntentionSource>)) 
     Ok(Change::Set(Box::new(entry)))
 }
 
-/// Makes the intention about two services say what `wanted` says, whether there is one or not.
+/// Creates or replaces the intention for `pair`.
 ///
 /// # Errors
-/// What is wrong with it.
+/// The intention or its metadata is invalid.
 pub fn upsert(
     stored: Option<&ConfigEntry>,
     pair: &Pair,
@@ -207,7 +207,7 @@ pub fn upsert(
         }
         _ => {}
     }
-    // A client that does not know the conditions writes the permissions back without them, which would allow more.
+    // A client that is unaware of conditions would write the permissions back without them, widening access.
     let old = stored.and_then(|entry| pair.find(entry));
     if old.is_some_and(|old| is_extended(old.source))
         && !wanted.permissions.is_empty()
@@ -216,11 +216,11 @@ pub fn upsert(
         return Err("the stored Permissions have conditions that this request lacks. Use config entries to remove them".into());
     }
     edited(pair.entry(stored), |sources| {
-        let wanted = pair.says(wanted);
-        let place = sources.iter().position(|s| pair.is(s)).unwrap_or(sources.len());
-        // A stored entry may spell one source in several ways.
-        sources.retain(|s| !pair.is(s));
-        sources.insert(place, wanted);
+        let wanted = pair.to_source(wanted);
+        let position = sources.iter().position(|s| pair.matches_identity(s)).unwrap_or(sources.len());
+        // A stored entry may contain the same source under several spellings.
+        sources.retain(|s| !pair.matches_identity(s));
+        sources.insert(position, wanted);
     })
 }
 
@@ -231,10 +231,10 @@ fn is_extended(source: &IntentionSource) -> bool {
         || providers.flat_map(|p| &p.verify_claims).any(|claim| !claim.contains.is_empty())
 }
 
-/// Checks the JWT requirement that was sent with a single intention, which cannot change that of its entry.
+/// Checks that a write of a single intention does not change the entry-level JWT requirement.
 ///
 /// # Errors
-/// It differs from the stored one, so it would not be enforced.
+/// `sent` differs from the stored requirement, so it would not be enforced.
 pub fn check_jwt_unchanged(stored: Option<&ConfigEntry>, sent: Option<&IntentionJwt>) -> Result<(), Refusal> {
     match sent.is_none() || sent == stored.and_then(body).and_then(|b| b.jwt.as_ref()) {
         true => Ok(()),
@@ -242,41 +242,41 @@ pub fn check_jwt_unchanged(stored: Option<&ConfigEntry>, sent: Option<&Intention
     }
 }
 
-/// Removes the intention about two services, if there is one.
+/// Removes the intention for `pair`, if it exists.
 ///
 /// # Errors
-/// The rest of the entry is not fine any more.
+/// The remaining entry is invalid.
 pub fn remove(stored: Option<&ConfigEntry>, pair: &Pair) -> Result<Change, Refusal> {
     match stored.filter(|entry| pair.find(entry).is_some()) {
-        Some(stored) => edited(stored.clone(), |sources| sources.retain(|s| !pair.is(s))),
+        Some(stored) => edited(stored.clone(), |sources| sources.retain(|s| !pair.matches_identity(s))),
         None => Ok(Change::None),
     }
 }
 
-/// An intention of the older API.
+/// An intention written through the legacy, ID-based API.
 #[derive(Clone, Debug)]
 pub struct Legacy<'a> {
-    /// Its id.
+    /// The intention ID.
     pub id: &'a str,
-    /// What it says; its metadata is in `legacy_meta`.
+    /// The requested intention, with its metadata in `legacy_meta`.
     pub wanted: &'a IntentionSource,
-    /// RFC 3339.
+    /// The current time in RFC 3339 format.
     pub now: &'a str,
 }
 
 impl Legacy<'_> {
     fn check(&self, pair: &Pair) -> Result<(), Refusal> {
-        let mut wrong = Vec::new();
+        let mut errors = Vec::new();
         if pair.source.is_empty() {
-            wrong.push("SourceName must be set");
+            errors.push("SourceName must be set");
         }
         if pair.destination.is_empty() {
-            wrong.push("DestinationName must be set");
+            errors.push("DestinationName must be set");
         }
         if !self.wanted.permissions.is_empty() {
-            wrong.push("Permissions must not be set when using the legacy APIs");
+            errors.push("Permissions must not be set when using the legacy APIs");
         }
-        if wrong.is_empty() { Ok(()) } else { Err(Refusal::from(error_list(wrong.iter()))) }
+        if errors.is_empty() { Ok(()) } else { Err(Refusal::from(error_list(errors.iter()))) }
     }
 
     fn source(&self, pair: &Pair, created: &str) -> IntentionSource {
@@ -284,14 +284,14 @@ impl Legacy<'_> {
             legacy_id: Str::new(self.id),
             legacy_create_time: Str::new(created),
             legacy_update_time: Str::new(self.now),
-            ..pair.says(self.wanted)
+            ..pair.to_source(self.wanted)
         }
     }
 
-    /// Adds it.
+    /// Creates the intention.
     ///
     /// # Errors
-    /// There is one about the same services, or the destination has others that were written in another way.
+    /// An intention for `pair` already exists, or the destination has non-legacy intentions.
     pub fn create(&self, stored: Option<&ConfigEntry>, pair: &Pair) -> Result<Change, Refusal> {
         self.check(pair)?;
         if let Some(entry) = stored
@@ -305,10 +305,10 @@ impl Legacy<'_> {
         edited(pair.entry(stored), |sources| sources.push(self.source(pair, self.now)))
     }
 
-    /// Changes the one with its id, in the entry that has it.
+    /// Updates the intention with this ID in `stored`.
     ///
     /// # Errors
-    /// It would have another destination, or says something that it may not.
+    /// The update changes the destination or is invalid.
     pub fn update(&self, stored: &ConfigEntry, pair: &Pair) -> Result<Change, Refusal> {
         self.check(pair)?;
         if pair.tenancy != stored.tenancy || !stored.name.eq_ignore_ascii_case(&pair.destination) {
@@ -327,7 +327,7 @@ impl Legacy<'_> {
     }
 }
 
-/// The intention with an id of the older API.
+/// Finds an intention by its legacy ID.
 pub fn by_id<'a>(entries: &'a [Arc<ConfigEntry>], id: &str) -> Option<Intention<'a>> {
     all(entries).into_iter().find(|i| !id.is_empty() && i.source.legacy_id.eq_ignore_ascii_case(id))
 }
@@ -349,7 +349,7 @@ mod tests {
         }
     }
 
-    fn says(action: &str) -> IntentionSource {
+    fn with_action(action: &str) -> IntentionSource {
         IntentionSource { action: action.into(), ..IntentionSource::default() }
     }
 
@@ -368,19 +368,19 @@ mod tests {
     #[test]
     fn a_pair_has_one_intention() {
         let none = Map::new();
-        let one = set(upsert(None, &pair("*", "db"), &says("deny"), &none));
-        let two = set(upsert(Some(&one), &pair("web", "db"), &says("allow"), &none));
+        let one = set(upsert(None, &pair("*", "db"), &with_action("deny"), &none));
+        let two = set(upsert(Some(&one), &pair("web", "db"), &with_action("allow"), &none));
         assert_eq!(shown(&two), [("web".into(), "allow".into()), ("*".into(), "deny".into())]);
-        let other = set(upsert(Some(&two), &pair("Web", "db"), &says("deny"), &none));
+        let other = set(upsert(Some(&two), &pair("Web", "db"), &with_action("deny"), &none));
         assert_eq!(shown(&other).len(), 2);
         let rest = set(remove(Some(&other), &pair("web", "db")));
         assert_eq!(remove(Some(&rest), &pair("*", "db")), Ok(Change::Delete));
         assert_eq!(remove(Some(&rest), &pair("nobody", "db")), Ok(Change::None));
         assert_eq!(remove(None, &pair("web", "db")), Ok(Change::None));
-        let wrong = upsert(None, &pair("web", "db"), &says("maybe"), &none).unwrap_err().to_string();
-        assert_eq!(wrong, "Sources[0].Action must be set to 'allow' or 'deny'");
+        let errors = upsert(None, &pair("web", "db"), &with_action("maybe"), &none).unwrap_err().to_string();
+        assert_eq!(errors, "Sources[0].Action must be set to 'allow' or 'deny'");
         let meta = [("a".into(), "b".into())].into();
-        assert!(upsert(Some(&rest), &pair("web", "db"), &says("deny"), &meta).is_err());
+        assert!(upsert(Some(&rest), &pair("web", "db"), &with_action("deny"), &meta).is_err());
     }
 
     #[test]
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_expression_of_before_is_in_nobodys_way() {
+    fn an_invalid_stored_regex_does_not_block_other_sources() {
         let permission = |regex: &str| {
             let http = IntentionHttp { path_regex: regex.into(), ..IntentionHttp::default() };
             let one = IntentionPermission { action: "allow".into(), http: Some(http), ..Default::default() };
@@ -415,25 +415,25 @@ mod tests {
         if let EntryBody::ServiceIntentions(body) = &mut stored.body {
             body.sources[0].permissions = permission("/a(b").permissions;
         }
-        assert!(!crate::is_readable(&body(&stored).unwrap().sources[0]));
-        let both = set(upsert(Some(&stored), &pair("api", "db"), &says("deny"), &none));
+        assert!(!crate::has_valid_regexes(&body(&stored).unwrap().sources[0]));
+        let both = set(upsert(Some(&stored), &pair("api", "db"), &with_action("deny"), &none));
         assert_eq!(remove(Some(&stored), &pair("web", "db")), Ok(Change::Delete));
-        let wrong = upsert(Some(&both), &pair("shop", "db"), &permission("/c["), &none).unwrap_err();
+        let errors = upsert(Some(&both), &pair("shop", "db"), &permission("/c["), &none).unwrap_err();
         assert!(
-            wrong.to_string().starts_with("Sources[2].Permissions[0].HTTP.PathRegex \"/c[\" is no"),
-            "{wrong}"
+            errors.to_string().starts_with("Sources[2].Permissions[0].HTTP.PathRegex \"/c[\" is not"),
+            "{errors}"
         );
     }
 
     #[test]
-    fn those_of_the_older_api_keep_their_ids() {
-        let allow = says("allow");
+    fn legacy_intentions_keep_their_ids() {
+        let allow = with_action("allow");
         let legacy = |id| Legacy { id, wanted: &allow, now: "2026-01-02T03:04:05Z" };
         let first = set(legacy("id-1").create(None, &pair("web", "db")));
         let both = set(legacy("id-2").create(Some(&first), &pair("api", "db")));
         let twice = legacy("id-3").create(Some(&both), &pair("web", "db")).unwrap_err().to_string();
         assert!(twice.ends_with("defines \"web\" more than once"), "{twice}");
-        let deny = says("deny");
+        let deny = with_action("deny");
         let later = Legacy { id: "id-1", wanted: &deny, now: "2027-01-02T03:04:05Z" };
         let changed = set(later.update(&both, &pair("web", "db")));
         let stored = [Arc::new(changed.clone())];
@@ -443,8 +443,8 @@ mod tests {
             ("deny", "2026-01-02T03:04:05Z")
         );
         assert!(later.update(&both, &pair("web", "other")).is_err());
-        // Written in another way, it is one of its entry; then the older API is out.
-        let mixed = set(upsert(Some(&changed), &pair("web", "db"), &says("allow"), &Map::new()));
+        // An upsert by name drops the legacy ID, after which the legacy API cannot edit the entry.
+        let mixed = set(upsert(Some(&changed), &pair("web", "db"), &with_action("allow"), &Map::new()));
         let stored = [Arc::new(mixed.clone())];
         assert!(by_id(&stored, "id-1").is_none() && by_id(&stored, "id-2").is_some());
         assert!(legacy("id-4").create(Some(&mixed), &pair("x", "db")).is_err());

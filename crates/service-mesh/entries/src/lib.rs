@@ -1,10 +1,10 @@
-//! Rules of configuration entries that concern one entry alone, and the defaults that make it normal.
+//! Normalization and validation of a single config entry.
 //!
-//! [`prepare`] is called once, before an entry is proposed; what depends on other entries is looked at by the state machine
-//! when it applies the command. Pure: no clock, no files, no other entries. The texts of refusals are part of the public API.
+//! [`prepare`] runs once, before an entry is proposed. The state machine validates it against other entries when it applies the
+//! command. This crate is pure: it uses no clock or files. Its error messages are part of the public API.
 //!
-//! Start with [`prepare`]; each kind has its rules in `rules`. [`decide`] is what stored intentions say about a connection, and
-//! [`intentions`] how they are shown and changed one by one.
+//! Start with [`prepare`]; the rules for each kind are in `rules`. [`decide`] evaluates stored intentions for a connection, and
+//! [`intentions`] lists and edits them individually.
 
 mod decide;
 pub mod document;
@@ -23,19 +23,19 @@ pub use refusal::Refusal;
 
 use types::entry::{ConfigEntry, EntryBody, IntentionSource};
 
-/// Makes an entry normal (names, cases, defaults, order), checks it, and sets its hash.
+/// Normalizes an entry (names, case, defaults, order), validates it and sets its hash.
 ///
 /// # Errors
-/// [`Refusal`], in the words that clients know.
+/// A [`Refusal`] with the message that clients expect.
 pub fn prepare(entry: &mut ConfigEntry) -> Result<(), Refusal> {
-    rules::forget_legacy(entry);
+    rules::clear_legacy_fields(entry);
     entry.meta.remove(api::entry::older_clients::FIELDS_KEY);
     finish(entry)?;
     check_values(&entry.body)
 }
 
-/// As [`prepare`] for an entry that another cluster stored: it keeps the IDs of intentions, and headers with operators that are not
-/// allowed, which proxies do not get.
+/// Like [`prepare`], for an entry stored by another cluster. Keeps legacy intention IDs, and headers with disallowed operators, which
+/// are never sent to proxies.
 ///
 /// # Errors
 /// As [`prepare`].
@@ -58,41 +58,42 @@ fn finish(entry: &mut ConfigEntry) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Whether a proxy can look at requests as an intention wants it. One that was stored before its expressions were looked at may be wrong.
-pub fn is_readable(source: &IntentionSource) -> bool {
-    rules::patterns::is_readable(source)
+/// Whether proxies can compile all of a source's regexes. A source stored before regexes were validated may have invalid ones.
+pub fn has_valid_regexes(source: &IntentionSource) -> bool {
+    rules::patterns::has_valid_regexes(source)
 }
 
-/// What is stored as it was written and has no effect, in words for whoever looks for the reason.
+/// Returns warnings about values that are stored but have no effect.
 pub fn doubts(entry: &ConfigEntry) -> Vec<String> {
-    rules::doubts(entry)
+    rules::warnings(entry)
 }
 
-/// Reads and prepares an entry.
+/// Decodes and prepares an entry.
 ///
 /// # Errors
-/// The text of what is wrong with it.
+/// The entry is malformed or invalid.
 pub fn read(value: &serde_json::Value) -> Result<ConfigEntry, Refusal> {
     let mut entry = decode(value)?;
     prepare(&mut entry)?;
     Ok(entry)
 }
 
-/// As [`read`] for `config_entries.bootstrap`, where an error stops the agent, so what Consul accepts gives only a warning. Headers with
-/// operators that are not allowed are removed. An entry with a value that proxies reject is kept, because the rest of it may restrict access.
+/// Like [`read`], for `config_entries.bootstrap`. An error there stops the agent, so values that Consul accepts only produce
+/// warnings. Headers with disallowed operators are removed. An entry with a value that proxies reject is kept, because its other
+/// fields may restrict access.
 ///
 /// # Errors
 /// The entry breaks a rule of its kind.
 pub fn read_bootstrap(value: &serde_json::Value) -> Result<(ConfigEntry, Vec<String>), Refusal> {
     let mut entry = decode(value)?;
     let removed = proxy::headers::remove_unsafe(&mut entry.body);
-    let mut warnings: Vec<_> = removed.iter().map(|why| format!("a header is ignored: {why}")).collect();
-    rules::forget_legacy(&mut entry);
+    let mut warnings: Vec<_> = removed.iter().map(|error| format!("a header is ignored: {error}")).collect();
+    rules::clear_legacy_fields(&mut entry);
     entry.meta.remove(api::entry::older_clients::FIELDS_KEY);
     finish(&mut entry)?;
-    if let Err(why) = check_values(&entry.body) {
+    if let Err(error) = check_values(&entry.body) {
         warnings
-            .push(format!("{why}; proxies cannot use this value, so correct it before the entry is created"));
+            .push(format!("{error}; proxies cannot use this value, so correct it before the entry is created"));
     }
     Ok((entry, warnings))
 }

@@ -1,4 +1,4 @@
-//! Finds mistakes in a set of valid entries: unlikely values, rules that nothing reaches, and references to what does not exist.
+//! Lints a set of valid entries for suspicious values, unreachable rules and dangling references.
 
 mod references;
 mod shadowing;
@@ -33,7 +33,7 @@ use types::{
 pub enum Problem {
     /// A server would refuse the entry.
     Invalid,
-    /// An earlier route or permission takes all its requests.
+    /// A route or permission is shadowed by an earlier one.
     Unreachable,
     /// No instance belongs to a subset.
     EmptySubset,
@@ -48,7 +48,7 @@ pub enum Problem {
 }
 
 impl Problem {
-    /// Its name in reports.
+    /// Returns the name used in reports.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Invalid => "invalid",
@@ -70,9 +70,9 @@ pub struct Finding {
     pub entry: String,
     /// The path of the field; empty for the whole entry.
     pub field: String,
-    /// Its class.
+    /// The class of the problem.
     pub problem: Problem,
-    /// What is wrong.
+    /// A description of the problem.
     pub message: String,
 }
 
@@ -83,12 +83,12 @@ impl fmt::Display for Finding {
     }
 }
 
-/// What the entries show by themselves, and what only the catalog can confirm.
+/// Lint results: definite findings, and references that must be checked against the catalog.
 #[derive(Default, Debug)]
 pub struct Report {
-    /// Mistakes.
+    /// Findings that do not depend on the catalog.
     pub findings: Vec<Finding>,
-    /// Services and subsets that need instances, each with the finding for every reference to it if it has none.
+    /// Services and subsets that need instances, each with the findings to report if it has none.
     pub targets: BTreeMap<Target, Vec<Finding>>,
     /// Other names that should exist. [`Referent::missing`] checks them.
     pub references: BTreeMap<Referent, References>,
@@ -128,7 +128,7 @@ pub fn check_selected(entries: &[Arc<ConfigEntry>], is_selected: impl Fn(&Config
         if is_chain.contains(&entry.kind())
             && !linter.leaves_partitions()
             && let Err(why) = chains.check(&view, &entry.name)
-            // Every chain through a broken entry has its error, which a missing target may already explain.
+            // Report a chain error only once, and only if no missing-target finding already explains it.
             && chain_errors.insert(why.clone())
             && linter.report.findings.len() == before
         {
@@ -138,13 +138,13 @@ pub fn check_selected(entries: &[Arc<ConfigEntry>], is_selected: impl Fn(&Config
         linter.jwt_providers();
         linter.fields();
         if WITH_STATUS.contains(&entry.kind()) {
-            // A route's status depends on no other route, and a gateway's on all of them.
+            // A route's status is independent of other routes, but a gateway's status depends on all routes.
             let routes =
                 if entry.kind() == EntryKind::ApiGateway { entries } else { std::slice::from_ref(entry) };
             linter.status(&Bindings::new(&index, view.clone(), routes.iter().map(Arc::as_ref)));
         }
-        for doubt in crate::doubts(entry) {
-            linter.add(Problem::NoEffect, "", doubt);
+        for warning in crate::doubts(entry) {
+            linter.add(Problem::NoEffect, "", warning);
         }
     }
     report
@@ -168,7 +168,7 @@ impl Linter<'_> {
         self.report.findings.push(finding);
     }
 
-    /// The checks that depend on the type of a field, wherever it stands.
+    /// Runs the checks that apply to a field type at any position in the entry.
     fn fields(&mut self) {
         let mut json = Vec::new();
         api::entry::encode(&mut json, self.entry);

@@ -52,7 +52,7 @@ impl Descriptions {
     }
 }
 
-/// The tables of one page. Each record has one, under the path of the first field that holds it.
+/// The tables of one page: one per record, titled with the path of the first field of that type.
 #[derive(Default)]
 struct Tables {
     paths: BTreeMap<&'static str, String>,
@@ -60,7 +60,7 @@ struct Tables {
 }
 
 impl Tables {
-    /// The type of the field at `path`, in words.
+    /// Describes the type of the field at `path`.
     fn type_of(&mut self, shape: Shape, path: &str) -> String {
         match shape {
             Shape::Text => "string".to_owned(),
@@ -106,7 +106,7 @@ fn page(kind: EntryKind, texts: &mut Descriptions) -> String {
     let section =
         kinds.split_once(&format!("# {kind}\n")).unwrap_or_else(|| panic!("kinds.md lacks {kind}")).1;
     let mut out = format!("{GENERATED}\n\n# {kind}\n\n{}\n", section.split("\n# ").next().unwrap().trim());
-    // Servers write the bindings, and the example of an inline certificate is mostly a key.
+    // These kinds have no example: only servers write bound gateways, and an inline certificate is mostly key material.
     if !matches!(kind, EntryKind::BoundApiGateway | EntryKind::InlineCertificate) {
         let example = fs::read_to_string(in_crate(&format!("../../../configs/entries/{kind}.hcl"))).unwrap();
         write!(out, "\n```hcl entry\n{example}```\n").unwrap();

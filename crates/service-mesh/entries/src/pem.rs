@@ -1,4 +1,4 @@
-//! Certificates with their keys: whether both can be read and belong together. Keys never appear in messages.
+//! Validates that a certificate and its private key parse and match. Error messages never contain keys.
 
 use crate::{
     Refusal,
@@ -21,17 +21,17 @@ const RSA_BITS_MIN: usize = 2048;
 
 const MISMATCH: &str = "tls: private key does not match public key";
 
-/// A private key, as far as it is looked at.
+/// The public part of a private key, for comparison with the certificate.
 enum Key {
     /// RSA: modulus without leading zeros.
     Rsa(Vec<u8>),
     /// Elliptic curve: the public point, when the key carries it.
     Curve(Option<Vec<u8>>),
-    /// Something else, of which the public half cannot be told without computing.
+    /// Another key type, whose public key would have to be derived.
     Other,
 }
 
-/// Looks at a certificate and its private key.
+/// Validates a certificate and its private key.
 pub(crate) fn check_pair(certificate: &str, private_key: &str) -> Checked {
     let (_, key) = parse_x509_pem(private_key.as_bytes())
         .map_err(|_e| Refusal::from("failed to parse private key PEM"))?;
@@ -50,7 +50,7 @@ pub(crate) fn check_pair(certificate: &str, private_key: &str) -> Checked {
     check_usable(&cert, certificate)
 }
 
-/// What Envoy demands of a certificate and the chain that follows it.
+/// Checks Envoy's requirements for a certificate and its chain.
 fn check_usable(cert: &X509Certificate<'_>, chain: &str) -> Checked {
     let has_san = cert.subject_alternative_name().is_ok_and(|names| names.is_some());
     ensure(has_san || cert.subject().iter_common_name().next().is_some(), || {
@@ -70,7 +70,7 @@ fn check_usable(cert: &X509Certificate<'_>, chain: &str) -> Checked {
 }
 
 fn read_key(label: &str, der: &[u8]) -> Result<Key, Refusal> {
-    let damaged = || Refusal::from("failed to parse private key: not a private key that can be read");
+    let damaged = || Refusal::from("failed to parse private key: unsupported or malformed key");
     let (_, object) = parse_der(der).map_err(|_e| damaged())?;
     let fields = object.as_sequence().map_err(|_e| damaged())?;
     match label {
@@ -130,7 +130,7 @@ fn check_match(cert: &X509Certificate<'_>, key: &Key) -> Checked {
     ensure(same, || MISMATCH.to_owned())
 }
 
-/// Names must be such that clients can ask for them.
+/// Checks that the common name and DNS SANs are valid hosts.
 fn check_hosts(cert: &X509Certificate<'_>) -> Checked {
     let common = cert.subject().iter_common_name().filter_map(|n| n.as_str().ok());
     let names = cert.subject_alternative_name().ok().flatten();

@@ -1,7 +1,8 @@
-//! What Envoy demands of the values in an entry.
+//! Envoy's constraints on the values in an entry.
 //!
-//! Envoy rejects a whole route table, cluster or listener over one value. A new entry with such a value is refused. Stored entries and
-//! registrations have not passed these checks, so the generator of proxy configuration uses the same functions to leave such values out.
+//! One invalid value makes Envoy reject a whole route table, cluster or listener, so new entries with such values are rejected.
+//! Stored entries and registrations may not have passed these checks, so proxy configuration uses the same functions to omit invalid
+//! values.
 
 pub mod bootstrap;
 pub(crate) mod escape_hatch;
@@ -37,7 +38,7 @@ fn require(holds: bool, demand: impl std::fmt::Display) -> Checked {
     if holds { Ok(()) } else { Err(demand.to_string()) }
 }
 
-/// Prefixes an error with the field that it is in.
+/// Prefixes an error with its field name.
 fn within(field: &str, checked: Checked) -> Checked {
     checked.map_err(|why| format!("{field}: {why}"))
 }
@@ -80,28 +81,28 @@ fn splits(splits: &[Split]) -> Checked {
     each("Splits", splits, |s| headers::check_both(s.request_headers.as_ref(), s.response_headers.as_ref()))
 }
 
-/// Checks a TLS server name.
+/// Validates a TLS server name.
 ///
 /// # Errors
-/// Why Envoy would reject it.
+/// Envoy would reject the name.
 pub fn check_sni(field: &str, name: &str) -> Result<(), String> {
     require(name.len() <= SNI_BYTES_MAX, format_args!("{field} exceeds maximum length {SNI_BYTES_MAX}"))?;
     one_line(field, name)
 }
 
-/// Checks the match and the rewrite of a route.
+/// Validates the match and the rewrite of a route.
 ///
 /// # Errors
-/// Why Envoy would reject it.
+/// Envoy would reject the route.
 pub fn check_route(route: &Route) -> Result<(), String> {
     route.matches.iter().flat_map(|m| &m.http).try_for_each(route_match)?;
     route.destination.iter().try_for_each(|to| one_line("PrefixRewrite", &to.prefix_rewrite))
 }
 
-/// Checks a regular expression, if there is one.
+/// Validates a regular expression, unless it is empty.
 ///
 /// # Errors
-/// Why Envoy would reject it.
+/// Envoy would reject the expression.
 pub fn check_regex(field: &str, regex: &str) -> Result<(), String> {
     if regex.is_empty() {
         Ok(())
@@ -146,10 +147,10 @@ pub(crate) fn load_balancer(balancer: &LoadBalancer) -> Checked {
     each("HashPolicies", &balancer.hash_policies, check_hash_policy)
 }
 
-/// Checks a hash policy.
+/// Validates a hash policy.
 ///
 /// # Errors
-/// Why Envoy would reject it.
+/// Envoy would reject the policy.
 pub fn check_hash_policy(policy: &HashPolicy) -> Result<(), String> {
     one_line("FieldValue", &policy.field_value)?;
     policy.cookie_config.iter().try_for_each(|cookie| {
@@ -193,10 +194,10 @@ fn listeners(expose: &ExposeConfig, transparent: &TransparentProxy) -> Checked {
     })
 }
 
-/// Checks the formats of access logs.
+/// Validates access log formats.
 ///
 /// # Errors
-/// Why Envoy would reject them.
+/// Envoy would reject a format.
 pub fn check_access_logs(logs: &AccessLogs) -> Result<(), String> {
     within("TextFormat", log_format(&logs.text_format.as_str().into()))?;
     within("JSONFormat", log_format(&serde_json::from_str(&logs.json_format).unwrap_or_default()))

@@ -33,7 +33,7 @@ pub(crate) fn quote(text: &str) -> String {
     api::decode::quote(text)
 }
 
-/// Refuses unless a condition holds.
+/// Returns an error with `text` unless the condition holds.
 pub(crate) fn ensure(holds: bool, text: impl FnOnce() -> String) -> Checked {
     if holds { Ok(()) } else { Err(text().into()) }
 }

@@ -1,4 +1,4 @@
-//! The rules by kind.
+//! Normalization and validation for each kind of entry.
 
 mod api_gateway;
 mod chain;
@@ -27,10 +27,10 @@ use types::{
 /// Longest name of an entry, bytes.
 const NAME_MAX: usize = 512;
 
-/// Sets names, cases and defaults.
+/// Normalizes names and case, and applies defaults.
 pub(crate) fn normalize(entry: &mut ConfigEntry) {
     if entry.kind() == EntryKind::ExportedServices {
-        // It is about all namespaces of its partition.
+        // An exported-services entry covers all namespaces of its partition.
         entry.tenancy = entry.tenancy.node_scope();
         if entry.name.is_empty() {
             entry.name = Str::new(entry.tenancy.partition());
@@ -69,14 +69,14 @@ pub(crate) fn normalize(entry: &mut ConfigEntry) {
     }
 }
 
-/// Takes from an entry what its own API cannot write.
-pub(crate) fn forget_legacy(entry: &mut ConfigEntry) {
+/// Clears the fields that only the legacy intention API may set.
+pub(crate) fn clear_legacy_fields(entry: &mut ConfigEntry) {
     if let EntryBody::ServiceIntentions(b) = &mut entry.body {
-        intention::forget_legacy(b);
+        intention::clear_legacy_fields(b);
     }
 }
 
-/// Looks at an entry that is normal.
+/// Validates a normalized entry.
 pub(crate) fn check(entry: &ConfigEntry) -> Checked {
     let name = &entry.name;
     ensure(name.len() <= NAME_MAX, || format!("Name exceeds maximum length {NAME_MAX}"))?;
@@ -116,21 +116,21 @@ pub(crate) fn check(entry: &ConfigEntry) -> Checked {
     all_of(&meta(&entry.meta))
 }
 
-/// What has no effect in an entry that is fine otherwise.
-pub(crate) fn doubts(entry: &ConfigEntry) -> Vec<String> {
+/// Returns warnings about values in a valid entry that have no effect.
+pub(crate) fn warnings(entry: &ConfigEntry) -> Vec<String> {
     match &entry.body {
         EntryBody::ServiceDefaults(b) => {
             let upstreams = b.upstream_config.iter().flat_map(|c| c.overrides.iter().chain(&c.defaults));
             let mut out = service::unknown_modes(&b.mode, &b.mesh_gateway.mode);
             out.extend(upstreams.flat_map(crate::proxy::escape_hatch::of_upstream));
-            out.extend(service::inbound::doubts(b));
+            out.extend(service::inbound::warnings(b));
             out
         }
         EntryBody::ProxyDefaults(b) => service::unknown_modes(&b.mode, &b.mesh_gateway.mode),
         EntryBody::FileSystemCertificate(b) if b.certificate.is_empty() || b.private_key.is_empty() => {
             vec!["a listener cannot use it without both Certificate and PrivateKey".to_owned()]
         }
-        EntryBody::RequestLimit(b) => request_limit::doubts(b),
+        EntryBody::RequestLimit(b) => request_limit::warnings(b),
         _ => Vec::new(),
     }
 }

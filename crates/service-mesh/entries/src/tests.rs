@@ -1,4 +1,4 @@
-//! Each rule that refuses an entry, with its text.
+//! Tests each validation rule and its error message.
 
 mod chain;
 mod gateway;
@@ -22,7 +22,7 @@ fn list(text: &str) -> String {
     format!("1 error occurred:\n\t* {text}\n\n")
 }
 
-/// `fields` as an entry of a kind that is called `x`.
+/// Builds an entry named `x` from `kind` and `fields`.
 fn entry(kind: &str, fields: Value) -> Value {
     let mut v = json!({"Kind": kind, "Name": "x"});
     let all = v.as_object_mut().unwrap();
@@ -48,8 +48,8 @@ fn metadata_is_bounded() {
 }
 
 #[test]
-fn expressions_are_those_of_envoy() {
-    let no = |place: &str| format!("{place} \"/a(b\" is no regular expression that Envoy reads: missing )");
+fn regexes_use_envoys_syntax() {
+    let no = |place: &str| format!("{place} \"/a(b\" is not a valid RE2 regular expression: missing )");
     let permit = |http: Value| {
         let permission = json!({"Action": "allow", "HTTP": http});
         entry("service-intentions", json!({"Sources": [{"Name": "web", "Permissions": [permission]}]}))
@@ -68,7 +68,7 @@ fn expressions_are_those_of_envoy() {
         (rule(json!({"Headers": typed})), &no("Rule[0], Match[0], Headers[0], Value")),
         (rule(json!({"Query": typed})), &no("Rule[0], Match[0], Query[0], Value")),
     ]);
-    // What is no expression is not read as one.
+    // A prefix match is not parsed as a regex.
     read(&rule(json!({"Path": {"Match": "prefix", "Value": "/a(b"}}))).unwrap();
     read(&permit(json!({"PathRegex": "\\Q(\\E\\C\\z"}))).unwrap();
 }

@@ -1,31 +1,31 @@
-//! Bytes to JSON. They may come from anywhere.
+//! Decodes untrusted protobuf bytes to JSON.
 
 use crate::schema::{Field, Form, Kind, Message, Schema, schema};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use prost::encoding::{WireType, decode_key, decode_varint};
 use serde_json::{Map, Value as Json, json};
 
-/// Deepest nesting that is read.
+/// Maximum nesting depth.
 const DEPTH_MAX: usize = 64;
 
-/// The bytes are no such message.
+/// The bytes are not a valid message of the requested type.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct DecodeError(&'static str);
 
-type Read<T> = Result<T, DecodeError>;
+type DecodeResult<T> = Result<T, DecodeError>;
 
-/// Reads the message of a type. Fields that it does not know are passed over.
+/// Decodes a message of the named type, skipping unknown fields.
 ///
 /// # Errors
 /// [`DecodeError`]
-pub fn decode(message: &str, bytes: &[u8]) -> Read<Json> {
+pub fn decode(message: &str, bytes: &[u8]) -> DecodeResult<Json> {
     let schema = schema();
-    let at = schema.find(message).ok_or(DecodeError("there is no such message"))?;
+    let at = schema.find(message).ok_or(DecodeError("unknown message type"))?;
     Reader { schema, depth: 0 }.message(&schema.messages[at], bytes)
 }
 
-/// A field as it came.
+/// An undecoded field value.
 enum Raw<'a> {
     Number(u64),
     Bytes(&'a [u8]),
@@ -36,13 +36,13 @@ struct Reader {
     depth: usize,
 }
 
-fn varint(bytes: &mut &[u8]) -> Read<u64> {
+fn varint(bytes: &mut &[u8]) -> DecodeResult<u64> {
     decode_varint(bytes).map_err(|_e| DecodeError("invalid varint"))
 }
 
-fn take<'a>(bytes: &mut &'a [u8], n: u64) -> Read<&'a [u8]> {
+fn take<'a>(bytes: &mut &'a [u8], n: u64) -> DecodeResult<&'a [u8]> {
     let n = usize::try_from(n).ok().filter(|n| *n <= bytes.len());
-    let (taken, rest) = bytes.split_at(n.ok_or(DecodeError("it ends within a field"))?);
+    let (taken, rest) = bytes.split_at(n.ok_or(DecodeError("truncated field"))?);
     *bytes = rest;
     Ok(taken)
 }
@@ -51,8 +51,8 @@ fn little_endian(bytes: &[u8]) -> u64 {
     bytes.iter().rev().fold(0, |n, byte| n << 8 | u64::from(*byte))
 }
 
-/// The next field: its number and what it holds.
-fn next<'a>(bytes: &mut &'a [u8]) -> Read<(u32, Raw<'a>)> {
+/// Reads the next field's number and raw value.
+fn next<'a>(bytes: &mut &'a [u8]) -> DecodeResult<(u32, Raw<'a>)> {
     let (number, wire) = decode_key(bytes).map_err(|_e| DecodeError("invalid field key"))?;
     let raw = match wire {
         WireType::Varint => Raw::Number(varint(bytes)?),
@@ -62,16 +62,16 @@ fn next<'a>(bytes: &mut &'a [u8]) -> Read<(u32, Raw<'a>)> {
             Raw::Bytes(take(bytes, length)?)
         }
         WireType::ThirtyTwoBit => Raw::Number(little_endian(take(bytes, 4)?)),
-        WireType::StartGroup | WireType::EndGroup => return Err(DecodeError("a field is of no known kind")),
+        WireType::StartGroup | WireType::EndGroup => return Err(DecodeError("unsupported wire type")),
     };
     Ok((number, raw))
 }
 
 impl Reader {
-    fn message(&mut self, message: &Message, bytes: &[u8]) -> Read<Json> {
+    fn message(&mut self, message: &Message, bytes: &[u8]) -> DecodeResult<Json> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            return Err(DecodeError("it is nested too deeply"));
+            return Err(DecodeError("message nested too deeply"));
         }
         let fields = self.fields(message, bytes)?;
         self.depth -= 1;
@@ -94,7 +94,7 @@ impl Reader {
         })
     }
 
-    /// What a wrapper holds that says nothing.
+    /// Returns the default value of an empty wrapper message.
     fn zero(&self, fields: &[Field]) -> Json {
         match fields.first().map(|f| &f.kind) {
             Some(Kind::Bool) => json!(false),
@@ -103,13 +103,13 @@ impl Reader {
         }
     }
 
-    fn fields(&mut self, message: &Message, mut bytes: &[u8]) -> Read<Map<String, Json>> {
+    fn fields(&mut self, message: &Message, mut bytes: &[u8]) -> DecodeResult<Map<String, Json>> {
         let mut out = Map::new();
         while !bytes.is_empty() {
             let (number, raw) = next(&mut bytes)?;
             let Some(field) = message.fields.iter().find(|f| f.number == number) else { continue };
             if let Kind::Map(types) = &field.kind {
-                let Raw::Bytes(entry) = raw else { return Err(DecodeError("a map has a number in it")) };
+                let Raw::Bytes(entry) = raw else { return Err(DecodeError("invalid wire type for a map entry")) };
                 let (key, value) = self.entry(&types.0, &types.1, entry)?;
                 let map = out.entry(field.name).or_insert_with(|| json!({}));
                 if let Json::Object(map) = map {
@@ -142,7 +142,7 @@ impl Reader {
         Ok(out)
     }
 
-    fn entry(&mut self, key: &Kind, value: &Kind, mut bytes: &[u8]) -> Read<(String, Json)> {
+    fn entry(&mut self, key: &Kind, value: &Kind, mut bytes: &[u8]) -> DecodeResult<(String, Json)> {
         let (mut name, mut out) = (String::new(), Json::Null);
         while !bytes.is_empty() {
             match next(&mut bytes)? {
@@ -159,11 +159,11 @@ impl Reader {
         Ok((name, out))
     }
 
-    fn one(&mut self, kind: &Kind, raw: Raw<'_>) -> Read<Json> {
-        #[allow(clippy::cast_possible_truncation, reason = "shorter numbers stand in longer ones")]
+    fn one(&mut self, kind: &Kind, raw: Raw<'_>) -> DecodeResult<Json> {
+        #[allow(clippy::cast_possible_truncation, reason = "32-bit values are read into a u64")]
         Ok(match (kind, raw) {
             (Kind::String, Raw::Bytes(bytes)) => {
-                let text = std::str::from_utf8(bytes).map_err(|_e| DecodeError("a text is not UTF-8"))?;
+                let text = std::str::from_utf8(bytes).map_err(|_e| DecodeError("invalid UTF-8 in a string field"))?;
                 text.into()
             }
             (Kind::Bytes, Raw::Bytes(bytes)) => STANDARD.encode(bytes).into(),
@@ -178,16 +178,16 @@ impl Reader {
                 let named = self.schema.enums[*at].values.iter().find(|(_, v)| v.cast_unsigned() == number);
                 named.map_or_else(|| number.into(), |(name, _)| (*name).into())
             }
-            _ => return Err(DecodeError("a field holds something else than it should")),
+            _ => return Err(DecodeError("wire type does not match the field type")),
         })
     }
 
-    fn any(&mut self, fields: &Map<String, Json>) -> Read<Json> {
+    fn any(&mut self, fields: &Map<String, Json>) -> DecodeResult<Json> {
         let text = |name: &str| fields.get(name).and_then(Json::as_str).unwrap_or_default();
         let (url, value) = (text("type_url"), text("value"));
         let name = url.rsplit('/').next().unwrap_or(url);
         let Some(at) = self.schema.find(name) else { return Ok(json!({ "@type": url, "value": value })) };
-        let bytes = STANDARD.decode(value).map_err(|_e| DecodeError("a value is damaged"))?;
+        let bytes = STANDARD.decode(value).map_err(|_e| DecodeError("invalid value in an Any"))?;
         self.depth += 1;
         let inner = self.message(&self.schema.messages[at], &bytes)?;
         self.depth -= 1;

@@ -1,4 +1,4 @@
-//! JSON to bytes.
+//! Encodes JSON as protobuf.
 
 use crate::{
     TYPE_PREFIX,
@@ -11,24 +11,24 @@ use base64::{
 use prost::encoding::{WireType, encode_key, encode_varint};
 use serde_json::{Map, Value as Json};
 
-/// Deepest nesting that is written.
+/// Maximum nesting depth.
 const DEPTH_MAX: usize = 64;
 
-/// What does not fit to a message, and where it stands.
+/// A JSON value that does not match the message schema, with its location.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{place}: {text}")]
 pub struct EncodeError {
-    /// Names of fields and places in lists.
+    /// The path to the value: field names and list indexes.
     pub place: String,
-    /// What is wrong.
+    /// The error message.
     pub text: String,
-    /// An `Any` holds a type that is not in the table, which a custom build of Envoy may know.
+    /// Whether an `Any` holds a type that is not in the schema. A custom build of Envoy may still support it.
     pub unknown_type: bool,
 }
 
-type Written = Result<(), EncodeError>;
+type EncodeResult = Result<(), EncodeError>;
 
-pub(crate) fn wrong(text: impl Into<String>) -> EncodeError {
+pub(crate) fn encode_error(text: impl Into<String>) -> EncodeError {
     EncodeError { place: String::new(), text: text.into(), unknown_type: false }
 }
 
@@ -37,13 +37,13 @@ pub(crate) fn within(part: &str, e: EncodeError) -> EncodeError {
     EncodeError { place: format!("{part}{dot}{}", e.place), ..e }
 }
 
-/// Writes the message of a type, such as `envoy.config.cluster.v3.Cluster`.
+/// Encodes a message of the named type, such as `envoy.config.cluster.v3.Cluster`.
 ///
 /// # Errors
 /// [`EncodeError`]
 pub fn encode(message: &str, value: &Json) -> Result<Vec<u8>, EncodeError> {
     let schema = schema();
-    let at = schema.find(message).ok_or_else(|| wrong(format!("there is no message {message:?}")))?;
+    let at = schema.find(message).ok_or_else(|| encode_error(format!("unknown message type {message:?}")))?;
     let mut writer = Writer { schema, out: Vec::with_capacity(256), depth: 0 };
     writer.message(&schema.messages[at], value).map_err(|e| within(short(message), e))?;
     Ok(writer.out)
@@ -74,8 +74,8 @@ impl Writer {
         self.out.extend_from_slice(bytes);
     }
 
-    /// Writes something whose length comes before it.
-    fn measured(&mut self, number: u32, write: impl FnOnce(&mut Self) -> Written) -> Written {
+    /// Writes a length-delimited field.
+    fn length_delimited(&mut self, number: u32, write: impl FnOnce(&mut Self) -> EncodeResult) -> EncodeResult {
         self.tag(number, WireType::LengthDelimited);
         let begin = self.out.len();
         write(self)?;
@@ -86,17 +86,17 @@ impl Writer {
         Ok(())
     }
 
-    fn message(&mut self, message: &Message, value: &Json) -> Written {
+    fn message(&mut self, message: &Message, value: &Json) -> EncodeResult {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            return Err(wrong("nested too deeply"));
+            return Err(encode_error("nested too deeply"));
         }
         let written = match message.form {
             Form::Plain => {
                 // A top-level message may name its own type, as Consul's escape hatches do.
                 let named = value.get("@type").and_then(Json::as_str).filter(|_| self.depth == 1);
                 if named.is_some_and(|url| url.rsplit('/').next() != Some(message.name)) {
-                    return Err(within("@type", wrong(format!("expected {TYPE_PREFIX}{}", message.name))));
+                    return Err(within("@type", encode_error(format!("expected {TYPE_PREFIX}{}", message.name))));
                 }
                 self.fields(message, object(value)?, named.map(|_| "@type"))
             }
@@ -106,31 +106,31 @@ impl Writer {
             Form::Wrapper => message.fields.iter().try_for_each(|field| self.field(field, value)),
             Form::Struct => object(value)?.iter().try_for_each(|(key, value)| self.entry(key, value)),
             Form::Value => self.value(value),
-            Form::List => list(value)?.iter().try_for_each(|v| self.measured(1, |w| w.value(v))),
+            Form::List => list(value)?.iter().try_for_each(|v| self.length_delimited(1, |w| w.value(v))),
         };
         self.depth -= 1;
         written
     }
 
-    fn fields(&mut self, message: &Message, fields: &Map<String, Json>, but: Option<&str>) -> Written {
+    fn fields(&mut self, message: &Message, fields: &Map<String, Json>, but: Option<&str>) -> EncodeResult {
         for (key, value) in fields.iter().filter(|(key, value)| !value.is_null() && Some(key.as_str()) != but)
         {
             let Some(field) = message.field(key) else {
-                return Err(within(key, wrong(format!("{} has no such field", short(message.name)))));
+                return Err(within(key, encode_error(format!("{} has no such field", short(message.name)))));
             };
             self.field(field, value).map_err(|e| within(key, e))?;
         }
         Ok(())
     }
 
-    fn field(&mut self, field: &Field, value: &Json) -> Written {
+    fn field(&mut self, field: &Field, value: &Json) -> EncodeResult {
         if let Kind::Map(types) = &field.kind {
             return object(value)?.iter().try_for_each(|(key, value)| {
                 let entry = |w: &mut Self| {
                     w.one(&types.0, 1, &Json::String(key.clone()))?;
                     w.one(&types.1, 2, value)
                 };
-                self.measured(field.number, entry).map_err(|e| within(key, e))
+                self.length_delimited(field.number, entry).map_err(|e| within(key, e))
             });
         }
         if !field.many {
@@ -140,26 +140,26 @@ impl Writer {
         let all = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice).iter().enumerate();
         let at = |i: usize, e| within(&format!("[{i}]"), e);
         if field.kind.is_packed() {
-            return self.measured(field.number, |w| {
+            return self.length_delimited(field.number, |w| {
                 all.into_iter().try_for_each(|(i, v)| w.scalar(&field.kind, v).map_err(|e| at(i, e)))
             });
         }
         all.into_iter().try_for_each(|(i, v)| self.one(&field.kind, field.number, v).map_err(|e| at(i, e)))
     }
 
-    fn one(&mut self, kind: &Kind, number: u32, value: &Json) -> Written {
+    fn one(&mut self, kind: &Kind, number: u32, value: &Json) -> EncodeResult {
         match kind {
             Kind::String => self.bytes(number, text(value)?.as_bytes()),
             Kind::Bytes => {
                 let text = text(value)?;
                 let bytes = STANDARD.decode(text).or_else(|_| URL_SAFE.decode(text));
-                self.bytes(number, &bytes.map_err(|_text| wrong("expected base64"))?);
+                self.bytes(number, &bytes.map_err(|_text| encode_error("expected base64"))?);
             }
             Kind::Message(at) => {
                 let message = &self.schema.messages[*at];
-                return self.measured(number, |w| w.message(message, value));
+                return self.length_delimited(number, |w| w.message(message, value));
             }
-            Kind::Map(_) => return Err(wrong("a map has no place here")),
+            Kind::Map(_) => return Err(encode_error("unexpected map")),
             kind => {
                 let wire = match kind {
                     Kind::Double => WireType::SixtyFourBit,
@@ -173,20 +173,20 @@ impl Writer {
         Ok(())
     }
 
-    /// A number of any kind, without its tag.
-    fn scalar(&mut self, kind: &Kind, value: &Json) -> Written {
+    /// Writes a numeric value without its tag.
+    fn scalar(&mut self, kind: &Kind, value: &Json) -> EncodeResult {
         match kind {
             Kind::Double => self.out.extend_from_slice(&float(value)?.to_le_bytes()),
-            #[allow(clippy::cast_possible_truncation, reason = "that is what a float is")]
+            #[allow(clippy::cast_possible_truncation, reason = "a protobuf float has 32 bits")]
             Kind::Float => self.out.extend_from_slice(&(float(value)? as f32).to_le_bytes()),
             Kind::Bool => {
                 let set = match value {
                     Json::Bool(set) => Some(*set),
-                    // Keys of maps are texts.
+                    // JSON map keys are always strings.
                     Json::String(text) => text.parse().ok(),
                     _ => None,
                 };
-                self.varint(u64::from(set.ok_or_else(|| wrong("expected true or false"))?));
+                self.varint(u64::from(set.ok_or_else(|| encode_error("expected true or false"))?));
             }
             Kind::Enum(at) => {
                 let of = &self.schema.enums[*at];
@@ -200,7 +200,7 @@ impl Writer {
                 };
                 let number = number.ok_or_else(|| {
                     let known: Vec<&str> = of.values.iter().map(|(name, _)| *name).collect();
-                    wrong(format!("{value} is none of {}", known.join(", ")))
+                    encode_error(format!("{value} is not one of {}", known.join(", ")))
                 })?;
                 self.varint(i64::from(number).cast_unsigned());
             }
@@ -212,30 +212,30 @@ impl Writer {
         Ok(())
     }
 
-    fn any(&mut self, fields: &Map<String, Json>) -> Written {
-        let url = fields.get("@type").and_then(Json::as_str).ok_or_else(|| wrong("\"@type\" is missing"))?;
+    fn any(&mut self, fields: &Map<String, Json>) -> EncodeResult {
+        let url = fields.get("@type").and_then(Json::as_str).ok_or_else(|| encode_error("\"@type\" is missing"))?;
         let name = url.rsplit('/').next().unwrap_or(url);
         let at = self.schema.find(name).ok_or_else(|| EncodeError {
             unknown_type: true,
-            ..wrong(format!("there is no message {name:?}"))
+            ..encode_error(format!("unknown message type {name:?}"))
         })?;
         let message = &self.schema.messages[at];
         self.bytes(1, format!("{TYPE_PREFIX}{name}").as_bytes());
-        self.measured(2, |w| match message.form {
+        self.length_delimited(2, |w| match message.form {
             Form::Plain => w.fields(message, fields, Some("@type")),
             _ => w.message(message, fields.get("value").unwrap_or(&Json::Null)),
         })
     }
 
-    fn duration(&mut self, value: &Json) -> Written {
+    fn duration(&mut self, value: &Json) -> EncodeResult {
         if let Json::Object(parts) = value {
             if let Some(key) = parts.keys().find(|key| !matches!(key.as_str(), "seconds" | "nanos")) {
-                return Err(within(key, wrong("Duration has no such field")));
+                return Err(within(key, encode_error("Duration has no such field")));
             }
             for (number, name, most) in [(1, "seconds", i64::MAX), (2, "nanos", 999_999_999)] {
                 let part = parts.get(name).map_or(Ok(0), whole::<i64>).map_err(|e| within(name, e))?;
                 if !(0..=most).contains(&part) {
-                    return Err(within(name, wrong(format!("{part} is out of range"))));
+                    return Err(within(name, encode_error(format!("{part} is out of range"))));
                 }
                 if part != 0 {
                     self.tag(number, WireType::Varint);
@@ -244,7 +244,7 @@ impl Writer {
             }
             return Ok(());
         }
-        let bad = || wrong("expected a time such as \"1.5s\"");
+        let bad = || encode_error("expected a duration such as \"1.5s\"");
         let text = text(value)?.strip_suffix('s').ok_or_else(bad)?;
         let (sign, digits) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
         let (seconds, part) = digits.split_once('.').unwrap_or((digits, ""));
@@ -266,18 +266,18 @@ impl Writer {
         Ok(())
     }
 
-    /// A field of a `Struct`.
-    fn entry(&mut self, key: &str, value: &Json) -> Written {
-        self.measured(1, |w| {
+    /// Writes one field of a `Struct`.
+    fn entry(&mut self, key: &str, value: &Json) -> EncodeResult {
+        self.length_delimited(1, |w| {
             w.bytes(1, key.as_bytes());
-            w.measured(2, |w| w.value(value))
+            w.length_delimited(2, |w| w.value(value))
         })
     }
 
-    fn value(&mut self, value: &Json) -> Written {
+    fn value(&mut self, value: &Json) -> EncodeResult {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            return Err(wrong("nested too deeply"));
+            return Err(encode_error("nested too deeply"));
         }
         match value {
             Json::Null => {
@@ -295,10 +295,10 @@ impl Writer {
                 self.varint(u64::from(*set));
             }
             Json::Object(fields) => {
-                self.measured(5, |w| fields.iter().try_for_each(|(key, value)| w.entry(key, value)))?;
+                self.length_delimited(5, |w| fields.iter().try_for_each(|(key, value)| w.entry(key, value)))?;
             }
             Json::Array(all) => {
-                self.measured(6, |w| all.iter().try_for_each(|v| w.measured(1, |w| w.value(v))))?;
+                self.length_delimited(6, |w| all.iter().try_for_each(|v| w.length_delimited(1, |w| w.value(v))))?;
             }
         }
         self.depth -= 1;
@@ -307,15 +307,15 @@ impl Writer {
 }
 
 fn object(value: &Json) -> Result<&Map<String, Json>, EncodeError> {
-    value.as_object().ok_or_else(|| wrong("expected an object"))
+    value.as_object().ok_or_else(|| encode_error("expected an object"))
 }
 
 fn list(value: &Json) -> Result<&Vec<Json>, EncodeError> {
-    value.as_array().ok_or_else(|| wrong("expected a list"))
+    value.as_array().ok_or_else(|| encode_error("expected a list"))
 }
 
 fn text(value: &Json) -> Result<&str, EncodeError> {
-    value.as_str().ok_or_else(|| wrong("expected a text"))
+    value.as_str().ok_or_else(|| encode_error("expected a string"))
 }
 
 fn float(value: &Json) -> Result<f64, EncodeError> {
@@ -325,10 +325,10 @@ fn float(value: &Json) -> Result<f64, EncodeError> {
         Json::String(text) => text.parse().ok(),
         other => other.as_f64(),
     };
-    known.ok_or_else(|| wrong("expected a number"))
+    known.ok_or_else(|| encode_error("expected a number"))
 }
 
-/// A whole number, also as text or with a fraction of zero.
+/// Parses an integer, also from a string or a float with no fractional part.
 fn whole<T: TryFrom<i128>>(value: &Json) -> Result<T, EncodeError> {
     let number = match value {
         Json::String(text) => text.parse::<i128>().ok(),
@@ -339,6 +339,6 @@ fn whole<T: TryFrom<i128>>(value: &Json) -> Result<T, EncodeError> {
         }
         _ => None,
     };
-    let number = number.ok_or_else(|| wrong("expected a whole number"))?;
-    T::try_from(number).map_err(|_range| wrong(format!("{number} is out of range")))
+    let number = number.ok_or_else(|| encode_error("expected a whole number"))?;
+    T::try_from(number).map_err(|_range| encode_error(format!("{number} is out of range")))
 }

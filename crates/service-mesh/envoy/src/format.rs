@@ -13,16 +13,16 @@ static OPERATORS: LazyLock<BTreeMap<&str, &str>> = LazyLock::new(|| {
     lines.filter_map(|line| line.split_once(' ')).collect()
 });
 
-/// Why a `%` begins no operator.
+/// The reason why a `%` does not start a valid operator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum FormatError<'a> {
-    /// It is ordinary text, as in `50% off` or `%C3%A9`.
+    /// A literal percent sign, as in `50% off` or `%C3%A9`.
     #[error("a % that begins no command operator must be written as %%")]
     Percent,
-    /// It looks like an operator, but Envoy has none of this name.
+    /// An operator name that Envoy does not know.
     #[error("%{0:.64}% is not an Envoy command operator (write %% for a percent sign)")]
     Unknown(&'a str),
-    /// The operator exists, but is not used like this.
+    /// A known operator with invalid syntax.
     #[error("the command operator {0} has invalid arguments or no closing %")]
     Syntax(&'a str),
 }
@@ -57,7 +57,7 @@ pub fn operators(format: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// A format that Envoy accepts: valid operators stay, and every other `%` becomes literal text.
+/// Escapes every `%` that is not part of a valid operator, so that Envoy accepts the format.
 pub fn escape(format: &str) -> String {
     let (mut out, mut copied) = (String::with_capacity(format.len()), 0);
     for (at, _) in errors(format) {
@@ -67,7 +67,7 @@ pub fn escape(format: &str) -> String {
     out + &format[copied..]
 }
 
-/// Reads what follows a `%`, and returns the text after the closing one.
+/// Parses the operator after an opening `%`, and returns the text after the closing `%`.
 fn operator(text: &str) -> Result<&str, FormatError<'_>> {
     if let Some(rest) = text.strip_prefix('%') {
         return Ok(rest);
@@ -92,13 +92,13 @@ fn operator(text: &str) -> Result<&str, FormatError<'_>> {
     }
 }
 
-/// The name of an operator at the start of a text, and what follows it.
+/// Splits `text` into the leading operator name and the rest.
 fn split_name(text: &str) -> (&str, &str) {
     let rest = text.trim_start_matches(|c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_');
     text.split_at(text.len() - rest.len())
 }
 
-/// Reads `%` or `:LENGTH%`: the length, and the text after it.
+/// Parses `%` or `:LENGTH%`, and returns the length and the remaining text.
 fn ending(text: &str) -> Option<(Option<&str>, &str)> {
     let Some(text) = text.strip_prefix(':') else { return Some((None, text.strip_prefix('%')?)) };
     let (digits, rest) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());

@@ -2,7 +2,7 @@
 
 use crate::{
     EncodeError, TYPE_PREFIX, decode, encode,
-    encode::{short, within, wrong},
+    encode::{short, within, encode_error},
     schema::{Field, Form, Kind, Message, schema},
 };
 use serde_json::Value as Json;
@@ -12,12 +12,12 @@ pub const SECONDS_MAX: i64 = i64::MAX / 1_000_000_000 - 1;
 
 type Checked = Result<(), EncodeError>;
 
-/// Checks a message against the fields and rules of its type, and returns it as Envoy would show it.
+/// Validates a message against its type's fields and rules, and returns it in Envoy's canonical JSON form.
 ///
 /// # Errors
 /// The first field that Envoy would reject.
 pub fn validate(message: &str, value: &Json) -> Result<Json, EncodeError> {
-    let canonical = decode(message, &encode(message, value)?).map_err(|e| wrong(e.to_string()));
+    let canonical = decode(message, &encode(message, value)?).map_err(|e| encode_error(e.to_string()));
     let checked = canonical.and_then(|value| by_name(message, &value).map(|()| value));
     checked.map_err(|e| within(short(message), e))
 }
@@ -45,7 +45,7 @@ fn nested(kind: &Kind, value: &Json) -> Checked {
             if name.starts_with("google.protobuf.") { Ok(()) } else { by_name(name, value) }
         }
         Form::Duration if !(0.0..=SECONDS_MAX as f64).contains(&number(value)) => {
-            Err(wrong(format!("{value} is out of range")))
+            Err(encode_error(format!("{value} is out of range")))
         }
         _ => Ok(()),
     }
@@ -65,10 +65,10 @@ fn field(message: &Message, field: &Field, parent: &Json) -> Checked {
         let items = value.as_array().map_or(&[][..], Vec::as_slice);
         let bound = |name| rule(field, name).and_then(|bound| bound.parse::<usize>().ok());
         if let Some(least) = bound("min_items").filter(|least| items.len() < *least) {
-            return Err(wrong(format!("must have at least {least} item(s)")));
+            return Err(encode_error(format!("must have at least {least} item(s)")));
         }
         if let Some(most) = bound("max_items").filter(|most| items.len() > *most) {
-            return Err(wrong(format!("must have at most {most} item(s)")));
+            return Err(encode_error(format!("must have at most {most} item(s)")));
         }
         let mut items = items.iter().enumerate();
         return items.try_for_each(|(i, item)| one(field, item).map_err(|e| within(&format!("[{i}]"), e)));
@@ -80,11 +80,11 @@ fn field(message: &Message, field: &Field, parent: &Json) -> Checked {
         let members = message.fields.iter().filter(|f| rule(f, "choice") == Some(choice));
         let names: Vec<&str> = members.map(|f| f.name).collect();
         let chosen = names.iter().any(|name| parent.get(name).is_some());
-        return if chosen { Ok(()) } else { Err(wrong(format!("one of {} is required", names.join(", ")))) };
+        return if chosen { Ok(()) } else { Err(encode_error(format!("one of {} is required", names.join(", ")))) };
     }
     match field.kind {
         _ if rule(field, "optional").is_some() => Ok(()),
-        Kind::Message(_) if rule(field, "required").is_some() => Err(wrong("is required")),
+        Kind::Message(_) if rule(field, "required").is_some() => Err(encode_error("is required")),
         Kind::Message(_) => Ok(()),
         // An absent scalar is checked as its zero value.
         _ => one(field, value),
@@ -114,7 +114,7 @@ fn one(field: &Field, value: &Json) -> Checked {
             "defined_only" if value.is_number() => "be one of the defined values",
             _ => continue,
         };
-        return Err(wrong(format!("must {demand}{bound}")));
+        return Err(encode_error(format!("must {demand}{bound}")));
     }
     nested(&field.kind, value)
 }

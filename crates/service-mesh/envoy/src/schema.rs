@@ -1,10 +1,10 @@
-//! The table of messages, read once when it is first used.
+//! The message schema, parsed lazily on first use.
 
 use std::sync::OnceLock;
 
 const TEXT: &str = include_str!("schema.txt");
 
-/// All messages and enumerations, in the order of their names.
+/// All messages and enums, sorted by name.
 pub(crate) struct Schema {
     pub(crate) messages: Vec<Message>,
     pub(crate) enums: Vec<Enum>,
@@ -17,9 +17,9 @@ pub(crate) enum Form {
     Plain,
     /// Any message, with its type.
     Any,
-    /// `"1.5s"`
+    /// A string such as `"1.5s"`.
     Duration,
-    /// The only field alone.
+    /// The bare value of the wrapper's only field.
     Wrapper,
     /// An object with any fields.
     Struct,
@@ -32,7 +32,7 @@ pub(crate) enum Form {
 pub(crate) struct Message {
     pub(crate) name: &'static str,
     pub(crate) form: Form,
-    /// By number.
+    /// Sorted by field number.
     pub(crate) fields: Vec<Field>,
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct Enum {
     pub(crate) values: Vec<(&'static str, i32)>,
 }
 
-/// Type of a field. Messages and enumerations are places in [`Schema`].
+/// The type of a field. Messages and enums are indexes into [`Schema`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
     Double,
@@ -69,13 +69,12 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// Whether many of them stand in one field.
+    /// Whether repeated values of this type use packed encoding.
     pub(crate) fn is_packed(&self) -> bool {
         !matches!(self, Self::String | Self::Bytes | Self::Message(_) | Self::Map(_))
     }
 }
 
-/// The table.
 pub(crate) fn schema() -> &'static Schema {
     static SCHEMA: OnceLock<Schema> = OnceLock::new();
     SCHEMA.get_or_init(|| Schema::read(TEXT))
@@ -143,7 +142,7 @@ impl Schema {
         })
     }
 
-    /// Place of a message.
+    /// Returns the index of the named message.
     pub(crate) fn find(&self, name: &str) -> Option<usize> {
         self.messages.binary_search_by(|m| m.name.cmp(name)).ok()
     }
@@ -162,7 +161,7 @@ fn form(name: &str) -> Form {
 }
 
 impl Message {
-    /// A field by its name in the protocol or in JSON.
+    /// Finds a field by its protobuf or JSON name.
     pub(crate) fn field(&self, name: &str) -> Option<&Field> {
         let exact = self.fields.iter().find(|f| f.name == name);
         exact.or_else(|| self.fields.iter().find(|f| camel_case(f.name).eq(name.chars())))

@@ -7,7 +7,7 @@ use serde_json::json;
 const CLUSTER: &str = "envoy.config.cluster.v3.Cluster";
 
 #[test]
-fn the_table_is_whole() {
+fn the_schema_is_complete() {
     let schema = schema();
     assert!(schema.messages.len() > 1_000);
     assert!(schema.messages.is_sorted_by_key(|m| m.name));
@@ -17,8 +17,8 @@ fn the_table_is_whole() {
 }
 
 #[test]
-fn bytes_are_those_that_other_programs_write() {
-    // protoc --encode=google.protobuf… of the same messages.
+fn encoding_matches_protoc() {
+    // The expected bytes come from `protoc --encode`.
     let cases = [
         ("google.protobuf.Duration", json!("1.5s"), "08011080cab5ee01"),
         ("google.protobuf.UInt32Value", json!(300), "08ac02"),
@@ -32,7 +32,7 @@ fn bytes_are_those_that_other_programs_write() {
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn messages_round_trip() {
     let cluster = json!({
         "name": "a",
         "type": "EDS",
@@ -54,19 +54,19 @@ fn what_is_written_is_read() {
 }
 
 #[test]
-fn mistakes_say_where_they_are() {
+fn errors_have_the_field_path() {
     let listener = "envoy.config.listener.v3.Listener";
     let chains = |filter: serde_json::Value| json!({ "filter_chains": [{}, { "filters": [filter] }] });
     let cases = [
         (chains(json!({ "nam": "x" })), "Listener.filter_chains[1].filters[0].nam: Filter has no such field"),
         (
             chains(json!({ "typed_config": { "@type": "a/b.C" } })),
-            "Listener.filter_chains[1].filters[0].typed_config: there is no message \"b.C\"",
+            "Listener.filter_chains[1].filters[0].typed_config: unknown message type \"b.C\"",
         ),
-        (json!({ "name": 1 }), "Listener.name: expected a text"),
+        (json!({ "name": 1 }), "Listener.name: expected a string"),
         (
             json!({ "traffic_direction": "UP" }),
-            "Listener.traffic_direction: \"UP\" is none of UNSPECIFIED, INBOUND, OUTBOUND",
+            "Listener.traffic_direction: \"UP\" is not one of UNSPECIFIED, INBOUND, OUTBOUND",
         ),
         (
             json!({ "per_connection_buffer_limit_bytes": -1 }),
@@ -74,7 +74,7 @@ fn mistakes_say_where_they_are() {
         ),
         (
             json!({ "listener_filters_timeout": "soon" }),
-            "Listener.listener_filters_timeout: expected a time such as \"1.5s\"",
+            "Listener.listener_filters_timeout: expected a duration such as \"1.5s\"",
         ),
     ];
     for (value, text) in cases {
@@ -118,7 +118,7 @@ fn validation_rules_name_their_field() {
 fn nesting_has_an_end() {
     let mut bytes = Vec::new();
     for _ in 0..10_000 {
-        // A `Value` that is a list with a `Value`…
+        // Nest a `Value` in a list in another `Value`.
         let mut outer = vec![0x32];
         let inner = [vec![0x0a], length(bytes.len()), bytes].concat();
         outer.extend(length(inner.len()));

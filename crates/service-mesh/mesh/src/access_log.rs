@@ -33,7 +33,7 @@ const FIELDS: [(&str, &str); 24] = [
     ("upstream_transport_failure_reason", "%UPSTREAM_TRANSPORT_FAILURE_REASON%"),
 ];
 
-/// A JSON format in which everything but valid command operators is literal text.
+/// Escapes every `%` in a JSON format that is not part of a valid command operator.
 fn escaped(format: Json) -> Json {
     match format {
         Json::String(text) => escape(&text).into(),
@@ -43,7 +43,7 @@ fn escaped(format: Json) -> Json {
     }
 }
 
-/// The log of requests and connections, if it is enabled.
+/// Returns the access log for requests and connections, if enabled.
 pub(crate) fn of_traffic(logs: Option<&AccessLogs>) -> Option<Box<AccessLog>> {
     let logs = logs.filter(|logs| logs.enabled)?;
     let format = if logs.text_format.is_empty() {
@@ -60,7 +60,7 @@ pub(crate) fn of_traffic(logs: Option<&AccessLogs>) -> Option<Box<AccessLog>> {
     Some(Box::new(AccessLog { sink, format }))
 }
 
-/// The log of the connections that no filter chain takes.
+/// Returns the listener access log, for connections that match no filter chain.
 pub(crate) fn of_listener(logs: Option<&AccessLogs>) -> Option<Box<AccessLog>> {
     of_traffic(logs.filter(|logs| !logs.disable_listener_logs))
 }

@@ -35,7 +35,7 @@ pub struct Bootstrap<'a> {
     pub id: &'a str,
     /// The service that the proxy represents.
     pub service: &'a str,
-    /// Its node; empty for the agent's node.
+    /// The proxy's node; empty for the agent's node.
     pub node: &'a str,
     /// Namespace of the proxy.
     pub namespace: &'a str,
@@ -51,7 +51,7 @@ pub struct Bootstrap<'a> {
     pub logs: Option<AccessLogs>,
     /// Address of the agent's xDS server.
     pub xds: XdsAddress,
-    /// PEM of the CAs of the agent's certificate, if the connection uses TLS.
+    /// The CA certificates (PEM) that verify the agent, if the connection uses TLS.
     pub ca_pem: Option<String>,
     /// ACL token for the xDS stream.
     pub token: &'a str,
@@ -65,7 +65,7 @@ pub struct Bootstrap<'a> {
     pub ready: Option<SocketAddr>,
     /// Settings of the Prometheus listener.
     pub prometheus: Prometheus<'a>,
-    /// Value of an environment variable.
+    /// Looks up an environment variable.
     pub env: &'a dyn Fn(&str) -> Option<String>,
 }
 
@@ -163,7 +163,7 @@ impl Bootstrap<'_> {
             out["stats_flush_interval"] = interval.into();
         }
         if let Some(tracing) = self.first_override("envoy_tracing_json")? {
-            // The agent puts the provider into the listeners that it serves; static ones rely on the bootstrap.
+            // Listeners from xDS include the tracing provider, but static listeners need it in the bootstrap.
             let is_static = self.text("envoy_extra_static_listeners_json").contains("\"tracing\"");
             match tracer(&tracing["http"]) {
                 Ok(provider) if self.traces_by_listener && !is_static => {
@@ -293,7 +293,7 @@ impl Bootstrap<'_> {
             let address = match scheme {
                 "udp" => {
                     let at: Result<SocketAddr, _> = rest.parse();
-                    socket(at.map_err(|_e| format!("{key} {text:?} is no address: write udp://ip:port"))?)
+                    socket(at.map_err(|_e| format!("{key} {text:?} is not a valid address: write udp://ip:port"))?)
                 }
                 "unix" if key == "envoy_dogstatsd_url" => json!({ "pipe": { "path": rest } }),
                 other => return Err(format!("unsupported address protocol {other:?} for {name} sink")),
@@ -415,8 +415,9 @@ fn expand(text: &str, env: &dyn Fn(&str) -> Option<String>) -> String {
 
 /// Metric tags extracted from cluster and listener names.
 ///
-/// Envoy's main thread runs each through a backtracking matcher for every metric of a new cluster. So labels that are not captured are
-/// counted, because each optional group would double the time of a failed match. Lazy quantifiers try the usual, shortest name first.
+/// Envoy's main thread runs each regex through a backtracking matcher for every metric of a new cluster. Uncaptured labels therefore
+/// use counted repetition, because each optional group would double the time of a failed match. Lazy quantifiers try the common,
+/// shortest name first.
 const TAGS: [(&str, &str); 16] = [
     (
         "consul.destination.custom_hash",
@@ -465,7 +466,7 @@ const TAGS: [(&str, &str); 16] = [
     ),
     ("consul.upstream.partition", r"^(?:tcp|http)\.upstream\.([^.]+(?:\.[^.]+)?(?:\.([^.]+))?\.[^.]+\.)"),
 ];
-/// Deprecated names of those tags.
+/// The deprecated metric tags.
 const DEPRECATED_TAGS: [(&str, &str); 9] = [
     ("consul.custom_hash", r"^cluster\.((?:([^.]+)~)?[^.]+\.(?:[^.]+\.){4,6}?consul\.)"),
     ("consul.service_subset", r"^cluster\.((?:[^.]+~)?(?:([^.]+)\.(?:[^.]+\.)??)??(?:[^.]+\.){5}consul\.)"),

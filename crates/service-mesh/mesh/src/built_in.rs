@@ -1,4 +1,4 @@
-//! Settings that the built-in proxy cannot apply. Whatever may be access control closes the traffic that it concerns; the rest is
+//! Settings that the built-in proxy cannot apply. A setting that may control access fails closed for the affected traffic; others are
 //! reported and ignored.
 
 mod plans;
@@ -16,10 +16,10 @@ const LOCAL_CLUSTER_KEY: &str = "envoy_local_cluster_json";
 const INBOUND_KEYS: [&str; 2] = ["envoy_public_listener_json", LOCAL_CLUSTER_KEY];
 /// The key of an upstream's `Config` that replaces its cluster.
 pub(crate) const CLUSTER_KEY: &str = "envoy_cluster_json";
-/// Keys of an upstream's `Config` that replace a part of its path.
+/// Keys of an upstream's `Config` that replace its listener or cluster.
 const UPSTREAM_KEYS: [&str; 2] = ["envoy_listener_json", CLUSTER_KEY];
 
-/// The report for a setting that closes no listener. `connect explain` recognises it by this text, also from older agents.
+/// The report for an unsupported setting that is ignored. `connect explain` matches this text, including from older agents.
 pub const IGNORED_SETTING: &str = "it is ignored, because it needs Envoy";
 
 pub(crate) fn is_set(settings: &Settings, key: &str) -> bool {
@@ -31,7 +31,7 @@ pub(crate) fn closed_by(setting: &str) -> String {
     format!("it refuses all traffic, because {setting} needs Envoy")
 }
 
-/// The key of an upstream's `Config` that keeps the built-in proxy from serving it.
+/// Returns the first key of an upstream's `Config` that prevents the built-in proxy from serving it.
 pub(crate) fn unsupported_in_upstream(settings: &Settings) -> Option<&'static str> {
     UPSTREAM_KEYS.into_iter().find(|key| is_set(settings, key))
 }

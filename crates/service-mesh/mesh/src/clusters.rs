@@ -1,9 +1,9 @@
-//! The clusters of the targets of discovery chains.
+//! Plans the clusters for discovery chain targets.
 
 pub(crate) use crate::plan::clusters::name;
 
 use crate::{
-    endpoints::{self, Endpoint, From, Resolve},
+    endpoints::{self, Endpoint, AddressScope, Resolve},
     escape_hatches,
     function::Function,
     http::{self, sees_requests},
@@ -35,28 +35,28 @@ use types::{
     record::{AccessLogs, CheckServiceNode, Locality, ServiceKind, ServiceProxy},
 };
 
-/// What all clusters of a proxy have in common.
+/// Settings shared by all clusters of a proxy.
 pub(crate) struct Clusters<'a> {
-    pub(crate) around: &'a AgentContext,
+    pub(crate) agent: &'a AgentContext,
     pub(crate) inputs: &'a Inputs<'a>,
     pub(crate) identity: &'a Identity<'a>,
     pub(crate) tenancy: &'a Tenancy,
-    /// Functions that stand for a service are called from here, and not by a gateway in between.
+    /// Whether this proxy invokes Lambda services directly, instead of through a gateway.
     pub(crate) calls_functions: bool,
 }
 
 /// A cluster for a service of a peer.
 pub(crate) struct PeerCluster<'a> {
     pub(crate) name: &'a str,
-    /// The protocol of the listener that leads there.
+    /// The protocol of the listener that uses the cluster.
     pub(crate) protocol: &'a str,
-    /// The mesh gateway mode. Only `local` differs, since the imported instances are the peer's gateways.
+    /// The mesh gateway mode. Only `local` has an effect, since the imported instances are already the peer's gateways.
     pub(crate) mesh_gateway: &'a str,
     pub(crate) connect_timeout_ns: i64,
     pub(crate) balancer: Option<&'a LoadBalancer>,
 }
 
-/// The chain of a service as called from `datacenter`; `None` until its entries are known.
+/// Compiles a service's discovery chain for `datacenter`. Returns `None` until its entries are loaded.
 pub(crate) fn chain(
     inputs: &Inputs<'_>,
     owner: &Tenancy,
@@ -71,10 +71,10 @@ pub(crate) fn chain(
     Some(compile(&View::new(&service_config::chain::EntryIndex::new(&parts.entries), owner), &request))
 }
 
-/// Starts the name of each member of an aggregate cluster.
+/// The name prefix of the members of an aggregate cluster.
 pub(crate) const FAILOVER_PREFIX: &str = "failover-target~";
 
-/// Passes TCP connections to the cluster of a resolver.
+/// Builds a handler that forwards TCP connections to a resolver's cluster.
 pub(crate) fn tcp_handler(
     chain: &Chain,
     resolver: &Resolver,
@@ -86,19 +86,19 @@ pub(crate) fn tcp_handler(
 }
 
 impl<'a> Clusters<'a> {
-    /// Those of a gateway for callers outside the mesh.
+    /// Returns the cluster settings for an ingress or API gateway.
     pub(crate) fn of_gateway(
-        around: &'a AgentContext,
+        agent: &'a AgentContext,
         inputs: &'a Inputs<'a>,
         identity: &'a Identity<'a>,
         tenancy: &'a Tenancy,
     ) -> Self {
-        Self { around, inputs, identity, tenancy, calls_functions: false }
+        Self { agent, inputs, identity, tenancy, calls_functions: false }
     }
 }
 
 impl Clusters<'_> {
-    /// The chain of a service, as soon as its entries are known.
+    /// Compiles a service's discovery chain. Returns `None` until its entries are loaded.
     pub(crate) fn chain(
         &self,
         owner: &Tenancy,
@@ -106,11 +106,11 @@ impl Clusters<'_> {
         datacenter: &Str,
         overrides: &Overrides,
     ) -> Option<Result<Chain, String>> {
-        let datacenter = if datacenter.is_empty() { &self.around.datacenter } else { datacenter };
+        let datacenter = if datacenter.is_empty() { &self.agent.datacenter } else { datacenter };
         Some(chain(self.inputs, owner, service, datacenter, overrides)?.map(|c| self.name_peer_targets(c)))
     }
 
-    /// Names the targets at known peers, which needs their trust domains.
+    /// Sets the names of peer targets, which depend on each peer's trust domain. Unknown peers are skipped.
     pub(crate) fn name_peer_targets(&self, mut chain: Chain) -> Chain {
         for target in chain.targets.values_mut() {
             if let Some(peer) = self.peer(target) {
@@ -120,7 +120,7 @@ impl Clusters<'_> {
         chain
     }
 
-    /// The peer of a target. Only the peerings of the proxy's own partition count.
+    /// Looks up a target's peer among the peerings of the proxy's partition.
     fn peer(&self, target: &Target) -> Option<peers::Peer> {
         let partition = self.tenancy.partition();
         if target.peer.is_empty() || target.tenancy.partition() != partition {
@@ -129,7 +129,7 @@ impl Clusters<'_> {
         peers::named(&peers::all(self.inputs, partition), &target.peer).cloned()
     }
 
-    /// Adds a cluster for each target that a chain leads to.
+    /// Adds a cluster for each target of a discovery chain.
     pub(crate) fn add_all(&self, out: &mut Resources, chain: &Chain, settings: &Settings) {
         for node in chain.nodes.values() {
             if let Node::Resolver(resolver) = node {
@@ -138,7 +138,7 @@ impl Clusters<'_> {
         }
     }
 
-    /// Adds the cluster of a resolver, and with failover those of its members.
+    /// Adds a resolver's cluster and, with failover, the member clusters of the aggregate.
     fn add_resolver(
         &self,
         out: &mut Resources,
@@ -153,7 +153,7 @@ impl Clusters<'_> {
             return self.add_cluster(out, chain, primary, plan(name, primary), settings);
         }
         let others = resolver.failover.iter().filter_map(|id| chain.targets.get(id));
-        // Members keep their names, and with them their connections, when the order changes.
+        // Name members before sorting, so that reordering them preserves their connections.
         let member = |(i, target)| (format!("{FAILOVER_PREFIX}{i}~{name}"), target);
         let mut members: Vec<_> = std::iter::once(primary).chain(others).enumerate().map(member).collect();
         for (name, target) in &members {
@@ -172,7 +172,7 @@ impl Clusters<'_> {
         out.add_cluster(plan::failover(&plan(name, primary), names), Style::Upstream);
     }
 
-    /// The localities of a target's known instances. Those of a peer are its mesh gateways.
+    /// Returns the localities of a target's known instances. For a peer, the instances are its mesh gateways.
     fn localities(&self, target: &Target) -> Vec<Locality> {
         let found = match self.peer(target) {
             None if target.peer.is_empty() => self.rows(target),
@@ -247,7 +247,7 @@ impl Clusters<'_> {
         let Some(import) = import else { return out.add_cluster(plan::empty(&cluster.name), Style::Plain) };
         let tls = Some(self.identity.outgoing_to(out, &import.peer, &import.sni, &import.spiffe_ids));
         let endpoints = match mesh_gateway {
-            "local" => self.gateways(None, self.tenancy.node_scope(), From::Inside, &import.endpoints),
+            "local" => self.gateways(None, self.tenancy.node_scope(), AddressScope::Lan, &import.endpoints),
             _ => Some(import.endpoints.clone()),
         };
         add_upstream(
@@ -258,22 +258,22 @@ impl Clusters<'_> {
         );
     }
 
-    /// Instances of a target that may be called from here; `None` until they are known.
+    /// Returns the instances of a target that this proxy may call, or `None` until they are loaded.
     fn rows(&self, target: &Target) -> Option<Arc<QueryResult>> {
         if !target.is_open_to(self.tenancy.partition()) {
             return Some(Arc::new(QueryResult::ServiceHealth(Vec::new())));
         }
-        let datacenter = Some(&target.datacenter).filter(|name| **name != self.around.datacenter);
+        let datacenter = Some(&target.datacenter).filter(|name| **name != self.agent.datacenter);
         self.inputs.instances(datacenter, health(target, PeerName::default()), &target.instances.filter)
     }
 
-    /// The instances of the targets in this datacenter, as far as they are known.
+    /// Returns the loaded instances of the chain's targets in the local datacenter.
     pub(crate) fn local_rows(&self, chain: &Chain) -> impl Iterator<Item = Arc<QueryResult>> {
         chain.targets.values().filter(|target| self.is_local(target)).filter_map(|target| self.rows(target))
     }
 
     fn is_local(&self, target: &Target) -> bool {
-        target.datacenter == self.around.datacenter && target.peer.is_empty()
+        target.datacenter == self.agent.datacenter && target.peer.is_empty()
     }
 
     /// Adds a passthrough cluster for each local target with instances that may be dialed by their IP (`DialedDirectly`). Returns the
@@ -284,19 +284,19 @@ impl Clusters<'_> {
         chain: &Chain,
         caller: &Proxy,
     ) -> Vec<(String, BTreeSet<IpAddr>)> {
-        let mut ways = Vec::new();
+        let mut passthroughs = Vec::new();
         for target in chain.targets.values().filter(|target| self.is_local(target)) {
             let Some(found) = self.rows(target) else { continue };
             let QueryResult::ServiceHealth(rows) = &*found else { continue };
-            // The IP of a terminating gateway stands for no single instance.
+            // Skip terminating gateways, whose IP does not identify a single instance.
             let direct = rows.iter().filter(|row| {
                 (target.dialed_directly && row.service.kind != ServiceKind::TerminatingGateway)
                     || row.service.proxy.as_deref().is_some_and(is_dialed_directly)
             });
             let own = rows.iter().filter(|row| row.service.id.as_str() == caller.id.as_str());
             let own = own.filter(|row| row.node.name.eq_ignore_ascii_case(&caller.node));
-            let places = &ips(direct) - &ips(own);
-            if places.is_empty() {
+            let addresses = &ips(direct) - &ips(own);
+            if addresses.is_empty() {
                 continue;
             }
             let name = format!("passthrough~{}", target.sni);
@@ -320,41 +320,41 @@ impl Clusters<'_> {
                 ..plan::empty(&name)
             };
             out.add_cluster(cluster, Style::Plain);
-            ways.push((name, places));
+            passthroughs.push((name, addresses));
         }
-        ways
+        passthroughs
     }
 
     /// The endpoints of a target; `None` until they are known.
     fn endpoints(&self, target: &Target, preference: &Preference<'_>) -> Option<Vec<Endpoint>> {
-        let remote = target.datacenter != self.around.datacenter;
+        let remote = target.datacenter != self.agent.datacenter;
         let datacenter = remote.then_some(&target.datacenter);
         let rows = self.rows(target)?;
         let QueryResult::ServiceHealth(rows) = &*rows else { return None };
-        let from = if remote { From::Outside } else { From::Inside };
+        let from = if remote { AddressScope::Wan } else { AddressScope::Lan };
         let direct = endpoints::ranked(rows, from, target.instances.only_passing, preference);
         let (near, far) = (self.tenancy.node_scope(), target.tenancy.node_scope());
         let (gateways, of, from) = match target.mesh_gateway.as_str() {
             _ if !remote && near == far => return Some(direct),
-            "local" => (None, near, From::Inside),
-            "remote" => (datacenter, far, From::Outside),
+            "local" => (None, near, AddressScope::Lan),
+            "remote" => (datacenter, far, AddressScope::Wan),
             _ => return Some(direct),
         };
         self.gateways(gateways, of, from, &direct)
     }
 
-    /// The mesh gateways of a partition, in front of the endpoints `direct`; `None` until they are known.
+    /// Returns a partition's mesh gateways, to use in place of the endpoints `direct`, or `None` until they are loaded.
     fn gateways(
         &self,
         datacenter: Option<&Str>,
         partition: Tenancy,
-        from: From,
+        from: AddressScope,
         direct: &[Endpoint],
     ) -> Option<Vec<Endpoint>> {
         let query = Query::KindHealth { tenancy: partition, kind: ServiceKind::MeshGateway };
         let rows = self.inputs.read_in(datacenter, query, &Str::default())?;
         let QueryResult::ServiceHealth(rows) = &*rows else { return None };
-        // A gateway to a target without healthy instances must not prevent failover.
+        // Treat the gateways as unhealthy if the target has no healthy instance, so that failover still happens.
         let reachable = direct.iter().any(|e| e.healthy);
         let mut through = endpoints::of_rows(rows, from, false);
         through.iter_mut().for_each(|gateway| gateway.healthy &= reachable);
@@ -367,12 +367,12 @@ pub(crate) fn is_dialed_directly(proxy: &ServiceProxy) -> bool {
     proxy.transparent_proxy.as_ref().is_some_and(|settings| settings.dialed_directly)
 }
 
-/// The local addresses of instances, without host names.
+/// Returns the LAN IP addresses of instances, skipping host names.
 fn ips<'a>(rows: impl Iterator<Item = &'a CheckServiceNode>) -> BTreeSet<IpAddr> {
-    rows.filter_map(|row| endpoints::place(row, From::Inside).0.parse().ok()).collect()
+    rows.filter_map(|row| endpoints::dial_address(row, AddressScope::Lan).0.parse().ok()).collect()
 }
 
-/// The mesh instances of a target, healthy or not.
+/// Builds the query for a target's mesh instances, regardless of health.
 fn health(target: &Target, peer: PeerName) -> Query {
     Query::ServiceHealth {
         tenancy: target.tenancy.clone(),

@@ -1,4 +1,4 @@
-//! From a registration to the configuration of its proxy.
+//! Builds a proxy's configuration from its service registration.
 
 use crate::{
     built_in,
@@ -17,53 +17,53 @@ use types::{
     record::{NodeService, ServiceKind},
 };
 
-/// What is known about the configuration of a proxy.
+/// The result of building a proxy's configuration.
 #[derive(Clone, Debug, Default)]
 pub struct Configured {
-    /// What it depends on, and has to be followed.
-    pub asked: HashSet<Input>,
-    /// The service that it speaks for: to be configured, it has to be allowed to write that. `None` until it is registered.
+    /// The inputs that the configuration depends on, which the caller must watch.
+    pub dependencies: HashSet<Input>,
+    /// The service that the proxy represents, on which its token needs `service:write`. `None` until the proxy is registered.
     pub service: Option<Str>,
-    /// Everything, as soon as the proxy could work with it.
+    /// The proxy's resources; `None` until all required inputs are available.
     pub resources: Option<Resources>,
-    /// Why it never will, unless its registration changes.
-    pub unfit: Option<String>,
+    /// A configuration error that persists until the registration changes.
+    pub config_error: Option<String>,
 }
 
-/// Makes the configuration of a proxy from what is known.
-pub fn configure(around: &AgentContext, proxy: &Proxy, known: &dyn InputSource) -> Configured {
-    let mut inputs = Inputs::new(known, proxy.version);
+/// Builds a proxy's configuration from the currently available inputs.
+pub fn configure(agent: &AgentContext, proxy: &Proxy, source: &dyn InputSource) -> Configured {
+    let mut inputs = Inputs::new(source, proxy.version);
     let mut out = Configured::default();
     if let Some(registered) = registered(&inputs, proxy) {
         inputs.locate(proxy, &registered);
         out.service =
             Some(service_config::merge::configured_by(&registered).unwrap_or(&registered.service).into());
         let defaults = inputs.shared(&proxy.tenancy, EntryKind::ProxyDefaults);
-        let traced = defaults.as_ref().and_then(|found| Traced::new(around, found, &registered, proxy));
+        let traced = defaults.as_ref().and_then(|found| Traced::new(agent, found, &registered, proxy));
         let (registered, tracing) = (&*registered, traced.as_ref());
         match (&registered.kind, &registered.proxy) {
             (ServiceKind::ConnectProxy, Some(settings)) => {
-                out.resources = sidecar(around, &inputs, registered, settings, proxy, tracing);
+                out.resources = sidecar(agent, &inputs, registered, settings, proxy, tracing);
             }
             (ServiceKind::IngressGateway, _) => {
-                out.resources = ingress(around, &inputs, registered, proxy, tracing);
+                out.resources = ingress(agent, &inputs, registered, proxy, tracing);
             }
             (ServiceKind::TerminatingGateway, _) => {
-                out.resources = terminating(around, &inputs, registered, proxy, tracing);
+                out.resources = terminating(agent, &inputs, registered, proxy, tracing);
             }
             (ServiceKind::ApiGateway, _) => {
-                out.resources = api_gateway(around, &inputs, registered, proxy, tracing);
+                out.resources = api_gateway(agent, &inputs, registered, proxy, tracing);
             }
             (ServiceKind::MeshGateway, _) => {
-                out.resources = mesh_gateway(around, &inputs, registered, proxy, tracing);
+                out.resources = mesh_gateway(agent, &inputs, registered, proxy, tracing);
             }
             (kind, _) => {
                 let kind = if kind.as_str().is_empty() { "an ordinary service" } else { kind.as_str() };
-                out.unfit =
-                    Some(format!("{:?} is {kind}, which is not configured by this server yet", proxy.id));
+                out.config_error =
+                    Some(format!("{:?} is {kind}, not a supported proxy or gateway", proxy.id));
             }
         }
-        // Without the defaults, a reconnecting proxy would briefly lose its tracing and drain its listeners twice.
+        // Wait for proxy-defaults. Otherwise a reconnecting proxy would briefly lose its tracing and drain its listeners twice.
         out.resources = defaults.and(out.resources);
         if let Some(resources) = &mut out.resources {
             traced.into_iter().for_each(|traced| traced.add_cluster(resources));
@@ -74,23 +74,23 @@ pub fn configure(around: &AgentContext, proxy: &Proxy, known: &dyn InputSource) 
             }
         }
     }
-    out.asked = inputs.into_asked();
+    out.dependencies = inputs.into_dependencies();
     out
 }
 
 fn registered(inputs: &Inputs<'_>, proxy: &Proxy) -> Option<Arc<NodeService>> {
-    if let Some(given) = &proxy.given {
+    if let Some(registration) = &proxy.given {
         let entries = [EntryKind::ProxyDefaults, EntryKind::ServiceDefaults]
             .map(|kind| inputs.shared(&proxy.tenancy, kind));
-        let [all, own] = entries;
-        let (all, own) = (all?, own?);
-        let rows = [&*all, &*own].into_iter().flat_map(|result| match result {
+        let [proxy_defaults, service_defaults] = entries;
+        let (proxy_defaults, service_defaults) = (proxy_defaults?, service_defaults?);
+        let rows = [&*proxy_defaults, &*service_defaults].into_iter().flat_map(|result| match result {
             QueryResult::ConfigEntries(rows) => rows.clone(),
             _ => Vec::new(),
         });
         let rows: Vec<_> = rows.collect();
-        let merged = service_config::merge::merged(&service_config::View::new(&rows, &proxy.tenancy), given);
-        return Some(merged.map_or_else(|| given.clone(), Arc::new));
+        let merged = service_config::merge::merged(&service_config::View::new(&rows, &proxy.tenancy), registration);
+        return Some(merged.map_or_else(|| registration.clone(), Arc::new));
     }
     let (tenancy, node) = (proxy.tenancy.clone(), proxy.node.clone());
     let services = Query::NodeServices { tenancy, peer: Default::default(), node };
@@ -100,7 +100,7 @@ fn registered(inputs: &Inputs<'_>, proxy: &Proxy) -> Option<Arc<NodeService>> {
     }
 }
 
-/// The service with this ID. Servers sort a node's services by folded ID; any other order only costs a scan.
+/// Finds a service by ID. Servers sort a node's services by case-folded ID; any other order falls back to a linear scan.
 fn find<'a>(services: &'a [Arc<NodeService>], id: &str) -> Option<&'a Arc<NodeService>> {
     let folded = fold(id);
     let (before, from) = services.split_at(services.partition_point(|service| service.id.folded() < folded));

@@ -1,12 +1,12 @@
-//! Services outside the mesh that are nothing but addresses (`Destination` of service-defaults).
+//! External services that are defined only by addresses (`Destination` in service-defaults).
 //!
-//! A transparent proxy recognises them by where a connection was meant to go, and sends it to a terminating gateway under a name that says the
-//! address. With `Direct` it connects to the address itself.
+//! A transparent proxy matches a connection's original destination, and forwards it to a terminating gateway with an SNI that encodes
+//! the address. With `Direct`, it connects to the address itself.
 
 mod direct;
 
 use crate::{
-    endpoints::{self, From},
+    endpoints::{self, AddressScope},
     http,
     kind::Kind,
     plan::clusters::{self as plan, lifetime},
@@ -31,7 +31,7 @@ use types::{
     query::{Query, QueryResult, ServiceLookup},
 };
 
-/// The name of one address of a service, for TLS and as a cluster.
+/// Returns the SNI and cluster name for one address of a destination.
 pub(crate) fn name(
     address: &str,
     service: &str,
@@ -67,15 +67,15 @@ impl Upstreams<'_> {
                 false => intentions.allow(
                     (tenancy, own),
                     (tenancy, &entry.name),
-                    self.clusters.around.default_allow,
+                    self.clusters.agent.default_allow,
                 ),
             };
-            // No gateway is there to refuse the caller of a direct one, so its own proxy must.
+            // A direct destination has no gateway to enforce intentions, so the caller's proxy must deny the connection.
             if allowed || destination.direct {
                 all.push((entry, destination, allowed));
             }
         }
-        // An address that another destination allows stays open.
+        // Allowed destinations come first, so that an address shared with a denied one stays open.
         all.sort_by_key(|(.., allowed)| !allowed);
         let mut direct = BTreeSet::new();
         let (mut ports, mut by_name, mut taken) = (HttpPorts::new(), BTreeSet::new(), BTreeSet::new());
@@ -88,7 +88,7 @@ impl Upstreams<'_> {
             for address in &destination.addresses {
                 let ip = address.parse::<IpAddr>().ok();
                 let canonical = ip.map_or_else(|| address.to_lowercase(), |ip| ip.to_string());
-                // A denied IP address is closed, whatever its requests say.
+                // A denied IP address is blocked at the TCP level, regardless of the requests' hosts.
                 let http = self.routes_requests(&protocol) && (allowed || ip.is_none());
                 let open =
                     !allowed && ip.is_some() && taken.contains(&(canonical.clone(), destination.port, true));
@@ -129,7 +129,7 @@ impl Upstreams<'_> {
                     "upstream.{}.{}.{}",
                     entry.name,
                     tenancy.namespace(),
-                    self.clusters.around.datacenter
+                    self.clusters.agent.datacenter
                 );
                 let handler = cluster.map_or(Handler::Close, |to| {
                     http::tcp(&stat_prefix, Some(&to), lifetime(&policy), self.logs)
@@ -170,7 +170,7 @@ impl Upstreams<'_> {
         !direct.is_empty()
     }
 
-    /// Adds the cluster of one address: the gateways that stand for the service. `None` while these are not known.
+    /// Adds the cluster for one address, with the service's terminating gateways as endpoints. Returns `None` until they are loaded.
     fn add_destination(
         &self,
         out: &mut Resources,
@@ -179,7 +179,7 @@ impl Upstreams<'_> {
         protocol: &str,
     ) -> Option<Str> {
         let (clusters, tenancy) = (&self.clusters, self.clusters.tenancy);
-        let (datacenter, trust) = (&clusters.around.datacenter, &clusters.identity.roots.trust_domain);
+        let (datacenter, trust) = (&clusters.agent.datacenter, &clusters.identity.roots.trust_domain);
         let query = Query::ServiceHealth {
             tenancy: tenancy.clone(),
             peer: Default::default(),
@@ -199,7 +199,7 @@ impl Upstreams<'_> {
             ..plan::plain(&name, Discovery::Catalog, CONNECT_TIMEOUT)
         };
         out.add_cluster(cluster, Style::Upstream);
-        let groups = endpoints::groups(&endpoints::of_rows(rows, From::Inside, false));
+        let groups = endpoints::groups(&endpoints::of_rows(rows, AddressScope::Lan, false));
         out.add_endpoints(Endpoints { cluster: name.clone(), groups });
         Some(name)
     }

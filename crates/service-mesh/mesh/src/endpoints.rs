@@ -11,20 +11,20 @@ use proxy_plan::{Address, Cluster, Discovery, Endpoints, Group};
 use std::{collections::BTreeMap, net::IpAddr};
 use types::record::{CheckServiceNode, status};
 
-/// The greatest weight of an instance.
+/// Maximum weight of an instance.
 const WEIGHT_MAX: i64 = 128;
 const WAN: &str = "wan";
 
-/// How instances are called.
+/// Selects which of an instance's addresses to dial.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum From {
-    /// From their own datacenter.
-    Inside,
-    /// From another one.
-    Outside,
+pub(crate) enum AddressScope {
+    /// For callers in the instance's datacenter.
+    Lan,
+    /// For callers in another datacenter.
+    Wan,
 }
 
-/// An instance, as the catalog has it.
+/// The endpoint of a catalog instance.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Endpoint {
     pub(crate) address: String,
@@ -35,16 +35,16 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
-    /// One that is not in the catalog, and therefore counts as healthy.
+    /// Creates an endpoint outside the catalog, which is always considered healthy.
     pub(crate) fn fixed(address: String, port: i64) -> Self {
         Self { address, port, healthy: true, weight: 1, rank: Rank::default() }
     }
 }
 
-/// Where an instance is reached.
-pub(crate) fn place(row: &CheckServiceNode, from: From) -> (String, i64) {
+/// Returns the host and port at which to dial an instance.
+pub(crate) fn dial_address(row: &CheckServiceNode, from: AddressScope) -> (String, i64) {
     let (service, node) = (&row.service, &row.node);
-    if from == From::Outside {
+    if from == AddressScope::Wan {
         if let Some(wan) = service.tagged_addresses.as_ref().and_then(|t| t.get(WAN)) {
             return (wan.address.to_string(), if wan.port > 0 { wan.port } else { service.port });
         }
@@ -58,20 +58,20 @@ pub(crate) fn place(row: &CheckServiceNode, from: From) -> (String, i64) {
     (address.to_string(), service.port)
 }
 
-/// The instances of rows. With `only_passing` a warning is as bad as a failure.
-pub(crate) fn of_rows(rows: &[CheckServiceNode], from: From, only_passing: bool) -> Vec<Endpoint> {
+/// Converts catalog rows to endpoints. With `only_passing`, a warning status counts as unhealthy.
+pub(crate) fn of_rows(rows: &[CheckServiceNode], from: AddressScope, only_passing: bool) -> Vec<Endpoint> {
     ranked(rows, from, only_passing, &Preference::None)
 }
 
-/// The same, ranked by locality.
+/// Like `of_rows`, with the endpoints ranked by locality.
 pub(crate) fn ranked(
     rows: &[CheckServiceNode],
-    from: From,
+    from: AddressScope,
     only_passing: bool,
     preference: &Preference<'_>,
 ) -> Vec<Endpoint> {
     let each = rows.iter().map(|row| {
-        let (address, port) = place(row, from);
+        let (address, port) = dial_address(row, from);
         let is = |status: &str| row.checks.iter().any(|c| c.status == status);
         let warned = is(status::WARNING);
         let failed =
@@ -91,9 +91,9 @@ pub(crate) fn ranked(
 /// How a proxy resolves the host names among a cluster's endpoints.
 #[derive(Clone, Copy)]
 pub(crate) struct Resolve {
-    /// Every address of every name counts. Otherwise there is room for only one name.
+    /// Whether to use every address of every name (strict DNS). Otherwise only one name is supported.
     pub(crate) all: bool,
-    /// The cluster starts before they are resolved, so that slow DNS delays no other cluster.
+    /// Whether the cluster becomes ready before its names resolve, so that slow DNS does not delay other clusters.
     pub(crate) background: bool,
 }
 
@@ -102,7 +102,7 @@ impl Resolve {
     pub(crate) const IN_BACKGROUND: Self = Self { all: true, background: true };
 }
 
-/// The discovery of one server outside the catalog.
+/// Returns the discovery settings for a single server outside the catalog.
 pub(crate) fn of_server(host: &str, port: u16, Resolve { all, background }: Resolve) -> Discovery {
     match host.parse::<IpAddr>() {
         Ok(_) => Discovery::Static(Address::Tcp(host.into(), port)),
@@ -112,7 +112,7 @@ pub(crate) fn of_server(host: &str, port: u16, Resolve { all, background }: Reso
     }
 }
 
-/// Sets the discovery of a cluster, and returns the endpoints to send apart from it. `found` is `None` while they are not known.
+/// Sets a cluster's discovery type, and returns the endpoints to send separately over EDS. `found` is `None` until they are loaded.
 pub(crate) fn discover(
     cluster: &mut Cluster,
     found: Option<Vec<Endpoint>>,

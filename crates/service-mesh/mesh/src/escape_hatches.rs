@@ -13,8 +13,8 @@ use proxy_plan::{Cluster, Discovery};
 use serde_json::Value as Json;
 use types::Str;
 
-/// Adds the cluster of `envoy_cluster_json`; false if that is not set. It gets the name and the TLS of `plan`, and the endpoints that
-/// are `found` unless it has a discovery type of its own.
+/// Adds the cluster from `envoy_cluster_json`, or returns false if it is unset. The cluster takes its name and TLS from `plan`, and
+/// its endpoints from `found` unless it sets its own discovery type.
 pub(crate) fn add_cluster(
     out: &mut Resources,
     settings: &Settings,
@@ -60,7 +60,8 @@ pub(crate) fn add_application(out: &mut Resources, name: &str, settings: &Settin
     match EscapeHatch::LOCAL_CLUSTER.read(settings) {
         Ok(None) => return false,
         Ok(Some(mut custom)) => {
-            // A custom listener may use the cluster's own name; generated listeners use the usual one.
+            // Add the cluster under both names: a custom listener may use the custom name, while generated listeners use the
+            // standard one.
             if let Some(own) = custom["name"].as_str().filter(|own| *own != name) {
                 out.add(Kind::Cluster, own, &custom);
             }
@@ -72,7 +73,8 @@ pub(crate) fn add_application(out: &mut Resources, name: &str, settings: &Settin
     true
 }
 
-/// Adds the listener of `envoy_listener_json`; false if that is not set. A built-in proxy has closed such an upstream before.
+/// Adds the listener from `envoy_listener_json`, or returns false if it is unset. For a built-in proxy, such an upstream is already
+/// closed.
 pub(crate) fn add_listener(out: &mut Resources, name: &str, settings: &Settings) -> bool {
     match EscapeHatch::LISTENER.read(settings) {
         Ok(None) => return false,

@@ -21,12 +21,12 @@ const LOOPBACK: &str = "127.0.0.1";
 
 /// The application behind a sidecar, and the paths that it exposes.
 pub(crate) struct Application<'a> {
-    /// Its address; empty for loopback.
+    /// The application's address; empty for loopback.
     pub(crate) address: &'a str,
     pub(crate) port: i64,
     /// Whether the cluster `local_app` can carry HTTP/2.
     pub(crate) takes_http2: bool,
-    /// The paths of its registration and of its checks.
+    /// The paths exposed by the registration, and those exposed for health checks.
     pub(crate) paths: [&'a [ExposePath]; 2],
 }
 

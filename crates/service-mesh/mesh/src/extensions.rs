@@ -1,13 +1,13 @@
-//! Extensions that users add to proxies (`EnvoyExtensions` of service-defaults and proxy-defaults).
+//! User-configured proxy extensions (`EnvoyExtensions` in service-defaults and proxy-defaults).
 //!
-//! They change finished resources, one after another. One that cannot is left out, and what it would have changed stays as it was; if it is
-//! `Required`, the resource is refused instead.
+//! Extensions modify finished resources in order. A failing extension is skipped and leaves the resource unchanged, unless it is
+//! `Required`, in which case the resource is rejected.
 
 mod authorizer;
 mod built_in;
 mod filters;
 
-pub(crate) use filters::Neighbourhood;
+pub(crate) use filters::ExtensionContext;
 
 use crate::{
     function,
@@ -27,11 +27,11 @@ use types::{
 
 const OTEL_LOG: &str = "builtin/otel-access-logging";
 
-/// All of a proxy, in order.
+/// A proxy's extensions, in order.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Extensions {
     list: Vec<Extension>,
-    /// Clusters of services that they ask.
+    /// Clusters for the services that extensions call.
     clusters: Vec<(String, Json)>,
 }
 
@@ -39,44 +39,44 @@ pub(crate) struct Extensions {
 struct Extension {
     name: String,
     required: bool,
-    /// The side that its arguments name; inbound if they name none.
+    /// The traffic direction from the extension's arguments; inbound by default.
     side: Side,
-    /// What it does, or why it cannot.
-    does: Result<Change, String>,
+    /// The change to apply, or the error in the extension's arguments.
+    effect: Result<Change, String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Change {
-    /// Looks at requests or connections on their way.
+    /// Inserts an HTTP or network filter.
     Filter(Filter),
-    /// Calls an authorizer, which may be a mesh service. With a plan, the built-in proxy can do so too.
+    /// Calls an external authorizer, which may be a mesh service. The built-in proxy supports it if the plan is set.
     Authorize(Filter, Option<Box<authorizer::Planned>>, Option<filters::TargetService>),
     /// Injects a fault into every request.
     Fault(Side, Fault),
-    /// Tells of requests and connections.
+    /// Adds an access log.
     Log { side: Side, log: Json },
-    /// Sets single fields.
+    /// Overrides individual fields.
     Override(Vec<Patch>),
-    /// Is for other proxies than this one.
+    /// The extension does not apply to this proxy.
     Nothing,
 }
 
-/// Which way connections go, as the application sees it.
+/// The traffic direction, relative to the application.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Side {
     Inbound,
     Outbound,
 }
 
-/// One field of some resources.
+/// An override of one field in the matching resources.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Patch {
     kind: Kind,
     side: Option<Side>,
-    /// Upstreams, all if there are none.
+    /// The upstream services to patch; empty for all.
     services: Vec<String>,
     path: Vec<String>,
-    /// `None` takes the field away.
+    /// The new value; `None` removes the field.
     value: Option<Json>,
 }
 
@@ -89,7 +89,7 @@ impl Side {
         }
     }
 
-    /// The side of a resource; `None` for those that serve neither.
+    /// Returns a resource's traffic direction, or `None` if it is neither inbound nor outbound.
     pub(crate) fn of(kind: Kind, name: &str) -> Option<Self> {
         let inbound = match kind {
             Kind::Listener | Kind::Route => name.starts_with("public_listener"),
@@ -113,10 +113,10 @@ fn upstream(kind: Kind, name: &str) -> &str {
     match kind {
         Kind::Listener | Kind::Route => name.split([':', '?']).next().unwrap_or_default(),
         _ => {
-            // `[mark~][subset.]service.namespace.datacenter.internal.…`
+            // Local cluster names are `[prefix~][subset.]service.namespace.datacenter.internal.…`.
             let labels: Vec<&str> = name.rsplit('~').next().unwrap_or_default().split('.').collect();
             let end = labels.iter().position(|label| *label == "internal");
-            // `service.namespace.peer.external.…`
+            // Peer cluster names are `service.namespace.peer.external.…`.
             let end = end.or_else(|| labels.iter().rposition(|label| *label == "external")).unwrap_or(0);
             end.checked_sub(3).and_then(|at| labels.get(at)).copied().unwrap_or_default()
         }
@@ -124,40 +124,40 @@ fn upstream(kind: Kind, name: &str) -> &str {
 }
 
 fn named_side(extension: &EnvoyExtension) -> Side {
-    let given = Settings::new(extension.arguments.as_ref());
+    let args = Settings::new(extension.arguments.as_ref());
     let outbound =
-        ["ListenerType", "Listener"].iter().any(|key| Side::read(given.text(key)) == Ok(Side::Outbound));
+        ["ListenerType", "Listener"].iter().any(|key| Side::read(args.text(key)) == Ok(Side::Outbound));
     if outbound { Side::Outbound } else { Side::Inbound }
 }
 
 impl Extensions {
-    /// Those of a proxy of this `version`, as far as they are for it.
-    pub(crate) fn new(list: &[EnvoyExtension], version: Option<Version>, near: &Neighbourhood<'_>) -> Self {
+    /// Parses the extensions whose version constraints match this proxy.
+    pub(crate) fn new(list: &[EnvoyExtension], version: Option<Version>, scope: &ExtensionContext<'_>) -> Self {
         let mut clusters = Vec::new();
         let each = list.iter().filter(|e| fits(e, version)).map(|e| Extension {
             name: e.name.to_string(),
             required: e.required,
             side: named_side(e),
-            does: read(e, version, near, &mut clusters),
+            effect: read(e, version, scope, &mut clusters),
         });
         Self { list: each.collect(), clusters }
     }
 
-    /// Clusters of services that they ask.
+    /// Returns the clusters for the services that extensions call.
     pub(crate) fn clusters(&self) -> &[(String, Json)] {
         &self.clusters
     }
 
     /// The authorizers that are mesh services.
     pub(crate) fn authorizer_services(&self) -> Vec<filters::TargetService> {
-        let service = |extension: &Extension| match &extension.does {
+        let service = |extension: &Extension| match &extension.effect {
             Ok(Change::Authorize(_, _, service)) => service.clone(),
             _ => None,
         };
         self.list.iter().filter_map(service).collect()
     }
 
-    /// A resource as a message, with everything that extensions do to it, and why some do nothing.
+    /// Applies all extensions to a resource and encodes it. Also returns the reason for each skipped extension.
     pub(crate) fn encode(
         &self,
         kind: Kind,
@@ -168,7 +168,7 @@ impl Extensions {
         let (mut done, mut left_out) = (None::<(Json, Vec<u8>)>, Vec::new());
         for extension in &self.list {
             let before = done.as_ref().map_or(value, |(value, _)| value);
-            let changed = match &extension.does {
+            let changed = match &extension.effect {
                 Ok(change) => change.apply(kind, name, before),
                 Err(why) if kind == Kind::Listener => Err(why.clone()),
                 Err(_) => Ok(None),
@@ -176,7 +176,7 @@ impl Extensions {
             let encoded = changed.and_then(|changed| {
                 let Some(after) = changed else { return Ok(None) };
                 match envoy::validate(kind.message(), &after) {
-                    // An extension is not dropped for a fault that was there before it.
+                    // Blame the extension only if the resource was valid before it was applied.
                     Err(why) if envoy::validate(kind.message(), before).is_ok() => Err(why.to_string()),
                     _ => encode(&after).map(|bytes| Some((after, bytes))),
                 }
@@ -194,48 +194,48 @@ impl Extensions {
     }
 }
 
-/// Whether an extension is for this release, and for a proxy of this version.
+/// Whether an extension's version constraints match this release and the proxy's version.
 pub(crate) fn fits(extension: &EnvoyExtension, version: Option<Version>) -> bool {
-    satisfies(&extension.consul_version, numbers(API_LEVEL))
+    satisfies(&extension.consul_version, parse_version(API_LEVEL))
         && version.is_none_or(|v| satisfies(&extension.envoy_version, v))
 }
 
 fn read(
     extension: &EnvoyExtension,
     version: Option<Version>,
-    near: &Neighbourhood<'_>,
+    scope: &ExtensionContext<'_>,
     clusters: &mut Vec<(String, Json)>,
 ) -> Result<Change, String> {
-    let (given, required) = (&Settings::new(extension.arguments.as_ref()), extension.required);
-    let wanted = match given.text("ProxyType") {
+    let (args, required) = (&Settings::new(extension.arguments.as_ref()), extension.required);
+    let wanted = match args.text("ProxyType") {
         "" => ServiceKind::ConnectProxy.as_str(),
-        given => given,
+        args => args,
     };
-    let for_others = wanted != near.proxy;
+    let is_for_other_proxies = wanted != scope.proxy;
     match extension.name.as_str() {
-        _ if for_others => Ok(Change::Nothing),
-        // Is for those who call the service.
+        _ if is_for_other_proxies => Ok(Change::Nothing),
+        // The Lambda extension applies to the service's callers, not its own proxy.
         function::NAME => Ok(Change::Nothing),
         FAULT_EXTENSION => filters::fault(extension),
-        "builtin/lua" => filters::lua(given),
-        "builtin/ext-authz" => authorizer::read(given, required, near, clusters),
-        "builtin/wasm" => filters::wasm(given, required, version, near, clusters),
-        OTEL_LOG => filters::otel_log(given, version, near, clusters),
+        "builtin/lua" => filters::lua(args),
+        "builtin/ext-authz" => authorizer::read(args, required, scope, clusters),
+        "builtin/wasm" => filters::wasm(args, required, version, scope, clusters),
+        OTEL_LOG => filters::otel_log(args, version, scope, clusters),
         "builtin/property-override" => {
-            let patches = given.list("Patches").iter().map(patch).collect::<Result<Vec<_>, _>>()?;
+            let patches = args.list("Patches").iter().map(patch).collect::<Result<Vec<_>, _>>()?;
             if patches.is_empty() {
                 Err("Patches is missing".to_owned())
             } else {
                 Ok(Change::Override(patches))
             }
         }
-        _ => Err("this extension is not built yet".to_owned()),
+        _ => Err("this extension is not supported".to_owned()),
     }
 }
 
 fn patch(value: &Json) -> Result<Patch, String> {
-    let given = Settings::of(Some(value.clone()));
-    let resources = given.inner("ResourceFilter").ok_or("Patches: ResourceFilter is missing")?;
+    let args = Settings::of(Some(value.clone()));
+    let resources = args.inner("ResourceFilter").ok_or("Patches: ResourceFilter is missing")?;
     let kind = match resources.text("ResourceType") {
         "cluster" => Kind::Cluster,
         "cluster-load-assignment" => Kind::Endpoints,
@@ -249,12 +249,12 @@ fn patch(value: &Json) -> Result<Patch, String> {
     };
     let name = |service: &Json| Settings::of(Some(service.clone())).text("Name").to_owned();
     let path: Vec<String> =
-        given.text("Path").split('/').filter(|part| !part.is_empty()).map(str::to_owned).collect();
+        args.text("Path").split('/').filter(|part| !part.is_empty()).map(str::to_owned).collect();
     if path.is_empty() {
         return Err("Patches: Path is missing; write it as /outlier_detection/interval".to_owned());
     }
-    let value = match given.text("Op") {
-        "add" => Some(given.get("Value").cloned().ok_or("Patches: Value is missing")?),
+    let value = match args.text("Op") {
+        "add" => Some(args.get("Value").cloned().ok_or("Patches: Value is missing")?),
         "remove" => None,
         other => return Err(format!("Patches: Op {other:?} is neither \"add\" nor \"remove\"")),
     };
@@ -262,7 +262,7 @@ fn patch(value: &Json) -> Result<Patch, String> {
 }
 
 impl Change {
-    /// The changed resource; `None` when it is not concerned.
+    /// Returns the modified resource, or `None` if the change does not apply to it.
     fn apply(&self, kind: Kind, name: &str, value: &Json) -> Result<Option<Json>, String> {
         let of = Side::of(kind, name);
         let (mut out, mut changed) = (value.clone(), false);
@@ -281,17 +281,17 @@ impl Change {
             }
             Self::Filter(_) | Self::Authorize(..) | Self::Fault(..) | Self::Log { .. } => {}
             Self::Override(patches) => {
-                let concerned = |patch: &&Patch| {
+                let applies = |patch: &&Patch| {
                     let named = patch.services.is_empty()
                         || patch.services.iter().any(|s| s.eq_ignore_ascii_case(upstream(kind, name)));
                     of.is_some() && patch.side.is_none_or(|side| of == Some(side)) && named
                 };
-                for patch in patches.iter().filter(concerned) {
+                for patch in patches.iter().filter(applies) {
                     if patch.kind == kind {
                         set(&mut out, &patch.path, patch.value.as_ref())?;
                         changed = true;
                     } else if (patch.kind, kind) == (Kind::Route, Kind::Listener) {
-                        // Routes that nothing is said about stand in the listener.
+                        // Default routes are inlined in the listener, so patch them there.
                         for routes in managers(&mut out).filter_map(|m| m.get_mut("route_config")) {
                             set(routes, &patch.path, patch.value.as_ref())?;
                             changed = true;
@@ -308,14 +308,14 @@ fn set(of: &mut Json, path: &[String], value: Option<&Json>) -> Result<(), Strin
     let Some((last, above)) = path.split_last() else { return Ok(()) };
     let mut at = of;
     for name in above {
-        let Json::Object(fields) = at else { return Err(format!("there is nothing below {name}")) };
+        let Json::Object(fields) = at else { return Err(format!("the parent of {name} is not a message")) };
         if value.is_none() && !fields.contains_key(name) {
             return Ok(());
         }
         at = fields.entry(name.clone()).or_insert(Json::Null);
-        in_parts(at);
+        expand_scalar(at);
         if !at.is_object() || at.get("@type").is_some() {
-            return Err(format!("{name} is a list or of any type, which cannot be changed in part"));
+            return Err(format!("{name} is a repeated or Any field, whose contents cannot be patched"));
         }
     }
     if let Json::Object(fields) = at {
@@ -327,8 +327,8 @@ fn set(of: &mut Json, path: &[String], value: Option<&Json>) -> Result<(), Strin
     Ok(())
 }
 
-/// Durations and wrapped numbers are messages with fields, although JSON writes them as scalars.
-fn in_parts(value: &mut Json) {
+/// Expands a duration or wrapper from its scalar JSON form into an object, so that its fields can be patched.
+fn expand_scalar(value: &mut Json) {
     if let Some(ns) = value.as_str().and_then(duration_ns) {
         *value = json!({ "seconds": ns / 1_000_000_000, "nanos": ns % 1_000_000_000 });
     } else if !value.is_object() && !value.is_array() {
@@ -336,26 +336,26 @@ fn in_parts(value: &mut Json) {
     }
 }
 
-/// `1.21.4-x` as numbers; what is missing is 0.
-fn numbers(text: &str) -> Version {
+/// Parses a version such as `1.21.4-x`. Missing components are 0.
+fn parse_version(text: &str) -> Version {
     let core = text.trim().trim_start_matches('v').split(['-', '+']).next().unwrap_or_default();
     let mut parts = core.split('.').map(|n| n.parse().unwrap_or(0));
     let mut next = || parts.next().unwrap_or(0);
     (next(), next(), next())
 }
 
-/// Whether a version keeps constraints such as `>= 1.2, < 2`.
+/// Whether a version satisfies constraints such as `>= 1.2, < 2`.
 fn satisfies(constraints: &str, version: Version) -> bool {
     constraints.split(',').map(str::trim).filter(|c| !c.is_empty()).all(|constraint| {
         let text = constraint.trim_start_matches(['=', '!', '>', '<', '~']);
-        let bound = numbers(text);
+        let bound = parse_version(text);
         match constraint[..constraint.len() - text.len()].trim() {
             "!=" => version != bound,
             ">" => version > bound,
             "<" => version < bound,
             ">=" => version >= bound,
             "<=" => version <= bound,
-            // Only the last number that is given may grow.
+            // The pessimistic operator lets only the last specified component increase.
             "~>" => {
                 let same = match text.matches('.').count() {
                     0 => true,
@@ -384,18 +384,18 @@ mod tests {
         }
     }
 
-    fn made(extensions: &[EnvoyExtension]) -> Extensions {
-        let near = Neighbourhood {
+    fn build(extensions: &[EnvoyExtension]) -> Extensions {
+        let scope = ExtensionContext {
             proxy: "connect-proxy",
             tenancy: &Tenancy::default(),
             datacenter: "dc1",
             trust_domain: "x",
         };
-        Extensions::new(extensions, Some((1, 36, 2)), &near)
+        Extensions::new(extensions, Some((1, 36, 2)), &scope)
     }
 
     fn cluster(extensions: &[EnvoyExtension], name: &str) -> (Json, Vec<String>) {
-        let mut out = Resources::extended(made(extensions));
+        let mut out = Resources::extended(build(extensions));
         out.add(Kind::Cluster, name, &json!({ "name": name, "connect_timeout": "5s" }));
         let seen = out.get(Kind::Cluster, &Str::new(name));
         let seen = seen.map(|r| envoy::decode(Kind::Cluster.message(), &r.bytes).unwrap());
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_are_set_where_they_are_wanted() {
+    fn patches_apply_to_matching_resources() {
         let patch = |path: &str, value: Json| {
             json!({ "Patches": [{ "Op": "add", "Path": path, "Value": value, "ResourceFilter": {
                 "ResourceType": "cluster", "TrafficDirection": "outbound", "Services": [{ "Name": "db" }] } }] })
@@ -416,7 +416,7 @@ mod tests {
             assert_eq!(cluster(std::slice::from_ref(&good), other).0.get("outlier_detection"), None);
         }
 
-        // A field that there is not: the rest works, unless the extension is required.
+        // An unknown field only skips the extension, unless it is required.
         let mut bad = extension(name, &patch("/no_such", json!(1)));
         let (db, why) = cluster(&[bad.clone(), good.clone()], "db.default.dc1.internal.x");
         assert!(why[0].contains("no_such") && why[0].contains("is left out"), "{why:?}");
@@ -452,7 +452,7 @@ mod tests {
     #[test]
     fn deprecated_fields_go_to_older_envoys_only() {
         let tenancy = &Tenancy::default();
-        let near = Neighbourhood { proxy: "connect-proxy", tenancy, datacenter: "dc1", trust_domain: "x" };
+        let scope = ExtensionContext { proxy: "connect-proxy", tenancy, datacenter: "dc1", trust_domain: "x" };
         let wasm =
             json!({ "PluginConfig": { "VmConfig": { "Code": { "Local": { "Filename": "/a.wasm" } } } } });
         let otel = json!({ "Config": { "GrpcService": { "Target": { "URI": "127.0.0.1:4317" } } } });
@@ -460,14 +460,14 @@ mod tests {
         for (minor, expected) in
             [(32, [true, false, true]), (36, [false, true, true]), (37, [false, true, false])]
         {
-            let made = format!("{:?}", Extensions::new(&list, Some((1, minor, 0)), &near));
-            assert_eq!(["fail_open", "failure_policy", "common_config"].map(|f| made.contains(f)), expected);
+            let build = format!("{:?}", Extensions::new(&list, Some((1, minor, 0)), &scope));
+            assert_eq!(["fail_open", "failure_policy", "common_config"].map(|f| build.contains(f)), expected);
         }
     }
 
-    /// What is on the way through a listener with requests, and one without, after its filters were encoded.
-    fn ways(name: &str, arguments: &Json) -> (Vec<String>, Vec<String>) {
-        let extensions = made(&[extension(name, arguments)]);
+    /// Returns the encoded filters of an HTTP listener and of a TCP listener after applying an extension.
+    fn filter_names(name: &str, arguments: &Json) -> (Vec<String>, Vec<String>) {
+        let extensions = build(&[extension(name, arguments)]);
         for (name, cluster) in extensions.clusters() {
             envoy::encode(Kind::Cluster.message(), cluster).unwrap_or_else(|e| panic!("{name}: {e}"));
         }
@@ -492,29 +492,29 @@ mod tests {
     }
 
     #[test]
-    fn filters_stand_where_they_belong() {
+    fn filters_are_inserted_in_order() {
         let router = "envoy.filters.http.router";
         let tcp = "envoy.filters.network.tcp_proxy";
         let http = json!({ "Target": { "URI": "localhost:9191" }, "PathPrefix": "/check",
             "AuthorizationRequest": { "AllowedHeaders": [{ "Prefix": "x-", "IgnoreCase": true }], "HeadersToAdd": [{ "Key": "a", "Value": "b" }] } });
         let arguments = json!({ "Config": { "HttpService": http, "StatusOnError": 503, "WithRequestBody": { "MaxRequestBytes": 9 } } });
-        let seen = ways("builtin/ext-authz", &arguments);
+        let seen = filter_names("builtin/ext-authz", &arguments);
         assert_eq!(
             seen,
             (vec!["first".into(), "envoy.filters.http.ext_authz".into(), router.into()], vec![tcp.into()])
         );
         let arguments = json!({ "InsertOptions": { "Location": "First" },
             "Config": { "GrpcService": { "Target": { "Service": { "Name": "authz" }, "Timeout": "2s" } } } });
-        let seen = ways("builtin/ext-authz", &arguments);
+        let seen = filter_names("builtin/ext-authz", &arguments);
         assert_eq!(
             (seen.0[0].as_str(), seen.1[0].as_str()),
             ("envoy.filters.http.ext_authz", "envoy.filters.network.ext_authz")
         );
         let code = json!({ "Code": { "Local": { "Filename": "/a.wasm" } }, "Configuration": "x" });
-        let seen = ways("builtin/wasm", &json!({ "PluginConfig": { "Name": "w", "VmConfig": code } }));
+        let seen = filter_names("builtin/wasm", &json!({ "PluginConfig": { "Name": "w", "VmConfig": code } }));
         assert_eq!(seen.0[1], "envoy.filters.http.wasm");
         let arguments = json!({ "Config": { "GrpcService": { "Target": { "URI": "127.0.0.1:4317" } }, "Body": "%PATH%", "Attributes": { "a": "b" } } });
-        let seen = ways("builtin/otel-access-logging", &arguments);
+        let seen = filter_names("builtin/otel-access-logging", &arguments);
         assert_eq!(seen.0.last().map(String::as_str), Some("envoy.access_loggers.open_telemetry"));
     }
 

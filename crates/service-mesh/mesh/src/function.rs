@@ -1,4 +1,4 @@
-//! Functions of AWS Lambda that answer for a service (`builtin/aws/lambda` in its service-defaults). Whoever calls the service calls the function.
+//! Services backed by AWS Lambda functions (`builtin/aws/lambda` in service-defaults). Calls to the service invoke the function.
 
 use crate::{extensions, plan::clusters, settings::Settings};
 use proxy_plan::{Cluster, Discovery, Filter, Http};
@@ -7,26 +7,26 @@ use types::record::EnvoyExtension;
 
 pub(crate) const NAME: &str = "builtin/aws/lambda";
 
-/// Whether a service may not be called without its function.
+/// Whether the Lambda extension is marked `Required`.
 pub(crate) fn is_required(list: &[EnvoyExtension]) -> bool {
     list.iter().any(|e| e.name == NAME && e.required)
 }
 
-/// A function, and how it is called.
+/// A Lambda function and its invocation settings.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Function {
     arn: String,
     region: String,
-    /// The body is passed on as it is, instead of as an event that describes the request.
+    /// Whether to send the raw request body instead of an event that describes the request.
     payload_passthrough: bool,
     asynchronous: bool,
 }
 
 impl Function {
-    /// The one that answers for a service with these extensions, if there is any.
+    /// Returns the Lambda function configured in these extensions, if any.
     ///
     /// # Errors
-    /// It is not said which, or how it is called.
+    /// The ARN or the invocation mode is missing or invalid.
     pub(crate) fn of(list: &[EnvoyExtension]) -> Result<Option<Self>, String> {
         let found = list.iter().find(|e| e.name == NAME && extensions::fits(e, None));
         found.map(|e| Self::read(&Settings::new(e.arguments.as_ref()))).transpose()
@@ -57,15 +57,15 @@ impl Function {
         Ok(Self { arn: arn.to_owned(), region, payload_passthrough, asynchronous })
     }
 
-    /// The cluster through which it is called.
+    /// Builds the cluster for invoking the function.
     pub(crate) fn cluster(&self, name: &str, connect_timeout: Duration) -> Cluster {
         clusters::plain(name, Discovery::Lambda(self.region.as_str().into()), connect_timeout)
     }
 
-    /// Makes an HTTP chain call the function.
+    /// Configures an HTTP chain to invoke the function.
     pub(crate) fn answer(&self, http: &mut Http) {
         let Self { payload_passthrough, asynchronous, .. } = *self;
-        // A port in the host would be signed, but not sent.
+        // A port in `Host` would be signed but not sent, invalidating the signature.
         http.normalize.strip_host_port = true;
         http.filters.push(Filter::Lambda {
             arn: self.arn.as_str().into(),

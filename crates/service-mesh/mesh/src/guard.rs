@@ -1,6 +1,6 @@
-//! The access control in front of a service.
+//! Inbound access control for a service.
 //!
-//! The rules for requests are part of the routes, so a change also applies to open connections.
+//! HTTP access rules are part of the routes, so changes also apply to open connections.
 
 pub(crate) use crate::plan::access::{Callers, Chain};
 
@@ -23,14 +23,14 @@ use types::{
 /// The access control of one filter chain.
 pub(crate) struct Guard {
     pub(crate) plan: Box<proxy_plan::Guard>,
-    /// The filter that verifies tokens.
+    /// The JWT verification filter.
     pub(crate) tokens: Option<Filter>,
     pub(crate) trusted_hops: u32,
     /// How the rules identify callers.
     via: Via,
 }
 
-/// Asks for the intentions of a service.
+/// Queries the intentions of a service.
 pub(crate) fn intentions_for(
     inputs: &Inputs<'_>,
     tenancy: &Tenancy,
@@ -43,7 +43,7 @@ pub(crate) fn intentions_for(
 impl Guard {
     /// Plans the intentions of a service, and adds the clusters of JWKS servers. `None` while an input is missing.
     pub(crate) fn for_chain(
-        around: &AgentContext,
+        agent: &AgentContext,
         inputs: &Inputs<'_>,
         tenancy: &Tenancy,
         chain: Chain<'_>,
@@ -52,13 +52,13 @@ impl Guard {
     ) -> Option<Self> {
         let dry_run = intentions::dry_run(found);
         let jwts = |entries| intentions::required_jwts(entries).filter(|_| chain.http);
-        let mut providers = Providers::load(around, inputs, tenancy, jwts(found), out)?;
-        providers.extend(around, inputs, tenancy, jwts(dry_run.as_deref().unwrap_or_default()), true, out)?;
+        let mut providers = Providers::load(agent, inputs, tenancy, jwts(found), out)?;
+        providers.extend(agent, inputs, tenancy, jwts(dry_run.as_deref().unwrap_or_default()), true, out)?;
         let plan = |entries: &[Arc<ConfigEntry>]| {
             access::of_service(
                 chain,
                 tenancy,
-                around.default_allow,
+                agent.default_allow,
                 &providers.issuers,
                 &intentions::all(entries),
             )

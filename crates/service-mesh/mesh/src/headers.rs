@@ -4,7 +4,7 @@ use entries::proxy::headers::{HEADERS_MAX, check_name, is_host_rewrite, value};
 use proxy_plan::{Action, AddedHeader, HeaderChanges, Headers, Route};
 use types::{Str, entry::HeaderModifiers};
 
-/// The header changes, and the `Host` that they set. Invalid ones are described in `left_out` instead.
+/// Returns the header modifications and any `Host` rewrite. Invalid modifiers are skipped and reported in `left_out`.
 pub(crate) fn plan(
     request: Option<&HeaderModifiers>,
     response: Option<&HeaderModifiers>,
@@ -34,7 +34,7 @@ pub(crate) fn plan(
                     Ok(text) => out.add.push(AddedHeader { name: name.clone(), value: text.into(), replace }),
                     Err(why) => {
                         left_out.push(why);
-                        // The sender's own value must not pass for the one that was to replace it.
+                        // If an invalid header was to be replaced, remove it so that the sender cannot spoof it.
                         out.remove.extend((replace && check_name(name).is_ok()).then(|| name.clone()));
                     }
                 }

@@ -1,4 +1,4 @@
-//! The parts that the listeners of all proxies are made of.
+//! Listener building blocks shared by all kinds of proxy.
 
 use crate::{access_log, paths};
 use proxy_plan::{
@@ -11,15 +11,15 @@ pub(crate) use service_config::is_http as sees_requests;
 /// How the caller of a request is identified.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Via {
-    /// By its certificate.
+    /// By the client certificate.
     Direct,
-    /// Also by `x-forwarded-client-cert`, if the certificate is a mesh gateway's.
+    /// By the client certificate, or by `x-forwarded-client-cert` if the client is a mesh gateway.
     Gateway,
-    /// It is a peer's service at a mesh gateway, which replaces that header.
+    /// The caller is a peer's service connecting to a mesh gateway, which replaces `x-forwarded-client-cert`.
     Peer,
 }
 
-/// A listener without its address.
+/// Builds a listener without an address.
 pub(crate) fn listener(
     name: &str,
     direction: Option<Direction>,
@@ -45,7 +45,7 @@ pub(crate) fn server_names(names: impl IntoIterator<Item = impl AsRef<str>>) -> 
     ChainMatch { server_names: names.into_iter().map(Str::new).collect(), ..ChainMatch::default() }
 }
 
-/// Forwards bytes to a cluster, or without one to the cluster that the SNI names.
+/// Builds a TCP proxy to a cluster. If none is given, the SNI names the cluster.
 pub(crate) fn tcp(
     stat_prefix: &str,
     cluster: Option<&str>,
@@ -62,12 +62,12 @@ pub(crate) fn tcp(
     }))
 }
 
-/// Forwards bytes to a cluster, without limits of its own.
+/// Builds a TCP proxy to a cluster, with no connection limits.
 pub(crate) fn tcp_proxy(stat_prefix: &str, cluster: &str, logs: Option<&AccessLogs>) -> Handler {
     tcp(stat_prefix, Some(cluster), Lifetime::default(), logs)
 }
 
-/// Routes requests, without filters or normalization.
+/// Builds an HTTP handler with routes, but no filters or normalization.
 pub(crate) fn routed(
     stat_prefix: &str,
     protocol: &str,
@@ -83,12 +83,12 @@ pub(crate) fn routed(
     Box::new(Http { stat_prefix: stat_prefix.into(), protocol, routes, access_log, ..Http::default() })
 }
 
-/// Sets how requests from the mesh are normalized, and what the upstream learns about their caller.
+/// Configures request normalization and client certificate forwarding for requests from the mesh.
 pub(crate) fn accept_from_mesh(http: &mut Http, mesh: Option<&Mesh>, via: Via) {
     let sanitized = mesh.and_then(|m| m.http.as_ref()).is_some_and(|h| h.sanitize_x_forwarded_client_cert);
     http.normalize = paths::incoming(mesh);
     http.forward_cert = match via {
-        // The subject and the DNS names are free text of the peer's CA, and could imitate other fields.
+        // The peer's CA controls the subject and DNS names, and could use them to spoof other fields of the header.
         Via::Peer => ForwardCert::Replace,
         _ if !sanitized && http.protocol != Protocol::Grpc => ForwardCert::Append,
         Via::Gateway => ForwardCert::Consume,
@@ -96,7 +96,7 @@ pub(crate) fn accept_from_mesh(http: &mut Http, mesh: Option<&Mesh>, via: Via) {
     };
 }
 
-/// Protocols that a listener offers within TLS.
+/// Returns the ALPN protocols that a listener offers.
 pub(crate) fn alpn(protocol: &str) -> &'static [&'static str] {
     match protocol {
         "http" => &["http/1.1"],

@@ -1,7 +1,7 @@
-//! Services imported from peers: how to reach them, and what in a peer's rows is usable.
+//! Services imported from peers: their endpoints, and validation of peer-supplied catalog data.
 
 use crate::{
-    endpoints::{self, Endpoint, From},
+    endpoints::{self, Endpoint, AddressScope},
     input::Inputs,
     peers::{self, Peer},
 };
@@ -20,7 +20,7 @@ pub(crate) struct Import {
     pub(crate) peer: Peer,
     /// The server name that the peer's mesh gateways route on.
     pub(crate) sni: Str,
-    /// The identities that may answer; never empty.
+    /// The accepted server identities; never empty.
     pub(crate) spiffe_ids: Vec<String>,
     pub(crate) protocol: Str,
     /// The peer's mesh gateways.
@@ -44,7 +44,7 @@ impl Import {
             .iter()
             .filter_map(|row| Some((row, usable(row.service.peer_meta.as_deref()?.clone(), peer)?)));
         let (first, meta) = rows.next()?;
-        // One cluster has one server name.
+        // A cluster has a single SNI, so keep only the instances that agree with the first.
         let same = rows.filter(|(_, other)| other.sni == meta.sni).map(|(row, _)| row);
         let rows: Vec<_> = std::iter::once(first).chain(same).cloned().collect();
         let tagged = first.service.tagged_addresses.as_ref().and_then(|all| all.get(VIRTUAL_TAG));
@@ -53,7 +53,7 @@ impl Import {
             sni: meta.sni.first()?.clone(),
             spiffe_ids: meta.spiffe_ids.iter().map(Str::to_string).collect(),
             protocol: meta.protocol,
-            endpoints: dialable(endpoints::of_rows(&rows, From::Outside, false)),
+            endpoints: dialable(endpoints::of_rows(&rows, AddressScope::Wan, false)),
             virtual_ip: tagged.and_then(|tagged| tagged.address.parse().ok()),
         })
     }
@@ -70,7 +70,7 @@ fn usable(mut meta: PeerMeta, peer: &Peer) -> Option<PeerMeta> {
 
 /// Drops the duplicates among a peer's endpoints, and those that Envoy would reject.
 pub(crate) fn dialable(mut all: Vec<Endpoint>) -> Vec<Endpoint> {
-    // Of two equal addresses, the unhealthy one counts.
+    // Among duplicate addresses, the unhealthy endpoint wins.
     all.sort_by_key(|endpoint| endpoint.healthy);
     let mut seen = BTreeSet::new();
     all.retain(|Endpoint { address, port, .. }| {

@@ -29,23 +29,23 @@ pub type Version = (u64, u64, u64);
 /// The proxy that requests a configuration.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Proxy {
-    /// Its node in the catalog.
+    /// The proxy's catalog node.
     pub node: NodeName,
-    /// Its service ID on that node.
+    /// The proxy's service ID.
     pub id: Str,
-    /// Its partition and namespace.
+    /// The proxy's partition and namespace.
     pub tenancy: Tenancy,
-    /// The Envoy version it reports, if any.
+    /// The Envoy version that the proxy reports, if any.
     pub version: Option<Version>,
-    /// JSON of the tracing provider that it was started with, empty for none.
+    /// The JSON of the tracing provider in the proxy's bootstrap; empty if there is none.
     pub tracer: Str,
     /// The registration to use for a proxy that is not in the catalog.
     pub given: Option<Arc<NodeService>>,
-    /// The program that it is.
+    /// The proxy implementation.
     pub kind: ProxyKind,
 }
 
-/// The programs that ask for a configuration.
+/// The supported proxy implementations.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ProxyKind {
     /// Envoy.
@@ -54,15 +54,15 @@ pub enum ProxyKind {
     TcpOnly,
     /// The built-in proxy that executes plans.
     Planned {
-        /// The format of its plans.
+        /// The plan format version.
         format: u32,
-        /// It was started with a bootstrap configuration, which has the addresses of its metrics.
+        /// Whether the proxy was started with a bootstrap configuration, which sets its metrics addresses.
         has_bootstrap: bool,
     },
 }
 
 impl ProxyKind {
-    /// A proxy that executes plans up to this format. It gets ours if that is lower.
+    /// Returns the kind for a proxy that supports plans up to `format`, capped at this agent's format.
     pub fn planned(format: NonZeroU32, has_bootstrap: bool) -> Self {
         Self::Planned { format: format.get().min(proxy_plan::FORMAT), has_bootstrap }
     }
@@ -82,9 +82,9 @@ pub enum Input {
     },
     /// The certificate of a service.
     Leaf {
-        /// Its partition and namespace.
+        /// The service's partition and namespace.
         tenancy: Tenancy,
-        /// Its name.
+        /// The service name.
         service: Str,
         /// Host names that clients outside the mesh use.
         hosts: Vec<Str>,
@@ -93,7 +93,7 @@ pub enum Input {
     Checks {
         /// Partition and namespace of the application.
         tenancy: Tenancy,
-        /// The node that both run on.
+        /// The node of the application and its proxy.
         node: NodeName,
         /// Service ID of the application.
         service: Str,
@@ -103,7 +103,7 @@ pub enum Input {
 /// An application's health checks that are exposed through its proxy.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct ExposedChecks {
-    /// A port and a path for each.
+    /// The port and path of each check.
     pub paths: Vec<ExposePath>,
     /// Addresses of the agent that runs the checks.
     pub callers: Vec<IpAddr>,
@@ -112,7 +112,7 @@ pub struct ExposedChecks {
 /// The value of an [`Input`].
 #[derive(Clone, Debug)]
 pub enum Answer {
-    /// Rows.
+    /// A query result.
     Read(Arc<QueryResult>),
     /// A certificate with its key.
     Leaf(Arc<ServiceLeaf>),
@@ -123,23 +123,23 @@ pub enum Answer {
 /// Provides the current values of inputs.
 pub trait InputSource {
     /// The latest value; `None` until the first one arrives.
-    fn get(&self, ask: &Input) -> Option<Answer>;
+    fn get(&self, input: &Input) -> Option<Answer>;
 }
 
 /// Reads inputs and records which were requested.
 pub(crate) struct Inputs<'a> {
-    known: &'a dyn InputSource,
-    asked: RefCell<HashSet<Input>>,
+    source: &'a dyn InputSource,
+    dependencies: RefCell<HashSet<Input>>,
     version: Option<Version>,
-    /// Where the proxy runs; see [`Self::locate`].
+    /// The proxy's locality; see [`Self::locate`].
     pub(crate) locality: Locality,
-    /// Whether its node has an IPv6 address.
+    /// Whether the proxy's node has an IPv6 address.
     is_on_ipv6: bool,
 }
 
 impl<'a> Inputs<'a> {
-    pub(crate) fn new(known: &'a dyn InputSource, version: Option<Version>) -> Self {
-        Self { known, asked: RefCell::default(), version, locality: Locality::default(), is_on_ipv6: false }
+    pub(crate) fn new(source: &'a dyn InputSource, version: Option<Version>) -> Self {
+        Self { source, dependencies: RefCell::default(), version, locality: Locality::default(), is_on_ipv6: false }
     }
     /// Takes the proxy's locality from its registration, else from its node in the catalog.
     pub(crate) fn locate(&mut self, proxy: &Proxy, service: &NodeService) {
@@ -148,7 +148,7 @@ impl<'a> Inputs<'a> {
             peer: Default::default(),
             node: proxy.node.clone(),
         };
-        // The query that found the registration, so it adds no watch.
+        // This is the same query that found the registration, so it adds no watch.
         let found = proxy.given.is_none().then(|| self.read(Query::Merged(Box::new(services)))).flatten();
         let node = match found.as_deref() {
             Some(QueryResult::NodeServices(Some((node, _)))) => Some(&**node),
@@ -157,7 +157,7 @@ impl<'a> Inputs<'a> {
         self.locality = locality::of_instance(node, service);
         self.is_on_ipv6 = node.is_some_and(|node| node.address.parse::<std::net::Ipv6Addr>().is_ok());
     }
-    /// Where a proxy listens by default: at its own IP address, else at the wildcard that includes its node's.
+    /// Returns the default bind host: the proxy's IP address, or else a wildcard that covers its node's address.
     pub(crate) fn default_bind(&self, service: &NodeService) -> BindHost {
         match service.address.parse::<IpAddr>() {
             Ok(_) => service.address.as_str().into(),
@@ -169,13 +169,13 @@ impl<'a> Inputs<'a> {
     pub(crate) fn envoy_since(&self, version: Version) -> bool {
         self.version >= Some(version)
     }
-    pub(crate) fn into_asked(self) -> HashSet<Input> {
-        self.asked.into_inner()
+    pub(crate) fn into_dependencies(self) -> HashSet<Input> {
+        self.dependencies.into_inner()
     }
 
-    fn ask(&self, ask: Input) -> Option<Answer> {
-        let answer = self.known.get(&ask);
-        self.asked.borrow_mut().insert(ask);
+    fn input(&self, input: Input) -> Option<Answer> {
+        let answer = self.source.get(&input);
+        self.dependencies.borrow_mut().insert(input);
         answer
     }
 
@@ -192,7 +192,7 @@ impl<'a> Inputs<'a> {
         filter: &Str,
     ) -> Option<Arc<QueryResult>> {
         let datacenter = datacenter.map(|name| DatacenterName::from(name.clone()));
-        match self.ask(Input::Read { datacenter, query, filter: filter.clone() })? {
+        match self.input(Input::Read { datacenter, query, filter: filter.clone() })? {
             Answer::Read(result) => Some(result),
             Answer::Leaf(_) | Answer::Checks(_) => None,
         }
@@ -247,7 +247,7 @@ impl<'a> Inputs<'a> {
         service: &str,
         hosts: Vec<Str>,
     ) -> Option<Arc<ServiceLeaf>> {
-        match self.ask(Input::Leaf { tenancy: tenancy.clone(), service: Str::new(service), hosts })? {
+        match self.input(Input::Leaf { tenancy: tenancy.clone(), service: Str::new(service), hosts })? {
             Answer::Leaf(leaf) => Some(leaf),
             Answer::Read(_) | Answer::Checks(_) => None,
         }
@@ -260,7 +260,7 @@ impl<'a> Inputs<'a> {
         node: &NodeName,
         service: &Str,
     ) -> Option<Arc<ExposedChecks>> {
-        match self.ask(Input::Checks {
+        match self.input(Input::Checks {
             tenancy: tenancy.clone(),
             node: node.clone(),
             service: service.clone(),

@@ -1,4 +1,4 @@
-//! Tokens that requests must carry.
+//! Plans JWT verification.
 
 use crate::{
     endpoints,
@@ -26,16 +26,16 @@ use types::{
     names::fold,
 };
 
-/// The default pause before a retry.
+/// The default base interval of the retry backoff.
 const BASE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The usable providers of a listener.
 #[derive(Default)]
 pub(crate) struct Providers {
     pub(crate) issuers: Issuers,
-    /// By folded name.
+    /// Verifiers by case-folded provider name.
     verifiers: BTreeMap<Str, Verifier>,
-    /// The headers that are set from claims or the payload, also by unusable providers.
+    /// The headers that providers set from claims or the payload, including those of unusable providers.
     claim_headers: BTreeSet<String>,
 }
 
@@ -43,13 +43,13 @@ struct Verifier {
     plan: Provider,
     dry_run: bool,
     reject: bool,
-    /// Where it looks for a token.
+    /// The request locations from which the token is extracted.
     locations: BTreeSet<String>,
     claim_headers: BTreeSet<String>,
 }
 
 impl Verifier {
-    /// Whether one would undo the other if both ran: by rejecting its token, or by removing a header that it has set.
+    /// Whether two verifiers interfere: one would reject the other's token, or remove a header that the other has set.
     fn conflicts_with(&self, other: &Self) -> bool {
         (self.reject || other.reject) && !self.locations.is_disjoint(&other.locations)
             || !self.claim_headers.is_disjoint(&other.claim_headers)
@@ -57,23 +57,23 @@ impl Verifier {
 }
 
 impl Providers {
-    /// The providers that these requirements of a service in `tenancy` name; `None` while they are being read.
+    /// Loads the providers named by the JWT requirements of a service in `tenancy`. Returns `None` until they are available.
     pub(crate) fn load<'a>(
-        around: &AgentContext,
+        agent: &AgentContext,
         inputs: &Inputs<'_>,
         tenancy: &Tenancy,
         jwts: impl Iterator<Item = &'a IntentionJwt>,
         out: &mut Resources,
     ) -> Option<Self> {
         let mut providers = Self::default();
-        providers.extend(around, inputs, tenancy, jwts, false, out)?;
+        providers.extend(agent, inputs, tenancy, jwts, false, out)?;
         Some(providers)
     }
 
-    /// Adds the providers that these requirements name, unless they are there.
+    /// Adds the providers named by these requirements, skipping those already present.
     pub(crate) fn extend<'a>(
         &mut self,
-        around: &AgentContext,
+        agent: &AgentContext,
         inputs: &Inputs<'_>,
         tenancy: &Tenancy,
         jwts: impl Iterator<Item = &'a IntentionJwt>,
@@ -91,12 +91,12 @@ impl Providers {
             _ => None,
         });
         let add = if dry_run { Self::add_dry_run } else { Self::add };
-        // A namespace's own provider comes first and hides the partition's.
+        // A provider in the namespace comes first and shadows the partition-wide one.
         for (name, provider) in stored.into_iter().filter(|(name, _)| wanted.remove(&fold(name))) {
-            if let Err(why) = add(self, name, provider, &around.system_roots, out) {
+            if let Err(why) = add(self, name, provider, &agent.system_roots, out) {
                 let why = format!("its tokens are not accepted: {why}");
                 let refused = (Kind::Cluster, format!("jwt-provider {name}").into(), why);
-                // Every filter chain loads its providers.
+                // Each filter chain loads the providers again, so deduplicate the report.
                 if !out.refused.contains(&refused) {
                     out.refused.push(refused);
                 }
@@ -135,7 +135,7 @@ impl Providers {
         Ok(())
     }
 
-    /// Adds a provider that only a dry run names. It verifies tokens, but neither changes nor rejects a request.
+    /// Adds a provider that is used only by dry-run intentions. It verifies tokens, but never modifies or rejects a request.
     fn add_dry_run(
         &mut self,
         name: &str,
@@ -153,7 +153,7 @@ impl Providers {
         Ok(())
     }
 
-    /// The filter that must precede the access rules, if there is anything to do. A missing token is left to those rules.
+    /// Returns the JWT filter, if one is needed. It must precede the access rules, which handle missing tokens.
     pub(crate) fn filter(&self) -> Option<Filter> {
         // Dry runs come first, while the token is still in the request.
         let (dry_run, enforced): (Vec<_>, Vec<_>) = self.verifiers.values().partition(|v| v.dry_run);
@@ -171,7 +171,7 @@ impl Providers {
     }
 }
 
-/// Groups the verifiers that conflict. In each group, the first to accept a token is the only one that counts.
+/// Groups conflicting verifiers. Within a group, only the first verifier that accepts a token applies.
 fn alternatives(verifiers: Vec<&Verifier>) -> Vec<Vec<&Verifier>> {
     let mut groups: Vec<Vec<&Verifier>> = Vec::new();
     for verifier in verifiers {

@@ -33,7 +33,7 @@ impl Kind {
         }
     }
 
-    /// Its name in `connect status` and in the keys of plans.
+    /// Returns the name used in `connect status` and in plan keys.
     pub fn word(self) -> &'static str {
         match self {
             Self::Secret => "secret",

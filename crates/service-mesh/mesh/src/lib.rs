@@ -1,7 +1,7 @@
-//! The configuration of the mesh's proxies, and what of it has to be sent.
+//! Builds the configuration of mesh proxies, and computes the xDS updates to send.
 //!
-//! - [`configure`]: the resources of one proxy. It asks for its inputs ([`Input`]) and is called again when one arrives or changes, so a
-//!   proxy follows exactly what it depends on. It decides [plans](proxy_plan), which become Envoy's messages or go to the built-in proxy.
+//! - [`configure`]: the resources of one proxy. It records its inputs ([`Input`]) and is called again when one arrives or changes, so a
+//!   proxy watches exactly what it depends on. It produces [plans](proxy_plan), which become Envoy's messages or go to the built-in proxy.
 //! - [`Session`] and [`PlanSession`]: the state of one xDS stream, for Envoy and for the built-in proxy.
 //! - [`bootstrap`] and [`redirect`]: Envoy's bootstrap configuration, and the firewall rules of a transparent proxy.
 //!
@@ -57,5 +57,5 @@ pub use plan_session::{PlanResponse, PlanSession, REPORT};
 pub use pool::ResourcePool;
 pub use proxy_plan::access;
 pub use resources::{Resource, Resources};
-pub use session::{Heard, Request, Response, Session};
+pub use session::{RequestOutcome, Request, Response, Session};
 pub use transparent::ipv6_tag;

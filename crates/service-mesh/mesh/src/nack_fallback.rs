@@ -19,12 +19,12 @@ use types::Str;
 
 const MANAGER: &str = "envoy.filters.network.http_connection_manager";
 
-/// The fallbacks, best first; `None` removes the resource that the proxy `had`.
-pub(crate) fn instead(
+/// Returns the fallbacks, best first. A `None` item removes the proxy's previous resource.
+pub(crate) fn fallbacks(
     kind: Kind,
     name: &str,
     refused: &Resource,
-    had: Option<&Resource>,
+    previous: Option<&Resource>,
 ) -> VecDeque<Option<Arc<Resource>>> {
     let make = |value: &Json, like: &Resource| Resource::new(kind, value, like.children.clone()).ok();
     let mut plain = refused.to_json(kind);
@@ -32,10 +32,10 @@ pub(crate) fn instead(
         rbac_settings(kind, &mut plain).into_iter().filter_map(|s| s.remove("shadow_rules")).count();
     let enforced = (dry_runs > 0).then(|| make(&plain, refused)).flatten();
     simplify(kind, &mut plain);
-    let old = had.and_then(|had| {
-        let mut value = had.to_json(kind);
+    let old = previous.and_then(|previous| {
+        let mut value = previous.to_json(kind);
         replace(kind, &mut value, &plain)?;
-        make(&value, had)
+        make(&value, previous)
     });
     let plain =
         make(&plain, refused).filter(|plain| plain.version != enforced.as_ref().unwrap_or(refused).version);
@@ -50,8 +50,8 @@ pub(crate) fn instead(
 /// The version of [`no_peer_roots`].
 pub(crate) const NO_ROOTS_VERSION: &str = "refused";
 
-/// Replaces a peer's roots that a proxy rejected. Envoy needs some certificate, so these are the local roots: they never sign the
-/// peer's identities, which every user of the secret requires.
+/// Builds a replacement for peer roots that a proxy rejected. Envoy requires a certificate, so it uses the local roots. That denies
+/// the peer: they never sign the peer identities that every user of the secret requires.
 pub(crate) fn no_peer_roots(resources: &Resources, name: &str) -> Option<Resource> {
     let mut secret = resources.get(Kind::Secret, &Str::new_static(ROOTS))?.to_json(Kind::Secret);
     secret["name"] = name.into();
@@ -59,7 +59,7 @@ pub(crate) fn no_peer_roots(resources: &Resources, name: &str) -> Option<Resourc
     Some(Resource { version: Str::new_static(NO_ROOTS_VERSION), ..resource })
 }
 
-/// An array in a message, by its name in the protocol or in JSON.
+/// Iterates over a repeated field, given its protobuf and JSON names.
 fn items<'a>(of: &'a Json, names: [&str; 2]) -> impl Iterator<Item = &'a Json> + Clone {
     let found = names.into_iter().find_map(|name| of.get(name)?.as_array());
     found.into_iter().flatten()
@@ -127,7 +127,7 @@ fn requests(chain: &mut Json) -> impl Iterator<Item = &mut Vec<Json>> {
         .filter_map(|manager| manager["typed_config"].get_mut("http_filters")?.as_array_mut())
 }
 
-/// The settings of the RBAC filters in a listener, or those that virtual hosts give them.
+/// Returns the RBAC filter settings of a listener, or their per-virtual-host overrides in a route configuration.
 fn rbac_settings(kind: Kind, value: &mut Json) -> Vec<&mut Map<String, Json>> {
     if kind == Kind::Route {
         let pointer = format!("/typed_per_filter_config/{REQUESTS}/rbac");
@@ -149,7 +149,7 @@ fn rbac_settings(kind: Kind, value: &mut Json) -> Vec<&mut Map<String, Json>> {
 /// Removes user-supplied conditions from the rules.
 fn simplify(kind: Kind, value: &mut Json) {
     for filters in list(value, "filter_chains").flat_map(requests) {
-        // Without it no token counts, which the rules take for none.
+        // Without the JWT filter no token is verified, so the rules treat every request as having none.
         filters.retain(|filter| filter["name"] != TOKENS);
     }
     rbac_settings(kind, value).into_iter().filter_map(|s| s.get_mut("rules")).for_each(simplify_rules);
@@ -168,7 +168,7 @@ fn simplify_rules(rules: &mut Json) {
     });
 }
 
-/// Replaces the user-supplied conditions on requests, which stand beside those on addresses, with the constant `value`.
+/// Replaces a principal's user-supplied request conditions with the constant `value`. They appear there alongside address conditions.
 fn simplify_principal(principal: &mut Json, value: bool) {
     let plain = is_plain(principal);
     let Some((kind, of)) = principal.as_object_mut().and_then(|fields| fields.iter_mut().next()) else {
@@ -204,7 +204,7 @@ fn is_plain(rule: &Json) -> bool {
 /// Copies the rules of `new` into `old`. Drops entry points that no longer exist or cannot hold the rules.
 fn replace(kind: Kind, old: &mut Json, new: &Json) -> Option<()> {
     if kind == Kind::Route {
-        // The rules of a gateway's single routes have no certain place in another route configuration.
+        // A gateway's per-route rules cannot be mapped reliably onto another route configuration.
         let hosts = [&*old, new].into_iter().flat_map(|of| items(of, ["virtual_hosts"; 2]));
         let of_routes =
             hosts.flat_map(|host| items(host, ["routes"; 2])).any(|route| own_rules(route).is_some());
@@ -247,7 +247,7 @@ fn replace_rules(old: &mut Json, new: &mut Json) -> bool {
             }
             any
         }
-        // No way in that is guarded.
+        // The filter chain has no access rules.
         (None, None) => false,
     }
 }
@@ -297,11 +297,11 @@ mod tests {
     }
 
     #[test]
-    fn what_users_wrote_is_left_out_first() {
+    fn user_supplied_conditions_are_dropped_first() {
         let regex = json!({ "url_path": { "path": { "safe_regex": { "regex": "/\\p{Nope}" } } } });
-        let (new, had) = (routes(&rules(&regex, &["web"]), "1s"), routes(&rules(&regex, &["shop"]), "2s"));
-        assert_ne!(new.guard(), had.guard());
-        let offers = instead(Kind::Route, "r", &new, Some(&had));
+        let (new, previous) = (routes(&rules(&regex, &["web"]), "1s"), routes(&rules(&regex, &["shop"]), "2s"));
+        assert_ne!(new.guard(), previous.guard());
+        let offers = fallbacks(Kind::Route, "r", &new, Some(&previous));
         let texts: Vec<String> =
             offers.iter().map(|offer| offer.as_ref().unwrap().to_json(Kind::Route).to_string()).collect();
         let [plain, old, closed] = &texts[..] else { panic!("{texts:?}") };
@@ -337,17 +337,17 @@ mod tests {
         let mut value = enforced.to_json(Kind::Route);
         rbac_settings(Kind::Route, &mut value)[0].insert("shadow_rules".into(), header);
         let refused = Resource::new(Kind::Route, &value, Vec::new()).unwrap();
-        assert_eq!(instead(Kind::Route, "r", &refused, None)[0].as_ref().unwrap().bytes, enforced.bytes);
+        assert_eq!(fallbacks(Kind::Route, "r", &refused, None)[0].as_ref().unwrap().bytes, enforced.bytes);
     }
 
     #[test]
     fn an_old_listener_gets_new_rules() {
-        let (new, had) = (listener(&["web"], "new"), listener(&["shop"], "old"));
-        let offers = instead(Kind::Listener, "l", &new, Some(&had));
+        let (new, previous) = (listener(&["web"], "new"), listener(&["shop"], "old"));
+        let offers = fallbacks(Kind::Listener, "l", &new, Some(&previous));
         assert_eq!(offers.len(), 2);
         let old = offers[0].as_ref().unwrap();
         assert_eq!(old.bytes, listener(&["web"], "old").bytes);
         assert_eq!(offers[1], None, "the last resort");
-        assert_eq!(instead(Kind::Listener, "l", &new, None).len(), 1);
+        assert_eq!(fallbacks(Kind::Listener, "l", &new, None).len(), 1);
     }
 }

@@ -1,4 +1,4 @@
-//! Request paths where they select a route. The route must be chosen by the path that the application will serve.
+//! Path normalization for routing. A route must be selected by the same path that the application will serve.
 
 use proxy_plan::{
     Action, EscapedSlashes, Filter, Http, NamedMatch, Normalization, PathMatch, PathRewrite, Route,
@@ -31,24 +31,24 @@ pub(crate) fn incoming(mesh: Option<&Mesh>) -> Normalization {
     }
 }
 
-/// For a caller that routes requests: it treats paths as the destination's sidecar does.
+/// Returns the normalization for outbound routing, which matches that of the destination's sidecar.
 pub(crate) fn outgoing(mesh: Option<&Mesh>) -> Normalization {
     Normalization { underscores: None, ..incoming(mesh) }
 }
 
-/// Makes a gateway resolve dot segments, whatever the `mesh` entry says, and refuse those that it cannot resolve. Other escaped
-/// slashes are left to that entry, because many APIs have them in names.
+/// Makes a gateway resolve dot segments regardless of the `mesh` entry, and reject those it cannot resolve. Other escaped slashes
+/// follow the `mesh` entry, because many APIs use them in names.
 ///
-/// With `host` it also accepts only one spelling of each host, apart from case and port. Virtual hosts ignore whatever follows a colon,
-/// so conditions on the header could otherwise see another host than the routes do.
+/// With `host`, the gateway also rejects non-canonical hosts, ignoring case and port. Virtual host matching ignores everything after
+/// a colon, so header conditions could otherwise see a different host than the routes.
 pub(crate) fn protect_gateway(http: &mut Http, mesh: Option<&Mesh>, host: bool) {
     let underscores = http.normalize.underscores;
     http.normalize = Normalization { path: true, underscores, strip_host_dot: host, ..outgoing(mesh) };
     http.filters.push(Filter::DenyAmbiguous { host });
 }
 
-/// The route to put before one whose prefix rewrite can create a `..` segment: replacing `/public` by `/static/` turns
-/// `/public../admin` into `/static/../admin`. It answers such requests with 400.
+/// Builds a route that returns 400 for requests in which `route`'s prefix rewrite would create a `..` segment. For example, replacing
+/// `/public` with `/static/` turns `/public../admin` into `/static/../admin`. It must precede `route`.
 pub(crate) fn rewrite_guard(route: &Route) -> Option<Route> {
     let (PathMatch::Prefix(prefix), Action::Forward(forward)) = (&route.matches.path, &route.action) else {
         return None;

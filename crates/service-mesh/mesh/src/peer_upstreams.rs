@@ -20,7 +20,7 @@ use types::{
 };
 
 impl Upstreams<'_> {
-    /// Adds the cluster of an upstream at a peer. Returns the handler that leads there, and the service's virtual IP.
+    /// Adds the cluster of a peer upstream. Returns its handler and the service's virtual IP.
     pub(crate) fn add_imported(
         &self,
         out: &mut Resources,
@@ -37,7 +37,7 @@ impl Upstreams<'_> {
             peer.map_or_else(|| format!("{host}.external"), |p| p.cluster_name(service, owner.namespace()));
         let settings = Settings::new(upstream.config.as_ref());
         let timeout_ms = settings.number("connect_timeout_ms").filter(|ms| *ms > 0);
-        // The exporter decides whether its gateway terminates HTTP, so a local protocol setting does not count.
+        // The exporter decides whether its gateway terminates HTTP, so the local protocol setting is ignored.
         let protocol = import.as_ref().map_or("tcp", |import| import.protocol.as_str());
         let cluster = PeerCluster {
             name: &name,

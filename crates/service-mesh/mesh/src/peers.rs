@@ -1,6 +1,6 @@
-//! Cluster peers as proxies see them: their identities, their server names, and the services exported to them.
+//! Cluster peers in proxy configuration: their identities, server names and exported services.
 //!
-//! A missing answer counts as no peers, so a proxy works without the peering queries and then admits no peer.
+//! A missing query result is treated as no peers, so a proxy still works without the peering queries, but admits no peer.
 
 use crate::input::Inputs;
 use service_config::{View, is_http};
@@ -29,7 +29,7 @@ impl Peer {
         (has_roots && names && is_label(&bundle.exported_partition)).then(|| Self(bundle.clone()))
     }
 
-    /// Its local name.
+    /// Returns the peering's local name.
     pub(crate) fn name(&self) -> &str {
         &self.0.peer
     }
@@ -38,7 +38,7 @@ impl Peer {
         &self.0.trust_domain
     }
 
-    /// The partition that it peers from.
+    /// Returns the partition on the peer's side of the peering.
     #[expect(clippy::misnamed_getters, reason = "the bundle's `partition` is the local one")]
     pub(crate) fn partition(&self) -> &str {
         &self.0.exported_partition
@@ -48,24 +48,24 @@ impl Peer {
         &self.0.root_pems
     }
 
-    /// An unanchored regular expression for the SPIFFE IDs of its services.
+    /// Returns an unanchored regex for the SPIFFE IDs of the peer's services.
     pub(crate) fn services(&self) -> String {
         let any = ANY_COMPONENT;
         format!("{}/ns/{any}/dc/{any}/svc/{any}", id_prefix(self.trust_domain(), self.partition()))
     }
 
-    /// What the server names of a local partition's exports to this peer end with.
+    /// Returns the SNI suffix of the services that a local partition exports to this peer.
     pub(crate) fn export_suffix(&self, partition: &str, local_trust_domain: &str) -> String {
         format!("{partition}.{}.external.{local_trust_domain}", self.name()).to_ascii_lowercase()
     }
 
-    /// The server name by which it calls an exported service.
+    /// Returns the SNI with which the peer calls an exported service.
     pub(crate) fn export_name(&self, service: &str, owner: &Tenancy, local_trust_domain: &str) -> String {
         let suffix = self.export_suffix(owner.partition(), local_trust_domain);
         format!("{service}.{}.{suffix}", owner.namespace()).to_ascii_lowercase()
     }
 
-    /// The name of the cluster for one of its services.
+    /// Returns the cluster name for one of the peer's services.
     pub(crate) fn cluster_name(&self, service: &str, namespace: &str) -> String {
         format!("{service}.{namespace}.{}.external.{}", self.name(), self.trust_domain())
     }
@@ -156,9 +156,10 @@ pub(crate) fn imports(inputs: &Inputs<'_>, partition: &str) -> Vec<ImportedServi
 /// The peers that may call a service.
 #[derive(Default)]
 pub(crate) struct Consumers {
-    /// Those whose own TLS connections arrive, because mesh gateways pass TCP through.
+    /// Peers whose TLS connections reach the sidecar, because mesh gateways pass TCP through.
     pub(crate) direct: Vec<Peer>,
-    /// Those whose requests a mesh gateway forwards. Their certificates are not accepted, or they could bypass its routes.
+    /// Peers whose HTTP requests a mesh gateway forwards. Their certificates are rejected, so that they cannot bypass the gateway's
+    /// routes.
     pub(crate) forwarded: Vec<Peer>,
 }
 
@@ -174,7 +175,7 @@ impl Consumers {
         if peers.is_empty() {
             return Self::default();
         }
-        // The gateway decides by the central protocol, which a proxy's own configuration may override.
+        // Use the centrally configured protocol, as the gateway does, even if the proxy's own configuration overrides it.
         let chain = inputs.read(Query::Chain { tenancy: owner.clone(), service: ServiceName::new(service) });
         let Some(QueryResult::Chain(parts)) = chain.as_deref() else { return Self::default() };
         match is_http(View::new(&parts.entries, owner).protocol(service)) {

@@ -1,4 +1,4 @@
-//! Plans that follow from configuration entries alone, and the conversion of their units.
+//! Plans derived from config entries alone, and unit conversions for them.
 
 pub(crate) mod access;
 pub(crate) mod clusters;
@@ -9,27 +9,27 @@ use proxy_plan::Ppm;
 use std::time::Duration;
 use types::entry::Decimal;
 
-/// A negative time is zero.
+/// Converts nanoseconds, clamping negative values to zero.
 pub(crate) fn nanos(ns: i64) -> Duration {
     Duration::from_nanos(ns.try_into().unwrap_or(0))
 }
 
-/// A negative time is zero.
+/// Converts milliseconds, clamping negative values to zero.
 pub(crate) fn millis(ms: i64) -> Duration {
     nanos(ms.saturating_mul(1_000_000))
 }
 
-/// `None` unless the time is positive.
+/// Converts nanoseconds, or returns `None` unless they are positive.
 pub(crate) fn positive_nanos(ns: i64) -> Option<Duration> {
     (ns > 0).then(|| nanos(ns))
 }
 
-/// The nearest 32-bit count.
+/// Clamps to the range of `u32`.
 pub(crate) fn clamped(n: i64) -> u32 {
     n.max(0).try_into().unwrap_or(u32::MAX)
 }
 
-/// A percentage as a share.
+/// Converts a percentage to parts per million.
 pub(crate) fn ppm(percent: Decimal) -> Ppm {
     Ppm(clamped(percent.0))
 }

@@ -1,27 +1,27 @@
 //! The xDS stream of a built-in proxy that executes plans.
 //!
-//! All plans are of one type, so each response has every change, and only one is outstanding at a time. A proxy that rejects a response
-//! has applied what it could decode and closed the rest, so nothing is sent again.
+//! All plans share one resource type, so each response contains all changes, and only one is outstanding at a time. A proxy that
+//! NACKs a response has applied what it could decode and closed the rest, so nothing is resent.
 
 use crate::{
     kind::Kind,
     resources::{Resource, Resources, digest},
-    session::{Heard, Request},
+    session::{RequestOutcome, Request},
 };
 use std::{collections::HashMap, sync::Arc};
 use types::Str;
 
-/// The resource that lists what the agent left out or closed, as a JSON list of strings. It exists only while there is something.
+/// The resource that lists what the agent omitted or closed, as a JSON array of strings. It is absent when the list is empty.
 pub const REPORT: &str = "report/refused";
 
-/// What to send.
+/// A delta response to send to the proxy.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PlanResponse {
     /// New and changed resources, by key.
     pub changed: Vec<(Str, Arc<Resource>)>,
-    /// The keys of removed ones.
+    /// The keys of removed resources.
     pub removed: Vec<Str>,
-    /// The proxy repeats it in its answer.
+    /// The nonce that the proxy echoes in its ACK or NACK.
     pub nonce: Str,
 }
 
@@ -47,12 +47,12 @@ impl Resources {
         })
     }
 
-    /// Each item of [`Self::refused`] as `name: why`.
+    /// Formats each item of [`Self::refused`] as `name: reason`.
     pub fn reports(&self) -> Vec<String> {
         self.refused.iter().map(|(_, name, why)| format!("{name}: {why}")).collect()
     }
 
-    /// Changes with any resource or report.
+    /// Returns a version that changes whenever any resource or report changes.
     pub fn version_with_reports(&self) -> Str {
         digest(format!("{}\n{}", self.version(), self.reports().join("\n")).as_bytes())
     }
@@ -64,30 +64,30 @@ fn report(resources: &Resources) -> Option<Arc<Resource>> {
 }
 
 impl PlanSession {
-    /// Takes a request for plans. Every subscription is a wildcard.
-    pub fn hear(&mut self, request: Request) -> Heard {
+    /// Handles a request for plans. Every subscription is a wildcard.
+    pub fn handle_request(&mut self, request: Request) -> RequestOutcome {
         self.has.get_or_insert_with(|| request.has.into_iter().collect());
         if request.nonce.is_empty() {
-            return Heard::Subscribed;
+            return RequestOutcome::Subscribed;
         }
         if self.sent.take_if(|nonce| *nonce == request.nonce).is_none() {
-            return Heard::Late;
+            return RequestOutcome::Stale;
         }
         self.refusal = request.refused;
-        self.refusal.clone().map_or(Heard::Taken, Heard::Refused)
+        self.refusal.clone().map_or(RequestOutcome::Acked, RequestOutcome::Refused)
     }
 
-    /// Notes that the resources have changed.
+    /// Marks the resources as changed.
     pub fn changed(&mut self) {
         self.is_compared = false;
     }
 
-    /// Whether the proxy has accepted the present resources.
+    /// Whether the proxy has acknowledged the current resources.
     pub fn is_current(&self) -> bool {
         self.is_compared && self.sent.is_none() && self.refusal.is_none()
     }
 
-    /// Why the proxy rejected the last response that it answered.
+    /// Returns the error message if the proxy's last reply was a NACK.
     pub fn refusal(&self) -> Option<&Str> {
         self.refusal.as_ref()
     }
@@ -141,10 +141,10 @@ mod tests {
         let (resources, mut session) = (clusters(&[("a", "1s")]), PlanSession::default());
         assert_eq!(session.next(&resources), None, "it has not subscribed");
         let has = resources.plans().map(|(key, r)| (key, r.version.clone())).collect();
-        session.hear(Request { has, ..Request::default() });
+        session.handle_request(Request { has, ..Request::default() });
         let first = session.next(&resources).unwrap();
         assert_eq!((shown(&first).as_str(), session.is_current()), ("", false));
-        assert_eq!(session.hear(answer(&first, None)), Heard::Taken);
+        assert_eq!(session.handle_request(answer(&first, None)), RequestOutcome::Acked);
         session.changed();
         assert!(session.next(&resources).is_none() && session.is_current());
     }
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn changes_wait_for_the_answer_and_a_rejected_response_is_not_repeated() {
         let mut session = PlanSession::default();
-        session.hear(Request { has: [("cluster/old".into(), "1".into())].into(), ..Request::default() });
+        session.handle_request(Request { has: [("cluster/old".into(), "1".into())].into(), ..Request::default() });
         let first = session.next(&clusters(&[("a", "1s"), ("b", "1s"), ("c", "1s")])).unwrap();
         assert_eq!(shown(&first), "+cluster/a +cluster/b +cluster/c -cluster/old");
 
@@ -160,15 +160,15 @@ mod tests {
         later.report(Kind::Listener, "l", "closed".into());
         session.changed();
         assert_eq!(session.next(&later), None);
-        assert_eq!(session.hear(answer(&first, Some("bad"))), Heard::Refused("bad".into()));
+        assert_eq!(session.handle_request(answer(&first, Some("bad"))), RequestOutcome::Refused("bad".into()));
         let second = session.next(&later).unwrap();
         assert_eq!(shown(&second), "+cluster/b +report/refused -cluster/c");
         assert_eq!(second.changed[1].1.bytes, br#"["(l): closed"]"#);
         assert_eq!(
-            (session.hear(answer(&first, None)), session.refusal()),
-            (Heard::Late, Some(&"bad".into()))
+            (session.handle_request(answer(&first, None)), session.refusal()),
+            (RequestOutcome::Stale, Some(&"bad".into()))
         );
-        session.hear(answer(&second, None));
+        session.handle_request(answer(&second, None));
         assert!(session.is_current());
 
         let reported = later.version_with_reports();

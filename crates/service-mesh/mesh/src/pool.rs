@@ -7,16 +7,16 @@ use std::{
 };
 use types::Str;
 
-/// The resources that are in use, by version. It keeps none of them alive.
+/// Weak references to the resources in use, by version.
 #[derive(Default)]
 pub struct ResourcePool {
     by_version: HashMap<Str, Weak<Resource>>,
-    /// The size at which unused entries are removed: twice what the last sweep left.
+    /// The size that triggers a sweep of unused entries: twice the size after the last sweep.
     sweep_at: usize,
 }
 
 impl ResourcePool {
-    /// The shared resource that is equal to this one.
+    /// Returns the shared copy of a resource, adding it if necessary.
     pub(crate) fn intern(&mut self, resource: &Resource) -> Arc<Resource> {
         let known = self.by_version.get(&resource.version).and_then(Weak::upgrade);
         if let Some(known) = known.filter(|known| **known == *resource) {
@@ -26,7 +26,7 @@ impl ResourcePool {
             self.by_version.retain(|_, resource| resource.strong_count() > 0);
             self.sweep_at = self.by_version.len() * 2;
         }
-        // A clone has none of the spare capacity that encoding leaves.
+        // Cloning drops the spare capacity left over from encoding.
         let shared = Arc::new(resource.clone());
         self.by_version.insert(shared.version.clone(), Arc::downgrade(&shared));
         shared

@@ -24,7 +24,7 @@ pub enum Family {
 }
 
 impl Family {
-    /// Its name in nftables, which also starts the names of its iptables programs.
+    /// Returns the nftables family name, which is also the prefix of the iptables commands.
     pub fn name(self) -> &'static str {
         match self {
             Self::V4 => "ip",
@@ -53,7 +53,7 @@ impl Network {
         Some(Self(ip, bits.map_or(Ok(max), str::parse).ok().filter(|bits| *bits <= max)?))
     }
 
-    /// Its IP version.
+    /// Returns the network's IP version.
     pub fn family(&self) -> Family {
         if self.0.is_ipv4() { Family::V4 } else { Family::V6 }
     }
@@ -94,7 +94,7 @@ impl Plan {
         let config = Settings::of(Some(proxy["Proxy"]["Config"].clone()));
         self.inbound = port(&config.number("bind_port").into())
             .or_else(|| port(&proxy["Port"]))
-            .ok_or("the proxy has no port for connections that come in")?;
+            .ok_or("the proxy has no inbound port")?;
         if let Some(outbound) = port(&proxy["Proxy"]["TransparentProxy"]["OutboundListenerPort"]) {
             self.outbound = outbound;
         }

@@ -16,26 +16,26 @@ use types::Str;
 /// One resource, ready to be sent.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Resource {
-    /// Changes with its content. Where it says who may come in, a second part changes with that alone: see `guard_of`.
+    /// A digest of the content. A resource with access rules has a second digest of only those rules; see `guard_of`.
     pub version: Str,
     /// Envoy's message, or the JSON of a plan.
     pub bytes: Vec<u8>,
-    /// Names of resources that a proxy waits for anew whenever it gets this one.
+    /// The dependent resources that a proxy waits for each time it receives this one.
     pub children: Vec<(Kind, Str)>,
 }
 
-/// What a version tells of who may come in, `""` where the resource does not say that.
+/// Returns the access rule digest in a version, or `""` if it has none.
 pub(crate) fn guard_of(version: &str) -> &str {
     version.split_once('-').map_or("", |(_, guard)| guard)
 }
 
-/// Changes with who may come in through a resource; `None` where it does not say that.
+/// Returns a digest of a resource's access rules, or `None` if it has none.
 fn guard(kind: Kind, value: &Json) -> Option<Str> {
     nack_fallback::guards(kind, value).map(|guards| Str::new(&digest(guards.as_bytes())[..16]))
 }
 
 impl Resource {
-    /// One without extensions.
+    /// Encodes a resource without applying extensions.
     pub(crate) fn new(
         kind: Kind,
         value: &Json,
@@ -53,22 +53,22 @@ impl Resource {
         Self { version, bytes, children }
     }
 
-    /// Routes that let in nobody.
+    /// Builds a route configuration that denies every request.
     fn closed(name: &str) -> Option<Self> {
         Self::new(Kind::Route, &nack_fallback::closed(name), Vec::new()).ok()
     }
 
-    /// A cluster without any address.
+    /// Builds an empty endpoint assignment for a cluster.
     pub(crate) fn no_addresses(cluster: &str) -> Option<Self> {
         Self::new(Kind::Endpoints, &json!({ "cluster_name": cluster }), Vec::new()).ok()
     }
 
-    /// Changes with who may come in through it, `""` where it does not say that.
+    /// Returns the digest of the resource's access rules, or `""` if it has none.
     pub(crate) fn guard(&self) -> &str {
         guard_of(&self.version)
     }
 
-    /// The message as Envoy shows it.
+    /// Decodes the message into Envoy's JSON form.
     pub fn to_json(&self, kind: Kind) -> Json {
         envoy::decode(kind.message(), &self.bytes).unwrap_or_default()
     }
@@ -78,13 +78,12 @@ impl Resource {
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Resources {
     of: BTreeMap<(Kind, Str), Arc<Resource>>,
-    /// What could not be made, and why: see [`Self::keep`].
+    /// The resources that failed to build, with the reasons. See [`Self::keep`].
     pub refused: Vec<(Kind, Str, String)>,
     /// The name of each listener with a digest of its access rules.
     guards: Vec<(Str, Str)>,
-    /// The same of resources that could not be made.
-    unmade: BTreeMap<(Kind, Str), Str>,
-    /// What users add.
+    /// The access rule digests of resources that failed to build.
+    failed_guards: BTreeMap<(Kind, Str), Str>,
     extensions: Extensions,
     tracing: TracingHatches,
     writer: Writer,
@@ -96,7 +95,7 @@ pub struct Resources {
     keeps_nothing: bool,
 }
 
-/// Changes with the content.
+/// Returns a truncated SHA-256 digest in hex.
 pub(crate) fn digest(bytes: &[u8]) -> Str {
     Str::new(&format!("{:x}", Sha256::digest(bytes))[..32])
 }
@@ -106,15 +105,15 @@ fn cannot_listen(host: &str, port: i64) -> String {
 }
 
 impl Resources {
-    /// Without any yet; `extensions` change those that come.
+    /// Creates an empty set that applies `extensions` to each added resource.
     #[cfg(test)]
     pub(crate) fn extended(extensions: Extensions) -> Self {
         Self { extensions, ..Self::default() }
     }
 
-    /// Reports a part that is left out of a resource which is otherwise served.
+    /// Reports a part omitted from a resource that is otherwise served.
     pub(crate) fn report(&mut self, kind: Kind, subject: &str, why: String) {
-        // No resource has such a name, so `keep` holds on to nothing for it.
+        // The parentheses ensure that no resource has this name, so `keep` retains nothing for it.
         let report = (kind, Str::from(format!("({subject})")), why);
         if self.refused.last() != Some(&report) {
             self.refused.push(report);
@@ -129,7 +128,7 @@ impl Resources {
         self.of.remove(&(kind, name.clone()));
     }
 
-    /// Turns [`Self::keep`] off, for a proxy whose earlier listeners would skip the settings that it cannot apply.
+    /// Disables [`Self::keep`], because the proxy's previous listeners would bypass the settings that it cannot apply.
     pub(crate) fn keep_nothing(&mut self) {
         self.keeps_nothing = true;
     }
@@ -141,7 +140,7 @@ impl Resources {
 
     /// Reserves the address of a listener, unless it is invalid or taken.
     fn bind(&mut self, name: &Str, host: &str, port: i64) -> Result<(), String> {
-        // An IPv6 address may name its zone.
+        // An IPv6 address may have a zone suffix.
         let (Ok(ip), Ok(number)) = (host.split('%').next().unwrap_or(host).parse(), port.try_into()) else {
             return Err(cannot_listen(host, port));
         };
@@ -152,7 +151,7 @@ impl Resources {
         }
     }
 
-    /// Records what decides which callers a listener admits, for [`Self::keep`].
+    /// Records a digest of a listener's access rules, for [`Self::keep`].
     pub(crate) fn guard(&mut self, listener: &str, rules: &impl serde::Serialize) {
         self.guards.push((Str::new(listener), digest(&serde_json::to_vec(rules).unwrap_or_default())));
     }
@@ -161,8 +160,8 @@ impl Resources {
         self.guards.iter().rfind(|(name, _)| name == listener).map(|(_, guard)| guard)
     }
 
-    /// Goes on with `earlier` resources where new ones could not be made, and with what these refer to. Listeners and routes through which others
-    /// come in go on only as long as the same may: nobody is let in by rules of yesterday.
+    /// Retains the `earlier` version of each resource that failed to build, along with its dependencies. Inbound listeners and routes
+    /// are retained only if their access rules are unchanged, so outdated rules never admit a caller.
     pub fn keep(&mut self, earlier: &Self) {
         if self.keeps_nothing {
             return;
@@ -178,7 +177,7 @@ impl Resources {
                     continue;
                 }
                 let same_may = match (self.listener_guard(old), earlier.listener_guard(old)) {
-                    (None, None) => self.unmade.get(&key).is_none_or(|guard| guard == resource.guard()),
+                    (None, None) => self.failed_guards.get(&key).is_none_or(|guard| guard == resource.guard()),
                     (new, old) => new == old,
                 };
                 if same_may {
@@ -187,7 +186,7 @@ impl Resources {
                 } else if *kind == Kind::Route
                     && let Some(closed) = Resource::closed(old)
                 {
-                    // A proxy cannot be told that routes are gone.
+                    // xDS cannot remove a route configuration from a proxy, so replace it with one that denies everything.
                     self.of.insert(key, Arc::new(closed));
                 }
             }
@@ -199,8 +198,8 @@ impl Resources {
         }
     }
 
-    /// Frees what only building and [`Self::keep`] needed, and replaces each resource with the pool's. The result can still be the
-    /// `earlier` of a later configuration.
+    /// Frees the state needed only for building and for [`Self::keep`], and interns each resource in the pool. The result is still
+    /// usable as the `earlier` argument of a later configuration.
     pub fn compact(&mut self, pool: &mut ResourcePool) {
         let Self { mut of, refused, mut guards, .. } = std::mem::take(self);
         guards.shrink_to_fit();
@@ -208,23 +207,23 @@ impl Resources {
         *self = Self { of, refused, guards, ..Self::default() };
     }
 
-    /// Changes with any of them.
+    /// Returns a version that changes whenever any resource changes.
     pub fn version(&self) -> Str {
         let all = self.of.iter().map(|((kind, name), r)| format!("{kind:?}/{name}/{}\n", r.version));
         digest(all.collect::<String>().as_bytes())
     }
 
-    /// One of them.
+    /// Looks up a resource by kind and name.
     pub fn get(&self, kind: Kind, name: &Str) -> Option<&Arc<Resource>> {
         self.of.get(&(kind, name.clone()))
     }
-    /// All of a kind.
+    /// Iterates over all resources of one kind.
     pub fn of_kind(&self, kind: Kind) -> impl Iterator<Item = (&Str, &Arc<Resource>)> {
         let from = (kind, Str::default());
         self.of.range(from..).take_while(move |((k, _), _)| *k == kind).map(|((_, name), r)| (name, r))
     }
 
-    /// Adds one of Envoy's messages that depends on no others.
+    /// Adds an Envoy message that has no dependent resources.
     pub(crate) fn add(&mut self, kind: Kind, name: impl AsRef<str>, value: &Json) {
         self.add_with(kind, name, value, Vec::new());
     }
@@ -256,7 +255,7 @@ impl Resources {
             }
             Err(why) => {
                 if let Some(guard) = guard(kind, value) {
-                    self.unmade.insert((kind, name.clone()), guard);
+                    self.failed_guards.insert((kind, name.clone()), guard);
                 }
                 self.refused.push((kind, name, why));
             }
@@ -269,35 +268,35 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    /// A listener that may be wrong, in front of a cluster.
-    fn made(name: &str, good: bool, who: &str) -> Resources {
+    /// Builds a cluster and a listener, which is invalid unless `is_valid` is set.
+    fn build(name: &str, is_valid: bool, access_rules: &str) -> Resources {
         let mut out = Resources::default();
-        out.guard(name, &json!(who));
-        let field = if good { "stat_prefix" } else { "no_such_field" };
+        out.guard(name, &json!(access_rules));
+        let field = if is_valid { "stat_prefix" } else { "no_such_field" };
         out.add(Kind::Listener, name, &json!({ "name": name, field: "x" }));
-        if good {
+        if is_valid {
             out.add(Kind::Cluster, "c", &json!({ "name": "c" }));
         }
         out
     }
 
     #[test]
-    fn what_cannot_be_made_stays_as_it_was() {
+    fn a_failed_resource_keeps_its_previous_version() {
         let name = "public_listener:127.0.0.1:1";
         let has = |r: &Resources, kind, name| r.get(kind, &Str::new(name)).is_some();
-        let mut earlier = made(name, true, "web may");
+        let mut earlier = build(name, true, "web may");
         earlier.compact(&mut ResourcePool::default());
-        let mut broken = made(name, false, "web may");
+        let mut broken = build(name, false, "web may");
         assert!(!has(&broken, Kind::Listener, name) && broken.refused.len() == 1);
         broken.keep(&earlier);
         assert!(has(&broken, Kind::Listener, name) && has(&broken, Kind::Cluster, "c"));
 
-        // Nobody comes in by rules that hold no more.
-        let mut stricter = made(name, false, "nobody may");
+        // A listener with outdated access rules is not retained.
+        let mut stricter = build(name, false, "nobody may");
         stricter.keep(&earlier);
         assert!(!has(&stricter, Kind::Listener, name) && !has(&stricter, Kind::Cluster, "c"));
 
-        // Routes cannot be taken away, so they lead nowhere then.
+        // Route configurations cannot be removed, so they deny everything instead.
         let routes = |caller: &str, field: &str| {
             let rules = json!({ "envoy.filters.http.rbac": { "@type": "type.googleapis.com/google.protobuf.StringValue", "value": caller } });
             let host = json!({ "name": "h", "domains": ["*"], "typed_per_filter_config": rules, field: {} });
@@ -314,8 +313,8 @@ mod tests {
             assert_eq!(text(&broken).contains("403"), status, "{}", text(&broken));
         }
 
-        let mut whole = made(name, true, "nobody may");
+        let mut whole = build(name, true, "nobody may");
         whole.keep(&earlier);
-        assert_eq!(whole, made(name, true, "nobody may"));
+        assert_eq!(whole, build(name, true, "nobody may"));
     }
 }

@@ -18,15 +18,15 @@ pub(crate) fn of_chain(out: &mut Resources, chain: &Chain) -> Vec<Route> {
     reported(out, &chain.service, plan::of_chain(chain, chain.route_defaults.as_ref(), |_| false))
 }
 
-/// The same with the routes whose `Callers` describe this one.
+/// Like `of_chain`, but includes the routes whose `Callers` match `caller`.
 pub(crate) fn for_caller(out: &mut Resources, chain: &Chain, caller: Caller<'_>) -> Vec<Route> {
     let plan =
         plan::of_chain(chain, chain.route_defaults.as_ref(), |wanted| caller.is(wanted, &chain.tenancy));
     reported(out, &chain.service, plan)
 }
 
-/// The routes of a mesh gateway for peers. Their proxies do not see the router, so it applies here. They do have default retries of
-/// their own, which ours would multiply.
+/// Returns a mesh gateway's routes for requests from peers. Peer proxies cannot see the router, so the gateway applies it. Default
+/// retries are omitted, because they would multiply with the peer's own.
 pub(crate) fn for_peers(out: &mut Resources, chain: &Chain) -> Vec<Route> {
     let timeouts = chain.route_defaults.as_ref().map(|d| RouteDefaults {
         request_timeout: d.request_timeout,
@@ -48,7 +48,7 @@ pub(crate) fn report(out: &mut Resources, service: &str, left_out: &[String]) {
     }
 }
 
-/// A virtual host for every authority.
+/// Builds a virtual host that matches any host.
 pub(crate) fn any_host(name: &str, routes: Vec<Route>) -> VirtualHost {
     VirtualHost { name: name.into(), domains: vec!["*".into()], routes, ..VirtualHost::default() }
 }
@@ -57,14 +57,15 @@ pub(crate) fn table(name: &str, hosts: Vec<VirtualHost>) -> RouteTable {
     RouteTable { name: name.into(), hosts, ..RouteTable::default() }
 }
 
-/// A route table that is part of its listener. Envoy checks the clusters of these, so a missing one would fail the listener.
+/// Builds an inline route table. Envoy rejects a listener whose inline routes name a missing cluster, so that validation is disabled
+/// unless `has_clusters`.
 pub(crate) fn inline(name: &str, host: &str, routes: Vec<Route>, has_clusters: bool) -> Routes {
     let validate_clusters = (!has_clusters).then_some(false);
     Routes::Inline(Box::new(RouteTable { validate_clusters, ..table(name, vec![any_host(host, routes)]) }))
 }
 
-/// The filters that routes need, in order. Their settings are on the routes, so only the first use and the last removal change the
-/// listener.
+/// Returns the filters that the routes need, in order. They are configured per route, so the listener changes only when a filter is
+/// first needed or no longer needed.
 pub(crate) fn filters<'a>(routes: impl Iterator<Item = &'a Route> + Clone) -> Vec<Filter> {
     let cors = routes.clone().any(|route| route.cors.is_some()).then_some(Filter::Cors);
     let fault = routes.clone().any(|route| route.fault.is_some()).then_some(Filter::RouteFault);

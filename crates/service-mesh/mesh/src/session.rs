@@ -1,14 +1,14 @@
-//! One stream of a proxy: what it subscribed to, what it has, and what to send next.
+//! The state of one delta xDS stream: the proxy's subscriptions, its resource versions, and what to send next.
 //!
-//! The protocol is Envoy's incremental one. A response holds what differs from what the proxy has, and each kind has at most one response
-//! that was not answered yet. Two rules keep a proxy from waiting for something that never comes: whoever gets a cluster waits
-//! for its addresses, also where the cluster is to go meanwhile, and whoever gets a listener for its routes, so these are sent again, changed or not.
+//! A response contains only changes, and each type has at most one unacknowledged response. Envoy warms a new cluster until it
+//! receives its endpoints (even if the cluster is removed meanwhile), and a listener until it receives its routes. These are
+//! therefore resent even if unchanged.
 //!
-//! A proxy that refuses something goes on with what it had. Where that lets in others than the new one would, it gets something stricter: see
+//! After a NACK, the proxy keeps its previous resource. If that has different access rules, the proxy gets a stricter fallback: see
 //! `nack_fallback`.
 //!
 //! A peer's roots are untrusted input, and a proxy that holds invalid ones rejects every listener that uses them. They are therefore
-//! sent alone, and replaced if the proxy refuses them.
+//! sent alone, and replaced after a NACK.
 
 use crate::{
     clusters::FAILOVER_PREFIX,
@@ -23,97 +23,98 @@ use std::{
 };
 use types::Str;
 
-/// What a proxy sent.
+/// A delta discovery request from a proxy.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Request {
-    /// Names that it wants from now on.
+    /// Resource names to subscribe to.
     pub subscribe: Vec<Str>,
-    /// Names that it wants no more.
+    /// Resource names to unsubscribe from.
     pub unsubscribe: Vec<Str>,
-    /// What it has from an earlier stream, with versions.
+    /// The resource versions that the proxy has from an earlier stream.
     pub has: BTreeMap<Str, Str>,
-    /// The response that it answers, `""` for none.
+    /// The nonce of the response being acknowledged or rejected; empty if none.
     pub nonce: Str,
-    /// Why it refuses that response.
+    /// The error message of a NACK.
     pub refused: Option<Str>,
 }
 
-/// What a request meant.
+/// The classification of a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Heard {
-    /// It wants something.
+pub enum RequestOutcome {
+    /// A subscription change.
     Subscribed,
-    /// It took a response.
-    Taken,
-    /// It refused a response, and keeps what it had.
+    /// The proxy accepted a response.
+    Acked,
+    /// The proxy rejected a response and keeps its previous resources.
     Refused(Str),
-    /// An answer to something that is long past.
-    Late,
+    /// A reply whose nonce is stale.
+    Stale,
 }
 
-/// What to send.
+/// A delta response to send to the proxy.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Response {
-    /// Of this kind.
+    /// The resource type.
     pub kind: Kind,
     /// Resources that are new or changed.
     pub changed: Vec<(Str, Arc<Resource>)>,
-    /// Names of those that are gone.
+    /// The names of removed resources.
     pub removed: Vec<Str>,
-    /// By this the proxy answers.
+    /// The nonce that the proxy echoes in its ACK or NACK.
     pub nonce: Str,
 }
 
-/// A resource that a proxy has.
+/// A resource that the proxy holds.
 #[derive(Clone, Default, Debug)]
-struct Had {
+struct HeldResource {
     version: Str,
-    /// The resource itself, where it says who may come in; `None` for one of an earlier stream.
-    whole: Option<Arc<Resource>>,
+    /// The full resource, kept only if it has access rules and was sent on this stream.
+    full: Option<Arc<Resource>>,
 }
 
-/// A response that was not answered yet.
+/// An unacknowledged response.
 struct Sent {
     response: Response,
-    /// The change of the resources that it is of.
+    /// The resource generation that the response was built from.
     at: u64,
 }
 
-/// One kind of resource. What every proxy fills is in hash tables, since the first node of a B-tree has room for eleven entries.
+/// The state of one resource type. Collections that every proxy fills are hash tables, because a B-tree allocates eleven entries up
+/// front.
 #[derive(Default)]
 struct Channel {
-    /// The proxy asked for this kind.
+    /// Whether the proxy has requested this type.
     open: bool,
-    /// It wants all that there are.
-    all: bool,
-    /// What it wants by name.
+    /// Whether the subscription is a wildcard.
+    is_wildcard: bool,
+    /// The explicitly subscribed names.
     names: HashSet<Str>,
-    /// What it has.
-    has: HashMap<Str, Had>,
-    /// What it is to get, whether that changed or not: it waits for it, or may have taken something else.
+    /// The resources that the proxy holds.
+    has: HashMap<Str, HeldResource>,
+    /// Resources to send even if unchanged, because the proxy is waiting for them or may hold a different version.
     due: BTreeSet<Str>,
     sent: Option<Box<Sent>>,
-    /// It refused what there was at this change.
+    /// The generation of the last rejected response.
     refused_at: Option<u64>,
-    /// Why, until it has everything as it should.
+    /// The NACK message, kept until the proxy is up to date.
     refusal: Option<Str>,
-    /// What it gets instead, one after another until it takes one; `None` takes away what it has.
-    instead: BTreeMap<Str, VecDeque<Option<Arc<Resource>>>>,
-    /// It was told what there is, if only that there is nothing.
-    told: bool,
-    /// The version of each peer's roots that it refused.
+    /// Fallbacks for each rejected resource, tried in order until one is accepted. `None` removes the resource.
+    fallbacks: BTreeMap<Str, VecDeque<Option<Arc<Resource>>>>,
+    /// Whether the proxy has received an initial response, even an empty one.
+    is_initialized: bool,
+    /// The rejected version of each peer's roots.
     bad_roots: BTreeMap<Str, Str>,
 }
 
-/// A stream.
+/// The state of one Envoy xDS stream.
 #[derive(Default)]
 pub struct Session {
     channels: BTreeMap<Kind, Box<Channel>>,
-    /// Addresses of the clusters that the proxy was sent and not told to remove.
-    addresses: HashMap<Str, Arc<Resource>>,
+    /// The endpoints of clusters that were sent to the proxy and not yet removed.
+    endpoints: HashMap<Str, Arc<Resource>>,
     responses: u32,
-    /// Counts changes of the resources.
-    change: u64,
+    /// Incremented whenever the resources change.
+    generation: u64,
 }
 
 /// Whether a resource holds a peer's roots.
@@ -122,7 +123,7 @@ fn is_peer_roots(kind: Kind, name: &str) -> bool {
 }
 
 impl Channel {
-    /// What to offer for a resource: itself, unless it holds roots that the proxy refused.
+    /// Returns the resource to send: `resource`, or a replacement if it holds peer roots that the proxy rejected.
     fn offer(&self, resources: &Resources, name: &Str, resource: &Arc<Resource>) -> Option<Arc<Resource>> {
         match self.bad_roots.get(name) == Some(&resource.version) {
             true => nack_fallback::no_peer_roots(resources, name).map(Arc::new),
@@ -130,21 +131,21 @@ impl Channel {
         }
     }
 
-    /// It took a response.
-    fn take(&mut self, response: Response) {
+    /// Records an ACK.
+    fn ack(&mut self, response: Response) {
         for (name, resource) in response.changed {
-            self.instead.remove(&name);
-            let whole = (!resource.guard().is_empty()).then(|| resource.clone());
-            self.has.insert(name, Had { version: resource.version.clone(), whole });
+            self.fallbacks.remove(&name);
+            let full = (!resource.guard().is_empty()).then(|| resource.clone());
+            self.has.insert(name, HeldResource { version: resource.version.clone(), full });
         }
         for name in &response.removed {
-            self.instead.remove(name);
+            self.fallbacks.remove(name);
             self.has.remove(name);
         }
     }
 
-    /// It refused a response, and took those of several resources that it could.
-    fn refuse(&mut self, response: Response, why: &Str, at: u64) {
+    /// Records a NACK. If the response had several resources, the proxy may have applied some of them.
+    fn nack(&mut self, response: Response, error: &Str, at: u64) {
         if let [(name, roots)] = &response.changed[..]
             && is_peer_roots(response.kind, name)
             && roots.version != nack_fallback::NO_ROOTS_VERSION
@@ -154,23 +155,23 @@ impl Channel {
             return;
         }
         if self.refused_at != Some(at) || self.refusal.is_none() {
-            self.refusal = Some(why.clone());
+            self.refusal = Some(error.clone());
         }
         self.refused_at = Some(at);
         let alone = response.changed.len() + response.removed.len() == 1;
         for (name, resource) in response.changed {
-            let had = self.has.get(&name);
-            let same_may = had.is_some_and(|had| guard_of(&had.version) == resource.guard());
-            if let Some(left) = self.instead.get_mut(&name) {
+            let previous = self.has.get(&name);
+            let has_same_rules = previous.is_some_and(|previous| guard_of(&previous.version) == resource.guard());
+            if let Some(left) = self.fallbacks.get_mut(&name) {
                 left.pop_front();
-            } else if !resource.guard().is_empty() && !same_may {
-                let had = had.and_then(|had| had.whole.as_deref());
-                let mut instead = nack_fallback::instead(response.kind, &name, &resource, had);
+            } else if !resource.guard().is_empty() && !has_same_rules {
+                let previous = previous.and_then(|previous| previous.full.as_deref());
+                let mut fallbacks = nack_fallback::fallbacks(response.kind, &name, &resource, previous);
                 if !alone {
-                    // Another one may be to blame.
-                    instead.push_front(Some(resource));
+                    // Another resource may have caused the NACK, so first retry this one alone.
+                    fallbacks.push_front(Some(resource));
                 }
-                self.instead.insert(name.clone(), instead);
+                self.fallbacks.insert(name.clone(), fallbacks);
             }
             if !alone {
                 self.has.entry(name.clone()).or_default();
@@ -179,16 +180,16 @@ impl Channel {
         }
     }
 
-    /// What it gets next instead of something that it refused.
-    fn next_instead(&mut self) -> Option<(Str, Option<Arc<Resource>>)> {
-        while let Some((name, left)) = self.instead.first_key_value() {
-            let had = self.has.get(name).filter(|_| !self.due.contains(name));
+    /// Returns the next fallback to send for a rejected resource.
+    fn next_fallback(&mut self) -> Option<(Str, Option<Arc<Resource>>)> {
+        while let Some((name, left)) = self.fallbacks.first_key_value() {
+            let previous = self.has.get(name).filter(|_| !self.due.contains(name));
             match left.front() {
-                Some(Some(next)) if had.is_none_or(|had| had.version != next.version) => {
+                Some(Some(next)) if previous.is_none_or(|previous| previous.version != next.version) => {
                     return Some((name.clone(), Some(next.clone())));
                 }
                 Some(None) if self.has.contains_key(name) => return Some((name.clone(), None)),
-                _ => drop(self.instead.pop_first()),
+                _ => drop(self.fallbacks.pop_first()),
             }
         }
         None
@@ -196,16 +197,16 @@ impl Channel {
 }
 
 impl Session {
-    /// Takes a request of the proxy.
-    pub fn hear(&mut self, kind: Kind, request: Request) -> Heard {
+    /// Handles a request from the proxy.
+    pub fn handle_request(&mut self, kind: Kind, request: Request) -> RequestOutcome {
         let channel = self.channels.entry(kind).or_default();
         let first = !channel.open;
         if first {
             channel.open = true;
-            channel.all = request.subscribe.is_empty() || request.subscribe.iter().any(|name| name == "*");
-            channel.told = !request.has.is_empty();
+            channel.is_wildcard = request.subscribe.is_empty() || request.subscribe.iter().any(|name| name == "*");
+            channel.is_initialized = !request.has.is_empty();
             let has = request.has.into_iter();
-            channel.has = has.map(|(name, version)| (name, Had { version, whole: None })).collect();
+            channel.has = has.map(|(name, version)| (name, HeldResource { version, full: None })).collect();
         }
         for name in request.unsubscribe {
             channel.names.remove(&name);
@@ -218,43 +219,43 @@ impl Session {
             channel.names.insert(name);
         }
         if request.nonce.is_empty() {
-            return Heard::Subscribed;
+            return RequestOutcome::Subscribed;
         }
         match channel.sent.take_if(|sent| sent.response.nonce == request.nonce).map(|sent| *sent) {
-            None if subscribed => Heard::Subscribed,
-            None => Heard::Late,
+            None if subscribed => RequestOutcome::Subscribed,
+            None => RequestOutcome::Stale,
             Some(Sent { response, at }) => match request.refused {
-                Some(why) => {
-                    channel.refuse(response, &why, at);
-                    Heard::Refused(why)
+                Some(error) => {
+                    channel.nack(response, &error, at);
+                    RequestOutcome::Refused(error)
                 }
                 None => {
-                    channel.take(response);
-                    Heard::Taken
+                    channel.ack(response);
+                    RequestOutcome::Acked
                 }
             },
         }
     }
 
-    /// The resources are others now.
+    /// Marks the resources as changed.
     pub fn changed(&mut self) {
-        self.change += 1;
+        self.generation += 1;
     }
 
-    /// Whether the proxy took everything that it was sent, once there is nothing more to say.
+    /// Whether the proxy has accepted every response. Only meaningful once `next` has returned `None`.
     pub fn is_current(&self) -> bool {
         !self.channels.is_empty()
-            && self.channels.values().all(|c| c.sent.is_none() && c.refused_at != Some(self.change))
+            && self.channels.values().all(|c| c.sent.is_none() && c.refused_at != Some(self.generation))
     }
 
-    /// Kinds of which the proxy lacks something because it refused it, and why.
+    /// Returns the resource types with an unresolved NACK, and the error messages.
     pub fn refusals(&self) -> impl Iterator<Item = (Kind, &Str)> {
         self.channels.iter().filter_map(|(kind, channel)| Some((*kind, channel.refusal.as_ref()?)))
     }
 
-    /// The next response, if there is anything to say; `resources` are everything that the proxy is to have. To be asked until there is not.
+    /// Returns the next response that moves the proxy towards `resources`. Call it repeatedly until it returns `None`.
     pub fn next(&mut self, resources: &Resources) -> Option<Response> {
-        // New things first, each kind after those that it refers to; then what nothing refers to any more.
+        // Make before break: send updates in dependency order, and remove clusters last.
         for kind in Kind::ALL {
             if let Some(response) = self.send(resources, kind, kind != Kind::Cluster) {
                 return Some(response);
@@ -262,15 +263,15 @@ impl Session {
             if kind == Kind::Secret && self.is_sending_peer_roots() {
                 return None;
             }
-            // Listeners refer to clusters, so these have to be there.
+            // Listeners refer to clusters, so wait until clusters and endpoints are acknowledged.
             if kind == Kind::Endpoints && self.is_waiting(&[Kind::Cluster, Kind::Endpoints]) {
                 return None;
             }
         }
-        // A proxy that refused a listener goes on with the old one, and with the clusters behind it.
-        let above = [Kind::Listener, Kind::Route];
-        let keeps_old = |kind| self.channels.get(kind).is_some_and(|c| c.refused_at == Some(self.change));
-        let settled = !self.is_waiting(&above) && !above.iter().any(keeps_old);
+        // A proxy that rejected a listener keeps the old one, so the old clusters must not be removed.
+        let dependents = [Kind::Listener, Kind::Route];
+        let keeps_old = |kind| self.channels.get(kind).is_some_and(|c| c.refused_at == Some(self.generation));
+        let settled = !self.is_waiting(&dependents) && !dependents.iter().any(keeps_old);
         if settled { self.send(resources, Kind::Cluster, true) } else { None }
     }
 
@@ -281,7 +282,7 @@ impl Session {
         })
     }
 
-    /// Whether a response of one of these kinds was not answered.
+    /// Whether any of these types has an unacknowledged response.
     fn is_waiting(&self, kinds: &[Kind]) -> bool {
         kinds.iter().any(|kind| self.channels.get(kind).is_some_and(|c| c.sent.is_some()))
     }
@@ -291,27 +292,27 @@ impl Session {
         if !channel.open || channel.sent.is_some() {
             return None;
         }
-        let (changed, removed) = if channel.refused_at == Some(self.change) {
-            match channel.next_instead()? {
+        let (changed, removed) = if channel.refused_at == Some(self.generation) {
+            match channel.next_fallback()? {
                 (name, Some(resource)) => (vec![(name, resource)], Vec::new()),
                 (name, None) => (Vec::new(), vec![name]),
             }
         } else {
-            channel.instead.clear();
-            let wanted = |name: &Str| channel.all || channel.names.contains(name);
+            channel.fallbacks.clear();
+            let wanted = |name: &Str| channel.is_wildcard || channel.names.contains(name);
             let differs = |name: &Str, version: &Str| {
-                channel.has.get(name).is_none_or(|had| had.version != *version) || channel.due.contains(name)
+                channel.has.get(name).is_none_or(|previous| previous.version != *version) || channel.due.contains(name)
             };
             let found = resources.of_kind(kind).filter(|(name, _)| wanted(name));
             let offers = found.filter_map(|(name, r)| Some((name, channel.offer(resources, name, r)?)));
             let offers =
                 offers.filter(|(name, r)| differs(name, &r.version)).map(|(name, r)| (name.clone(), r));
-            let (of_peers, mut changed): (Vec<_>, Vec<_>) =
+            let (peer_roots, mut changed): (Vec<_>, Vec<_>) =
                 offers.partition(|(name, _)| is_peer_roots(kind, name));
             if changed.is_empty() {
-                changed.extend(of_peers.into_iter().take(1));
+                changed.extend(peer_roots.into_iter().take(1));
             }
-            // An aggregate cluster replaces the running one at once, so its members must be warm by then.
+            // An aggregate cluster replaces the active cluster immediately, so its members must be warmed first.
             let is_new = |name: &Str| !channel.has.contains_key(name);
             if kind == Kind::Cluster
                 && changed.iter().any(|(name, _)| name.starts_with(FAILOVER_PREFIX) && is_new(name))
@@ -320,9 +321,9 @@ impl Session {
             }
             if kind == Kind::Endpoints {
                 let gone = channel.due.iter().filter(|name| resources.get(kind, name).is_none());
-                let last = gone.filter_map(|name| match self.addresses.get(name) {
+                let last = gone.filter_map(|name| match self.endpoints.get(name) {
                     Some(last) => Some((name.clone(), last.clone())),
-                    // Its cluster was removed, or will be; one of an earlier stream may wait for it, too.
+                    // Send empty endpoints for a removed cluster, which may still be warming, even from an earlier stream.
                     None if !channel.has.contains_key(name)
                         && resources.get(Kind::Cluster, name).is_none() =>
                     {
@@ -338,42 +339,42 @@ impl Session {
                 false => Vec::new(),
             };
             removed.sort_unstable();
-            // A proxy waits for an answer before it serves anything, also where there is nothing.
-            let owes_answer = kind.is_complete() && !channel.told;
-            if changed.is_empty() && removed.is_empty() && !owes_answer {
+            // A proxy waits for an initial response before it serves traffic, so send one even if it is empty.
+            let needs_initial_response = kind.is_complete() && !channel.is_initialized;
+            if changed.is_empty() && removed.is_empty() && !needs_initial_response {
                 channel.refusal = None;
                 return None;
             }
             (changed, removed)
         };
-        channel.told = true;
+        channel.is_initialized = true;
         for (name, _) in &changed {
             channel.due.remove(name);
         }
         if channel.due.is_empty() {
-            // An emptied set keeps its last node.
+            // An emptied `BTreeSet` keeps its last node, so replace it to free the memory.
             channel.due = BTreeSet::new();
         }
         self.responses += 1;
         let nonce = Str::from(format!("{:08x}", self.responses));
         let response = Response { kind, changed, removed, nonce };
-        channel.sent = Some(Box::new(Sent { response: response.clone(), at: self.change }));
-        self.follow_up(&response, resources);
+        channel.sent = Some(Box::new(Sent { response: response.clone(), at: self.generation }));
+        self.queue_dependents(&response, resources);
         Some(response)
     }
 
-    /// Notes what a proxy waits for once it has a response.
-    fn follow_up(&mut self, response: &Response, resources: &Resources) {
+    /// Queues the dependent resources that the proxy will wait for after this response.
+    fn queue_dependents(&mut self, response: &Response, resources: &Resources) {
         match response.kind {
-            Kind::Cluster => response.removed.iter().for_each(|name| drop(self.addresses.remove(name))),
-            Kind::Endpoints => self.addresses.extend(response.changed.iter().cloned()),
+            Kind::Cluster => response.removed.iter().for_each(|name| drop(self.endpoints.remove(name))),
+            Kind::Endpoints => self.endpoints.extend(response.changed.iter().cloned()),
             Kind::Secret | Kind::Listener | Kind::Route => {}
         }
         for (kind, name) in response.changed.iter().flat_map(|(_, resource)| &resource.children) {
             if *kind == Kind::Endpoints
                 && let Some(found) = resources.get(*kind, name)
             {
-                self.addresses.insert(name.clone(), found.clone());
+                self.endpoints.insert(name.clone(), found.clone());
             }
             if let Some(channel) = self.channels.get_mut(kind)
                 && channel.names.contains(name)

@@ -31,28 +31,28 @@ use types::{
     validate::Violation,
 };
 
-/// Everything for a sidecar; `None` while something is missing without which it could not work.
+/// Builds a sidecar's resources. Returns `None` until all required inputs are available.
 pub(crate) fn sidecar(
-    around: &AgentContext,
+    agent: &AgentContext,
     inputs: &Inputs<'_>,
     service: &NodeService,
     proxy: &ServiceProxy,
-    asks: &Proxy,
+    requester: &Proxy,
     traced: Option<&Traced>,
 ) -> Option<Resources> {
     let tenancy = &service.tenancy;
     let name = proxy.destination_service_name.as_str();
-    // Everything is asked for at once, so that nothing waits for the answer before it.
+    // Request all inputs before checking any, so that they load concurrently.
     let (roots, leaf) = (inputs.read(Query::CaRoots), inputs.leaf(tenancy, name));
     let found = intentions_for(inputs, tenancy, name);
     let consumers = Consumers::read(inputs, tenancy, name);
-    let settings_of_mesh = inputs.shared(tenancy, EntryKind::Mesh);
-    // It needs `service:read`, which the `service:write` for the leaf implies.
+    let mesh_config = inputs.shared(tenancy, EntryKind::Mesh);
+    // This query needs `service:read`, which is implied by the `service:write` that the leaf needs.
     let own =
         inputs.read(Query::Chain { tenancy: tenancy.clone(), service: ServiceName::from(Str::new(name)) });
     let with_checks = proxy.expose.checks && !proxy.destination_service_id.is_empty();
-    let checks = with_checks.then(|| inputs.checks(tenancy, &asks.node, &proxy.destination_service_id));
-    let (roots, leaf, found, settings_of_mesh, own) = (roots?, leaf?, found?, settings_of_mesh?, own?);
+    let checks = with_checks.then(|| inputs.checks(tenancy, &requester.node, &proxy.destination_service_id));
+    let (roots, leaf, found, mesh_config, own) = (roots?, leaf?, found?, mesh_config?, own?);
     let QueryResult::Chain(own) = &*own else { return None };
     let own = View::new(&own.entries, tenancy);
     let checks = match checks {
@@ -61,18 +61,18 @@ pub(crate) fn sidecar(
     };
     let QueryResult::CaRoots(roots) = &*roots else { return None };
     let QueryResult::ConfigEntries(intentions) = &*found else { return None };
-    let mesh = mesh(&settings_of_mesh);
+    let mesh = mesh(&mesh_config);
     let identity = Identity { leaf: &leaf, roots, tls: mesh.and_then(|m| m.tls.as_ref()), qualifier: "" };
     let settings = Settings::new(proxy.config.as_ref());
     let logs = proxy.access_logs.as_deref();
 
-    let mut out = Resources::new(service, &settings, asks);
-    out.extend(around, service, &roots.trust_domain, asks);
-    out.observe(service, &settings, asks, traced);
+    let mut out = Resources::new(service, &settings, requester);
+    out.extend(agent, service, &roots.trust_domain, requester);
+    out.observe(service, &settings, requester, traced);
     identity.add_secrets(&mut out);
-    let tcp_only = asks.kind == ProxyKind::TcpOnly;
+    let tcp_only = requester.kind == ProxyKind::TcpOnly;
     let public = Public {
-        around,
+        agent,
         inputs,
         service,
         proxy,
@@ -83,10 +83,10 @@ pub(crate) fn sidecar(
         tcp_only,
     };
     public.add(&mut out, intentions, &consumers)?;
-    let clusters = Clusters { around, inputs, identity: &identity, tenancy, calls_functions: !tcp_only };
-    let upstreams = Upstreams::new(clusters, service, asks, &own, mesh);
+    let clusters = Clusters { agent, inputs, identity: &identity, tenancy, calls_functions: !tcp_only };
+    let upstreams = Upstreams::new(clusters, service, requester, &own, mesh);
     for upstream in proxy.upstreams.iter().filter(|u| u.destination_name != "*") {
-        // Definition files are not validated as the API's registrations are.
+        // Check this here, because service definition files are not validated like API registrations.
         let has_ports = upstream.destination_peer.is_empty() && upstream.destination_type != "prepared_query";
         if has_ports || upstream.destination_port.is_empty() {
             upstreams.add(&mut out, upstream);
@@ -102,7 +102,7 @@ pub(crate) fn sidecar(
     let application = expose::Application {
         address: &proxy.local_service_address,
         port: proxy.local_service_port,
-        // A custom cluster chooses its own protocol, and a socket has no port for another cluster.
+        // A custom cluster chooses its own protocol, and a Unix socket has no port for a separate HTTP/2 cluster.
         takes_http2: matches!(public.protocol().as_str(), "http2" | "grpc")
             || matches!(EscapeHatch::LOCAL_CLUSTER.read(&settings), Ok(Some(_)))
             || !proxy.local_service_socket_path.is_empty(),
@@ -118,7 +118,7 @@ pub(crate) fn sidecar(
         let mesh_only = own.defaults(name).and_then(|defaults| defaults.mesh_destinations_only);
         let mesh_only =
             mesh_only.unwrap_or_else(|| mesh.is_some_and(|m| m.transparent_proxy.mesh_destinations_only));
-        upstreams.add_redirected(&mut out, proxy, asks, mesh_only);
+        upstreams.add_redirected(&mut out, proxy, requester, mesh_only);
     }
     Some(out)
 }

@@ -21,7 +21,7 @@ pub(crate) struct Identity<'a> {
     pub(crate) leaf: &'a ServiceLeaf,
     pub(crate) roots: &'a CaRoots,
     pub(crate) tls: Option<&'a MeshTls>,
-    /// Tells the leaf from the proxy's other leaves of that service name, as in `?ns=shop`.
+    /// Distinguishes this leaf from the proxy's other leaves with the same service name, as in `?ns=shop`.
     pub(crate) qualifier: &'a str,
 }
 
@@ -40,7 +40,7 @@ fn add_peer_roots(out: &mut Resources, peer: &Peer) -> Str {
     name
 }
 
-/// The SNI to send: none where TLS cannot carry the name. The peer's certificate is verified either way.
+/// Returns the SNI to send, or an empty string if `name` is not a valid SNI. The server's certificate is verified either way.
 pub(crate) fn server_name(name: &str) -> &str {
     if entries::proxy::check_sni("SNI", name).is_ok() { name } else { "" }
 }
@@ -55,7 +55,8 @@ pub(crate) fn params(min_version: &str, max_version: &str, cipher_suites: &[Str]
         "TLSv1_3" => Some(TlsVersion::V1_3),
         _ => Some(TlsVersion::Auto),
     };
-    // Envoy defaults to a minimum of 1.2 and, as a client, to a maximum of 1.2: a lone bound beyond that would leave no version.
+    // Envoy defaults to a minimum of TLS 1.2 and, as a client, a maximum of 1.2. Setting only one bound past those would leave an
+    // empty range.
     let (least, most) = match (min_version, max_version) {
         ("TLSv1_3", "" | "TLS_AUTO") => (min_version, min_version),
         ("" | "TLS_AUTO", "TLSv1_0" | "TLSv1_1") => (max_version, max_version),
@@ -83,7 +84,7 @@ pub(crate) fn to_server(roots: Source, host: &str) -> ClientTls {
     }
 }
 
-/// Name of a cipher suite as OpenSSL has it: `TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256` is `ECDHE-RSA-AES128-GCM-SHA256`.
+/// Converts a cipher suite to its OpenSSL name: `TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256` becomes `ECDHE-RSA-AES128-GCM-SHA256`.
 fn suite(name: &str) -> String {
     let name = name.trim_start_matches("TLS_").replace("_WITH_", "_");
     let name = name.replace("AES_128_CBC_SHA", "AES128_SHA").replace("AES_256_CBC_SHA", "AES256_SHA");
@@ -92,7 +93,7 @@ fn suite(name: &str) -> String {
 }
 
 impl Identity<'_> {
-    /// The name of the certificate's secret. A secret changes alone, so that its renewal ends no connection.
+    /// Returns the name of the certificate's secret. Secrets are updated independently, so a renewal does not drain connections.
     fn name(&self) -> Str {
         format!("leaf:{}{}", self.leaf.service, self.qualifier).into()
     }
@@ -105,12 +106,12 @@ impl Identity<'_> {
         add_roots(out, ROOTS, self.roots.roots.iter().map(|root| &root.root_cert));
     }
 
-    /// For connections from the local mesh.
+    /// Returns the server TLS settings for connections from the local mesh.
     pub(crate) fn incoming(&self, alpn: &[&str]) -> Box<ServerTls> {
         self.downstream(alpn, ClientAuth::Mesh(ROOTS.into()))
     }
 
-    /// For connections from the services of one peer.
+    /// Returns the server TLS settings for connections from one peer's services.
     ///
     /// Peers never share a filter chain, with each other or with the local mesh. Envoy's SPIFFE validator would choose the roots by
     /// the first URI of a certificate while RBAC matches any of its names, so a peer's CA could add someone else's identity.
@@ -121,8 +122,8 @@ impl Identity<'_> {
         )
     }
 
-    /// For connections that are refused, whatever their certificate.
-    pub(crate) fn incoming_from_nobody(&self) -> Box<ServerTls> {
+    /// Returns server TLS settings that reject every client certificate.
+    pub(crate) fn incoming_deny_all(&self) -> Box<ServerTls> {
         self.downstream(&[], ClientAuth::Peer(ROOTS.into(), "^$".into()))
     }
 
@@ -131,7 +132,7 @@ impl Identity<'_> {
         Box::new(ServerTls { clients, ..self.anonymous_server(params, Vec::new(), alpn) })
     }
 
-    /// For connections from outside the mesh, whose clients present no certificate. Without `certificates`, the leaf is presented.
+    /// Returns the server TLS settings for external clients, which present no certificate. Uses the leaf if `certificates` is empty.
     pub(crate) fn anonymous_server(
         &self,
         params: TlsParams,
@@ -149,12 +150,12 @@ impl Identity<'_> {
         }
     }
 
-    /// For connections to a service with one of these SPIFFE IDs.
+    /// Returns the client TLS settings for a service with one of these SPIFFE IDs.
     pub(crate) fn outgoing(&self, sni: &str, ids: &[String]) -> Box<ClientTls> {
         self.upstream(sni, ROOTS.into(), ids)
     }
 
-    /// The same for a service of a peer, whose certificate must chain to that peer's roots.
+    /// Like `outgoing`, for a peer's service, whose certificate must chain to that peer's roots.
     pub(crate) fn outgoing_to(
         &self,
         out: &mut Resources,

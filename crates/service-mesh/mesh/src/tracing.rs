@@ -18,13 +18,13 @@ use types::{query::QueryResult, record::NodeService};
 
 const CLUSTER: &str = "local_otel_tracing";
 
-/// The tracing of a proxy with the collector's cluster, or why there can be none.
+/// A proxy's tracing plan and collector cluster, or the configuration error.
 pub(crate) struct Traced(Result<(Tracing, Cluster), String>);
 
 impl Traced {
     /// `None` if `defaults` do not turn tracing on, or the proxy is an Envoy with its own provider.
     pub(crate) fn new(
-        around: &AgentContext,
+        agent: &AgentContext,
         defaults: &QueryResult,
         service: &NodeService,
         proxy: &Proxy,
@@ -52,7 +52,7 @@ impl Traced {
                 sampling: tracing.sampling.map_or(Ppm::ALL, ppm),
                 tags: tracing.tags.iter().map(|(tag, value)| (tag.clone(), value.clone())).collect(),
             };
-            Ok((plan, cluster(&collector, &around.system_roots)?))
+            Ok((plan, cluster(&collector, &agent.system_roots)?))
         };
         applies.then(|| Self(Collector::of(tracing).and_then(plan)))
     }
@@ -61,7 +61,7 @@ impl Traced {
         self.0.as_ref().ok().map(|(plan, _)| plan)
     }
 
-    /// Adds the collector's cluster, or reports why there is none.
+    /// Adds the collector's cluster, or reports the configuration error.
     pub(crate) fn add_cluster(self, out: &mut Resources) {
         match self.0 {
             Ok((_, cluster)) => out.add_cluster(cluster, Style::Server),

@@ -64,7 +64,7 @@ impl Upstreams<'_> {
             Some(QueryResult::ConfigEntries(found)) => Some(Intentions::new(found)),
             _ => None,
         };
-        let (source, default) = ((tenancy, own.as_str()), self.clusters.around.default_allow);
+        let (source, default) = ((tenancy, own.as_str()), self.clusters.agent.default_allow);
         let is_allowed =
             |name: &str| intentions.as_ref().is_some_and(|all| all.allow(source, (tenancy, name), default));
         let names = services_of(inputs, tenancy, is_allowed);
@@ -88,13 +88,13 @@ impl Upstreams<'_> {
         let far = intentions.allowed_elsewhere(inputs, source);
         for (of, name) in near.chain(far.iter().map(|(of, name)| (of, name))) {
             let query = Query::Chain { tenancy: of.clone(), service: ServiceName::from(name.clone()) };
-            // Explicit upstreams have no virtual address here, nor has the own service outside Kubernetes, but their instances can be
-            // dialed by IP.
+            // Explicit upstreams get no virtual IP chain, and neither does the proxy's own service outside Kubernetes, but their
+            // instances can still be dialed by IP.
             let is_own = of == tenancy && fold(name) == fold(own);
             if explicit(of, name)
                 || is_own && !inputs.read(query.clone()).as_deref().is_some_and(has_cluster_ip)
             {
-                // Most services never dial their own instances, and are spared that watch.
+                // Most services never dial their own instances, so avoid that watch unless it is needed.
                 if let Some(Ok(chain)) = self.clusters.chain(of, name, &Str::default(), &overrides)
                     && (!is_own
                         || is_dialed_directly(proxy)
@@ -168,7 +168,7 @@ impl Upstreams<'_> {
         }
     }
 
-    /// Filter chains for the instances of `chain` that are dialed by IP. An IP belongs to the first filter chain that has `taken` it.
+    /// Builds filter chains for the instances of `chain` that are dialed by IP. IPs already in `taken` are skipped.
     fn direct_chains(
         &self,
         out: &mut Resources,

@@ -3,7 +3,7 @@
 use crate::{
     built_in,
     clusters::{self, Clusters},
-    endpoints::{self, From, Resolve},
+    endpoints::{self, AddressScope, Resolve},
     escape_hatches,
     function::{self, Function},
     http::{self, sees_requests, tcp_proxy},
@@ -38,20 +38,20 @@ use types::{
     record::{AccessLogs, NodeService, Upstream},
 };
 
-/// What all upstreams of a proxy have in common.
+/// Settings shared by all upstreams of a proxy.
 pub(crate) struct Upstreams<'a> {
     pub(crate) clusters: Clusters<'a>,
     pub(crate) logs: Option<&'a AccessLogs>,
     pub(crate) validate_clusters: bool,
     kind: ProxyKind,
     caller: Caller<'a>,
-    /// For upstreams without a chain.
+    /// Route defaults for upstreams without a discovery chain.
     route_defaults: Option<RouteDefaults>,
     normalization: Normalization,
 }
 
 impl<'a> Upstreams<'a> {
-    /// Those of the sidecar that is registered as `instance`. `own` has the entries of its service's chain.
+    /// Creates the upstream settings for the sidecar `instance`. `own` has the entries of its service's discovery chain.
     pub(crate) fn new(
         clusters: Clusters<'a>,
         instance: &'a NodeService,
@@ -76,7 +76,7 @@ pub(crate) fn owner(upstream: &Upstream, proxy: &Tenancy) -> Tenancy {
     proxy.named(&upstream.destination_partition, &upstream.destination_namespace)
 }
 
-/// Name of a service among the upstreams of a proxy, with what tells it from others of its name.
+/// Returns a service's upstream name, with the qualifiers that distinguish it from services of the same name.
 pub(crate) fn named(service: &str, owner: &Tenancy, proxy: &Tenancy, more: &[(&str, &str)]) -> String {
     let other = |own, of_proxy| if own == of_proxy { "" } else { own };
     let mut parts = vec![
@@ -93,7 +93,7 @@ pub(crate) fn named(service: &str, owner: &Tenancy, proxy: &Tenancy, more: &[(&s
     out
 }
 
-/// Name of an upstream among those of a proxy.
+/// Returns an upstream's ID, which is unique within its proxy.
 fn id(upstream: &Upstream, owner: &Tenancy, proxy: &Tenancy) -> String {
     let port = fold(&upstream.destination_port);
     let more = [("dc", upstream.datacenter.as_str()), ("peer", &upstream.destination_peer), ("port", &port)];
@@ -122,7 +122,7 @@ fn listener_name(id: &str, upstream: &Upstream) -> String {
 }
 
 impl Upstreams<'_> {
-    /// Adds everything for one upstream, as soon as its chain is known.
+    /// Adds the resources of one upstream, once its discovery chain is loaded.
     pub(crate) fn add(&self, out: &mut Resources, upstream: &Upstream) {
         let settings = Settings::new(upstream.config.as_ref());
         let owner = owner(upstream, self.clusters.tenancy);
@@ -175,7 +175,7 @@ impl Upstreams<'_> {
         self.kind != ProxyKind::TcpOnly && sees_requests(protocol)
     }
 
-    /// What serves the connections for a chain. Adds the routes that it refers to.
+    /// Builds the connection handler for a discovery chain, and adds the routes that it refers to.
     pub(crate) fn handler(&self, out: &mut Resources, id: &str, chain: &Chain) -> Result<Handler, String> {
         let cluster = |target: &Str| clusters::name(chain, target);
         let tenancy = &chain.tenancy;
@@ -190,7 +190,7 @@ impl Upstreams<'_> {
         }
         if !self.routes_requests(&chain.protocol) {
             let Some(Node::Resolver(resolver)) = chain.nodes.get(&chain.start) else {
-                let text = "its requests are routed or shared out, which this proxy does not see: run Envoy";
+                let text = "it has a router or splitter, which this TCP-only proxy cannot apply: run Envoy";
                 return Err(text.to_owned());
             };
             return Ok(clusters::tcp_handler(chain, resolver, &stat_prefix, self.logs));
@@ -200,7 +200,7 @@ impl Upstreams<'_> {
                 out.refused.push((Kind::Listener, Str::new(id), text));
                 None
             }
-            // An error would leave a transparent proxy without a chain, and let the connection pass through.
+            // Returning an error would leave a transparent proxy without a filter chain, so the connection would be passed through.
             Err(_) if out.is_planned() => {
                 out.report_closed(Kind::Listener, id, function::NAME);
                 return Ok(Handler::Close);
@@ -220,7 +220,7 @@ impl Upstreams<'_> {
             let validate_clusters = (self.validate_clusters && has_clusters).then_some(true);
             let table =
                 RouteTable { validate_clusters, ..routes::table(id, vec![routes::any_host(id, each)]) };
-            // Also without a router, so that adding one does not drain the listener.
+            // Normalize even without a router, so that adding one does not drain the listener.
             (out.add_routes(table), self.normalization)
         };
         let mut http = http::routed(&stat_prefix, &chain.protocol, routes, self.logs);
@@ -234,7 +234,7 @@ impl Upstreams<'_> {
         catch_all(to_cluster(cluster, self.route_defaults.as_ref()))
     }
 
-    /// Routes requests without any filter.
+    /// Builds an HTTP handler without filters.
     pub(crate) fn routed(&self, stat_prefix: &str, protocol: &str, routes: Routes) -> Handler {
         Handler::Http(http::routed(stat_prefix, protocol, routes, self.logs))
     }
@@ -261,22 +261,22 @@ impl Upstreams<'_> {
         });
     }
 
-    /// Adds an upstream whose instances a prepared query finds.
+    /// Adds a prepared query upstream.
     fn add_query(&self, out: &mut Resources, upstream: &Upstream, settings: &Settings, id: &str) {
         let datacenter = match upstream.datacenter.as_str() {
-            "" => self.clusters.around.datacenter.as_str(),
+            "" => self.clusters.agent.datacenter.as_str(),
             given => given,
         };
         let query = upstream.destination_name.as_str();
         let name =
             format!("{query}.default.{datacenter}.query.{}", self.clusters.identity.roots.trust_domain);
         let asked = Execute { connect: true, ..Execute::new(ExecuteTarget::Named(Str::new(query))) };
-        let remote = (datacenter != self.clusters.around.datacenter.as_str()).then_some(&upstream.datacenter);
+        let remote = (datacenter != self.clusters.agent.datacenter.as_str()).then_some(&upstream.datacenter);
         let found = self.clusters.inputs.read_in(remote, Query::Execute(Box::new(asked)), &Str::default());
         let Some(QueryResult::Executed(found)) = found.as_deref() else { return };
-        // One cluster has one set of roots, so a failover to a peer finds nothing.
+        // A cluster trusts a single set of roots, so instances from a failover to a peer are dropped.
         let nodes: Vec<_> = found.nodes.iter().filter(|row| row.service.peer.is_local()).cloned().collect();
-        // One name for each service in each datacenter that answered.
+        // Accept one identity per service and datacenter in the result.
         let names: BTreeSet<String> = nodes
             .iter()
             .map(|row| {
@@ -288,8 +288,8 @@ impl Upstreams<'_> {
             .collect();
         let names: Vec<String> = names.into_iter().collect();
         let here =
-            found.datacenter == self.clusters.around.datacenter.as_str() || found.datacenter.is_empty();
-        let from = if here { From::Inside } else { From::Outside };
+            found.datacenter == self.clusters.agent.datacenter.as_str() || found.datacenter.is_empty();
+        let from = if here { AddressScope::Lan } else { AddressScope::Wan };
         let endpoints = endpoints::of_rows(&nodes, from, false);
         let protocol = settings.text("protocol").to_lowercase();
         let timeout = settings.number("connect_timeout_ms").filter(|ms| *ms > 0);

@@ -18,12 +18,12 @@ use std::time::Duration;
 /// The Envoy release in which RBAC's `sourced_metadata` replaced `metadata`.
 pub(crate) const SOURCED_METADATA_SINCE: Version = (1, 33, 0);
 
-/// What the messages for one proxy depend on besides its plans.
+/// Per-proxy settings that affect Envoy's messages but are not part of the plans.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Writer {
     /// How long Envoy waits for routes and endpoints. `None` is its default, and zero is no limit.
     pub(crate) fetch_timeout: Option<Duration>,
-    /// Whether it has [`SOURCED_METADATA_SINCE`].
+    /// Whether Envoy's version is at least [`SOURCED_METADATA_SINCE`].
     pub(crate) sourced_metadata: bool,
     /// Whether an extension, a log or a trace may read the caller's identity from dynamic metadata.
     pub(crate) reads_metadata: bool,

@@ -1,6 +1,6 @@
-//! API gateways: which routes belong to which of their listeners, and what stands in the way.
+//! Binds routes to API gateway listeners, and computes their status conditions.
 //!
-//! Nothing of it is stored: it follows from the entries as they are, for whoever reads them and for the gateways alike.
+//! Neither is stored. Both are derived from the current entries, for API reads and gateway configuration alike.
 
 mod external;
 mod jwt;
@@ -21,18 +21,18 @@ use types::{
     names::fold,
 };
 
-/// Kind of certificates that stand in their entry.
+/// The entry kind of inline certificates.
 pub const INLINE: &str = "inline-certificate";
-/// Kind of certificates in files on the gateway's machine.
+/// The entry kind of certificates in files on the gateway's host.
 pub const FILES: &str = "file-system-certificate";
 const GATEWAY: &str = "api-gateway";
 
-/// Nobody remembers when a condition became what it is; clients want a time all the same.
+/// A placeholder for `LastTransitionTime`, which clients require but is not tracked.
 const NO_TIME: &str = "0001-01-01T00:00:00Z";
 
 /// Kinds of entries that have a status.
 pub const WITH_STATUS: [EntryKind; 3] = [EntryKind::ApiGateway, EntryKind::HttpRoute, EntryKind::TcpRoute];
-/// Kinds of entries that it follows from.
+/// The entry kinds that bindings and statuses depend on.
 pub const DECIDING: [EntryKind; 10] = [
     EntryKind::ApiGateway,
     EntryKind::HttpRoute,
@@ -46,7 +46,7 @@ pub const DECIDING: [EntryKind; 10] = [
     EntryKind::ServiceSplitter,
 ];
 
-/// The entries of an owner, as far as API gateways are made of them.
+/// Computes API gateway bindings and statuses for one namespace.
 pub struct Bindings<'a> {
     entries: &'a dyn Entries,
     view: View<'a>,
@@ -54,7 +54,7 @@ pub struct Bindings<'a> {
     routes: Vec<Route<'a>>,
 }
 
-/// A route, whatever its kind.
+/// The common view of an `http-route` or `tcp-route`.
 struct Route<'a> {
     kind: EntryKind,
     tenancy: &'a Tenancy,
@@ -62,10 +62,10 @@ struct Route<'a> {
     parents: &'a [ResourceReference],
     hostnames: &'a [Str],
     server_names: &'a [Str],
-    /// Its services and mirrors in the mesh.
+    /// The route's mesh services, including mirrors.
     services: Vec<ServiceRef>,
     externals: Externals<'a>,
-    /// Whether it has a service of any kind, or a rule that needs none.
+    /// Whether the route has any backend, or a rule that responds without one.
     has_target: bool,
     rules: &'a [HttpRule],
 }
@@ -104,7 +104,7 @@ impl<'a> Route<'a> {
         }
     }
 
-    /// Its namespace as an entry of `from` writes it.
+    /// Returns the route's namespace relative to `from`: empty if they are the same.
     fn namespace_from(&self, from: &Tenancy) -> Str {
         Str::new(if self.tenancy == from { "" } else { self.tenancy.namespace() })
     }
@@ -128,15 +128,15 @@ pub fn is_attached(
     (owner, gateway): (&Tenancy, &str),
     listener: &ApiGatewayListener,
 ) -> bool {
-    parents.iter().any(|parent| is_meant(parent, gateway, listener) && parent.owner(route) == *owner)
+    parents.iter().any(|parent| refers_to_listener(parent, gateway, listener) && parent.owner(route) == *owner)
 }
 
-fn is_meant(parent: &ResourceReference, gateway: &str, listener: &ApiGatewayListener) -> bool {
+fn refers_to_listener(parent: &ResourceReference, gateway: &str, listener: &ApiGatewayListener) -> bool {
     let here = parent.section_name.is_empty() || parent.section_name == listener.name;
     matches!(parent.kind.as_str(), "" | GATEWAY) && parent.name.eq_ignore_ascii_case(gateway) && here
 }
 
-/// The hosts that a route serves at a listener; none when it is not for that.
+/// Returns the route's hostnames that match the listener's hostname. Empty if the route does not apply to the listener.
 pub fn hosts(listener: &str, route: &[Str]) -> Vec<String> {
     if route.is_empty() {
         return vec![if listener.is_empty() { "*" } else { listener }.to_lowercase()];
@@ -151,13 +151,13 @@ pub fn hosts(listener: &str, route: &[Str]) -> Vec<String> {
     route.iter().filter(fits).map(|host| host.to_lowercase()).collect()
 }
 
-/// The server names that a `tcp-route` takes at a listener, in lower case. `""` stands for all that no other route takes.
+/// Returns the lowercase server names that a `tcp-route` matches at a listener. `""` is the catch-all.
 pub fn server_names(
     listener: &ApiGatewayListener,
     parents: &[ResourceReference],
     route: &[Str],
 ) -> Vec<String> {
-    // A route for a whole gateway expects the client's TLS, so a listener that terminates it has to be named.
+    // A route attached to the whole gateway expects TLS passthrough, so it binds to a terminating listener only by name.
     let is_named = parents.iter().any(|parent| parent.section_name == listener.name);
     let reads_sni = listener.tls.passthrough || (is_named && !listener.tls.certificates.is_empty());
     match route {
@@ -167,7 +167,7 @@ pub fn server_names(
     }
 }
 
-/// Whether a route was found to be one that can be served.
+/// Whether a route's status has no `Accepted` condition that is false.
 pub fn is_accepted(status: &EntryStatus) -> bool {
     !status.conditions.iter().any(|c| c.condition_type == "Accepted" && c.status == "False")
 }
@@ -185,7 +185,7 @@ fn condition(kind: &str, holds: bool, reason: &str, message: &str, resource: Res
 }
 
 impl<'a> Bindings<'a> {
-    /// Looks at the entries of an owner; `routes` are those of its whole partition, in their order.
+    /// Creates the bindings for the view's namespace. `routes` are all routes of its partition, in order.
     pub fn new(
         entries: &'a dyn Entries,
         view: View<'a>,
@@ -194,21 +194,21 @@ impl<'a> Bindings<'a> {
         Self { entries, view, routes: routes.into_iter().filter_map(Route::of).collect() }
     }
 
-    /// What is to be known about an entry of a kind in [`WITH_STATUS`].
+    /// Computes the status of an entry whose kind is in [`WITH_STATUS`].
     pub fn status(&self, entry: &ConfigEntry) -> EntryStatus {
         let conditions = match &entry.body {
-            EntryBody::ApiGateway(body) => self.of_gateway(&entry.name, body),
-            _ => Route::of(entry).map(|route| self.of_route(&route, &providers(entry))).unwrap_or_default(),
+            EntryBody::ApiGateway(body) => self.gateway_conditions(&entry.name, body),
+            _ => Route::of(entry).map(|route| self.route_conditions(&route, &providers(entry))).unwrap_or_default(),
         };
         EntryStatus { conditions, unknown: Default::default() }
     }
 
-    /// What belongs to the listeners of a gateway.
+    /// Returns the routes and certificates bound to each of a gateway's listeners.
     pub fn bound(&self, name: &str, gateway: &ApiGateway) -> BoundApiGateway {
         let (mut out, mut seen) = (BoundApiGateway::default(), BTreeSet::new());
         let here = self.view.tenancy();
         for listener in &gateway.listeners {
-            let usable = self.missing(here, listener).is_none();
+            let usable = self.missing_certificate(here, listener).is_none();
             let bound =
                 self.routes.iter().filter(|route| usable && self.binds(route, (here, name), listener));
             let mut routes = Vec::new();
@@ -236,8 +236,8 @@ impl<'a> Bindings<'a> {
         out
     }
 
-    /// The first certificate of a listener that there is not.
-    fn missing<'l>(&self, gateway: &Tenancy, listener: &'l ApiGatewayListener) -> Option<&'l Str> {
+    /// Returns the name of the listener's first certificate that does not exist.
+    fn missing_certificate<'l>(&self, gateway: &Tenancy, listener: &'l ApiGatewayListener) -> Option<&'l Str> {
         let kind = |text: &str| {
             if text == FILES { EntryKind::FileSystemCertificate } else { EntryKind::InlineCertificate }
         };
@@ -248,7 +248,7 @@ impl<'a> Bindings<'a> {
             .map(|c| &c.name)
     }
 
-    /// Names the first of these JWT providers that the gateway's namespace and partition lack.
+    /// Returns an error message for the first JWT provider that is missing from the gateway's namespace and partition.
     fn missing_provider<'n>(
         &self,
         gateway: &Tenancy,
@@ -258,8 +258,8 @@ impl<'a> Bindings<'a> {
         Some(format!("JWT provider {name:?} not found: its tokens are not accepted"))
     }
 
-    /// Why a route cannot be served anywhere, as reason and text.
-    fn fault(&self, route: &Route<'_>) -> Option<(&'static str, &'static str)> {
+    /// Returns the condition reason and message if a route is invalid for every listener.
+    fn rejection(&self, route: &Route<'_>) -> Option<(&'static str, &'static str)> {
         if !route.has_target {
             return Some(("NoUpstreamServicesTargeted", "route must target at least one upstream service"));
         }
@@ -288,10 +288,11 @@ impl<'a> Bindings<'a> {
             && is_attached((route.tenancy, route.parents), gateway, listener)
             && !hosts(&listener.hostname, route.hostnames).is_empty()
             && !server_names(listener, route.parents, route.server_names).is_empty()
-            && self.fault(route).is_none()
+            && self.rejection(route).is_none()
     }
 
-    /// A server name of a TCP listener that several routes take, also across the two TLS modes of a port.
+    /// Returns a server name that several routes claim on a TCP listener, or across the passthrough and terminating listeners of its
+    /// port.
     fn contested_name(
         &self,
         name: &str,
@@ -314,20 +315,20 @@ impl<'a> Bindings<'a> {
         names(listener).into_iter().find(|name| !taken.insert(name.clone()))
     }
 
-    fn of_gateway(&self, name: &Str, gateway: &ApiGateway) -> Vec<Condition> {
-        // Conditions stand in the order of their types, then of the listeners' names.
+    fn gateway_conditions(&self, name: &Str, gateway: &ApiGateway) -> Vec<Condition> {
+        // Conditions are ordered by type, then by listener name.
         let listeners: BTreeMap<&Str, &ApiGatewayListener> =
             gateway.listeners.iter().map(|listener| (&listener.name, listener)).collect();
-        let (whole, here) = (ResourceReference::default(), self.view.tenancy());
+        let (no_resource, here) = (ResourceReference::default(), self.view.tenancy());
         let no_provider = |listener| self.missing_provider(here, jwt::of_listener(listener));
-        let mut out = vec![if listeners.values().any(|listener| self.missing(here, listener).is_some()) {
+        let mut out = vec![if listeners.values().any(|listener| self.missing_certificate(here, listener).is_some()) {
             let text = "gateway references invalid certificates";
-            condition("Accepted", false, "InvalidCertificates", text, whole)
+            condition("Accepted", false, "InvalidCertificates", text, no_resource)
         } else if listeners.values().copied().any(|listener| no_provider(listener).is_some()) {
             let text = "gateway references invalid JWT providers";
-            condition("Accepted", false, "InvalidJWTProviders", text, whole)
+            condition("Accepted", false, "InvalidJWTProviders", text, no_resource)
         } else {
-            condition("Accepted", true, "Accepted", "gateway is valid", whole)
+            condition("Accepted", true, "Accepted", "gateway is valid", no_resource)
         }];
         for (section, listener) in &listeners {
             let resource = reference(GATEWAY, name, section);
@@ -346,7 +347,7 @@ impl<'a> Bindings<'a> {
         }
         for (section, listener) in &listeners {
             let resource = reference(GATEWAY, name, section);
-            out.push(match (self.missing(here, listener), no_provider(listener)) {
+            out.push(match (self.missing_certificate(here, listener), no_provider(listener)) {
                 (Some(certificate), _) => {
                     let text = format!("certificate {certificate:?} not found");
                     condition("ResolvedRefs", false, "InvalidCertificateRef", &text, resource)
@@ -363,16 +364,16 @@ impl<'a> Bindings<'a> {
     fn ignores_priorities(&self, route: &Route<'_>, parent: &ResourceReference) -> bool {
         let found = self.entries.entry(&parent.owner(route.tenancy), EntryKind::ApiGateway, &parent.name);
         let Some(EntryBody::ApiGateway(gateway)) = found.map(|entry| &entry.body) else { return false };
-        let mut meant = gateway.listeners.iter().filter(|l| is_meant(parent, &parent.name, l));
-        meant.any(|listener| listener.protocol == "http" && !listener.route_priorities)
+        let mut referenced = gateway.listeners.iter().filter(|l| refers_to_listener(parent, &parent.name, l));
+        referenced.any(|listener| listener.protocol == "http" && !listener.route_priorities)
     }
 
-    fn of_route(&self, route: &Route<'_>, providers: &[&Str]) -> Vec<Condition> {
-        let whole = ResourceReference::default();
-        let fault = self.fault(route);
-        let mut out = vec![match fault {
-            Some((reason, text)) => condition("Accepted", false, reason, text, whole),
-            None => condition("Accepted", true, "Accepted", "route is valid", whole),
+    fn route_conditions(&self, route: &Route<'_>, providers: &[&Str]) -> Vec<Condition> {
+        let no_resource = ResourceReference::default();
+        let rejection = self.rejection(route);
+        let mut out = vec![match rejection {
+            Some((reason, text)) => condition("Accepted", false, reason, text, no_resource),
+            None => condition("Accepted", true, "Accepted", "route is valid", no_resource),
         }];
         for parent in route.parents {
             let (resource, owner) = (parent.clone(), parent.owner(route.tenancy));
@@ -382,19 +383,19 @@ impl<'a> Bindings<'a> {
                 out.push(condition("Bound", false, "GatewayNotFound", "gateway was not found", resource));
                 continue;
             };
-            let meant = |l: &&ApiGatewayListener| is_meant(parent, name, l);
-            let listeners: Vec<_> = gateway.listeners.iter().filter(meant).collect();
+            let referenced = |l: &&ApiGatewayListener| refers_to_listener(parent, name, l);
+            let listeners: Vec<_> = gateway.listeners.iter().filter(referenced).collect();
             let why = match &listeners[..] {
-                _ if fault.is_some() => "route has not been accepted".to_owned(),
+                _ if rejection.is_some() => "route has not been accepted".to_owned(),
                 [] => format!("there is no listener {:?}", parent.section_name),
                 all if all
                     .iter()
-                    .any(|l| self.missing(&owner, l).is_none() && self.binds(route, (&owner, name), l)) =>
+                    .any(|l| self.missing_certificate(&owner, l).is_none() && self.binds(route, (&owner, name), l)) =>
                 {
                     out.push(condition("Bound", true, "Bound", "successfully bound route", resource));
                     continue;
                 }
-                all if all.iter().any(|l| self.missing(&owner, l).is_some()) => {
+                all if all.iter().any(|l| self.missing_certificate(&owner, l).is_some()) => {
                     "a certificate of the listener is missing".to_owned()
                 }
                 _ if !route.server_names.is_empty() => {
@@ -405,7 +406,7 @@ impl<'a> Bindings<'a> {
             let text = format!("failed to bind route {} to gateway {name}: {why}", route.name);
             out.push(condition("Bound", false, "FailedToBind", &text, resource));
         }
-        // The route stays bound and denies, or a wider route would take its requests.
+        // A route with a missing JWT provider stays bound and denies requests, which a broader route would otherwise match.
         out.extend(route.parents.iter().filter_map(|parent| {
             let text = self.missing_provider(&parent.owner(route.tenancy), providers.iter().copied())?;
             Some(condition("ResolvedRefs", false, "JWTProviderNotFound", &text, parent.clone()))
@@ -445,7 +446,7 @@ mod tests {
     }
 
     /// Status and reason of each condition, in order.
-    fn told(status: &EntryStatus) -> String {
+    fn summary(status: &EntryStatus) -> String {
         status
             .conditions
             .iter()
@@ -455,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_in_the_way_is_told() {
+    fn binding_problems_appear_in_the_status() {
         let parent =
             |listener: &str| json!([{ "Kind": "api-gateway", "Name": "GW", "SectionName": listener }]);
         let http = |name: &str, listener: &str, host: &str, service: &str| {
@@ -488,7 +489,7 @@ mod tests {
         ];
         let tenancy = Tenancy::default();
         let all = Bindings::new(&entries, View::new(&entries, &tenancy), entries.iter().map(Arc::as_ref));
-        let of = |name: &str| told(&all.status(entries.iter().find(|e| e.name == name).unwrap()));
+        let of = |name: &str| summary(&all.status(entries.iter().find(|e| e.name == name).unwrap()));
         assert_eq!(of("good"), "Accepted=True Accepted, Bound=True Bound");
         assert_eq!(of("elsewhere"), "Accepted=True Accepted, Bound=False FailedToBind");
         assert_eq!(of("wrong"), "Accepted=False InvalidDiscoveryChain, Bound=False FailedToBind");

@@ -1,7 +1,7 @@
-//! The discovery chain of a service: a graph from its router through splitters to resolvers, and the places that these lead to.
+//! The discovery chain of a service: a graph from its router through splitters and resolvers to targets.
 //!
-//! [`compile`] makes it from the entries of a namespace. All services of a chain must speak one protocol, and only HTTP can be routed or
-//! split. It ends for whatever is stored: circles are found, and nesting has a bound.
+//! [`compile`] builds it from a namespace's entries. All services in a chain must use the same protocol, and only HTTP can be routed
+//! or split. Compilation always terminates: cycles are detected and nesting is bounded.
 
 mod compile;
 mod hash;
@@ -23,30 +23,30 @@ use types::{
     record::{EnvoyExtension, Map},
 };
 
-/// How long a connection to an instance may take where nothing is said, nanoseconds.
+/// The default connect timeout, in nanoseconds.
 pub const CONNECT_TIMEOUT_NS: i64 = 5_000_000_000;
 
-/// What a chain is compiled for.
+/// The parameters for compiling a chain.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
     /// The service.
     pub service: &'a str,
-    /// The datacenter from where it is called.
+    /// The caller's datacenter.
     pub datacenter: &'a str,
-    /// Names of the mesh end so.
+    /// The mesh's trust domain, which is the suffix of SNIs.
     pub trust_domain: &'a str,
-    /// What the caller wants otherwise than the entries.
+    /// The caller's overrides.
     pub overrides: &'a Overrides,
 }
 
-/// What a caller wants otherwise than the entries; what is empty changes nothing.
+/// A caller's overrides of the config entries. Empty fields have no effect.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub struct Overrides {
     /// Protocol.
     pub protocol: Str,
-    /// Time to connect, nanoseconds; 0 = none.
+    /// The connect timeout in nanoseconds; 0 for no override.
     pub connect_timeout_ns: i64,
-    /// Through which gateways: `none`, `local`, `remote`.
+    /// The mesh gateway mode: `none`, `local` or `remote`.
     pub mesh_gateway: Str,
 }
 
@@ -55,50 +55,50 @@ pub struct Overrides {
 pub struct Chain {
     /// The service.
     pub service: Str,
-    /// Its owner.
+    /// The service's partition and namespace.
     pub tenancy: Tenancy,
-    /// From where it is called.
+    /// The caller's datacenter.
     pub datacenter: Str,
-    /// Tells it from the chain without overrides; empty when these changed nothing.
+    /// The customization hash of the overrides; empty if they changed nothing.
     pub customized: Str,
     /// The service has no router or splitter, and no resolver with settings. It may still fail over to its partition's default sameness group.
     pub default: bool,
-    /// What all of it speaks.
+    /// The protocol of all services in the chain.
     pub protocol: Str,
-    /// Metadata of the service's defaults.
+    /// The metadata of the service's service-defaults entry.
     pub meta: Map,
     /// Extensions of the proxies of the service.
     pub extensions: Vec<EnvoyExtension>,
     /// Timeouts and retries of routes that set none.
     pub route_defaults: Option<RouteDefaults>,
-    /// The node at which a request begins.
+    /// The key of the start node.
     pub start: Str,
     /// Nodes by key: `router:…`, `splitter:…`, `resolver:…`.
     pub nodes: BTreeMap<Str, Node>,
-    /// Places by id.
+    /// Targets by ID.
     pub targets: BTreeMap<Str, Target>,
 }
 
-/// A step of a chain.
+/// A node of a chain.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Node {
-    /// Chooses by the request; the first that fits counts, and the last fits always.
+    /// Routes by request. The first match applies, and the last route is a catch-all.
     Router(Vec<Routed>),
-    /// Chooses by chance.
+    /// Splits traffic by weight.
     Splitter {
-        /// Shares, which make a hundred percent.
-        splits: Vec<Shared>,
-        /// What requests of one client have in common.
+        /// The splits, whose weights sum to 100%.
+        splits: Vec<CompiledSplit>,
+        /// The load balancer settings, whose hash policies provide session affinity.
         load_balancer: Option<LoadBalancer>,
     },
-    /// Leads to a place.
+    /// Resolves to a target.
     Resolver(Resolver),
 }
 
-/// A route.
+/// A compiled route.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Routed {
-    /// As it stands in the entry.
+    /// The route as defined in the entry.
     pub route: Route,
     /// Key of the next node; empty if the proxy responds itself.
     pub next: Str,
@@ -106,75 +106,75 @@ pub struct Routed {
     pub mirrors: Vec<Str>,
 }
 
-/// A share of the traffic.
+/// A compiled split.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Shared {
-    /// As it stands in the entry, with changes of headers of those that it stands for.
+pub struct CompiledSplit {
+    /// The split as defined in the entry, merged with the header modifiers of the splits it was flattened from.
     pub split: Split,
-    /// Percent.
+    /// The percentage of traffic.
     pub weight: Hundredths,
     /// Key of the next node.
     pub next: Str,
 }
 
-/// How a place is reached.
+/// A resolver node: a target with its timeouts and failover.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Resolver {
-    /// The service there has no resolver, or one without settings.
+    /// Whether the target service has no resolver entry, or one without settings.
     pub default: bool,
-    /// Time to connect, nanoseconds.
+    /// The connect timeout, in nanoseconds.
     pub connect_timeout_ns: i64,
-    /// Time of a request, nanoseconds; 0 = unlimited.
+    /// The request timeout in nanoseconds; 0 for unlimited.
     pub request_timeout_ns: i64,
-    /// Id of the place.
+    /// The ID of the primary target.
     pub target: Str,
-    /// Ids of the places that are tried when no instance there is healthy.
+    /// The IDs of the targets to use when the primary has no healthy instance.
     pub failover: Vec<Str>,
-    /// How these are ordered.
+    /// How the failover targets are ordered.
     pub failover_policy: Option<FailoverPolicy>,
-    /// How an instance is chosen.
+    /// The load balancer settings.
     pub load_balancer: Option<LoadBalancer>,
 }
 
-/// A place with instances of a service.
+/// A set of service instances that a chain resolves to.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Target {
-    /// Its id in the chain.
+    /// The target's ID in the chain.
     pub id: Str,
     /// Service.
     pub service: Str,
-    /// Subset of it, `""` for all.
+    /// The subset name; empty for all instances.
     pub subset: Str,
-    /// Owner.
+    /// The partition and namespace.
     pub tenancy: Tenancy,
-    /// Datacenter, empty for a peer's.
+    /// The datacenter; empty for a peer target.
     pub datacenter: Str,
     /// Peer, `""` for none.
     pub peer: Str,
-    /// Through which gateways it is reached from other datacenters.
+    /// The mesh gateway mode for calls from other datacenters.
     pub mesh_gateway: Str,
     /// Which instances belong to the subset.
     pub instances: Subset,
-    /// Instances may be called by their own address.
+    /// Whether instances may be dialed directly by IP.
     pub dialed_directly: bool,
-    /// Time to connect, nanoseconds.
+    /// The connect timeout, in nanoseconds.
     pub connect_timeout_ns: i64,
-    /// The blocks of its subset's policy, else of its resolver's, else of `DestinationDefaults`.
+    /// The effective policy. Each block comes from the subset, else the resolver, else `DestinationDefaults`.
     pub policy: DestinationPolicy,
-    /// The setting of its resolver, else of `proxy-defaults`.
+    /// The locality setting from the resolver, or else from `proxy-defaults`.
     pub locality: Option<PrioritizeByLocality>,
-    /// It is outside the mesh.
+    /// Whether the service is outside the mesh.
     pub external: bool,
-    /// Other partitions that may call it, `*` for all.
+    /// The other partitions that the service is exported to; `*` for all.
     pub exported_to: Vec<Str>,
-    /// Server name that TLS asks for; empty for a peer's, which names it itself.
+    /// The SNI; empty for a peer target, whose SNI the peer supplies.
     pub sni: Str,
-    /// How proxies call it.
+    /// The target's cluster name in proxies.
     pub name: Str,
 }
 
 impl Target {
-    /// Whether services of a partition may call it, as far as its own partition is asked; intentions decide afterwards.
+    /// Whether the target is in `partition` or exported to it. Intentions still apply.
     pub fn is_open_to(&self, partition: &str) -> bool {
         let named = |to: &Str| to == "*" || to.eq_ignore_ascii_case(partition);
         self.tenancy.partition() == partition || self.exported_to.iter().any(named)

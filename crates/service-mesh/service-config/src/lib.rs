@@ -1,15 +1,15 @@
-//! Central configuration: what the configuration entries of a datacenter make of a service.
+//! Central configuration: resolves a service's settings from a datacenter's config entries.
 //!
 //! - [`View`]: the entries of one namespace, and the protocol that a service speaks.
-//! - [`api_gateway`]: which routes belong to an API gateway, and why others do not.
+//! - [`api_gateway`]: route bindings and status conditions of API gateways.
 //! - [`chain`]: the discovery chain of a service: how requests are routed and split, and where its instances are found.
-//! - [`merge`]: settings of proxies and gateways, filled up with those of `proxy-defaults` and `service-defaults`.
+//! - [`merge`]: settings of proxies and gateways, merged with `proxy-defaults` and `service-defaults`.
 //! - [`permissions`]: what intentions need from a proxy, and their dry run.
 //! - [`sameness`]: the members of a sameness group, and intentions with groups expanded.
-//! - [`settings`]: opaque `Config` maps, whose keys count in any letter case.
+//! - [`settings`]: opaque `Config` maps, with case-insensitive keys.
 //!
-//! Pure. The state machine refuses an entry that breaks a chain by the same code by which proxies are configured. It refuses to know
-//! where entries are kept ([`Entries`]).
+//! Pure. The state machine validates chains with the same code that configures proxies. [`Entries`] abstracts over
+//! how entries are stored.
 
 pub mod api_gateway;
 pub mod chain;

@@ -1,7 +1,7 @@
-//! Registrations of proxies and gateways, filled up with what central configuration says of them.
+//! Merges central configuration into the registrations of proxies and gateways.
 //!
-//! What a registration says itself always wins; `service-defaults` of its service come next, `proxy-defaults` last. Of its upstreams
-//! the more special word wins: an override by name, then the registration, then defaults of all upstreams, then those of the service.
+//! The registration takes precedence, then its service's `service-defaults`, then `proxy-defaults`. An upstream's own settings take
+//! precedence over a named override, then the upstream defaults, then the destination service's protocol.
 
 use crate::{settings, view::View};
 use serde_json::{Map, Value as Json, json};
@@ -13,10 +13,10 @@ use types::{
 };
 
 type Object = Map<String, Json>;
-/// Overrides by the owner, lower-case name and peer of their upstream.
+/// Overrides by the upstream's tenancy, lowercase name and peer.
 type Overrides<'a> = BTreeMap<(Tenancy, String, Str), &'a UpstreamSettings>;
 
-/// The service whose defaults count for an instance; `None` where none do.
+/// Returns the service whose service-defaults apply to a proxy or gateway, or `None` for other instances.
 pub fn configured_by(service: &NodeService) -> Option<&str> {
     match service.kind {
         ServiceKind::ConnectProxy => service.proxy.as_deref().map(|p| p.destination_service_name.as_str()),
@@ -25,7 +25,7 @@ pub fn configured_by(service: &NodeService) -> Option<&str> {
     }
 }
 
-/// The instance with all that entries say of it; `None` when that is nothing.
+/// Returns the instance with central configuration merged in, or `None` if there is nothing to merge.
 pub fn merged(view: &View<'_>, service: &NodeService) -> Option<NodeService> {
     let name = configured_by(service)?;
     let (all, own) = (view.proxy_defaults(), view.defaults(name));
@@ -34,7 +34,8 @@ pub fn merged(view: &View<'_>, service: &NodeService) -> Option<NodeService> {
     }
     let mut out = service.clone();
     let proxy = out.proxy.get_or_insert_default();
-    // What the proxy was registered with weighs more than defaults of upstreams, these more than what is said of all it does.
+    // For upstreams, the proxy's registered gateway mode outranks the upstream defaults, which outrank its centrally configured
+    // mode.
     let registered_mode = proxy.mesh_gateway.mode.clone();
     fill_config(proxy, all.and_then(|d| d.config.as_ref()).map(Opaque::to_json), own);
     let first = |own: Option<&Str>, all: Option<&Str>| {
@@ -48,7 +49,7 @@ pub fn merged(view: &View<'_>, service: &NodeService) -> Option<NodeService> {
     }
     let modes = [registered_mode, proxy.mesh_gateway.mode.clone()];
     if proxy.mode == "transparent" && !proxy.upstreams.iter().any(|u| u.destination_name == "*") {
-        proxy.upstreams.push(every_upstream(view.tenancy()));
+        proxy.upstreams.push(wildcard_upstream(view.tenancy()));
     }
     // In reverse, so that the first override of an upstream wins.
     let overrides = own.iter().flat_map(|d| &d.upstream_config).flat_map(|c| &c.overrides).rev();
@@ -91,13 +92,13 @@ pub fn displayed(view: &View<'_>, service: &NodeService) -> Option<NodeService> 
     let overridden = config.iter().flat_map(|c| &c.overrides).map(|settings| Upstream {
         destination_name: settings.name.name.clone(),
         destination_peer: settings.peer.clone(),
-        ..every_upstream(&settings.name.owner(view.tenancy()))
+        ..wildcard_upstream(&settings.name.owner(view.tenancy()))
     });
     upstreams.extend(overridden.filter(|upstream| listed.insert(key(upstream))));
     if config.is_some() {
         out = merged(view, &extended)?;
     }
-    let bare = every_upstream(view.tenancy());
+    let bare = wildcard_upstream(view.tenancy());
     out.proxy.as_mut()?.upstreams.retain(|upstream| *upstream != bare);
     Some(out)
 }
@@ -113,7 +114,7 @@ fn fill_transparent<'a>(proxy: &mut ServiceProxy, central: impl Iterator<Item = 
     proxy.transparent_proxy = (out != TransparentProxy::default()).then_some(out);
 }
 
-/// Settings of the proxy that it takes as it finds them.
+/// Merges the proxy's opaque `Config` map.
 fn fill_config(proxy: &mut ServiceProxy, all: Option<Json>, own: Option<&ServiceDefaults>) {
     let mut out = match all {
         Some(Json::Object(fields)) => fields,
@@ -144,15 +145,15 @@ fn put_number(out: &mut Object, key: &str, number: i64) {
     }
 }
 
-/// Puts what was registered over what is there.
+/// Overlays the registration's settings on `out`.
 fn overlay(out: &mut Object, registered: Option<&Opaque>) {
     if let Some(Json::Object(fields)) = registered.map(Opaque::to_json) {
         settings::overlay(out, fields);
     }
 }
 
-/// Stands for the upstreams that a transparent proxy finds by itself.
-fn every_upstream(tenancy: &Tenancy) -> Upstream {
+/// Builds the wildcard upstream, which represents a transparent proxy's implicit upstreams.
+fn wildcard_upstream(tenancy: &Tenancy) -> Upstream {
     Upstream {
         destination_name: Str::new_static("*"),
         destination_namespace: Str::new(tenancy.namespace()),
@@ -162,7 +163,7 @@ fn every_upstream(tenancy: &Tenancy) -> Upstream {
     }
 }
 
-/// `modes` are the gateways that the proxy was registered with, and those that it has once it is filled up.
+/// Merges central settings into an upstream. `registered` and `effective` are the proxy's mesh gateway mode before and after merging.
 fn fill_upstream(
     view: &View<'_>,
     own: Option<&ServiceDefaults>,
@@ -173,19 +174,19 @@ fn fill_upstream(
     let central = own.and_then(|d| d.upstream_config.as_ref());
     let of = view.owner(view.tenancy(), &upstream.destination_namespace, &upstream.destination_partition);
     let key = (of.clone(), upstream.destination_name.to_ascii_lowercase(), upstream.destination_peer.clone());
-    let special = overrides.get(&key).copied();
-    let general = central.and_then(|c| c.defaults.as_ref());
+    let named_override = overrides.get(&key).copied();
+    let upstream_defaults = central.and_then(|c| c.defaults.as_ref());
     let mut out = Object::new();
     let is_service = matches!(upstream.destination_type.as_str(), "" | "service");
     if is_service && upstream.destination_peer.is_empty() && upstream.destination_name != "*" {
         put_text(&mut out, "protocol", view.of(&of).upstream_protocol(&upstream.destination_name));
     }
-    for settings in general.into_iter().chain(special) {
+    for settings in upstream_defaults.into_iter().chain(named_override) {
         put_settings(&mut out, settings);
     }
     let mode = |s: Option<&UpstreamSettings>| s.map(|s| s.mesh_gateway.mode.clone()).unwrap_or_default();
     let own_mode = upstream.mesh_gateway.mode.clone();
-    let modes = [own_mode, mode(special), registered.clone(), mode(general), effective.clone()];
+    let modes = [own_mode, mode(named_override), registered.clone(), mode(upstream_defaults), effective.clone()];
     if let Some(mode) = modes.into_iter().find(|mode| !mode.is_empty()) {
         if upstream.centrally_configured {
             out.insert("mesh_gateway".into(), json!({ "Mode": mode.as_str() }));
@@ -198,7 +199,7 @@ fn fill_upstream(
     }
 }
 
-/// Adds what central configuration says of an upstream, by the keys that registrations use.
+/// Adds an upstream's central settings, using the `Config` keys of registrations.
 fn put_settings(out: &mut Object, s: &UpstreamSettings) {
     put_text(out, "envoy_listener_json", &s.envoy_listener_json);
     put_text(out, "envoy_cluster_json", &s.envoy_cluster_json);

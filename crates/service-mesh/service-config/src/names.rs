@@ -1,8 +1,8 @@
-//! Names by which proxies and gateways find a service.
+//! The SNIs and cluster names of services.
 
 use types::{Str, Tenancy};
 
-/// What server names of all services of a partition end with, in a datacenter: gateways that lead there are called so, too.
+/// Returns the SNI suffix of a partition's services in a datacenter. It is also the cluster name of that partition's gateways.
 pub fn partition_name(partition: &str, datacenter: &str, trust_domain: &str) -> Str {
     Str::from(match partition {
         "default" => format!("{datacenter}.internal.{trust_domain}"),
@@ -10,7 +10,7 @@ pub fn partition_name(partition: &str, datacenter: &str, trust_domain: &str) -> 
     })
 }
 
-/// The server name of a service, or of a subset of it, in a datacenter: what TLS asks for, and how clusters of proxies are called.
+/// Returns the SNI of a service or subset in a datacenter. It is also the cluster name.
 pub fn server_name(
     subset: &str,
     service: &str,
@@ -19,6 +19,6 @@ pub fn server_name(
     trust_domain: &str,
 ) -> Str {
     let dot = if subset.is_empty() { "" } else { "." };
-    let end = partition_name(tenancy.partition(), datacenter, trust_domain);
-    Str::from(format!("{subset}{dot}{service}.{}.{end}", tenancy.namespace()))
+    let suffix = partition_name(tenancy.partition(), datacenter, trust_domain);
+    Str::from(format!("{subset}{dot}{service}.{}.{suffix}", tenancy.namespace()))
 }

@@ -21,7 +21,7 @@ pub enum Member {
 }
 
 impl Member {
-    /// The member that one of the two fields names.
+    /// Creates a member from whichever of `partition` and `peer` is set.
     pub fn new(partition: &str, peer: &str) -> Option<Self> {
         match (partition, peer) {
             ("", "") => None,

@@ -1,10 +1,10 @@
-//! Settings of proxies and upstreams that are stored as they were written.
+//! The opaque `Config` maps of proxies and upstreams.
 
 use serde_json::{Map, Value as Json};
 use std::collections::BTreeSet;
 use types::Opaque;
 
-/// An object whose keys are found in any case, with underscores or without, and whose numbers may be texts.
+/// A JSON object whose key lookups ignore case and underscores, and whose numbers may be strings.
 #[derive(Clone, Default, Debug)]
 pub struct Settings(Map<String, Json>);
 
@@ -22,9 +22,10 @@ pub fn overlay(base: &mut Map<String, Json>, more: Map<String, Json>) {
 /// The only key of proxy-defaults that the state machine reads, and only in this spelling.
 pub(crate) const PROTOCOL: &str = "protocol";
 
-/// A `Config` of proxy-defaults with its protocol repeated under the lower-case key; `None` when that changes nothing.
+/// Copies the protocol in a proxy-defaults `Config` to the lowercase key. Returns `None` if nothing changes.
 ///
-/// The default protocol decides which entries apply. It is respelled before proposing, so that every release applies a log alike.
+/// The default protocol determines which entries are accepted. The key is normalized before proposing, so that every release applies
+/// the log identically.
 pub fn with_protocol_alias(config: &Opaque) -> Option<Opaque> {
     let mut settings = Settings::new(Some(config));
     let protocol = settings.get(PROTOCOL)?.clone();
@@ -44,7 +45,7 @@ impl Settings {
     pub fn new(from: Option<&Opaque>) -> Self {
         Self::of(from.map(Opaque::to_json))
     }
-    /// Wraps an object; anything else has no settings.
+    /// Wraps a JSON object. Any other value yields empty settings.
     pub fn of(value: Option<Json>) -> Self {
         match value {
             Some(Json::Object(fields)) => Self(fields),
@@ -52,16 +53,16 @@ impl Settings {
         }
     }
 
-    /// A value. The exact spelling of its key wins over others.
+    /// Looks up a value, preferring the exact spelling of the key.
     pub fn get(&self, name: &str) -> Option<&Json> {
         let exact = self.0.get(name);
         exact.or_else(|| self.0.iter().find(|(key, _)| plain(key).eq(plain(name))).map(|(_, value)| value))
     }
-    /// Text, `""` when there is none.
+    /// Returns a string, or `""` if it is missing.
     pub fn text(&self, name: &str) -> &str {
         self.get(name).and_then(Json::as_str).unwrap_or_default()
     }
-    /// An integer, also from a string or a float.
+    /// Returns an integer, coercing strings and floats.
     pub fn number(&self, name: &str) -> Option<i64> {
         match self.get(name)? {
             Json::String(text) => text.trim().parse().ok(),
@@ -69,13 +70,13 @@ impl Settings {
             other => other.as_i64().or_else(|| other.as_f64().map(|f| f as i64)),
         }
     }
-    /// A boolean, also from a string or a number; false when there is none.
+    /// Returns a boolean, coercing strings and numbers. False if it is missing.
     pub fn flag(&self, name: &str) -> bool {
         self.get(name) == Some(&Json::Bool(true))
             || self.text(name).eq_ignore_ascii_case("true")
             || self.number(name) == Some(1)
     }
-    /// A time: `"5s"`, or nanoseconds.
+    /// Returns a duration in nanoseconds, from a string such as `"5s"` or a number.
     pub fn nanos(&self, name: &str) -> Option<i64> {
         match self.get(name)? {
             Json::String(text) if text.trim() == "0" => Some(0),
@@ -83,7 +84,7 @@ impl Settings {
             other => other.as_i64(),
         }
     }
-    /// Elements of a list. One that stands alone is stored without its list, as files are read.
+    /// Returns a list. A single value counts as a list of one, because configuration files are stored that way.
     pub fn list(&self, name: &str) -> &[Json] {
         match self.get(name) {
             None | Some(Json::Null) => &[],
@@ -91,7 +92,7 @@ impl Settings {
             Some(one) => std::slice::from_ref(one),
         }
     }
-    /// Settings within these; a list of one stands for its element, as in files.
+    /// Returns a nested object. A single-element list is unwrapped, as in configuration files.
     pub fn inner(&self, name: &str) -> Option<Self> {
         let value = match self.get(name)? {
             Json::Array(list) if list.len() == 1 => list[0].clone(),
@@ -99,10 +100,10 @@ impl Settings {
         };
         value.is_object().then(|| Self::of(Some(value)))
     }
-    /// A message that the user wrote.
+    /// Parses a user-supplied JSON message.
     ///
     /// # Errors
-    /// It is no JSON object.
+    /// The value is not a JSON object.
     pub fn json(&self, name: &str) -> Result<Option<Json>, String> {
         let text = self.text(name);
         if text.trim().is_empty() {
@@ -116,7 +117,7 @@ impl Settings {
     }
 }
 
-/// Reads `1h30m`, `5s`, `1.5s`, `200ms`.
+/// Parses a duration such as `1h30m`, `1.5s` or `200ms`.
 pub fn duration_ns(text: &str) -> Option<i64> {
     let (mut rest, mut total) = (text.trim(), 0.0);
     if rest.is_empty() {

@@ -1,4 +1,4 @@
-//! Entries as a namespace sees them: its own, and what its partition says to all of its namespaces.
+//! The config entries visible to a namespace: its own, and the partition-wide ones.
 
 use crate::{
     sameness::{self, Member},
@@ -15,23 +15,23 @@ use types::{
     names::fold,
 };
 
-/// Protocol of a service that says nothing about it.
-const PLAIN: &str = "tcp";
+/// The default service protocol.
+const DEFAULT_PROTOCOL: &str = "tcp";
 
-/// Whether requests of a protocol can be told apart.
+/// Whether a protocol is HTTP-based.
 pub fn is_http(protocol: &str) -> bool {
     matches!(protocol, "http" | "http2" | "grpc")
 }
 
-/// Where entries are found.
+/// A source of config entries.
 pub trait Entries {
-    /// An owner's entry of a kind with this name, in any case.
+    /// Looks up an entry by tenancy, kind and case-insensitive name.
     fn entry(&self, owner: &Tenancy, kind: EntryKind, name: &str) -> Option<&ConfigEntry>;
     /// The sameness group with `DefaultForFailover`. `partition` is the default namespace of its partition.
     fn default_group(&self, partition: &Tenancy) -> Option<&ConfigEntry>;
 }
 
-/// A few entries, as a server sends them.
+/// Linear lookup in a short list, such as a query result.
 impl<T: AsRef<ConfigEntry>> Entries for Vec<T> {
     fn entry(&self, owner: &Tenancy, kind: EntryKind, name: &str) -> Option<&ConfigEntry> {
         let own =
@@ -64,17 +64,17 @@ macro_rules! body {
 }
 
 impl<'a> View<'a> {
-    /// Looks at the entries of an owner.
+    /// Creates the view for a tenancy.
     pub fn new(entries: &'a dyn Entries, tenancy: &Tenancy) -> Self {
         Self::make(entries, tenancy.clone(), false)
     }
 
-    /// Looks at the entries of an owner as if there were no other: whoever they name, it is one of these.
+    /// Creates an isolated view, in which references to other namespaces and partitions resolve to `tenancy`.
     pub fn alone(entries: &'a dyn Entries, tenancy: &Tenancy) -> Self {
         Self::make(entries, tenancy.clone(), true)
     }
 
-    /// Compiles chains by these rules instead of the revised ones.
+    /// Sets the revision of the rules for compiling chains. The default is the revised rules.
     #[must_use]
     pub fn by(self, rules: Rules) -> Self {
         Self { rules, ..self }
@@ -85,12 +85,12 @@ impl<'a> View<'a> {
         self.rules
     }
 
-    /// Whether it was made by [`Self::alone`].
+    /// Whether the view was created by [`Self::alone`].
     pub fn is_alone(&self) -> bool {
         self.alone
     }
 
-    /// The same entries as another owner sees them.
+    /// Returns a view of the same entries from another tenancy.
     pub fn of(&self, owner: &Tenancy) -> Self {
         if *owner == self.tenancy {
             self.clone()
@@ -99,7 +99,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The owner that a destination names, by the owner of what names it.
+    /// Resolves a reference's tenancy. An empty `namespace` or `partition` defaults to that of `from`.
     pub fn owner(&self, from: &Tenancy, namespace: &str, partition: &str) -> Tenancy {
         if self.alone {
             return from.clone();
@@ -116,35 +116,35 @@ impl<'a> View<'a> {
         view
     }
 
-    /// Their owner.
+    /// Returns the view's tenancy.
     pub fn tenancy(&self) -> &Tenancy {
         &self.tenancy
     }
-    /// An entry that counts for all namespaces of a partition, unless one has its own.
+    /// Looks up an entry in this namespace, falling back to the partition-wide one.
     pub fn shared(&self, kind: EntryKind, name: &str) -> Option<&'a ConfigEntry> {
         let of = |owner: &Tenancy| self.entries.entry(owner, kind, name);
         of(&self.tenancy).or_else(|| of(&self.tenancy.node_scope()))
     }
-    /// Defaults of all proxies.
+    /// Returns the proxy-defaults entry.
     pub fn proxy_defaults(&self) -> Option<&'a ProxyDefaults> {
         match &self.shared(EntryKind::ProxyDefaults, PROXY_DEFAULTS_NAME)?.body {
             EntryBody::ProxyDefaults(body) => Some(body),
             _ => None,
         }
     }
-    /// Settings of the whole mesh.
+    /// Returns the `mesh` entry.
     pub fn mesh(&self) -> Option<&'a Mesh> {
         match &self.shared(EntryKind::Mesh, MESH_NAME)?.body {
             EntryBody::Mesh(body) => Some(body),
             _ => None,
         }
     }
-    /// Defaults of a service.
+    /// Returns a service's service-defaults.
     pub fn defaults(&self, service: &str) -> Option<&'a ServiceDefaults> {
         body!(self, ServiceDefaults, service)
     }
-    /// The ports of a service that accept plaintext, and whether intentions apply to it there. It also takes a transparent proxy and
-    /// the consent of the `mesh` entry.
+    /// Returns the ports of a service that accept plaintext, each with whether intentions apply to that traffic. Plaintext also
+    /// requires a transparent proxy and permission in the `mesh` entry.
     pub fn plaintext_ports(&self, service: &str, default_port: Option<u16>) -> BTreeMap<u16, bool> {
         let own = self.defaults(service);
         let modes = [own.map(|d| &d.mutual_tls_mode), self.proxy_defaults().map(|d| &d.mutual_tls_mode)];
@@ -164,19 +164,19 @@ impl<'a> View<'a> {
         }
         out
     }
-    /// Defaults of a service, with name and metadata.
+    /// Returns a service's whole service-defaults entry, including its name and metadata.
     pub fn defaults_entry(&self, service: &str) -> Option<&'a ConfigEntry> {
         self.entries.entry(&self.tenancy, EntryKind::ServiceDefaults, service)
     }
-    /// How its requests are routed.
+    /// Returns a service's router.
     pub fn router(&self, service: &str) -> Option<&'a ServiceRouter> {
         body!(self, ServiceRouter, service)
     }
-    /// How its traffic is split.
+    /// Returns a service's splitter.
     pub fn splitter(&self, service: &str) -> Option<&'a ServiceSplitter> {
         body!(self, ServiceSplitter, service)
     }
-    /// Where its instances are found.
+    /// Returns a service's resolver.
     pub fn resolver(&self, service: &str) -> Option<&'a ServiceResolver> {
         body!(self, ServiceResolver, service)
     }
@@ -192,7 +192,7 @@ impl<'a> View<'a> {
         self.entries.default_group(&self.tenancy.node_scope())
     }
 
-    /// The peers and other partitions that a consumer of this partition's exports stands for.
+    /// Expands an export consumer into peers and other partitions.
     pub fn expand(&self, consumer: &ExportConsumer) -> Vec<Member> {
         let mut members = match consumer.sameness_group.as_str() {
             "" => Member::new(&consumer.partition, &consumer.peer).into_iter().collect(),
@@ -212,7 +212,7 @@ impl<'a> View<'a> {
         exports.consumers(self.tenancy.namespace(), service).flat_map(|c| self.expand(c)).collect()
     }
 
-    /// Partitions that may call a service besides its own one, `*` for all of them.
+    /// Returns the other partitions that a service is exported to; `*` means all.
     pub fn exported_to(&self, service: &str) -> Vec<Str> {
         let partition = |consumer| match consumer {
             Member::Partition(name) => Some(name),
@@ -221,10 +221,10 @@ impl<'a> View<'a> {
         self.consumers(service).into_iter().filter_map(partition).collect()
     }
 
-    /// The protocol that a service speaks. One that has defaults of its own takes none from those of all proxies.
+    /// Returns a service's protocol. A service with a service-defaults entry does not inherit the protocol from proxy-defaults.
     pub fn protocol(&self, service: &str) -> &str {
         let protocol = self.defaults(service).map_or(&self.default_protocol, |d| &d.protocol);
-        if protocol.is_empty() { PLAIN } else { protocol }
+        if protocol.is_empty() { DEFAULT_PROTOCOL } else { protocol }
     }
 
     /// The protocol in the configuration of an upstream, or `""`. Unlike [`Self::protocol`], it falls back to `proxy-defaults`.
@@ -233,7 +233,7 @@ impl<'a> View<'a> {
         own.filter(|protocol| !protocol.is_empty()).unwrap_or(&self.default_protocol)
     }
 
-    /// Where traffic for another datacenter goes through (`""`, `none`, `local`, `remote`), by what is said of the destination.
+    /// Returns the mesh gateway mode (`""`, `none`, `local` or `remote`) configured for a destination service.
     pub fn gateway_mode(&self, service: &str) -> Str {
         let own = self.defaults(service).map(|d| &d.mesh_gateway.mode);
         let all = self.proxy_defaults().map(|d| &d.mesh_gateway.mode);

@@ -26,10 +26,10 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 use types::{RequestError, SecretToken, Str, Tenancy, ca::ServiceLeaf};
 
-/// What only the agent can answer.
+/// The agent functions that the xDS server depends on.
 pub trait Agent: Send + Sync + 'static {
-    /// The certificate of a service, with `hosts` as names for callers outside the mesh. With `min_index`, one that is newer, after at most
-    /// `wait`.
+    /// Returns a service's leaf certificate, with `hosts` as extra DNS names. With `min_index`, blocks up to `wait` for a newer
+    /// certificate.
     fn leaf<'a>(
         &'a self,
         tenancy: &'a Tenancy,
@@ -40,13 +40,13 @@ pub trait Agent: Send + Sync + 'static {
         wait: Duration,
     ) -> BoxFuture<'a, Result<Arc<ServiceLeaf>, RequestError>>;
 
-    /// Checks of an application on this node that its proxy lets through; they may be others whenever [`Self::registrations`] moves.
+    /// Returns the checks of a local service to expose through its proxy. They may change whenever [`Self::registrations`] does.
     fn exposed_checks(&self, tenancy: &Tenancy, service: &str) -> ExposedChecks;
 
-    /// Moves with the services and checks of this node.
+    /// Returns a receiver that is notified when this node's services or checks change.
     fn registrations(&self) -> watch::Receiver<u64>;
 
-    /// Whether a server denies connections that no intention is about; then every agent does.
+    /// Whether any server's default intention policy is deny, in which case every agent denies by default.
     fn strict(&self) -> watch::Receiver<bool>;
 
     /// Whether the token can read the proxy's registration, in the catalog or on this agent before it is synced. The read is consistent.
@@ -56,7 +56,7 @@ pub trait Agent: Send + Sync + 'static {
         proxy: &'a Proxy,
     ) -> BoxFuture<'a, Result<bool, RequestError>>;
 
-    /// Refuses who may not speak for a service.
+    /// Fails unless the token has `service:write` on the service.
     fn may_speak_for<'a>(
         &'a self,
         token: &'a SecretToken,

@@ -10,31 +10,31 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
 use types::{RequestError, SecretToken, Str};
 
-/// How long a configuration waits for its last parts before it goes out without them. A proxy that has them from before, as after a
-/// restart of the agent, would otherwise lose them for a moment, with their connections.
+/// How long to wait for missing inputs before sending a partial configuration. Without the wait, a proxy that reconnects after an
+/// agent restart would briefly lose resources and their connections.
 const INPUT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum time between rebuilds, which batches changes.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
 
-/// The inputs of one proxy, each with its subscription time until it is seen to be settled.
+/// A proxy's input subscriptions. Each keeps its start time until it is marked as settled.
 ///
-/// Answers arrive at any moment, so an input is marked as settled only before the configuration is built. One that settles later
-/// still counts as missing, and its notification causes the next build.
+/// Results arrive at any time, so inputs are marked as settled only just before a build. An input that settles later still counts as
+/// missing, and its notification triggers the next build.
 #[derive(Default)]
-struct Answers(HashMap<Arc<Input>, (Subscription, Option<Instant>)>);
+struct Subscriptions(HashMap<Arc<Input>, (Subscription, Option<Instant>)>);
 
-impl InputSource for Answers {
+impl InputSource for Subscriptions {
     fn get(&self, input: &Input) -> Option<Answer> {
         self.answer(input).or_else(|| self.answer(self.previous_leaf(input)?))
     }
 }
 
-impl Answers {
+impl Subscriptions {
     fn answer(&self, input: &Input) -> Option<Answer> {
         self.0.get(input)?.0.answer()
     }
 
-    /// While a certificate for new host names is missing, the one that the same service had before stands in for it.
+    /// Returns the service's previous leaf input, to use while a certificate for new host names is pending.
     fn previous_leaf(&self, input: &Input) -> Option<&Input> {
         let Input::Leaf { tenancy, service, .. } = input else { return None };
         let same_identity = |other: &&Input| matches!(other, Input::Leaf { tenancy: t, service: s, .. } if t == tenancy && s == service);
@@ -69,11 +69,11 @@ pub(crate) struct ProxySnapshot {
     pub(crate) proxy: Proxy,
     subscriber: Arc<Subscriber>,
     strict: watch::Receiver<bool>,
-    answers: Answers,
-    /// The service that the proxy speaks for; `None` until it is registered.
+    inputs: Subscriptions,
+    /// The service that the proxy represents; `None` until the proxy is registered.
     pub(crate) service: Option<Str>,
-    /// Why its registration cannot be configured.
-    pub(crate) unfit: Option<String>,
+    /// The error that prevents configuring this registration.
+    pub(crate) config_error: Option<String>,
     /// `None` until the first complete configuration; nothing is sent before.
     pub(crate) resources: Option<Resources>,
     /// When to stop waiting for missing inputs.
@@ -90,16 +90,16 @@ impl ProxySnapshot {
             shared,
             token,
             proxy,
-            answers: Answers::default(),
+            inputs: Subscriptions::default(),
             service: None,
-            unfit: None,
+            config_error: None,
             resources: None,
             awaited: None,
             is_stale: false,
         }
     }
 
-    /// Waits until there may be something new. Cancel safe, as long as [`Self::update`] follows.
+    /// Waits until an input may have changed. Cancel safe, as long as [`Self::update`] follows.
     pub(crate) async fn changed(&self) {
         let timeout = async {
             match self.awaited {
@@ -130,36 +130,36 @@ impl ProxySnapshot {
         let mut agent_context = self.shared.config.agent_context.clone();
         agent_context.default_allow &= !*self.strict.borrow_and_update();
         let built = loop {
-            self.answers.mark_settled();
-            let configured = configure(&agent_context, proxy, &self.answers);
+            self.inputs.mark_settled();
+            let configured = configure(&agent_context, proxy, &self.inputs);
             let previous: Vec<Input> = configured
-                .asked
+                .dependencies
                 .iter()
-                .filter_map(|input| self.answers.previous_leaf(input))
+                .filter_map(|input| self.inputs.previous_leaf(input))
                 .cloned()
                 .collect();
-            self.answers
+            self.inputs
                 .0
-                .retain(|input, _| configured.asked.contains(&**input) || previous.contains(&**input));
+                .retain(|input, _| configured.dependencies.contains(&**input) || previous.contains(&**input));
             let mut more = false;
-            for input in &configured.asked {
-                if !self.answers.0.contains_key(input) {
+            for input in &configured.dependencies {
+                if !self.inputs.0.contains_key(input) {
                     let subscription = self.shared.watches.follow(&self.token, input, &self.subscriber);
-                    // Another proxy may have asked already.
+                    // The watch may already have a result if another proxy shares it.
                     more |= subscription.is_settled();
-                    self.answers.0.insert(subscription.input(), (subscription, Some(Instant::now())));
+                    self.inputs.0.insert(subscription.input(), (subscription, Some(Instant::now())));
                 }
             }
-            if let Some(why) = configured.unfit.as_ref().filter(|why| self.unfit.as_ref() != Some(*why)) {
+            if let Some(why) = configured.config_error.as_ref().filter(|why| self.config_error.as_ref() != Some(*why)) {
                 tracing::warn!(proxy = %proxy.id, "a proxy gets no configuration: {why}");
             }
-            (self.service, self.unfit) = (configured.service, configured.unfit);
+            (self.service, self.config_error) = (configured.service, configured.config_error);
             if !more {
                 break configured.resources;
             }
         };
         self.authorize().await?;
-        self.awaited = self.answers.awaited();
+        self.awaited = self.inputs.awaited();
         self.is_stale = self.awaited.is_some() || built.is_none();
         if self.awaited.is_some() {
             return Ok(false);
@@ -176,7 +176,7 @@ impl ProxySnapshot {
         for (kind, name, why) in built.refused.iter().filter(|refused| !logged.contains(refused)) {
             tracing::warn!(proxy = %self.proxy.id, ?kind, %name, "a part of a proxy's configuration is left out: {why}");
         }
-        let missing = self.answers.missing().count();
+        let missing = self.inputs.missing().count();
         if missing > 0 {
             tracing::warn!(proxy = %self.proxy.id, missing, "configuring a proxy although some queries have not been answered");
         }
@@ -184,11 +184,11 @@ impl ProxySnapshot {
         Ok(true)
     }
 
-    /// Keeps its watches running for the proxy's next request.
+    /// Keeps the watches running for the proxy's next request.
     pub(crate) fn linger(self) {
         self.shared
             .watches
-            .linger(self.answers.0.into_values().map(|(subscription, _)| subscription).collect());
+            .linger(self.inputs.0.into_values().map(|(subscription, _)| subscription).collect());
     }
 
     /// Checks that the token still has `service:write` on the proxy's service.
@@ -207,7 +207,7 @@ impl ProxySnapshot {
 
     /// Whether all inputs are settled and none of them has the proxy's registration.
     pub(crate) fn lacks_registration(&self) -> bool {
-        self.proxy.given.is_none() && self.service.is_none() && self.answers.missing().next().is_none()
+        self.proxy.given.is_none() && self.service.is_none() && self.inputs.missing().next().is_none()
     }
 
     /// Asks the agent whether the token can read the registration, because a shared watch may lag behind a write.
@@ -221,14 +221,14 @@ impl ProxySnapshot {
     /// Leaf certificates that cannot be issued or were not renewed in time.
     pub(crate) fn certificate_problems(&self) -> Vec<Refused> {
         let now = i64::try_from(self.shared.clock.unix_ms() / 1000).unwrap_or(i64::MAX);
-        let problems = self.answers.0.iter().filter_map(|(input, (subscription, _))| {
+        let problems = self.inputs.0.iter().filter_map(|(input, (subscription, _))| {
             let Input::Leaf { service, .. } = &**input else { return None };
-            let why = match (subscription.leaf_error(), self.answers.get(input)) {
+            let why = match (subscription.leaf_error(), self.inputs.get(input)) {
                 (Some(error), Some(_)) => {
                     format!("not issued, the previous certificate stays in use: {error}")
                 }
                 (Some(error), None) => format!("not issued: {error}"),
-                // Renewal begins before 90 % of the lifetime; this is 95 %.
+                // Renewal starts before 90% of the lifetime, so a certificate past 95% is overdue.
                 (None, Some(Answer::Leaf(leaf)))
                     if leaf.cert.valid_before - now
                         < (leaf.cert.valid_before - leaf.cert.valid_after) / 20 =>
@@ -244,10 +244,10 @@ impl ProxySnapshot {
         problems
     }
 
-    /// The earliest expiry of its certificates in Unix seconds; 0 if it has none.
+    /// Returns the earliest expiry of the proxy's certificates in Unix seconds, or 0 if it has none.
     pub(crate) fn certificate_end(&self) -> i64 {
         let certificates =
-            self.answers.0.values().filter_map(|(subscription, _)| match subscription.answer()? {
+            self.inputs.0.values().filter_map(|(subscription, _)| match subscription.answer()? {
                 Answer::Leaf(leaf) => Some(leaf.cert.valid_before),
                 Answer::Read(_) | Answer::Checks(_) => None,
             });

@@ -18,13 +18,13 @@ use thiserror::Error;
 use tokio::time::{Instant, timeout_at};
 use types::{RequestError, SecretToken, Str, Tenancy};
 
-/// How long a first configuration may take.
+/// Timeout for building a proxy's first configuration.
 const FIRST_CONFIG_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Settings of the service.
 #[derive(Clone, Debug)]
 pub struct XdsConfig {
-    /// What all proxies have in common.
+    /// Agent settings shared by all proxies.
     pub agent_context: AgentContext,
     /// The agent's node, the default for proxies that name none.
     pub node_name: Str,
@@ -43,7 +43,7 @@ pub enum ResourcesError {
     Request(#[from] RequestError),
 }
 
-/// What streams share.
+/// State shared by all streams.
 pub(crate) struct Shared {
     pub(crate) config: XdsConfig,
     pub(crate) agent: Arc<dyn Agent>,
@@ -54,7 +54,7 @@ pub(crate) struct Shared {
     pub(crate) shutdown: Shutdown,
 }
 
-/// The service.
+/// The xDS server.
 #[derive(Clone)]
 pub struct Xds(Arc<Shared>);
 
@@ -79,7 +79,7 @@ impl Xds {
         }))
     }
 
-    /// The proxies that are served now.
+    /// Returns the status of the currently served proxies.
     pub fn proxies(&self) -> Vec<ProxyStatus> {
         self.0.statuses.all()
     }
@@ -131,20 +131,20 @@ impl Xds {
                     current: status.current && known == version,
                     ..status
                 };
-                question = self.0.statuses.asks(&snapshot.proxy.tenancy, status);
+                question = self.0.statuses.begin_poll(&snapshot.proxy.tenancy, status);
             }
             if let (Some(resources), Some(version)) = (&snapshot.resources, version)
                 && (version != known || over)
             {
                 let body = format.map_or_else(|| to_json(resources), |format| plans(resources, format));
-                // A caller without a version may not come back.
+                // Keep the watches only for a caller that sent a version, since others may not poll again.
                 if !known.is_empty() {
                     snapshot.linger();
                 }
                 return Ok((version, body));
             }
             if over {
-                let why = snapshot.unfit.take();
+                let why = snapshot.config_error.take();
                 let incomplete =
                     || format!("the configuration of proxy {:?} is incomplete", snapshot.proxy.id);
                 return Err(RequestError::Refused(why.unwrap_or_else(incomplete).into()).into());

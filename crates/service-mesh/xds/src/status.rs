@@ -1,106 +1,106 @@
-//! What is known of the proxies that are served here.
+//! The status of the proxies that this agent serves.
 
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use types::{Str, Tenancy};
 
-/// How long a built-in proxy, which asks again and again, may take to do so.
-const SILENCE: Duration = Duration::from_secs(30);
-/// Most built-in proxies that are told of.
-const ASKING_MAX: usize = 16_384;
+/// How long a polling built-in proxy stays listed after its last response.
+const POLL_EXPIRY: Duration = Duration::from_secs(30);
+/// Maximum number of polling built-in proxies whose status is tracked.
+const POLLING_MAX: usize = 16_384;
 
-/// A resource that a proxy does not have as it should.
+/// A resource that failed to build, or that the proxy rejected.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Refused {
-    /// Its type, as `cluster`.
+    /// The resource type, such as `cluster`.
     pub kind: Str,
-    /// Its name, `""` where a whole response was refused.
+    /// The resource name; empty if a whole response was rejected.
     pub name: Str,
-    /// Why.
+    /// The error message.
     pub why: Str,
 }
 
-/// One proxy.
+/// The status of one proxy.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct ProxyStatus {
-    /// Id of its registration.
+    /// The proxy's service ID.
     pub id: Str,
-    /// Its node.
+    /// The proxy's node.
     pub node: Str,
-    /// The service that it speaks for, `""` until it is registered.
+    /// The service that the proxy represents; empty until the proxy is registered.
     pub service: Str,
     /// The version of Envoy or of the built-in proxy, as `1.36.2`, empty if it reports none.
     pub version: Str,
-    /// It is no Envoy but the program's own.
+    /// Whether this is the built-in proxy instead of Envoy.
     pub built_in: bool,
-    /// Since when it is served, Unix milliseconds.
+    /// When the proxy connected, in Unix milliseconds.
     pub since_ms: u64,
-    /// End of its certificate, Unix seconds; 0 without one.
+    /// The expiry of the proxy's certificate in Unix seconds; 0 if it has none.
     pub certificate_end: i64,
-    /// It has everything as it is now.
+    /// Whether the proxy has the current configuration.
     pub current: bool,
-    /// Resources that it should have, by type.
+    /// The number of configured resources, by type.
     pub resources: Vec<(Str, usize)>,
-    /// What could not be made, or was refused.
+    /// The resources that failed to build or were rejected.
     pub refused: Vec<Refused>,
 }
 
 /// The status of each proxy: streaming ones by stream, polling ones by tenancy, node and ID.
 #[derive(Default)]
 pub(crate) struct Statuses {
-    /// Boxed, because ascending keys leave the nodes half empty.
+    /// Boxed, because ascending keys leave B-tree nodes half empty.
     streams: Mutex<BTreeMap<u64, Box<ProxyStatus>>>,
-    asking: Mutex<BTreeMap<(Tenancy, Str, Str), Polling>>,
+    polling: Mutex<BTreeMap<(Tenancy, Str, Str), Polling>>,
 }
 
-/// A proxy that asks again and again.
+/// A proxy that polls over HTTP.
 struct Polling {
     status: ProxyStatus,
-    /// Questions that wait for an answer.
+    /// The number of pending requests.
     open: usize,
-    /// When it last got one.
+    /// When the last request ended.
     seen: Instant,
 }
 
 impl Polling {
-    fn is_there(&self) -> bool {
-        self.open > 0 || self.seen.elapsed() < SILENCE
+    fn is_active(&self) -> bool {
+        self.open > 0 || self.seen.elapsed() < POLL_EXPIRY
     }
 }
 
 impl Statuses {
     pub(crate) fn all(&self) -> Vec<ProxyStatus> {
-        let mut asking = self.asking.lock();
-        asking.retain(|_, a| a.is_there());
+        let mut polling = self.polling.lock();
+        polling.retain(|_, a| a.is_active());
         let mut all: Vec<ProxyStatus> =
             self.streams.lock().values().map(|status| (**status).clone()).collect();
-        all.extend(asking.values().map(|a| a.status.clone()));
+        all.extend(polling.values().map(|a| a.status.clone()));
         all
     }
-    /// How many have a stream.
+    /// Returns the number of streaming proxies.
     pub(crate) fn len(&self) -> usize {
         self.streams.lock().len()
     }
-    /// Notes a question of a built-in proxy, which is open as long as what is returned lives. `None` when there are too many.
-    pub(crate) fn asks(self: &Arc<Self>, tenancy: &Tenancy, status: ProxyStatus) -> Option<Question> {
-        let mut asking = self.asking.lock();
-        if asking.len() >= ASKING_MAX {
-            asking.retain(|_, a| a.is_there());
+    /// Records a poll, which stays pending until the returned guard is dropped. Returns `None` if too many proxies are tracked.
+    pub(crate) fn begin_poll(self: &Arc<Self>, tenancy: &Tenancy, status: ProxyStatus) -> Option<PollGuard> {
+        let mut polling = self.polling.lock();
+        if polling.len() >= POLLING_MAX {
+            polling.retain(|_, a| a.is_active());
         }
         let key = (tenancy.clone(), status.node.clone(), status.id.clone());
-        if asking.len() >= ASKING_MAX && !asking.contains_key(&key) {
+        if polling.len() >= POLLING_MAX && !polling.contains_key(&key) {
             return None;
         }
         let seen = Instant::now();
         let now =
-            asking.entry(key.clone()).or_insert_with(|| Polling { status: status.clone(), open: 0, seen });
-        let since_ms = if now.is_there() { now.status.since_ms } else { status.since_ms };
+            polling.entry(key.clone()).or_insert_with(|| Polling { status: status.clone(), open: 0, seen });
+        let since_ms = if now.is_active() { now.status.since_ms } else { status.since_ms };
         now.status = ProxyStatus { since_ms, ..status };
         now.open += 1;
-        Some(Question { all: self.clone(), key })
+        Some(PollGuard { all: self.clone(), key })
     }
-    /// Adds one, which goes with what is returned.
+    /// Lists a streaming proxy until the returned entry is dropped.
     pub(crate) fn add(self: &Arc<Self>, status: ProxyStatus) -> Entry {
         let mut all = self.streams.lock();
         let key = all.last_key_value().map_or(0, |(key, _)| key + 1);
@@ -109,7 +109,7 @@ impl Statuses {
     }
 }
 
-/// The place of one proxy.
+/// A streaming proxy's entry in the status list, removed on drop.
 pub(crate) struct Entry {
     all: Arc<Statuses>,
     key: u64,
@@ -129,17 +129,17 @@ impl Drop for Entry {
     }
 }
 
-/// A question of a built-in proxy.
-pub(crate) struct Question {
+/// A guard for a built-in proxy's pending poll.
+pub(crate) struct PollGuard {
     all: Arc<Statuses>,
     key: (Tenancy, Str, Str),
 }
 
-impl Drop for Question {
+impl Drop for PollGuard {
     fn drop(&mut self) {
-        if let Some(asking) = self.all.asking.lock().get_mut(&self.key) {
-            asking.open -= 1;
-            asking.seen = Instant::now();
+        if let Some(polling) = self.all.polling.lock().get_mut(&self.key) {
+            polling.open -= 1;
+            polling.seen = Instant::now();
         }
     }
 }
@@ -149,18 +149,18 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_asks_no_more_is_gone() {
+    async fn a_proxy_that_stops_polling_is_removed() {
         let all = Arc::new(Statuses::default());
         let status = |since_ms| ProxyStatus { id: "web".into(), since_ms, ..ProxyStatus::default() };
-        let ask = |since_ms| all.asks(&Tenancy::default(), status(since_ms)).unwrap();
-        let first = ask(1);
-        tokio::time::advance(SILENCE * 3).await;
+        let poll = |since_ms| all.begin_poll(&Tenancy::default(), status(since_ms)).unwrap();
+        let first = poll(1);
+        tokio::time::advance(POLL_EXPIRY * 3).await;
         assert_eq!(all.all().len(), 1, "it waits for an answer");
         drop(first);
-        tokio::time::advance(SILENCE / 2).await;
-        drop(ask(2));
+        tokio::time::advance(POLL_EXPIRY / 2).await;
+        drop(poll(2));
         assert_eq!(all.all()[0].since_ms, 1, "it is the same that asks again");
-        tokio::time::advance(SILENCE).await;
+        tokio::time::advance(POLL_EXPIRY).await;
         assert!(all.all().is_empty());
     }
 }

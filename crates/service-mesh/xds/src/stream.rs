@@ -7,14 +7,14 @@ use crate::{
     status::{Entry, ProxyStatus, Refused},
     wire::{self, Message, Node},
 };
-use mesh::{Heard, Kind, PlanSession, Proxy, ProxyKind, Request, Resources, Session};
+use mesh::{RequestOutcome, Kind, PlanSession, Proxy, ProxyKind, Request, Resources, Session};
 use proxy_plan::xds::DeltaDiscoveryResponse;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tonic::Status;
 use types::{Denial, NodeName, RequestError, SecretToken, Str};
 
-/// Oldest Envoy that understands what it is sent.
+/// The oldest supported Envoy version.
 const OLDEST: (u64, u64) = (1, 31);
 /// How often the token of a proxy is checked while its stream is idle.
 const TOKEN_CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -35,11 +35,12 @@ enum Protocol {
 }
 
 impl Protocol {
-    /// `None` if the type is not served on this stream. A built-in proxy also asks for Envoy's clusters, to recognize an older agent.
-    fn handle(&mut self, type_url: &str, request: Request) -> Option<Heard> {
+    /// Handles a request, or returns `None` if its type is not served on this stream. A built-in proxy also subscribes to Envoy
+    /// clusters to detect an older agent.
+    fn handle(&mut self, type_url: &str, request: Request) -> Option<RequestOutcome> {
         match self {
-            Self::Envoy(session) => Some(session.hear(Kind::of_url(type_url)?, request)),
-            Self::Plans(session) => (type_url == proxy_plan::TYPE_URL).then(|| session.hear(request)),
+            Self::Envoy(session) => Some(session.handle_request(Kind::of_url(type_url)?, request)),
+            Self::Plans(session) => (type_url == proxy_plan::TYPE_URL).then(|| session.handle_request(request)),
         }
     }
 
@@ -79,7 +80,7 @@ impl Protocol {
 
 /// Serves a proxy until it closes the stream. An error is the status to end the stream with.
 ///
-/// Whatever follows an event is boxed, so that an idle stream holds no room for it.
+/// The futures that handle events are boxed, so that an idle stream does not reserve memory for them.
 pub(crate) async fn serve(
     shared: Arc<Shared>,
     token: SecretToken,
@@ -136,12 +137,12 @@ impl Stream<'_> {
         let is_first = self.snapshot.is_none();
         if is_first {
             let node =
-                node.ok_or_else(|| Status::invalid_argument("the first request has to say who asks"))?;
+                node.ok_or_else(|| Status::invalid_argument("the first request must identify the node"))?;
             self.begin(&node)?;
         }
         match self.session.handle(&type_url, request) {
             None => tracing::debug!(%type_url, "a proxy requested a resource type that is not served"),
-            Some(Heard::Refused(why)) => {
+            Some(RequestOutcome::Refused(why)) => {
                 let proxy = self.snapshot.as_ref().map_or("", |snapshot| snapshot.proxy.id.as_str());
                 match Kind::of_url(&type_url) {
                     Some(kind) => tracing::warn!(
@@ -152,7 +153,7 @@ impl Stream<'_> {
                     None => tracing::warn!(proxy, "a proxy rejected some of its plans: {why}"),
                 }
             }
-            Some(Heard::Subscribed | Heard::Taken | Heard::Late) => {}
+            Some(RequestOutcome::Subscribed | RequestOutcome::Acked | RequestOutcome::Stale) => {}
         }
         match &mut self.snapshot {
             Some(snapshot) if is_first => match snapshot.update().await {
@@ -226,7 +227,7 @@ impl Stream<'_> {
             && let Some(response) = self.session.next(resources)
         {
             if sender.send(response).await.is_err() {
-                return Err(Status::unavailable("the proxy does not read"));
+                return Err(Status::unavailable("the proxy is not reading responses"));
             }
         }
         Ok(())
@@ -246,7 +247,7 @@ impl Stream<'_> {
     }
 }
 
-/// What follows about a proxy from its configuration.
+/// Derives a proxy's status from its configuration.
 pub(crate) fn status(snapshot: &ProxySnapshot) -> ProxyStatus {
     let resources = snapshot.resources.as_ref();
     let count = |kind: Kind| (kind_name(kind), resources.map_or(0, |r| r.of_kind(kind).count()));

@@ -1,20 +1,20 @@
-//! Owns the tasks of watches.
+//! Owns the watch tasks.
 //!
-//! Each proxy has several. A task of [`Tasks`] also has a tracing span and needs a shutdown signal, which would double their size.
+//! Each proxy has several watches. Spawning them on [`Tasks`] would add a tracing span and a shutdown signal, doubling their size.
 
 use parking_lot::Mutex;
 use runtime::Tasks;
 use std::{future::poll_fn, sync::Arc, task::Poll};
 use tokio::task::{AbortHandle, JoinSet};
 
-/// Tasks that are aborted at shutdown. A panic in one counts as a panic of a task of the owner.
+/// Tasks that are aborted at shutdown. Panics propagate to the owning task set.
 pub(crate) struct WatchTasks {
     set: Arc<Mutex<Option<JoinSet<()>>>>,
-    /// Dropping its last clone would abort the task that joins the set.
+    /// Kept because dropping the last clone would abort the task that joins the set.
     _owner: Tasks,
 }
 
-/// Aborts the set's tasks however the task that joins them ends.
+/// Aborts the set's tasks when the joining task ends for any reason.
 struct Joined(Arc<Mutex<Option<JoinSet<()>>>>);
 
 impl Drop for Joined {

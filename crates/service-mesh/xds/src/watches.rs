@@ -24,7 +24,7 @@ use types::{
     query::{Consistency, Query, QueryOptions, QueryResult},
 };
 
-/// Timing of blocking queries. The first changes of a burst are delivered at once.
+/// Timing of blocking queries. The first changes of a burst are delivered immediately.
 const PACE: Pace = Pace {
     wait: Duration::from_secs(300),
     pause: Duration::from_secs(1),
@@ -45,17 +45,17 @@ const CONSISTENT_READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the watches of a polling proxy outlive a response, so that its next request finds them running.
 const LINGER: Duration = Duration::from_secs(5);
-/// Responses whose watches linger at once. The watches of further ones end immediately.
+/// Maximum responses with lingering watches. Beyond this, watches end immediately.
 const LINGERING_MAX: usize = 16_384;
 
 /// Includes the token because results are filtered by ACLs.
 type Key = (SecretToken, Arc<Input>);
 
-/// A proxy as its watches know it.
+/// A proxy that subscribes to watches.
 pub(crate) struct Subscriber {
-    /// Its service ID.
+    /// The proxy's service ID.
     proxy: Str,
-    /// Notified of each result that affects it.
+    /// Notified of each result that affects the proxy.
     pub(crate) changed: Notify,
 }
 
@@ -86,7 +86,7 @@ struct Entry {
     denied: AtomicBool,
     /// Why the last request for a leaf certificate failed, until one succeeds.
     leaf_error: Mutex<Option<Str>>,
-    /// Proxies to wake for a new answer.
+    /// Proxies to wake when the value changes.
     waiting: Mutex<Vec<Weak<Subscriber>>>,
     task: OnceLock<AbortHandle>,
 }
@@ -116,15 +116,15 @@ impl Drop for Entry {
 pub(crate) struct Subscription(Arc<Entry>);
 
 impl Subscription {
-    /// What is watched; all subscribers share one copy.
+    /// Returns the watched input. All subscribers share one copy.
     pub(crate) fn input(&self) -> Arc<Input> {
         self.0.input.clone()
     }
-    /// The newest answer.
+    /// Returns the latest value.
     pub(crate) fn answer(&self) -> Option<Answer> {
         self.0.answer.lock().clone()
     }
-    /// Whether there is an answer, or none is to be expected.
+    /// Whether the watch has a value, or is not expected to get one.
     pub(crate) fn is_settled(&self) -> bool {
         self.0.denied.load(Relaxed) || self.leaf_error().is_some() || self.0.answer.lock().is_some()
     }
@@ -193,7 +193,7 @@ impl WatchSet {
         });
     }
 
-    /// Each kind of input has its own future, so that none has the size of the largest.
+    /// Spawns a watch. Each input kind has its own future type, so small watches do not pay for the largest.
     fn start(self: &Arc<Self>, key: Key, entry: &Arc<Entry>) -> Option<AbortHandle> {
         let watch = Watch { set: self.clone(), key, entry: Arc::downgrade(entry) };
         match &*entry.input {
@@ -211,7 +211,7 @@ impl WatchSet {
     }
 }
 
-/// The task that keeps the answer of an entry current. Each proxy has several, so they hold little across an `await`.
+/// The task that keeps an entry's value current. Each proxy has several, so they hold little state across an `await`.
 struct Watch {
     set: Arc<WatchSet>,
     key: Key,
@@ -228,7 +228,7 @@ impl Drop for Watch {
 }
 
 impl Watch {
-    /// Does without an [`rpc::Follower`], which would hold another copy of the query and its options.
+    /// Runs the blocking query loop. Avoids [`rpc::Follower`], which would hold another copy of the query and its options.
     async fn query(&self) {
         let Input::Read { datacenter, query, filter } = &*self.key.1 else { return };
         // The first read is consistent, because a restarted server may still be replaying its log. Later ones are stale, which keeps
@@ -237,7 +237,7 @@ impl Watch {
         let (mut poller, mut is_failing) = (self.set.poller(), false);
         let mut replica = Replica::default();
         loop {
-            let asked = Instant::now();
+            let started = Instant::now();
             let options = QueryOptions {
                 datacenter: datacenter.clone(),
                 consistency: consistent_until.map_or(Consistency::Stale, |_| Consistency::Default),
@@ -250,11 +250,11 @@ impl Watch {
             let pause = match replica.query(&*self.set.query, query, options).await {
                 Ok(response) => {
                     (is_failing, consistent_until) = (false, None);
-                    // Also at the same index, because the token's permissions may have changed.
+                    // Publish even if the index is unchanged, because the token's permissions may have changed.
                     publish(&self.entry, Answer::Read(Arc::new(ordered(response.result))));
-                    let pause = poller.answered(response.meta.index, asked.elapsed()).pause;
+                    let pause = poller.answered(response.meta.index, started.elapsed()).pause;
                     if matches!(query, Query::Execute(_)) {
-                        // Its index is that of the definition, and does not move with the instances.
+                        // A prepared query's index tracks its definition, not its instances, so it cannot block.
                         poller.restart();
                         pause.max(QUERY_INTERVAL)
                     } else {
@@ -337,7 +337,7 @@ impl Watch {
                     }
                 };
             if is_busy {
-                // With the permit, so that the queue waits too.
+                // Hold the permit while sleeping, so that queued requests back off too.
                 Box::pin(tokio::time::sleep(CA_BUSY_PAUSE)).await;
             } else {
                 drop(permit);
@@ -348,8 +348,8 @@ impl Watch {
     }
 }
 
-/// The empty result of a peering query that the token may not run or the servers do not know. It replaces any earlier result, so
-/// peers lose access, and proxies that use no peering do not wait for it.
+/// Returns an empty result for a peering query that is denied or unsupported. It replaces any earlier result, so peers lose access,
+/// and proxies without peering do not wait for it.
 fn no_peers(query: &Query, error: &RequestError) -> Option<QueryResult> {
     let Query::Peering(query) = query else { return None };
     let rows = match query {
@@ -373,7 +373,7 @@ fn ordered(mut result: QueryResult) -> QueryResult {
     result
 }
 
-/// Stores an answer and wakes the proxies for which it differs from the previous one.
+/// Stores a value, and wakes the proxies that the change affects.
 fn publish(entry: &Weak<Entry>, answer: Answer) {
     let Some(entry) = entry.upgrade() else { return };
     let previous = entry.answer.lock().replace(answer.clone());
@@ -381,7 +381,7 @@ fn publish(entry: &Weak<Entry>, answer: Answer) {
         return wake(&entry, |_| true);
     };
     match (&**old, &**new) {
-        // All proxies of a node share this answer, and each reads only its own registration from it.
+        // All proxies on a node share this result, but each depends only on its own registration.
         (QueryResult::NodeServices(Some((_, old))), QueryResult::NodeServices(Some((_, new)))) => {
             let old: HashMap<_, _> = old.iter().map(|service| (&service.id, service)).collect();
             let same = new.iter().filter(|service| old.get(&service.id) == Some(service));
@@ -431,9 +431,9 @@ fn report_failure(is_failing: &mut bool, input: &Input, error: &RequestError, en
         Input::Checks { service, .. } => format!("checks of {service}"),
     };
     if is_denial {
-        tracing::warn!(%error, what, "the token of a proxy may not read what the proxy needs");
+        tracing::warn!(%error, what, "a proxy's token lacks permission to read a configuration input");
     } else {
-        tracing::debug!(%error, what, "what a proxy needs cannot be read now");
+        tracing::debug!(%error, what, "cannot read an input of a proxy's configuration");
     }
 }
 

@@ -18,7 +18,7 @@ pub(crate) struct Message {
 
 /// How a proxy identifies itself.
 pub(crate) struct Node {
-    /// Its service ID.
+    /// The proxy's service ID.
     pub(crate) id: Str,
     /// The catalog node that it is registered on; empty for the agent's node.
     pub(crate) node_name: Str,
@@ -72,12 +72,12 @@ impl From<DeltaDiscoveryRequest> for Message {
     }
 }
 
-/// The message of a response to Envoy.
+/// Converts a response for Envoy to protobuf.
 pub(crate) fn of_envoy(Response { kind, changed, removed, nonce }: Response) -> DeltaDiscoveryResponse {
     response(format!("{}{}", envoy::TYPE_PREFIX, kind.message()), changed, removed, nonce)
 }
 
-/// The message of a response to a built-in proxy.
+/// Converts a response for the built-in proxy to protobuf.
 pub(crate) fn of_plans(PlanResponse { changed, removed, nonce }: PlanResponse) -> DeltaDiscoveryResponse {
     response(proxy_plan::TYPE_URL.to_owned(), changed, removed, nonce)
 }

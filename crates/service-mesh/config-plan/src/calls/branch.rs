@@ -1,4 +1,4 @@
-//! Where requests end, and how two sets of such ends differ.
+//! The possible outcomes of a request class, and their comparison before and after a change.
 
 use super::{intentions::Verdict, table};
 use crate::report::{Access, Effect, Outcome};
@@ -8,14 +8,14 @@ use std::{
 };
 use types::{Str, entry::HeaderModifiers};
 
-/// An [`Outcome`], with all that it depends on.
+/// An [`Outcome`] together with the inputs that determine it.
 #[derive(PartialEq)]
 pub(super) struct Branch<'a> {
     pub(super) name: &'a str,
     pub(super) condition: String,
     pub(super) share: i64,
     pub(super) verdict: Verdict<'a>,
-    /// Of a conditional access: the gateway's requirements, and the changes of the request that precede the permissions.
+    /// For conditional access: the gateway's requirements, and the request modifications applied before permissions are evaluated.
     pub(super) context: Option<(&'a Str, &'a Str, &'a [Rc<HeaderModifiers>])>,
 }
 
@@ -43,9 +43,10 @@ pub(super) fn effects(before: &[Branch<'_>], after: &[Branch<'_>]) -> BTreeSet<E
     if !old_routes.eq(new_routes) {
         effects.insert(Effect::Rerouted);
     }
-    // Requests with the same condition may reach other targets. Those whose route is new or gone take the unconditional one.
+    // Compare by condition, since the targets may have changed. A condition that only one side has is compared with the other side's
+    // unconditional route.
     let [old, new] = [before, after].map(denied_shares);
-    // A request may meet several conditions, so a change of their routes can move it between any two of them.
+    // A request may match several conditions, so a route change can move it from any of them to any other.
     let may_overlap =
         [&old, &new].iter().any(|shares| shares.keys().filter(|condition| !condition.is_empty()).count() > 1);
     let is_mixed = old.values().chain(new.values()).collect::<BTreeSet<_>>().len() > 1;
@@ -68,12 +69,12 @@ pub(super) fn effects(before: &[Branch<'_>], after: &[Branch<'_>]) -> BTreeSet<E
     effects
 }
 
-/// The effect if access goes from one level to another.
+/// Returns the effect of access changing from `old` to `new`.
 fn direction<T: Ord>(old: &T, new: &T) -> Option<Effect> {
     (old != new).then(|| if new > old { Effect::Allowed } else { Effect::Denied })
 }
 
-/// By condition, the share of requests that is always denied, and the share that is at least sometimes denied.
+/// Returns, for each condition, the share of requests that is always denied and the share that may be denied.
 fn denied_shares<'a>(branches: &'a [Branch<'_>]) -> BTreeMap<&'a str, [i64; 2]> {
     let mut shares = BTreeMap::<_, [i64; 2]>::new();
     for branch in branches {

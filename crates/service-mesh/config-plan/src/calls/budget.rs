@@ -3,9 +3,9 @@
 use crate::report::{Call, Outcome};
 use std::cell::Cell;
 
-/// Most rules and permissions that one plan evaluates.
+/// Maximum number of rule and permission evaluations per plan.
 const STEPS_MAX: usize = 200_000_000;
-/// Most memory for the outcomes of one pair of services, and for all that a plan keeps.
+/// Memory limit for the outcomes of one service pair, and for the results that a plan retains.
 const BYTES_MAX: usize = 64 << 20;
 /// The cost of looking up the intentions of one target, in evaluations of a rule.
 pub(super) const LOOKUP_STEPS: usize = 20;

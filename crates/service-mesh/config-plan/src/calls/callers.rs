@@ -1,4 +1,4 @@
-//! Which registered services have a way to which upstreams.
+//! Determines which registered services can call which upstreams.
 
 use super::version::Version;
 use crate::cluster::ServiceId;
@@ -18,9 +18,9 @@ use types::{
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Upstream {
     pub(super) service: ServiceId,
-    /// Empty for the local one.
+    /// Empty for the local datacenter.
     pub(super) datacenter: Str,
-    /// For the instances that use TCP, while others of their service use routes.
+    /// Marks the variant for caller instances that use TCP while other instances of the same service use HTTP routes.
     is_tcp_variant: bool,
 }
 
@@ -34,12 +34,12 @@ impl fmt::Display for Upstream {
 
 /// How a service calls an upstream.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Way {
+pub(super) enum CallMode {
     /// Through the discovery chain.
     Routed,
-    /// Likewise, but without routers and splitters.
+    /// Through the discovery chain, without routers and splitters.
     Tcp,
-    /// Through the discovery chain, if intentions make it an upstream.
+    /// Through a transparent proxy and the discovery chain, if intentions allow the upstream.
     Transparent,
     /// Without a proxy.
     Native,
@@ -47,10 +47,10 @@ pub(super) enum Way {
 
 #[derive(Default)]
 pub(super) struct Callers {
-    /// All upstreams, each with the services that list it.
-    pub(super) explicit: BTreeMap<Upstream, BTreeMap<ServiceId, Way>>,
+    /// All upstreams, each with the services that declare it.
+    pub(super) explicit: BTreeMap<Upstream, BTreeMap<ServiceId, CallMode>>,
     /// The services that can call any local upstream.
-    pub(super) implicit: BTreeMap<ServiceId, Way>,
+    pub(super) implicit: BTreeMap<ServiceId, CallMode>,
 }
 
 impl Callers {
@@ -61,7 +61,7 @@ impl Callers {
             if instance.kind == ServiceKind::ConnectProxy {
                 callers.add_sidecar(version, &service, instance);
             } else {
-                callers.implicit.entry(service.clone()).or_insert(Way::Native);
+                callers.implicit.entry(service.clone()).or_insert(CallMode::Native);
             }
             services.insert(service);
         }
@@ -89,18 +89,18 @@ impl Callers {
         callers
     }
 
-    fn of(&mut self, service: ServiceId, datacenter: &str) -> &mut BTreeMap<ServiceId, Way> {
+    fn of(&mut self, service: ServiceId, datacenter: &str) -> &mut BTreeMap<ServiceId, CallMode> {
         self.explicit
             .entry(Upstream { service, datacenter: datacenter.into(), is_tcp_variant: false })
             .or_default()
     }
 
-    fn add(&mut self, source: &ServiceId, service: ServiceId, datacenter: &str, way: Way) {
-        let known = self.of(service.clone(), datacenter).entry(source.clone()).or_insert(way);
-        if *known != way {
-            *known = Way::Routed;
+    fn add(&mut self, source: &ServiceId, service: ServiceId, datacenter: &str, call_mode: CallMode) {
+        let known = self.of(service.clone(), datacenter).entry(source.clone()).or_insert(call_mode);
+        if *known != call_mode {
+            *known = CallMode::Routed;
             let variant = Upstream { service, datacenter: datacenter.into(), is_tcp_variant: true };
-            self.explicit.entry(variant).or_default().insert(source.clone(), Way::Tcp);
+            self.explicit.entry(variant).or_default().insert(source.clone(), CallMode::Tcp);
         }
     }
 
@@ -108,7 +108,7 @@ impl Callers {
         let merged = merge::merged(&version.view(&source.tenancy), instance);
         let Some(proxy) = &merged.as_ref().unwrap_or(instance).proxy else { return };
         if proxy.mode == "transparent" {
-            self.implicit.insert(source.clone(), Way::Transparent);
+            self.implicit.insert(source.clone(), CallMode::Transparent);
         }
         for upstream in &proxy.upstreams {
             let has_chain =
@@ -121,8 +121,8 @@ impl Callers {
             let datacenter =
                 if upstream.datacenter == version.cluster.datacenter { "" } else { &upstream.datacenter };
             let protocol = Settings::new(upstream.config.as_ref()).text("protocol").to_ascii_lowercase();
-            let way = if protocol.is_empty() || is_http(&protocol) { Way::Routed } else { Way::Tcp };
-            self.add(source, ServiceId::new(&tenancy, &upstream.destination_name), datacenter, way);
+            let call_mode = if protocol.is_empty() || is_http(&protocol) { CallMode::Routed } else { CallMode::Tcp };
+            self.add(source, ServiceId::new(&tenancy, &upstream.destination_name), datacenter, call_mode);
         }
     }
 
@@ -151,14 +151,14 @@ impl Callers {
                         gateway,
                         service.clone(),
                         "",
-                        if is_http(protocol) { Way::Routed } else { Way::Tcp },
+                        if is_http(protocol) { CallMode::Routed } else { CallMode::Tcp },
                     );
                 }
             }
         }
     }
 
-    pub(super) fn way(&self, source: &ServiceId, upstream: &Upstream) -> Option<Way> {
+    pub(super) fn call_mode(&self, source: &ServiceId, upstream: &Upstream) -> Option<CallMode> {
         let is_local =
             upstream.datacenter.is_empty() && !upstream.is_tcp_variant && upstream.service != *source;
         self.explicit

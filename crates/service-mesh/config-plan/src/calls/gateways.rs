@@ -63,7 +63,7 @@ impl Hosts {
         self.0.keys()
     }
 
-    /// The rules of the host, or else of the longest wildcard that covers it.
+    /// Returns the rules for `host`, falling back to the longest matching wildcard.
     pub(super) fn table(&self, port: i64, host: &str) -> &[Rule] {
         let wildcards = host.match_indices('.').map(|(at, _)| format!("*{}", &host[at..]));
         let mut names = [host.to_owned()].into_iter().chain(wildcards).chain(["*".to_owned()]);
@@ -71,7 +71,7 @@ impl Hosts {
     }
 }
 
-/// A route at one listener.
+/// A route bound to one listener.
 struct Route<'a> {
     version: &'a Version<'a>,
     listener: &'a ApiGatewayListener,
@@ -80,7 +80,7 @@ struct Route<'a> {
 }
 
 impl Route<'_> {
-    /// Its hosts, and the rules that each of them gets.
+    /// Returns the route's hosts, and the rules that apply to each host.
     fn rules(&self) -> (Vec<String>, Vec<(Precedence, Rule)>) {
         match &self.entry.body {
             EntryBody::HttpRoute(route) => {
@@ -104,7 +104,7 @@ impl Route<'_> {
         let shares = rule.services.iter().zip(api_gateway::splitter(rule).splits);
         let ends = shares
             .flat_map(|(service, split)| {
-                table::behind(&split, self.ends(&service.name, service.port, split.weight.0))
+                table::with_split_headers(&split, self.ends(&service.name, service.port, split.weight.0))
             })
             .collect();
         let template = Rule {
@@ -155,7 +155,7 @@ impl Route<'_> {
     }
 }
 
-/// A gateway's route takes the place of its backend's router.
+/// Hides service-routers, because a gateway route replaces its backend's router.
 struct WithoutRouters<'a>(&'a EntryIndex);
 
 impl Entries for WithoutRouters<'_> {

@@ -1,4 +1,4 @@
-//! What intentions decide about a class of requests.
+//! Evaluates intentions for a class of requests.
 
 use super::requests::{Paths, has_method};
 use crate::{
@@ -36,11 +36,11 @@ pub(super) struct Intentions<'a> {
 enum Lookup<'a> {
     Found(Intention<'a>),
     Default,
-    /// An entry that the requester cannot read may decide.
+    /// The result may depend on an entry that the requester cannot read.
     Hidden,
 }
 
-/// An access, and for a conditional one what it depends on.
+/// An access decision and, if it is conditional, its conditions.
 #[derive(Clone, PartialEq)]
 pub(super) struct Verdict<'a> {
     pub(super) access: Access,
@@ -61,7 +61,7 @@ impl From<bool> for Verdict<'_> {
     }
 }
 
-/// A class of requests as its receiver sees it.
+/// A request class as the destination receives it, after rewrites.
 #[derive(Clone, Copy)]
 pub(super) struct Received<'a> {
     pub(super) is_http: bool,
@@ -89,13 +89,13 @@ impl<'a> Intentions<'a> {
         Self { cluster, permissions, destinations }
     }
 
-    /// The destinations, including wildcards, whose entries differ.
+    /// Returns the destinations, including wildcards, whose entries differ in `other`.
     pub(super) fn changed<'s>(&'s self, other: &'s Self) -> BTreeSet<&'s ServiceId> {
         let names = self.destinations.keys().chain(other.destinations.keys());
         names.filter(|name| self.destinations.get(name) != other.destinations.get(name)).collect()
     }
 
-    /// The services that the intentions for a destination name.
+    /// Returns the sources named in the intentions for `destination`.
     pub(super) fn sources(&self, destination: &ServiceId) -> Vec<&ServiceId> {
         let entries =
             destination.with_wildcards().into_iter().filter_map(|name| self.destinations.get(&name));
@@ -123,7 +123,7 @@ impl<'a> Intentions<'a> {
             || (self.cluster.is_filtered && !self.permissions.may_read(kind, &name.tenancy, &name.name))
     }
 
-    /// The access of a source in a partition to which the destination is not known to be exported.
+    /// Returns the verdict for a source in another partition when no export of the destination to that partition is known.
     pub(super) fn without_export(
         &self,
         source: &ServiceId,
@@ -143,7 +143,7 @@ impl<'a> Intentions<'a> {
         })
     }
 
-    /// Whether a transparent proxy gets the destination as an upstream. The default policy counts only within a namespace.
+    /// Whether the destination is an implicit upstream of a transparent proxy. The default policy applies only within a namespace.
     pub(super) fn is_upstream(&self, source: &ServiceId, destination: &ServiceId) -> bool {
         match self.find(source, destination) {
             Lookup::Found(intention) => intention.source.action != "deny",
@@ -186,7 +186,8 @@ impl<'a> Intentions<'a> {
             if matches.is_none() || permission.jwt.is_some() {
                 open.push(permission);
             }
-            // Without its token, a request is denied by a permission that allows, but escapes one that denies under default allow.
+            // A request without the required JWT is denied by an allow permission, but bypasses a deny permission under default
+            // allow.
             let can_escape = permission.jwt.is_some() && !allows(permission) && self.cluster.default_allow;
             if matches == Some(true) && !can_escape {
                 otherwise = allows(permission) && permission.jwt.is_none();
@@ -201,7 +202,7 @@ impl<'a> Intentions<'a> {
     }
 }
 
-/// In these functions, `None` means that the path and the method do not settle it.
+/// These matchers return `None` if the path and method alone do not determine the result.
 impl Received<'_> {
     fn matches(self, permission: &IntentionPermission) -> Option<bool> {
         let exclusions = permission.not.iter().map(|not| {

@@ -1,4 +1,4 @@
-//! Follows the requests of one caller through the old and the new rules.
+//! Evaluates one caller's requests against the old and the new rules.
 
 use super::{
     branch::{Branch, effects},
@@ -44,8 +44,8 @@ pub(super) fn compare(
     let methods = Vec::from_iter(methods);
     let mut rows = Vec::new();
     for class in paths {
-        let follow = |method: &&str| {
-            let [before, after] = sides.map(|side| side.follow(source, &class, method, budget));
+        let evaluate = |method: &&str| {
+            let [before, after] = sides.map(|side| side.evaluate(source, &class, method, budget));
             let (before, after) = (before?, after?);
             let both = || before.iter().chain(&after);
             if before == after || both().all(|branch| branch.verdict.access == Access::Denied) {
@@ -58,7 +58,7 @@ pub(super) fn compare(
             )?;
             Ok(Some((before, after)))
         };
-        let results = methods.iter().map(follow).collect::<Result<Vec<_>, _>>()?;
+        let results = methods.iter().map(evaluate).collect::<Result<Vec<_>, _>>()?;
         rows.push((class, results));
     }
 
@@ -77,7 +77,7 @@ pub(super) fn compare(
 }
 
 impl<'a> Side<'a> {
-    /// The paths and methods that a rule and the permissions behind it name, as the caller sends them.
+    /// Collects the paths and methods that a rule and its destinations' permissions match on. Paths are those before rewrites.
     fn distinctions(
         self,
         source: &ServiceId,
@@ -102,8 +102,8 @@ impl<'a> Side<'a> {
         of_permissions.chain([of_rule])
     }
 
-    /// The branches of the rules that may match, up to the first that always does.
-    fn follow(
+    /// Returns the branches of all rules that may match, stopping at the first unconditional match.
+    fn evaluate(
         self,
         source: &ServiceId,
         paths: &Paths,
@@ -158,7 +158,7 @@ impl<'a> Side<'a> {
     }
 }
 
-/// `None` if the rule matches none of these requests; otherwise what else it needs, such as ` if header x-canary`.
+/// Returns the rule's remaining conditions, such as ` if header x-canary`, or `None` if it matches none of these requests.
 fn conditions(rule: &Rule, source: &ServiceId, paths: &Paths) -> Option<String> {
     let (http, mut open) = (&rule.http, Vec::new());
     let wanted = Paths::of(&http.path_exact, &http.path_prefix);

@@ -1,10 +1,10 @@
-//! Classes of requests that routes and permissions cannot tell apart by path and method.
+//! Equivalence classes of requests, by the paths and methods that routes and permissions match on.
 
 use crate::report::Requests;
 use std::fmt;
 use types::Str;
 
-/// One path, or those with a prefix that belong to no narrower class. A class sorts directly before those that it contains.
+/// An exact path, or a path prefix excluding any narrower classes. A class sorts directly before the classes it contains.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Paths {
     pub(super) text: Str,
@@ -12,7 +12,7 @@ pub(super) struct Paths {
 }
 
 impl Paths {
-    /// What a match names; all paths if it names none.
+    /// Returns the class for an exact or prefix match, or all paths if both are empty.
     pub(super) fn of(exact: &Str, prefix: &Str) -> Self {
         let text = [exact, prefix].into_iter().find(|text| !text.is_empty());
         Self { text: text.cloned().unwrap_or(Str::new_static("/")), is_exact: !exact.is_empty() }
@@ -32,7 +32,7 @@ impl Paths {
         a.contains(&b) || b.contains(&a)
     }
 
-    /// With another beginning; `None` unless it has the old one.
+    /// Replaces the prefix `old` with `new`. Returns `None` if the path does not start with `old`.
     pub(super) fn rewritten(&self, old: &str, new: &str) -> Option<Self> {
         Some(Self { text: [new, self.text.strip_prefix(old)?].concat().into(), ..*self })
     }
@@ -44,12 +44,12 @@ impl fmt::Display for Paths {
     }
 }
 
-/// Whether a list of methods matches. The empty method stands for those that nothing names.
+/// Whether `methods` matches `method`. An empty `method` represents all methods that no rule names.
 pub(super) fn has_method(methods: &[Str], method: &str) -> bool {
     methods.is_empty() || methods.iter().any(|one| one == method)
 }
 
-/// Joins classes with the same result. `rows` are sorted, and have a result for each of `methods`, of which the first is empty.
+/// Merges classes with equal results. `rows` must be sorted and have one result per method; `methods[0]` is the empty method.
 pub(super) fn merge<'a, T: PartialEq>(
     rows: &'a [(Paths, Vec<T>)],
     methods: &[&str],
@@ -58,8 +58,8 @@ pub(super) fn merge<'a, T: PartialEq>(
     let mut enclosing = Vec::<usize>::new();
     for (paths, results) in rows {
         enclosing.retain(|at| distinct[*at].0.contains(paths));
-        if let Some((_, of_parent, exceptions)) = enclosing.last().map(|at| &mut distinct[*at]) {
-            if of_parent == results {
+        if let Some((_, parent_results, exceptions)) = enclosing.last().map(|at| &mut distinct[*at]) {
+            if parent_results == results {
                 continue;
             }
             exceptions.push(paths.to_string());
@@ -92,7 +92,7 @@ pub(super) fn merge<'a, T: PartialEq>(
     merged
 }
 
-/// Such as `GET /api* except /api/health`; empty for all requests.
+/// Formats a request set, such as `GET /api* except /api/health`. Returns an empty string for all requests.
 pub(super) fn describe(requests: &Requests) -> String {
     let exceptions = [&requests.except_methods[..], &requests.except_paths].concat().join(", ");
     let except = if exceptions.is_empty() { "" } else { " except " };

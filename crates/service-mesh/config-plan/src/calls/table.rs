@@ -13,10 +13,10 @@ use types::{
     entry::{HeaderModifiers, RouteCaller, RouteDestination, RouteHttpMatch, Split},
 };
 
-/// All requests, in hundredths of a percent.
+/// 100%, in hundredths of a percent.
 pub(super) const WHOLE: i64 = 10_000;
 
-/// The first rule that matches a request takes it.
+/// An ordered list of rules. The first match wins.
 pub(super) type Table = Vec<Rule>;
 
 #[derive(Clone, Default, PartialEq)]
@@ -24,32 +24,32 @@ pub(super) struct Rule {
     pub(super) http: RouteHttpMatch,
     /// Empty for all callers.
     pub(super) callers: Vec<RouteCaller>,
-    /// The partition of those callers.
+    /// The partition of `callers`.
     pub(super) partition: Str,
     pub(super) prefix_rewrite: Str,
     pub(super) has_regex_rewrite: bool,
-    /// How it changes the path and the headers, in a form that is only compared.
+    /// The rule's path and header rewrites, as an opaque string for comparison.
     pub(super) edits: Str,
-    /// What a gateway requires of its clients, in a form that is only compared.
+    /// A gateway's access requirements, as an opaque string for comparison.
     pub(super) guard: Str,
     pub(super) ends: Rc<[End]>,
 }
 
-/// Where a share of a rule's requests ends.
+/// The final target of a share of a rule's requests.
 #[derive(Clone, PartialEq)]
 pub(super) struct End {
     pub(super) name: Str,
     pub(super) share: i64,
-    /// Its position among the failover targets, or 0.
+    /// The position among the failover targets, or 0 for the primary target.
     pub(super) failover: usize,
-    /// The changes of headers in the splits that lead here.
+    /// The header modifiers of the splits that lead to this target.
     pub(super) headers: Vec<Rc<HeaderModifiers>>,
     pub(super) receiver: Receiver,
 }
 
 #[derive(Clone, PartialEq)]
 pub(super) enum Receiver {
-    /// A service whose intentions decide.
+    /// A mesh service, protected by its intentions.
     Service { id: ServiceId, is_http: bool, exported_to: Vec<Str> },
     /// A peer, a backend outside the mesh, or the caller's own proxy.
     Other(Access),
@@ -73,12 +73,12 @@ impl End {
 }
 
 impl Rule {
-    /// A rule for all requests.
+    /// Builds a catch-all rule.
     pub(super) fn to(ends: Vec<End>) -> Self {
         Self { ends: ends.into(), ..Self::default() }
     }
 
-    /// Likewise, with the rewrites or the response of a route.
+    /// Builds a catch-all rule with the rewrites or direct response of a route destination.
     pub(super) fn of_destination(to: &RouteDestination, ends: Vec<End>) -> Self {
         let ends = match (&to.policy.direct_response, &to.policy.redirect) {
             (Some(response), _) => vec![End::status(response.status)],
@@ -113,17 +113,17 @@ pub(super) fn size(rules: &[Rule]) -> usize {
     rules.iter().map(|rule| 1 + rule.ends.len() + rule.callers.len()).sum()
 }
 
-/// For a caller that connects to the service's instances itself.
+/// Builds the table for a native caller, which connects directly to the service's instances.
 pub(super) fn direct(version: &Version<'_>, service: &ServiceId) -> Table {
     vec![Rule::to(vec![End::new(service.to_string(), receiver(version, service.clone()))])]
 }
 
-/// For a transparent proxy whose intentions do not make the service an upstream.
+/// Builds the table for a transparent proxy whose intentions do not allow the service as an upstream.
 pub(super) fn closed(service: &ServiceId) -> Table {
     vec![Rule::to(vec![End::new(service.to_string(), Receiver::Other(Access::Denied))])]
 }
 
-/// An empty `datacenter` is the local one, and an empty `protocol` that of the service.
+/// Builds the table of a discovery chain. `datacenter` defaults to the local one, and `protocol` to the service's protocol.
 pub(super) fn of_chain(
     version: &Version<'_>,
     service: &ServiceId,
@@ -174,7 +174,7 @@ fn ends(version: &Version<'_>, chain: &Chain, node: &str, share: i64) -> Vec<End
     match chain.nodes.get(node) {
         Some(Node::Splitter { splits, .. }) => (splits.iter().filter(|split| split.weight.0 > 0))
             .flat_map(|split| {
-                behind(
+                with_split_headers(
                     &split.split,
                     ends(version, chain, &split.next, (share * split.weight.0 / WHOLE).max(1)),
                 )
@@ -194,8 +194,8 @@ fn ends(version: &Version<'_>, chain: &Chain, node: &str, share: i64) -> Vec<End
     }
 }
 
-/// Adds a split's changes of headers to its ends.
-pub(super) fn behind(split: &Split, mut ends: Vec<End>) -> Vec<End> {
+/// Adds a split's header modifiers to its targets.
+pub(super) fn with_split_headers(split: &Split, mut ends: Vec<End>) -> Vec<End> {
     let headers = split.request_headers.clone().map(Rc::new);
     for end in &mut ends {
         end.headers.extend(headers.clone());

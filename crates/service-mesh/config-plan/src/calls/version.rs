@@ -43,7 +43,7 @@ impl<'a> Version<'a> {
         View::new(&self.index, tenancy)
     }
 
-    /// The terminating gateways that lead to a service.
+    /// Returns the terminating gateways linked to a service.
     pub(super) fn gateways_to(&self, service: &ServiceId) -> BTreeSet<&ServiceId> {
         service.with_wildcards().iter().filter_map(|name| self.linked.get(name)).flatten().collect()
     }

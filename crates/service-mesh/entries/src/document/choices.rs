@@ -1,4 +1,4 @@
-//! The fields that take one of a few words.
+//! Fields with a fixed set of valid values.
 
 use super::Value;
 use types::entry::EntryKind;
@@ -6,7 +6,7 @@ use types::entry::EntryKind;
 pub(crate) const PROTOCOLS: &[&str] = &["tcp", "http", "http2", "grpc"];
 
 impl Value<'_> {
-    /// What is wrong, if the field has a fixed set of values.
+    /// Returns an error message if the field has a fixed set of values and this value is not in it.
     pub(crate) fn invalid_choice(&self) -> Option<String> {
         let valid: &[&str] = match (self.field.record, self.field.name) {
             ("ServiceDefaults" | "UpstreamSettings" | "IngressListener", "Protocol") => PROTOCOLS,
@@ -29,13 +29,13 @@ impl Value<'_> {
     }
 }
 
-/// `None` for an empty word, and for a valid one in any letter case.
+/// Returns an error message unless `word` is empty or in `valid`, ignoring case.
 pub(crate) fn invalid_choice(word: &str, valid: &[&str]) -> Option<String> {
     let is_valid = word.is_empty() || valid.iter().any(|one| one.eq_ignore_ascii_case(word));
     (!is_valid).then(|| format!("{:?} is not valid; {}", format!("{word:.64}"), hint(word, valid)))
 }
 
-/// What to write instead of an unknown kind.
+/// Suggests valid kinds for an unknown one.
 pub fn kind_hint(word: &str) -> String {
     let kinds = EntryKind::ALL.iter().filter(|kind| **kind != EntryKind::BoundApiGateway);
     hint(word, &Vec::from_iter(kinds.map(|kind| kind.as_str())))

@@ -9,15 +9,15 @@ use types::{
     entry::{self, EntryKind, Field, Hundredths, Reading, Shape, Span},
 };
 
-/// Most mistakes that are explained. Each suggestion searches all fields.
+/// Maximum number of reported mistakes. Each suggestion searches all fields.
 const MISTAKES_MAX: usize = 20;
 
 /// A mistake in a file.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Mistake {
-    /// Its line, from 1.
+    /// The 1-based line number.
     pub line: u32,
-    /// What is wrong, and the remedy.
+    /// The problem and how to fix it.
     pub message: String,
 }
 
@@ -26,22 +26,22 @@ impl Document<'_> {
     pub fn decoding_mistakes(&self) -> Vec<Mistake> {
         let Some(kind) = self.kind else { return vec![self.missing_kind()] };
         let keys =
-            self.unknown.iter().map(|key| key.mistake(&key.spelling().unwrap_or_else(|| key.place(kind))));
+            self.unknown.iter().map(|key| key.mistake(&key.spelling_hint().unwrap_or_else(|| key.placement_hint(kind))));
         let types = self.values.iter().filter_map(|value| Some(value.mistake(value.expectation()?)));
         let mut all: Vec<_> = keys.chain(types).take(MISTAKES_MAX).collect();
         all.sort();
         all
     }
 
-    /// The words that their fields do not take, which may be why validation refuses the entry.
+    /// Returns the values outside their field's fixed set, which may explain a validation error.
     pub fn invalid_choices(&self) -> Vec<Mistake> {
         let invalid = self.values.iter().filter_map(|value| Some(value.mistake(&value.invalid_choice()?)));
         invalid.take(MISTAKES_MAX).collect()
     }
 
-    /// Misspelt keys of an entry that can be decoded. They are ignored, because their values are false or empty.
+    /// Returns the misspelt keys that decoding ignores because their values are false or empty.
     pub fn ignored_keys(&self) -> Vec<Mistake> {
-        self.unknown.iter().take(MISTAKES_MAX).filter_map(|key| Some(key.mistake(&key.spelling()?))).collect()
+        self.unknown.iter().take(MISTAKES_MAX).filter_map(|key| Some(key.mistake(&key.spelling_hint()?))).collect()
     }
 
     fn missing_kind(&self) -> Mistake {
@@ -69,22 +69,22 @@ impl UnknownKey<'_> {
         Mistake { line: self.member.line, message: format!("unknown key {key:?}; {remedy}") }
     }
 
-    fn spelling(&self) -> Option<String> {
+    fn spelling_hint(&self) -> Option<String> {
         let nearest = syntax::nearest(&self.member.key, self.known.iter().map(|field| field.name))?;
         Some(format!("did you mean {nearest:?}?"))
     }
 
-    /// Where a correctly spelt key belongs, or else the keys that are valid here.
-    fn place(&self, kind: EntryKind) -> String {
+    /// Suggests where a misplaced key belongs, or lists the keys that are valid here.
+    fn placement_hint(&self, kind: EntryKind) -> String {
         let key = self.member.key.replace('_', "");
         if kind == EntryKind::ProxyDefaults && key.eq_ignore_ascii_case("protocol") {
             return "it belongs in Config".to_owned();
         }
-        let has_it =
+        let has_key =
             |other: &&EntryKind| fields_of(**other).iter().any(|field| field.name.eq_ignore_ascii_case(&key));
-        let kinds: Vec<_> = EntryKind::ALL.iter().filter(has_it).collect();
-        let below = holder(self.known, &key).map(|path| join(&self.parent, &path));
-        match (below.or_else(|| holder(fields_of(kind), &key)).as_deref(), &kinds[..]) {
+        let kinds: Vec<_> = EntryKind::ALL.iter().filter(has_key).collect();
+        let below = path_of_key(self.known, &key).map(|path| join(&self.parent, &path));
+        match (below.or_else(|| path_of_key(fields_of(kind), &key)).as_deref(), &kinds[..]) {
             (Some(""), _) => "it belongs at the top level".to_owned(),
             (Some(path), _) => format!("it belongs in {path}"),
             (None, [other]) => format!("it belongs in an entry of kind {other}"),
@@ -97,7 +97,7 @@ impl UnknownKey<'_> {
 }
 
 /// The path of the outermost record that has the key.
-fn holder(fields: &[Field], key: &str) -> Option<String> {
+fn path_of_key(fields: &[Field], key: &str) -> Option<String> {
     let mut pending = VecDeque::from([(String::new(), fields)]);
     while let Some((path, fields)) = pending.pop_front() {
         for field in fields {
@@ -121,18 +121,18 @@ impl Value<'_> {
         Mistake { line: self.node.line, message: format!("{}: {message}", self.path) }
     }
 
-    /// What it must be, if it is something else. The value is not quoted, because it may be a secret.
+    /// Describes the expected type on a type mismatch. The value is omitted because it may be a secret.
     fn expectation(&self) -> Option<&'static str> {
         let data = &self.node.data;
         let (is_valid, expectation) = match (self.shape, data) {
             (_, Data::Null) => return None,
-            (Shape::Text, _) => (reads_as::<Str>(data), "must be one string"),
-            (Shape::Bool, _) => (reads_as::<bool>(data), "must be true or false"),
-            (Shape::Int, _) => (reads_as::<i64>(data), "must be a whole number, without a unit"),
-            (Shape::Uint, _) => (reads_as::<u32>(data), "must be a whole number from 0 to 4294967295"),
-            (Shape::Number, _) => (reads_as::<Hundredths>(data), "must be a number, without a unit"),
+            (Shape::Text, _) => (decodes_as::<Str>(data), "must be one string"),
+            (Shape::Bool, _) => (decodes_as::<bool>(data), "must be true or false"),
+            (Shape::Int, _) => (decodes_as::<i64>(data), "must be a whole number, without a unit"),
+            (Shape::Uint, _) => (decodes_as::<u32>(data), "must be a whole number from 0 to 4294967295"),
+            (Shape::Number, _) => (decodes_as::<Hundredths>(data), "must be a number, without a unit"),
             (Shape::Nanos | Shape::Span, _) => {
-                (reads_as::<Span>(data), "must be a duration with the unit ms, s, m or h, such as \"5s\"")
+                (decodes_as::<Span>(data), "must be a duration with the unit ms, s, m or h, such as \"5s\"")
             }
             (_, Data::List(items)) => {
                 (items.is_empty(), "must be one object, not a list or a repeated block")
@@ -143,8 +143,8 @@ impl Value<'_> {
     }
 }
 
-/// Asks the decoder, which converts between strings, numbers and booleans.
-fn reads_as<T: entry::Value>(data: &Data) -> bool {
+/// Whether `data` decodes as `T`. Uses the real decoder, which coerces between strings, numbers and booleans.
+fn decodes_as<T: entry::Value>(data: &Data) -> bool {
     let scalar: Json = match data {
         Data::Bool(value) => (*value).into(),
         Data::Int(value) => (*value).into(),

@@ -1,6 +1,6 @@
-//! Rules for intentions that apply only to what is being written.
+//! Validation rules for intentions that apply only to new writes.
 //!
-//! A stored source that breaks them must not block changes to the other sources of its entry.
+//! A stored source that violates them must not block changes to the other sources of its entry.
 
 use crate::{
     refusal::{Checked, ensure, quote},
@@ -13,7 +13,7 @@ use types::entry::{IntentionHttp, IntentionJwt, IntentionPermission, IntentionSo
 
 /// Longest name, namespace or partition of a source, in bytes.
 const SOURCE_NAME_MAX: usize = 512;
-/// Most providers and claims in the JWT requirement of an entry, which is repeated for each source with permissions.
+/// Maximum providers and claims in an entry's JWT requirement, which is repeated for each source with permissions.
 const JWT_CONDITIONS_MAX: usize = 64;
 /// Longest claim path and value together, in bytes.
 const JWT_CLAIM_MAX: usize = 1024;
@@ -41,9 +41,9 @@ pub(crate) fn check(budget: &mut Budget, body: &ServiceIntentions) -> Checked {
     Ok(())
 }
 
-/// Checks the source at `place`.
-pub(super) fn check_source(budget: &mut Budget, place: &str, source: &IntentionSource) -> Checked {
-    ensure(!source.peer.contains('*'), || format!("{place}.Peer: cannot use wildcard '*' in peer"))?;
+/// Validates a source. `field_path` prefixes error messages.
+pub(super) fn check_source(budget: &mut Budget, field_path: &str, source: &IntentionSource) -> Checked {
+    ensure(!source.peer.contains('*'), || format!("{field_path}.Peer: cannot use wildcard '*' in peer"))?;
     for (key, name) in [
         ("Name", &source.name),
         ("Peer", &source.peer),
@@ -51,68 +51,68 @@ pub(super) fn check_source(budget: &mut Budget, place: &str, source: &IntentionS
         ("Partition", &source.partition),
     ] {
         ensure(name.len() <= SOURCE_NAME_MAX, || {
-            format!("{place}.{key} exceeds maximum length {SOURCE_NAME_MAX}")
+            format!("{field_path}.{key} exceeds maximum length {SOURCE_NAME_MAX}")
         })?;
     }
     let mut permissions = source.permissions.iter().enumerate();
-    permissions.try_for_each(|(j, p)| check_permission(budget, &format!("{place}.Permissions[{j}]"), p))
+    permissions.try_for_each(|(j, p)| check_permission(budget, &format!("{field_path}.Permissions[{j}]"), p))
 }
 
-/// Checks the permission at `place`.
+/// Validates a permission. `field_path` prefixes error messages.
 pub(crate) fn check_permission(
     budget: &mut Budget,
-    place: &str,
+    field_path: &str,
     permission: &IntentionPermission,
 ) -> Checked {
     match permission.jwt.as_ref().filter(|jwt| !jwt.providers.is_empty()) {
-        Some(jwt) => check_claims(&format!("{place}.JWT"), jwt)?,
+        Some(jwt) => check_claims(&format!("{field_path}.JWT"), jwt)?,
         None => ensure(permission.http.is_some() || has_conditions(permission), || {
-            format!("{place}.HTTP is required")
+            format!("{field_path}.HTTP is required")
         })?,
     }
-    permission.http.iter().try_for_each(|http| check_http(budget, place, http))?;
+    permission.http.iter().try_for_each(|http| check_http(budget, field_path, http))?;
     for (k, not) in permission.not.iter().enumerate() {
-        let place = format!("{place}.Not[{k}]");
-        not.jwt.iter().try_for_each(|jwt| check_claims(&format!("{place}.JWT"), jwt))?;
-        not.http.iter().try_for_each(|http| check_http(budget, &place, http))?;
+        let field_path = format!("{field_path}.Not[{k}]");
+        not.jwt.iter().try_for_each(|jwt| check_claims(&format!("{field_path}.JWT"), jwt))?;
+        not.http.iter().try_for_each(|http| check_http(budget, &field_path, http))?;
     }
     Ok(())
 }
 
-fn check_http(budget: &mut Budget, place: &str, http: &IntentionHttp) -> Checked {
-    patterns::one(budget, || format!("{place}.HTTP.PathRegex"), &http.path_regex)?;
+fn check_http(budget: &mut Budget, field_path: &str, http: &IntentionHttp) -> Checked {
+    patterns::one(budget, || format!("{field_path}.HTTP.PathRegex"), &http.path_regex)?;
     for (k, header) in http.header.iter().enumerate() {
         ensure(is_header_name(header.name.strip_prefix(':').unwrap_or(&header.name)), || {
-            format!("{place}.HTTP.Header[{k}].Name is not a valid header name")
+            format!("{field_path}.HTTP.Header[{k}].Name is not a valid header name")
         })?;
-        patterns::one(budget, || format!("{place}.HTTP.Header[{k}].Regex"), &header.regex)?;
+        patterns::one(budget, || format!("{field_path}.HTTP.Header[{k}].Regex"), &header.regex)?;
     }
     Ok(())
 }
 
-/// Checks a JWT requirement that proxies may get many times.
-pub(crate) fn check_jwt(place: &str, jwt: &IntentionJwt) -> Checked {
+/// Validates a JWT requirement that may be repeated many times in a proxy's configuration.
+pub(crate) fn check_jwt(field_path: &str, jwt: &IntentionJwt) -> Checked {
     let conditions: usize = jwt.providers.iter().map(|p| 1 + p.verify_claims.len()).sum();
     ensure(conditions <= JWT_CONDITIONS_MAX, || {
-        format!("{place} has {conditions} providers and claims, the maximum is {JWT_CONDITIONS_MAX}")
+        format!("{field_path} has {conditions} providers and claims, the maximum is {JWT_CONDITIONS_MAX}")
     })?;
-    check_claims(place, jwt)
+    check_claims(field_path, jwt)
 }
 
-/// Checks the claims of the JWT requirement at `place`.
-pub(crate) fn check_claims(place: &str, jwt: &IntentionJwt) -> Checked {
+/// Validates the claims of a JWT requirement.
+pub(crate) fn check_claims(field_path: &str, jwt: &IntentionJwt) -> Checked {
     for (i, provider) in jwt.providers.iter().enumerate() {
         for (j, claim) in provider.verify_claims.iter().enumerate() {
-            let place = format!("{place}.Providers[{i}].VerifyClaims[{j}]");
+            let field_path = format!("{field_path}.Providers[{i}].VerifyClaims[{j}]");
             ensure(!claim.path.is_empty() && claim.path.iter().all(|key| !key.is_empty()), || {
-                format!("{place}.Path must be a list of non-empty claim names")
+                format!("{field_path}.Path must be a list of non-empty claim names")
             })?;
             ensure(claim.value.is_empty() || claim.contains.is_empty(), || {
-                format!("{place} should only contain one of Value or Contains")
+                format!("{field_path} should only contain one of Value or Contains")
             })?;
             let length: usize =
                 claim.path.iter().chain([&claim.value, &claim.contains]).map(|text| text.len()).sum();
-            ensure(length <= JWT_CLAIM_MAX, || format!("{place} exceeds maximum length {JWT_CLAIM_MAX}"))?;
+            ensure(length <= JWT_CLAIM_MAX, || format!("{field_path} exceeds maximum length {JWT_CLAIM_MAX}"))?;
         }
     }
     Ok(())

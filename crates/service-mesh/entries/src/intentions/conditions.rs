@@ -18,7 +18,7 @@ pub fn network(text: &str) -> Option<IpNet> {
     (address.to_canonical() == address).then(|| network.trunc())
 }
 
-/// Whether a pattern may stand in `Hosts`.
+/// Whether a pattern is valid in `Hosts`.
 pub fn is_host(pattern: &str) -> bool {
     let name = pattern.strip_prefix('*').or_else(|| pattern.strip_suffix('*')).unwrap_or(pattern);
     (1..=HOST_MAX).contains(&pattern.len())
@@ -26,21 +26,21 @@ pub fn is_host(pattern: &str) -> bool {
         && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
 }
 
-/// Checks the conditions of the permission or exclusion at `place`.
-pub(crate) fn check(place: &str, c: &IntentionConditions) -> Checked {
+/// Validates the conditions of a permission or exclusion.
+pub(crate) fn check(field_path: &str, c: &IntentionConditions) -> Checked {
     let addresses = "must be an IP address or CIDR block, with IPv4 in dotted form";
-    each(place, "IPs", &c.ips, |ip| network(ip).is_some(), addresses)?;
-    each(place, "RemoteIPs", &c.remote_ips, |ip| network(ip).is_some(), addresses)?;
-    each(place, "Ports", &c.ports, |port| (1..=65_535).contains(port), "must be between 1 and 65535")?;
+    each(field_path, "IPs", &c.ips, |ip| network(ip).is_some(), addresses)?;
+    each(field_path, "RemoteIPs", &c.remote_ips, |ip| network(ip).is_some(), addresses)?;
+    each(field_path, "Ports", &c.ports, |port| (1..=65_535).contains(port), "must be between 1 and 65535")?;
     let hosts = "must be a host name without a port or final dot, and may start or end with one '*'";
-    each(place, "Hosts", &c.hosts, |host| is_host(host), hosts)
+    each(field_path, "Hosts", &c.hosts, |host| is_host(host), hosts)
 }
 
-fn each<T: ToString>(place: &str, key: &str, items: &[T], is_valid: fn(&T) -> bool, rule: &str) -> Checked {
+fn each<T: ToString>(field_path: &str, key: &str, items: &[T], is_valid: fn(&T) -> bool, rule: &str) -> Checked {
     ensure(items.len() <= CONDITION_ITEMS_MAX, || {
-        format!("{place}.{key} has more than {CONDITION_ITEMS_MAX} items")
+        format!("{field_path}.{key} has more than {CONDITION_ITEMS_MAX} items")
     })?;
     items.iter().enumerate().try_for_each(|(i, item)| {
-        ensure(is_valid(item), || format!("{place}.{key}[{i}] {} {rule}", quote(&item.to_string())))
+        ensure(is_valid(item), || format!("{field_path}.{key}[{i}] {} {rule}", quote(&item.to_string())))
     })
 }

@@ -1,6 +1,7 @@
 //! The key set of a jwt-provider, in a form that Envoy can load.
 //!
-//! Writes are validated with [`KeySet::of`]. Proxies use it too, so a stored provider that fails it verifies no token and affects no other provider.
+//! [`KeySet::of`] both validates writes and builds proxy configuration, so an invalid stored provider rejects all its tokens without
+//! affecting other providers.
 
 use crate::{Refusal, refusal::ensure};
 use base64::{
@@ -33,7 +34,7 @@ pub struct Server<'a> {
     pub port: u16,
     /// Whether the scheme is `https`.
     pub tls: bool,
-    /// The CA to verify it with; `None` for the system's CAs.
+    /// The CA that verifies the server; `None` for the system's CAs.
     pub trusted_ca: Option<&'a TrustedCa>,
     /// Envoy's cluster type.
     pub discovery_type: &'static str,
@@ -42,10 +43,10 @@ pub struct Server<'a> {
 }
 
 impl<'a> KeySet<'a> {
-    /// Reads the key set of a provider.
+    /// Parses the key set of a provider.
     ///
     /// # Errors
-    /// Envoy would reject it, or could not fetch it securely. The text never contains key material.
+    /// Envoy would reject the key set, or could not fetch it securely. The message never contains key material.
     pub fn of(provider: &'a JwtProvider) -> Result<Self, Refusal> {
         match provider.json_web_key_set.as_ref().map(|set| (&set.local, &set.remote)) {
             Some((Some(local), _)) if local.filename.is_empty() => inline(&local.jwks).map(Self::Inline),
@@ -100,7 +101,7 @@ fn is_usable(key: &Json) -> bool {
     }
 }
 
-/// Whether a text holds at least one PEM certificate, and no damaged one.
+/// Whether `pem` contains at least one certificate and no malformed ones.
 fn is_bundle(pem: &[u8]) -> bool {
     let blocks = Pem::iter_from_buffer(pem).collect::<Result<Vec<_>, _>>().unwrap_or_default();
     let mut certificates = blocks.iter().filter(|block| block.label == "CERTIFICATE").peekable();

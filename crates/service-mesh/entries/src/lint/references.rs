@@ -1,4 +1,4 @@
-//! The names in entries that only a cluster can confirm.
+//! References in entries that can only be checked against a cluster.
 
 use super::{Finding, Linter, Problem};
 use crate::document::{Document, Value};
@@ -10,7 +10,7 @@ use types::{
     names::{ANY, DEFAULT, fold},
 };
 
-/// What a name refers to.
+/// The kind of object that a name refers to.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Referent {
     /// A service that an entry configures, allows or exports, in any namespace.
@@ -23,7 +23,7 @@ pub enum Referent {
     Datacenter,
 }
 
-/// The uses of names of one [`Referent`], by the name in lower case.
+/// The references to one kind of [`Referent`], keyed by lowercase name.
 pub type References = BTreeMap<Str, Vec<Finding>>;
 
 impl Referent {
@@ -46,9 +46,10 @@ impl Referent {
         }
     }
 
-    /// The findings about those names that are not among `existing`.
+    /// Returns the findings for names that are not in `existing`.
     ///
-    /// Entries are often written before their service is deployed, so a service is reported only if its name is nearly that of another.
+    /// Entries are often written before their service is deployed, so a service is reported only if its name looks like a typo of
+    /// another.
     pub fn missing<'a>(
         self,
         references: References,
@@ -77,8 +78,8 @@ impl Referent {
     }
 }
 
-/// A name, and that name without each one of its letters. Two names share a variant if one typing mistake separates them, which
-/// finds similar names without comparing all pairs. Digits and short words stay, because they tell `api-v1` or `db-eu` from a sibling.
+/// Returns the name and its single-letter deletions. Names one typo apart share a variant, which avoids comparing all pairs. Digits
+/// and short words are never deleted from, because they distinguish siblings such as `api-v1` or `db-eu`.
 fn variants(name: &str) -> Vec<String> {
     let name = name.replace('_', "-");
     let (mut out, mut start) = (Vec::new(), 0);

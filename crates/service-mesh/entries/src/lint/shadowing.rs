@@ -1,5 +1,5 @@
-//! Routes and permissions that an earlier one hides. Regular expressions are only compared as text, so some are missed, but none is
-//! reported wrongly.
+//! Finds routes and permissions shadowed by an earlier one. Regexes are only compared as text, so there are false negatives but no
+//! false positives.
 
 use super::{Linter, Problem};
 use types::{
@@ -14,7 +14,7 @@ impl Linter<'_> {
             EntryBody::ServiceRouter(router) => self.hidden("Routes", &router.routes, route_covers),
             EntryBody::ServiceIntentions(body) => {
                 for source in body.sources.iter().chain(&body.dry_run_sources) {
-                    // Sources are stored by precedence, so an index would differ from the file's.
+                    // Identify the source by name: sources are sorted by precedence, so an index would not match the file.
                     let list = format!("Sources[{}].Permissions", source.name);
                     self.hidden(&list, &source.permissions, permission_covers);
                 }

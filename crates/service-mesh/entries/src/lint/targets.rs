@@ -70,7 +70,7 @@ impl Linter<'_> {
     }
 }
 
-/// Whether traffic for a service ends at its own instances. Otherwise its entries lead on, and are checked in turn.
+/// Whether traffic for a service goes to its own instances. Otherwise its entries redirect it, and are linted separately.
 fn needs_instances(view: &View<'_>, service: &str, enters: Step) -> bool {
     let external = view.defaults(service).is_some_and(|d| {
         let lambda = d.envoy_extensions.iter().any(|e| e.name == "builtin/aws/lambda");
@@ -82,9 +82,9 @@ fn needs_instances(view: &View<'_>, service: &str, enters: Step) -> bool {
     !(external || leads_on || service == "*")
 }
 
-/// The links whose traffic goes to the local datacenter, each with the first kind of entry that applies to it.
+/// Returns the service references that target the local datacenter, each with the discovery chain step at which it enters.
 ///
-/// Requests that match no route are not followed: a service without instances often has routes for some paths only.
+/// The implicit default route is ignored: a service without instances often has routes for only some paths.
 fn local_links(entry: &ConfigEntry) -> impl Iterator<Item = (ServiceLink<'_>, Step)> {
     entry.service_links().into_iter().filter_map(|to| Some((to, first_step(to.field)?)))
 }

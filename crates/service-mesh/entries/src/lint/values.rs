@@ -5,7 +5,7 @@ use crate::document::{Document, PROTOCOLS, Value, fields_of, invalid_choice, mem
 use syntax::{Data, Member};
 use types::entry::{EntryKind, Shape};
 
-/// The keys of `Config` that Praetor or Consul reads. Other proxies may read any key, so only similar ones are reported.
+/// The `Config` keys that Praetor or Consul reads. Other proxies may read any key, so only near misses are reported.
 const PROXY_KEYS: &str = "protocol bind_address bind_port local_service_address handshake_timeout_ms connect_timeout_ms \
     local_connect_timeout_ms local_request_timeout_ms local_idle_timeout_ms xds_fetch_timeout_ms max_inbound_connections \
     max_request_headers_kb balance_inbound_connections balance_outbound_connections envoy_bootstrap_json_tpl envoy_cluster_json \
@@ -25,7 +25,7 @@ const ARGUMENTS: &str = "ProxyType Listener ListenerType Script InsertOptions Co
 /// Most keys of one opaque map that are compared with the known ones.
 const KEYS_MAX: usize = 256;
 
-/// No timeout or interval is meant to be shorter.
+/// A shorter timeout or interval is assumed to be a mistake.
 const MILLISECOND: i64 = 1_000_000;
 
 impl Linter<'_> {

@@ -1,11 +1,11 @@
-//! Settings that go into Envoy's bootstrap. A wrong one in proxy-defaults would keep every proxy from starting.
+//! Validates settings for Envoy's bootstrap. An invalid value in proxy-defaults would prevent every proxy from starting.
 
 use super::{Checked, require};
 use serde_json::Value as Json;
 use service_config::settings::{Settings, duration_ns};
 use std::net::SocketAddr;
 
-/// Keys that hold JSON, with the type of their messages.
+/// Keys that hold JSON, with their protobuf message types.
 const MESSAGES: [(&str, &str); 5] = [
     ("envoy_extra_static_clusters_json", "envoy.config.cluster.v3.Cluster"),
     ("envoy_extra_static_listeners_json", "envoy.config.listener.v3.Listener"),
@@ -14,7 +14,7 @@ const MESSAGES: [(&str, &str); 5] = [
     ("envoy_tracing_json", "envoy.config.trace.v3.Tracing"),
 ];
 
-/// The messages of a key: JSON objects separated by commas, with or without brackets around them.
+/// Parses the value of `key` as comma-separated JSON objects, optionally in brackets.
 ///
 /// # Errors
 /// The value is not JSON.
@@ -23,7 +23,7 @@ pub fn messages(config: &Settings, key: &str) -> Result<Vec<Json>, String> {
     let list = if text.starts_with('[') { text.to_owned() } else { format!("[{text}]") };
     let mut list: Vec<Json> =
         serde_json::from_str(&list).map_err(|e| format!("{key} is not valid JSON: {e}"))?;
-    // Other `envoy_*_json` keys are written with their type, which is an unknown field in the bootstrap.
+    // Users include `@type` as in other `envoy_*_json` keys, but it is an unknown field in the bootstrap.
     for fields in list.iter_mut().filter_map(Json::as_object_mut) {
         fields.remove("@type");
     }
@@ -88,7 +88,7 @@ pub(super) fn check(config: &Settings) -> Checked {
         let url = config.text(key).trim();
         let udp = url.strip_prefix("udp://").is_some_and(|at| at.parse::<SocketAddr>().is_ok());
         let unix = key == "envoy_dogstatsd_url" && url.starts_with("unix://");
-        // Environment variables are expanded where the proxy starts.
+        // A URL with environment variables cannot be validated here, because they are expanded on the proxy's host.
         require(
             url.is_empty() || udp || unix || url.contains('$'),
             format_args!("{key} must be udp://IP:PORT"),

@@ -26,10 +26,10 @@ impl EscapeHatch {
         "envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager.Tracing",
     );
 
-    /// The message, if it is set, with field names in snake case.
+    /// Parses the message, if set, and converts its field names to snake case.
     ///
     /// # Errors
-    /// Why Envoy would reject it.
+    /// Envoy would reject the message.
     pub fn read(self, config: &Settings) -> Result<Option<Json>, String> {
         let Self(key, message) = self;
         let Some(mut value) = config.json(key)? else { return Ok(None) };
@@ -46,7 +46,7 @@ impl EscapeHatch {
     }
 }
 
-/// What is wrong with the escape hatches of an upstream. Clients expect any text to be stored there, so these are warnings.
+/// Returns the errors in an upstream's escape hatches. They are only warnings, because clients expect any text to be accepted.
 pub(crate) fn of_upstream(upstream: &UpstreamSettings) -> impl Iterator<Item = String> {
     let given = [
         (EscapeHatch::CLUSTER, &upstream.envoy_cluster_json),

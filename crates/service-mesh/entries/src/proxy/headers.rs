@@ -13,8 +13,8 @@ pub const HEADERS_MAX: usize = 1000;
 /// Longest name or value of an added header, in bytes.
 pub const HEADER_BYTES_MAX: usize = 16 << 10;
 
-/// The command operators that a header value may have: facts about the request and its connections. The owner of a service writes routes
-/// that the proxies of all callers apply, so nothing may read a proxy's environment, metadata or filter state, or evaluate an expression.
+/// The command operators allowed in a header value, which describe only the request and its connections. A service owner's routes run
+/// in every caller's proxy, so they must not read the proxy's environment, metadata or filter state, or evaluate expressions.
 const SAFE_OPERATORS: &str = include_str!("header_operators.txt");
 /// Envoy rewrites these in a header value before it parses the value, even after `%%`, and decodes JSON escapes in their arguments.
 const REWRITTEN_OPERATORS: [&str; 3] = ["DYNAMIC_METADATA", "UPSTREAM_METADATA", "PER_REQUEST_STATE"];
@@ -32,20 +32,20 @@ fn about(name: &str, checked: Checked) -> Checked {
     checked.map_err(|why| format!("header {:?}: {why}", format!("{name:.64}")))
 }
 
-/// Checks the name of a header to add, set or remove.
+/// Validates the name of a header to add, set or remove.
 ///
 /// # Errors
-/// Why Envoy would reject it.
+/// Envoy would reject the name.
 pub fn check_name(name: &str) -> Result<(), String> {
     about(name, require(!is_host(name), "can only be changed by Set on a request, to a literal host"))?;
     about(name, require(!name.starts_with(':'), "pseudo-headers cannot be changed"))?;
     about(name, require(format::is_header_name(name) && name.len() <= HEADER_BYTES_MAX, "invalid name"))
 }
 
-/// The value of a header to add or set, as an Envoy format string.
+/// Converts the value of a header to add or set into an Envoy format string.
 ///
 /// # Errors
-/// Why Envoy would reject the header, or which of its operators is not allowed.
+/// Envoy would reject the header, or the value has a disallowed operator.
 pub fn value(name: &str, value: &str) -> Result<String, String> {
     let fits = |text: &str| {
         about(
@@ -77,8 +77,8 @@ fn check_operators(value: &str) -> Checked {
     })
 }
 
-/// Removes the headers whose values have an operator that is not allowed, and returns the reason for each. A header that was to be set
-/// is removed from messages instead, so that the sender's own value cannot pass for it.
+/// Drops header modifiers that use a disallowed operator, and returns the reason for each. A dropped `Set` becomes a `Remove`, so
+/// that the sender cannot spoof the header.
 pub fn remove_unsafe(body: &mut EntryBody) -> Vec<String> {
     let mut reasons = Vec::new();
     let mut clean = |add: &mut Map, set: &mut Map, remove: &mut Vec<Str>| {

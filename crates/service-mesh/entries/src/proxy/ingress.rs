@@ -9,7 +9,7 @@ use types::{
 
 /// Most hosts in the certificate that the mesh CA issues to an ingress gateway.
 pub const TLS_HOSTS_MAX: usize = 1000;
-/// Most bytes of those hosts together. Common TLS clients refuse certificate chains above 64 KiB.
+/// Maximum total bytes of the hosts in a gateway certificate. Common TLS clients reject certificate chains above 64 KiB.
 pub const TLS_HOST_BYTES_MAX: usize = 40_000;
 
 /// A host without its `:port`.
@@ -21,13 +21,13 @@ pub fn without_port(host: &str) -> &str {
 /// Whether a listener terminates TLS with a certificate from the mesh CA.
 pub fn uses_mesh_certificate(gateway: &IngressGateway, listener: &IngressListener) -> bool {
     match listener_sds(gateway, listener) {
-        // An incomplete source must not turn TLS off.
+        // An incomplete SDS configuration must not disable TLS.
         Some(sds) => sds.cluster_name.is_empty(),
         None => gateway.tls.enabled || listener.tls.as_ref().is_some_and(|tls| tls.enabled),
     }
 }
 
-/// The hosts for the gateway's certificate from the mesh CA, and why some are left out.
+/// Returns the hosts for the gateway's mesh CA certificate, and the reasons for any omitted hosts.
 pub fn certificate_hosts(gateway: &IngressGateway) -> (BTreeSet<Str>, Option<String>) {
     let listeners = gateway.listeners.iter().filter(|l| uses_mesh_certificate(gateway, l));
     let hosts = listeners.flat_map(|l| &l.services).flat_map(|s| &s.hosts).filter(|host| *host != "*");
@@ -48,7 +48,7 @@ pub fn certificate_hosts(gateway: &IngressGateway) -> (BTreeSet<Str>, Option<Str
     (hosts, left_out)
 }
 
-/// The SDS settings of a level: each field comes from the first level that sets it.
+/// Merges the SDS settings of a service, its listener and the gateway. The most specific level that sets a field wins.
 fn inherited(gateway: &IngressGateway, listener: &IngressListener, own: Option<&GatewaySds>) -> GatewaySds {
     let levels = [own, listener.tls.as_ref().and_then(|tls| tls.sds.as_ref()), gateway.tls.sds.as_ref()];
     let first = |field: fn(&GatewaySds) -> &Str| {
@@ -61,12 +61,12 @@ fn inherited(gateway: &IngressGateway, listener: &IngressListener, own: Option<&
     }
 }
 
-/// The source of a listener's default certificate, if that is an SDS server.
+/// Returns the SDS source of a listener's default certificate, if any.
 pub fn listener_sds(gateway: &IngressGateway, listener: &IngressListener) -> Option<GatewaySds> {
     Some(inherited(gateway, listener, None)).filter(|sds| !sds.cert_resource.is_empty())
 }
 
-/// The source of a service's own certificate, if it has one.
+/// Returns the SDS source of a service's own certificate, if any.
 pub fn service_sds(
     gateway: &IngressGateway,
     listener: &IngressListener,

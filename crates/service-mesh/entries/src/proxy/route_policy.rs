@@ -22,7 +22,7 @@ pub const BODY_BYTES_MAX: usize = 4096;
 pub const DURATION_NS_MAX: i64 = 24 * 3600 * SECOND_NS;
 
 const SECOND_NS: i64 = 1_000_000_000;
-/// Envoy rounds shorter durations down to none.
+/// Envoy rounds shorter durations down to zero.
 const MILLISECOND_NS: i64 = 1_000_000;
 
 /// Failures after which a request may be retried.
@@ -62,16 +62,16 @@ const GRPC_STATUSES: [&str; 17] = [
     "UNAUTHENTICATED",
 ];
 
-/// What the rest of a route says.
+/// Properties of the enclosing route that affect the validation of its policy.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Context {
-    /// It names a destination, or sets a timeout, a retry, a prefix rewrite or a request header.
+    /// The route sets a destination, timeout, retry, prefix rewrite or request header.
     pub forwards: bool,
-    /// It rewrites the path prefix.
+    /// The route rewrites the path prefix.
     pub rewrites_prefix: bool,
-    /// It has a retry condition.
+    /// The route has a retry condition.
     pub retries: bool,
-    /// It is in a `service-router` and leads to that service, whose sidecars therefore know it.
+    /// The route is in a `service-router` and targets the router's own service, so the destination's sidecars can see it.
     pub stays_in_service: bool,
 }
 
@@ -80,15 +80,15 @@ pub fn responds(policy: &RoutePolicy) -> bool {
     policy.redirect.is_some() || policy.direct_response.is_some()
 }
 
-/// The code of a gRPC status name, in any case.
+/// Returns the code for a case-insensitive gRPC status name.
 pub fn grpc_code(name: &str) -> Option<u32> {
     (0..).zip(GRPC_STATUSES).find_map(|(code, known)| known.eq_ignore_ascii_case(name).then_some(code))
 }
 
-/// Checks the policy of the route at the path `at`.
+/// Validates a route's policy. `at` is the route's field path.
 ///
 /// # Errors
-/// The first field that is wrong or could not act.
+/// Names the first field that is invalid or could have no effect.
 pub fn check_policy(
     at: &str,
     policy: &RoutePolicy,
@@ -98,18 +98,18 @@ pub fn check_policy(
     below(at, fields(policy, context, budget))
 }
 
-/// Checks `RouteDefaults`.
+/// Validates `RouteDefaults`.
 ///
 /// # Errors
-/// The first field that is wrong or could not act.
+/// Names the first field that is invalid or could have no effect.
 pub fn check_defaults(defaults: &RouteDefaults) -> Result<(), String> {
     below("RouteDefaults", route_defaults(defaults))
 }
 
-/// Checks the arguments of [`FAULT_EXTENSION`]; other extensions pass. `http` is false for a service that speaks TCP.
+/// Validates the arguments of [`FAULT_EXTENSION`], and ignores other extensions. `http` is false for a TCP service.
 ///
 /// # Errors
-/// The first argument that is wrong or could not act.
+/// Names the first argument that is invalid or could have no effect.
 pub fn check_fault_extension(extension: &EnvoyExtension, http: bool) -> Result<(), String> {
     if extension.name != FAULT_EXTENSION {
         return Ok(());
@@ -118,10 +118,10 @@ pub fn check_fault_extension(extension: &EnvoyExtension, http: bool) -> Result<(
     require(http || outbound, "an inbound fault needs a service with protocol http, http2 or grpc")
 }
 
-/// The fault of a [`FAULT_EXTENSION`], and whether it is for outbound instead of inbound requests.
+/// Parses a [`FAULT_EXTENSION`] into its fault, and whether it applies to outbound instead of inbound requests.
 ///
 /// # Errors
-/// The first argument that is wrong.
+/// Names the first invalid argument.
 pub fn read_fault_extension(extension: &EnvoyExtension) -> Result<(Fault, bool), String> {
     let mut arguments = extension.arguments.as_ref().map(types::Opaque::to_json).unwrap_or_default();
     let settings = super::Settings::of(Some(arguments.clone()));
@@ -156,7 +156,7 @@ pub(crate) fn status(field: &str, status: u32) -> Checked {
     require((200..=599).contains(&status), format_args!("{field} must be between 200 and 599, not {status}"))
 }
 
-/// Prefixes the path with which an error starts.
+/// Prepends `at` to the field path in an error.
 fn below(at: &str, checked: Checked) -> Checked {
     checked.map_err(|why| format!("{at}.{why}"))
 }
@@ -235,7 +235,7 @@ fn check_response(policy: &RoutePolicy, context: Context) -> Checked {
         (!policy.mirrors.is_empty(), "Mirrors"),
         (!policy.host_rewrite.is_empty(), "HostRewrite"),
         (policy.path_regex_rewrite.is_some(), "PathRegexRewrite"),
-        // Envoy applies it to forwarded requests only.
+        // Envoy applies CORS only to forwarded requests.
         (policy.cors.is_some(), "CORS"),
     ];
     if let Some((_, other)) = conflicts.iter().find(|(set, _)| *set) {
@@ -344,7 +344,7 @@ fn check_rewrite(rewrite: &RegexRewrite, budget: &mut Budget) -> Checked {
     let any = Regex::capturing(&format!("|{}", rewrite.pattern), Dialect::Re2);
     let groups =
         any.map_err(|why| format!("Pattern is not a valid regular expression: {why}"))?.captures("").len();
-    // Envoy accepts a wrong reference, and then cuts the path off there.
+    // Envoy accepts an invalid group reference, but truncates the rewritten path at it.
     let mut chars = rewrite.substitution.chars();
     while chars.any(|c| c == '\\') {
         let is_valid = |c: char| c == '\\' || c.to_digit(10).is_some_and(|group| (group as usize) < groups);

@@ -1,10 +1,10 @@
-//! api-gateway, http-route, tcp-route.
+//! Validation of api-gateway, http-route and tcp-route entries.
 
 mod access;
 mod external;
 mod policy;
 
-use super::{gateway::one_owner, intention::normalize_permission, tls};
+use super::{gateway::check_exact_tenancy, intention::normalize_permission, tls};
 use crate::{
     fields::{is_hostname, is_http_method, one_line},
     pem,
@@ -40,7 +40,7 @@ fn normalize_external(services: &mut [ExternalService]) {
     }
 }
 
-/// Drops a tenancy that repeats the entry's own, as Kubernetes controllers write it, so that older servers can store the entry.
+/// Clears a reference's tenancy if it equals the entry's. Kubernetes controllers set it, and older servers cannot store it.
 fn normalize_references(owner: &Tenancy, references: &mut [ResourceReference], kind: &'static str) {
     for r in references {
         if r.kind.is_empty() {
@@ -76,7 +76,7 @@ pub(super) fn check_gateway(b: &ApiGateway) -> Checked {
         })?;
         for other in &b.listeners[..i] {
             let same = other.port == l.port;
-            // The SNI tells HTTPS listeners apart.
+            // HTTPS listeners can share a port, because SNI distinguishes them.
             let are_https = [l, other].iter().all(|l| l.protocol == "http" && !l.tls.certificates.is_empty());
             ensure(
                 !same || (other.protocol == l.protocol && (other.hostname == l.hostname || are_https)),
@@ -165,7 +165,7 @@ pub(super) fn check_http_route(b: &HttpRoute) -> Checked {
         for (j, m) in rule.matches.iter().enumerate() {
             check_match(m).map_err(|e| format!("Rule[{i}], Match[{j}], {e}"))?;
         }
-        rule.services.iter().try_for_each(|s| one_owner(&s.name))?;
+        rule.services.iter().try_for_each(|s| check_exact_tenancy(&s.name))?;
         policy::check_rule(rule, &mut budget).map_err(|why| format!("Rules[{i}].{why}"))?;
     }
     let ports = b.rules.iter().flat_map(|rule| &rule.services).map(|s| (&s.name, s.port));
@@ -214,7 +214,7 @@ pub(super) fn normalize_tcp_route(owner: &Tenancy, b: &mut TcpRoute) {
 
 pub(super) fn check_tcp_route(b: &TcpRoute) -> Checked {
     ensure(b.services.len() <= 1, || "tcp-route currently only supports one service".to_owned())?;
-    b.services.iter().try_for_each(|s| one_owner(&s.name))?;
+    b.services.iter().try_for_each(|s| check_exact_tenancy(&s.name))?;
     policy::check_server_names(&b.server_names)?;
     external::check(&b.external_services, false, b.services.iter().map(|s| (&s.name, s.port)))?;
     check_parents(&b.parents)

@@ -1,4 +1,4 @@
-//! service-router and service-splitter.
+//! Validation of service-router and service-splitter entries.
 
 mod added;
 
@@ -121,7 +121,7 @@ fn check_splits(name: &str, splits: &[Split]) -> Checked {
     ensure(sum == WHOLE, || format!("the sum of all split weights must be 100, not {}", six_decimals(sum)))
 }
 
-/// Everything, in hundredths of a percent.
+/// 100%, in hundredths of a percent.
 const WHOLE: i64 = 10_000;
 
 fn six_decimals(hundredths: i64) -> String {

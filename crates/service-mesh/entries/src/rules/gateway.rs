@@ -1,4 +1,4 @@
-//! ingress-gateway, terminating-gateway, exported-services.
+//! Validation of ingress-gateway, terminating-gateway and exported-services entries.
 
 use super::{service::passive_health_check, tls};
 use crate::{
@@ -41,15 +41,15 @@ fn gateway_tls(t: &GatewayTls) -> Checked {
     tls::check(&t.min_version, &t.max_version, &t.cipher_suites)
 }
 
-/// Owners are named one by one, also where all of their services are meant.
-pub(super) fn one_owner(s: &ServiceRef) -> Checked {
+/// Rejects a wildcard namespace or partition, even if the service name is a wildcard.
+pub(super) fn check_exact_tenancy(s: &ServiceRef) -> Checked {
     let names = [("Name", &s.name), ("Namespace", &s.namespace), ("Partition", &s.partition)];
     one_line("service", names)?;
     let all =
         [("Namespace", &s.namespace), ("Partition", &s.partition)].into_iter().find(|(_, n)| n.contains('*'));
     match all {
         Some((key, given)) => {
-            Err(format!("{key} of service {} must be one by name, not {}", quote(&s.name), quote(given))
+            Err(format!("{key} of service {} must be an exact name, not {}", quote(&s.name), quote(given))
                 .into())
         }
         None => Ok(()),
@@ -57,7 +57,7 @@ pub(super) fn one_owner(s: &ServiceRef) -> Checked {
 }
 
 fn check_listener(owner: &Tenancy, gateway: &IngressGateway, l: &IngressListener) -> Checked {
-    let place = format!("(listener on port {})", l.port);
+    let location = format!("(listener on port {})", l.port);
     ensure(matches!(l.protocol.as_str(), "tcp" | "http" | "http2" | "grpc"), || {
         format!(
             "protocol must be 'tcp', 'http', 'http2', or 'grpc'. '{}' is an unsupported protocol",
@@ -68,25 +68,25 @@ fn check_listener(owner: &Tenancy, gateway: &IngressGateway, l: &IngressListener
     if let Some(t) = &l.tls {
         gateway_tls(t)?;
     }
-    check_sds(gateway, l, &place)?;
+    check_sds(gateway, l, &location)?;
     ensure(!l.services.is_empty(), || format!("No service declared for listener with port {}", l.port))?;
     let tcp = l.protocol == "tcp";
     ensure(!tcp || l.services.len() == 1, || {
         format!(
-            "Multiple services per listener are only supported for L7 protocols, 'http', 'grpc' and 'http2' {place}"
+            "Multiple services per listener are only supported for L7 protocols, 'http', 'grpc' and 'http2' {location}"
         )
     })?;
     let with_tls = gateway.tls.enabled || l.tls.as_ref().is_some_and(|t| t.enabled);
     let (mut names, mut hosts) = (BTreeSet::new(), BTreeSet::new());
     for s in &l.services {
-        check_service(l, s, &place)?;
-        one_owner(&s.name)?;
+        check_service(l, s, &location)?;
+        check_exact_tenancy(&s.name)?;
         ensure(names.insert((s.name.owner(owner), &s.name.name)), || {
-            format!("Service {} cannot be added multiple times {place}", s.name)
+            format!("Service {} cannot be added multiple times {location}", s.name)
         })?;
         for h in &s.hosts {
             ensure(hosts.insert(h.to_ascii_lowercase()), || {
-                format!("Hosts must be unique within a specific listener {place}")
+                format!("Hosts must be unique within a specific listener {location}")
             })?;
             check_host(h, with_tls)?;
         }
@@ -94,43 +94,43 @@ fn check_listener(owner: &Tenancy, gateway: &IngressGateway, l: &IngressListener
     Ok(())
 }
 
-fn check_sds(gateway: &IngressGateway, l: &IngressListener, place: &str) -> Checked {
+fn check_sds(gateway: &IngressGateway, l: &IngressListener, location: &str) -> Checked {
     let empty = GatewaySds::default();
     let of_gateway = gateway.tls.sds.as_ref().unwrap_or(&empty);
     let of_listener = l.tls.as_ref().and_then(|t| t.sds.as_ref()).unwrap_or(&empty);
     let either = |a: &Str, b: &Str| !a.is_empty() || !b.is_empty();
     let cluster = either(&of_listener.cluster_name, &of_gateway.cluster_name);
     ensure(of_listener.cert_resource.is_empty() || cluster, || {
-        format!("TLS.SDS.ClusterName is required if CertResource is set {place}")
+        format!("TLS.SDS.ClusterName is required if CertResource is set {location}")
     })?;
     ensure(
         of_listener.cluster_name.is_empty() || either(&of_listener.cert_resource, &of_gateway.cert_resource),
-        || format!("TLS.SDS.CertResource is required if ClusterName is set for listener {place}"),
+        || format!("TLS.SDS.CertResource is required if ClusterName is set for listener {location}"),
     )?;
     for s in &l.services {
         let Some(sds) = s.tls.as_ref().and_then(|t| t.sds.as_ref()) else { continue };
-        let place = format!("(service {} on listener on port {})", quote(&s.name), l.port);
+        let location = format!("(service {} on listener on port {})", quote(&s.name), l.port);
         ensure(!sds.cert_resource.is_empty() || sds.cluster_name.is_empty(), || {
-            format!("TLS.SDS.CertResource is required if ClusterName is set for service {place}")
+            format!("TLS.SDS.CertResource is required if ClusterName is set for service {location}")
         })?;
         ensure(sds.cert_resource.is_empty() || !sds.cluster_name.is_empty() || cluster, || {
-            format!("TLS.SDS.ClusterName is required if CertResource is set {place}")
+            format!("TLS.SDS.ClusterName is required if CertResource is set {location}")
         })?;
     }
     Ok(())
 }
 
-fn check_service(l: &IngressListener, s: &IngressService, place: &str) -> Checked {
-    ensure(!s.name.is_empty(), || format!("Service name cannot be blank {place}"))?;
+fn check_service(l: &IngressListener, s: &IngressService, location: &str) -> Checked {
+    ensure(!s.name.is_empty(), || format!("Service name cannot be blank {location}"))?;
     let (wildcard, tcp) = (s.name == "*", l.protocol == "tcp");
     ensure(!wildcard || !tcp, || {
-        format!("Wildcard service name is only valid for protocol = 'http' {place}")
+        format!("Wildcard service name is only valid for protocol = 'http' {location}")
     })?;
     ensure(!wildcard || s.hosts.is_empty(), || {
-        format!("Associating hosts to a wildcard service is not supported {place}")
+        format!("Associating hosts to a wildcard service is not supported {location}")
     })?;
     ensure(!tcp || s.hosts.is_empty(), || {
-        format!("Associating hosts to a service is not supported for the tcp protocol {place}")
+        format!("Associating hosts to a service is not supported for the tcp protocol {location}")
     })?;
     for (what, headers) in [("request", &s.request_headers), ("response", &s.response_headers)] {
         ensure(!tcp || headers.as_ref().is_none_or(|h| *h == HeaderModifiers::default()), || {
@@ -170,7 +170,7 @@ pub(super) fn check_terminating(name: &str, owner: &Tenancy, b: &TerminatingGate
     let mut seen = BTreeSet::new();
     for s in &b.services {
         ensure(!s.name.is_empty(), || "Service name cannot be blank.".to_owned())?;
-        one_owner(&s.name)?;
+        check_exact_tenancy(&s.name)?;
         ensure(seen.insert((s.name.owner(owner), &s.name.name)), || {
             format!("Service {} was specified more than once within a namespace", quote(&s.name))
         })?;

@@ -1,4 +1,4 @@
-//! service-intentions.
+//! Validation of service-intentions entries.
 
 use crate::{
     fields::{is_http_method, named, one_line, upper},
@@ -21,7 +21,7 @@ const DESCRIPTION_MAX: usize = 512;
 /// Most items in the `Not` of a permission.
 const EXCLUSIONS_MAX: usize = 64;
 
-/// How much a pair counts against others: an exact destination before an exact source, and one namespace before any.
+/// Computes an intention's precedence. An exact destination outranks an exact source, and an exact namespace outranks a wildcard.
 fn precedence(source: &IntentionSource, owner: &Tenancy, destination: &str) -> i64 {
     let of_destination = match (owner.namespace(), destination) {
         (ANY, _) => ALL_NAMESPACES_PRECEDENCE,
@@ -31,8 +31,8 @@ fn precedence(source: &IntentionSource, owner: &Tenancy, destination: &str) -> i
     of_destination - i64::from(source.name == "*") - i64::from(source.namespace == "*")
 }
 
-/// What only the older way of writing intentions sets.
-pub(super) fn forget_legacy(b: &mut ServiceIntentions) {
+/// Clears the fields that only the legacy intention API may set.
+pub(super) fn clear_legacy_fields(b: &mut ServiceIntentions) {
     for s in b.sources.iter_mut().chain(&mut b.dry_run_sources) {
         s.legacy_id = Str::default();
         s.legacy_create_time = Str::default();
@@ -45,7 +45,7 @@ pub(super) fn normalize(name: &str, owner: &Tenancy, b: &mut ServiceIntentions) 
         b.dry_run_sources = std::mem::take(&mut b.sources);
     }
     for s in b.sources.iter_mut().chain(&mut b.dry_run_sources) {
-        // A source does not inherit the wildcard, which would widen an `allow`.
+        // A source does not inherit a wildcard namespace, which would widen an `allow`.
         if owner.namespace() == ANY && s.namespace.is_empty() {
             s.namespace = Str::new_static(DEFAULT);
         }
@@ -64,9 +64,9 @@ pub(super) fn normalize_permission(p: &mut IntentionPermission) {
     p.http.iter_mut().chain(excluded).for_each(|http| upper(&mut http.methods));
 }
 
-fn wildcard(place: &str, name: &str) -> Checked {
+fn wildcard(field_path: &str, name: &str) -> Checked {
     ensure(name == "*" || !name.contains('*'), || {
-        format!("{place}: wildcard character '*' cannot be used with partial values")
+        format!("{field_path}: wildcard character '*' cannot be used with partial values")
     })
 }
 
@@ -92,116 +92,116 @@ pub(super) fn check(name: &str, owner: &Tenancy, b: &ServiceIntentions) -> Check
 fn check_sources(key: &str, name: &str, owner: &Tenancy, sources: &[IntentionSource]) -> Checked {
     let mut seen = BTreeSet::new();
     for (i, s) in sources.iter().enumerate() {
-        let place = format!("{key}[{i}]");
-        one_line(&place, [("Name", &s.name), ("Namespace", &s.namespace), ("Partition", &s.partition)])?;
-        check_source(&place, name, s)?;
+        let field_path = format!("{key}[{i}]");
+        one_line(&field_path, [("Name", &s.name), ("Namespace", &s.namespace), ("Partition", &s.partition)])?;
+        check_source(&field_path, name, s)?;
         ensure(seen.insert((&s.sameness_group, &s.peer, s.owner(owner), &s.name)), || {
             match s.peer.as_str() {
-                "" => format!("{place} defines {} more than once", quote(&s.name)),
-                peer => format!("{place} defines peer({}) {} more than once", quote(peer), quote(&s.name)),
+                "" => format!("{field_path} defines {} more than once", quote(&s.name)),
+                peer => format!("{field_path} defines peer({}) {} more than once", quote(peer), quote(&s.name)),
             }
         })?;
     }
     Ok(())
 }
 
-fn check_source(place: &str, destination: &str, s: &IntentionSource) -> Checked {
-    ensure(!s.name.is_empty(), || format!("{place}.Name is required"))?;
-    wildcard(&format!("{place}.Name"), &s.name)?;
-    wildcard(&format!("{place}.Namespace"), &s.namespace)?;
+fn check_source(field_path: &str, destination: &str, s: &IntentionSource) -> Checked {
+    ensure(!s.name.is_empty(), || format!("{field_path}.Name is required"))?;
+    wildcard(&format!("{field_path}.Name"), &s.name)?;
+    wildcard(&format!("{field_path}.Namespace"), &s.namespace)?;
     ensure(s.namespace != "*" || s.name == "*", || {
-        format!("{place}.Name: exact value cannot follow wildcard namespace")
+        format!("{field_path}.Name: exact value cannot follow wildcard namespace")
     })?;
     ensure(!s.partition.contains('*'), || {
-        format!("{place}.Partition: wildcard character '*' cannot be used")
+        format!("{field_path}.Partition: wildcard character '*' cannot be used")
     })?;
     ensure(s.partition.is_empty() || s.peer.is_empty(), || {
-        format!("{place}: cannot set both Peer and Partition")
+        format!("{field_path}: cannot set both Peer and Partition")
     })?;
     ensure(!s.legacy_id.is_empty() || s.legacy_meta == Map::new(), || {
-        format!("{place}.LegacyMeta must be omitted")
+        format!("{field_path}.LegacyMeta must be omitted")
     })?;
     ensure(s.description.len() <= DESCRIPTION_MAX, || {
-        format!("{place}.Description exceeds maximum length {DESCRIPTION_MAX}")
+        format!("{field_path}.Description exceeds maximum length {DESCRIPTION_MAX}")
     })?;
     for (what, text) in [("Peer", &s.peer), ("Partition", &s.partition)] {
         ensure(s.sameness_group.is_empty() || text.is_empty(), || {
-            format!("{place}: cannot set both SamenessGroup and {what}")
+            format!("{field_path}: cannot set both SamenessGroup and {what}")
         })?;
     }
-    ensure(s.source_type == "consul", || format!("{place}.Type must be set to 'consul'"))?;
+    ensure(s.source_type == "consul", || format!("{field_path}.Type must be set to 'consul'"))?;
     if s.permissions.is_empty() {
-        return check_action(place, &s.action);
+        return check_action(field_path, &s.action);
     }
-    ensure(s.action.is_empty(), || format!("{place}.Action must be omitted if Permissions are specified"))?;
+    ensure(s.action.is_empty(), || format!("{field_path}.Action must be omitted if Permissions are specified"))?;
     ensure(destination != "*", || {
-        format!("{place}.Permissions cannot be specified on intentions with wildcarded destinations")
+        format!("{field_path}.Permissions cannot be specified on intentions with wildcarded destinations")
     })?;
     s.permissions
         .iter()
         .enumerate()
-        .try_for_each(|(j, p)| check_permission(&format!("{place}.Permissions[{j}]"), p))
+        .try_for_each(|(j, p)| check_permission(&format!("{field_path}.Permissions[{j}]"), p))
 }
 
-pub(super) fn check_action(place: &str, action: &str) -> Checked {
-    ensure(matches!(action, "allow" | "deny"), || format!("{place}.Action must be set to 'allow' or 'deny'"))
+pub(super) fn check_action(field_path: &str, action: &str) -> Checked {
+    ensure(matches!(action, "allow" | "deny"), || format!("{field_path}.Action must be set to 'allow' or 'deny'"))
 }
 
-pub(super) fn check_permission(place: &str, p: &IntentionPermission) -> Checked {
-    check_action(place, &p.action)?;
+pub(super) fn check_permission(field_path: &str, p: &IntentionPermission) -> Checked {
+    check_action(field_path, &p.action)?;
     if let Some(jwt) = &p.jwt {
         check_jwt(jwt)?;
     }
-    conditions::check(place, &p.conditions)?;
-    ensure(p.not.len() <= EXCLUSIONS_MAX, || format!("{place}.Not has more than {EXCLUSIONS_MAX} items"))?;
+    conditions::check(field_path, &p.conditions)?;
+    ensure(p.not.len() <= EXCLUSIONS_MAX, || format!("{field_path}.Not has more than {EXCLUSIONS_MAX} items"))?;
     for (k, not) in p.not.iter().enumerate() {
-        check_exclusion(&format!("{place}.Not[{k}]"), not)?;
+        check_exclusion(&format!("{field_path}.Not[{k}]"), not)?;
     }
     match &p.http {
-        Some(http) => check_http(&format!("{place}.HTTP"), http),
-        None => ensure(p.jwt.is_some() || has_conditions(p), || format!("{place}.HTTP is required")),
+        Some(http) => check_http(&format!("{field_path}.HTTP"), http),
+        None => ensure(p.jwt.is_some() || has_conditions(p), || format!("{field_path}.HTTP is required")),
     }
 }
 
-fn check_exclusion(place: &str, not: &IntentionExclusion) -> Checked {
-    ensure(*not != IntentionExclusion::default(), || format!("{place} should not be empty"))?;
-    conditions::check(place, &not.conditions)?;
+fn check_exclusion(field_path: &str, not: &IntentionExclusion) -> Checked {
+    ensure(*not != IntentionExclusion::default(), || format!("{field_path} should not be empty"))?;
+    conditions::check(field_path, &not.conditions)?;
     if let Some(jwt) = &not.jwt {
         ensure(!jwt.providers.is_empty() && check_jwt(jwt).is_ok(), || {
-            format!("{place}.JWT.Providers must list providers by name")
+            format!("{field_path}.JWT.Providers must list providers by name")
         })?;
     }
-    not.http.iter().try_for_each(|http| check_http(&format!("{place}.HTTP"), http))
+    not.http.iter().try_for_each(|http| check_http(&format!("{field_path}.HTTP"), http))
 }
 
-fn check_http(place: &str, h: &IntentionHttp) -> Checked {
+fn check_http(field_path: &str, h: &IntentionHttp) -> Checked {
     let set = |text: &str| usize::from(!text.is_empty());
-    ensure(*h != IntentionHttp::default(), || format!("{place} should not be empty"))?;
+    ensure(*h != IntentionHttp::default(), || format!("{field_path} should not be empty"))?;
     for (what, path) in [("PathExact", &h.path_exact), ("PathPrefix", &h.path_prefix)] {
         ensure(path.is_empty() || path.starts_with('/'), || {
-            format!("{place}.{what} doesn't start with '/': {}", quote(path))
+            format!("{field_path}.{what} doesn't start with '/': {}", quote(path))
         })?;
     }
     ensure(set(&h.path_exact) + set(&h.path_prefix) + set(&h.path_regex) <= 1, || {
-        format!("{place} should only contain at most one of PathExact, PathPrefix, or PathRegex")
+        format!("{field_path} should only contain at most one of PathExact, PathPrefix, or PathRegex")
     })?;
     for (k, m) in h.header.iter().enumerate() {
-        let place = format!("{place}.Header[{k}]");
-        ensure(!m.name.is_empty(), || format!("{place} missing required Name field"))?;
+        let field_path = format!("{field_path}.Header[{k}]");
+        ensure(!m.name.is_empty(), || format!("{field_path} missing required Name field"))?;
         let texts = set(&m.exact) + set(&m.prefix) + set(&m.suffix) + set(&m.contains);
         ensure(usize::from(m.present) + texts + set(&m.regex) == 1, || {
-            format!("{place} should only contain one of Present, Exact, Prefix, Suffix, Contains, or Regex")
+            format!("{field_path} should only contain one of Present, Exact, Prefix, Suffix, Contains, or Regex")
         })?;
         ensure(!m.ignore_case || texts == 1, || {
-            format!("{place} should set one of Exact, Prefix, Suffix, or Contains when using IgnoreCase")
+            format!("{field_path} should set one of Exact, Prefix, Suffix, or Contains when using IgnoreCase")
         })?;
     }
     let mut seen = BTreeSet::new();
     for method in &h.methods {
         ensure(is_http_method(method), || {
-            format!("{place}.Methods contains an invalid method {}", quote(method))
+            format!("{field_path}.Methods contains an invalid method {}", quote(method))
         })?;
-        ensure(seen.insert(method), || format!("{place}.Methods contains {} more than once", quote(method)))?;
+        ensure(seen.insert(method), || format!("{field_path}.Methods contains {} more than once", quote(method)))?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! jwt-provider.
+//! Validation of jwt-provider entries.
 
 use crate::{
     fields::named,
@@ -11,19 +11,19 @@ use types::entry::{
     JsonWebKeySet, JwtLocation, JwtProvider, KeySetCluster, LocalKeySet, Nanos, RemoteKeySet,
 };
 
-/// Difference of clocks that is tolerated if none is given.
+/// The default tolerated clock skew.
 const CLOCK_SKEW_SECONDS: i64 = 30;
 
 /// Longest issuer, in bytes. It is repeated in each RBAC rule that requires a token.
 const ISSUER_MAX: usize = 1024;
 /// Longest timeout, retry interval or cache duration of a JWKS server, in hours: ten years.
 const JWKS_DURATION_HOURS_MAX: i64 = 87_600;
-/// Most verified tokens that a provider caches, and the bound on its other counts.
+/// Upper bound for a provider's token cache size and its other counts.
 const COUNT_MAX: i64 = i32::MAX as i64;
 
 /// Most claims that a provider copies to headers.
 const CLAIM_HEADERS_MAX: usize = 64;
-/// Longest name of such a claim or header, in bytes.
+/// Maximum length of a copied claim's name or header name, in bytes.
 const CLAIM_HEADER_NAME_MAX: usize = 256;
 
 /// Headers that identify the caller or frame the request, which no claim may replace.
@@ -63,9 +63,9 @@ pub(super) fn check(name: &str, b: &JwtProvider) -> Checked {
 
 fn check_headers(b: &JwtProvider) -> Checked {
     // Envoy removes these headers, and cannot route a request without `Host`.
-    let check_name = |place: &str, name: &str| {
+    let check_name = |field_path: &str, name: &str| {
         ensure(is_header_name(name) && !name.eq_ignore_ascii_case("host"), || {
-            format!("{place} must be a valid header name other than Host")
+            format!("{field_path} must be a valid header name other than Host")
         })
     };
     for (i, header) in b.locations.iter().enumerate().filter_map(|(i, l)| Some((i, l.header.as_ref()?))) {
@@ -86,16 +86,16 @@ fn check_headers(b: &JwtProvider) -> Checked {
         .map(str::to_ascii_lowercase)
         .collect();
     for (i, copy) in b.claims_to_headers.iter().enumerate() {
-        let place = format!("ClaimsToHeaders[{i}]");
+        let field_path = format!("ClaimsToHeaders[{i}]");
         ensure(copy.claim.len().max(copy.header.len()) <= CLAIM_HEADER_NAME_MAX, || {
-            format!("{place} has a name that exceeds maximum length {CLAIM_HEADER_NAME_MAX}")
+            format!("{field_path} has a name that exceeds maximum length {CLAIM_HEADER_NAME_MAX}")
         })?;
         ensure(copy.claim.split('.').all(|key| !key.is_empty()), || {
-            format!("{place}.Claim must be a claim name, or several joined by dots")
+            format!("{field_path}.Claim must be a claim name, or several joined by dots")
         })?;
-        check_name(&format!("{place}.Header"), &copy.header)?;
+        check_name(&format!("{field_path}.Header"), &copy.header)?;
         ensure(taken.insert(copy.header.to_ascii_lowercase()), || {
-            format!("{place}.Header {} is reserved or already in use", quote(&copy.header))
+            format!("{field_path}.Header {} is reserved or already in use", quote(&copy.header))
         })?;
     }
     Ok(())

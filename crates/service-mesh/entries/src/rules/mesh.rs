@@ -1,4 +1,4 @@
-//! mesh.
+//! Validation of the `mesh` entry.
 
 use super::tls;
 use crate::refusal::{Checked, ensure};

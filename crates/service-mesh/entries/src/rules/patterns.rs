@@ -1,4 +1,4 @@
-//! Regular expressions in entries. Envoy refuses a route or listener with one that it cannot read, and goes on with the old one.
+//! Validates regular expressions in entries. Envoy rejects a route or listener with an invalid regex and keeps its old version.
 
 use crate::refusal::{Checked, quote};
 use pattern::Budget;
@@ -14,7 +14,7 @@ pub(crate) fn entry_budget() -> Budget {
     Budget::new(ENTRY_REGEX_SIZE_MAX)
 }
 
-/// Looks at all of an entry.
+/// Validates all regexes in an entry.
 pub(crate) fn check(body: &EntryBody) -> Checked {
     let budget = &mut entry_budget();
     match body {
@@ -32,14 +32,14 @@ pub(crate) fn check(body: &EntryBody) -> Checked {
 }
 
 /// Checks one expression.
-pub(crate) fn one(budget: &mut Budget, place: impl FnOnce() -> String, regex: &Str) -> Checked {
+pub(crate) fn one(budget: &mut Budget, field_path: impl FnOnce() -> String, regex: &Str) -> Checked {
     budget.lend(|budget| pattern::check(regex, budget)).map_err(|why| {
-        format!("{} {} is no regular expression that Envoy reads: {why}", place(), quote(regex)).into()
+        format!("{} {} is not a valid RE2 regular expression: {why}", field_path(), quote(regex)).into()
     })
 }
 
-/// Whether Envoy reads all expressions of a source.
-pub(crate) fn is_readable(source: &IntentionSource) -> bool {
+/// Whether Envoy accepts all regexes of an intention source.
+pub(crate) fn has_valid_regexes(source: &IntentionSource) -> bool {
     let permissions = source.permissions.iter();
     let matches =
         permissions.flat_map(|p| p.http.iter().chain(p.not.iter().filter_map(|not| not.http.as_ref())));
@@ -47,32 +47,32 @@ pub(crate) fn is_readable(source: &IntentionSource) -> bool {
     all.all(|regex| check_stored(regex).is_ok())
 }
 
-/// Checks an expression that may predate the size limit, against roughly the size at which RE2 runs out of memory.
+/// Validates a stored regex, which may predate the size limit. It is only limited to about the size at which RE2 runs out of memory.
 pub(crate) fn check_stored(regex: &str) -> Result<(), pattern::Error> {
     pattern::check(regex, &mut Budget::new(3 * pattern::SIZE_MAX))
 }
 
-fn check_route(budget: &mut Budget, place: &str, m: &RouteHttpMatch) -> Checked {
-    one(budget, || format!("{place} PathRegex"), &m.path_regex)?;
+fn check_route(budget: &mut Budget, field_path: &str, m: &RouteHttpMatch) -> Checked {
+    one(budget, || format!("{field_path} PathRegex"), &m.path_regex)?;
     for (j, header) in m.header.iter().enumerate() {
-        one(budget, || format!("{place} Header[{j}] Regex"), &header.regex)?;
+        one(budget, || format!("{field_path} Header[{j}] Regex"), &header.regex)?;
     }
     m.query_param
         .iter()
         .enumerate()
-        .try_for_each(|(j, q)| one(budget, || format!("{place} QueryParam[{j}] Regex"), &q.regex))
+        .try_for_each(|(j, q)| one(budget, || format!("{field_path} QueryParam[{j}] Regex"), &q.regex))
 }
 
-fn check_match(budget: &mut Budget, place: &str, m: &HttpMatch) -> Checked {
+fn check_match(budget: &mut Budget, field_path: &str, m: &HttpMatch) -> Checked {
     let is_regex = |matching: &Str| matching == "regex";
     if is_regex(&m.path.matching) {
-        one(budget, || format!("{place}, Path, Value"), &m.path.value)?;
+        one(budget, || format!("{field_path}, Path, Value"), &m.path.value)?;
     }
     for (k, header) in m.headers.iter().enumerate().filter(|(_, h)| is_regex(&h.matching)) {
-        one(budget, || format!("{place}, Headers[{k}], Value"), &header.value)?;
+        one(budget, || format!("{field_path}, Headers[{k}], Value"), &header.value)?;
     }
     for (k, query) in m.query.iter().enumerate().filter(|(_, q)| is_regex(&q.matching)) {
-        one(budget, || format!("{place}, Query[{k}], Value"), &query.value)?;
+        one(budget, || format!("{field_path}, Query[{k}], Value"), &query.value)?;
     }
     Ok(())
 }

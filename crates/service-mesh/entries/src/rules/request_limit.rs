@@ -1,4 +1,4 @@
-//! control-plane-request-limit.
+//! Validation of control-plane-request-limit entries.
 
 use crate::{
     fields::named,
@@ -12,7 +12,7 @@ use types::{
 
 /// Most items in `Tokens.Overrides`.
 const TOKEN_OVERRIDES_MAX: usize = 1024;
-/// Consul's areas in which no request is counted.
+/// Consul's rate limit categories that no Praetor request falls into.
 const UNUSED: [RequestArea; 5] = [
     RequestArea::AutoConfig,
     RequestArea::FederationState,
@@ -52,13 +52,13 @@ pub(super) fn check(name: &Str, tenancy: &Tenancy, b: &RequestLimit) -> Checked 
     })?;
     let mut seen = BTreeSet::new();
     for (i, token) in tokens.overrides.iter().enumerate() {
-        let place = format!("Tokens.Overrides[{i}].");
-        // The value is not quoted, because it may be a secret that was pasted by mistake.
-        ensure(is_uuid(&token.accessor), || format!("{place}AccessorID must be a UUID"))?;
+        let field_path = format!("Tokens.Overrides[{i}].");
+        // The error omits the value, which may be a secret pasted by mistake.
+        ensure(is_uuid(&token.accessor), || format!("{field_path}AccessorID must be a UUID"))?;
         ensure(seen.insert(token.accessor.to_ascii_lowercase()), || {
-            format!("{place}AccessorID is listed more than once")
+            format!("{field_path}AccessorID is listed more than once")
         })?;
-        check_rates(&place, &token.rates)?;
+        check_rates(&field_path, &token.rates)?;
     }
     Ok(())
 }
@@ -68,17 +68,17 @@ fn is_uuid(text: &str) -> bool {
         && text.bytes().all(|b| b == b'-' || b.is_ascii_hexdigit())
 }
 
-fn check_rates(place: &str, rates: &RequestRates) -> Checked {
+fn check_rates(field_path: &str, rates: &RequestRates) -> Checked {
     [("ReadRate", rates.read_rate), ("WriteRate", rates.write_rate)].into_iter().try_for_each(
         |(key, rate)| {
             ensure(rate.0 >= 0 || rate == RequestRates::UNLIMITED, || {
-                format!("{place}{key} must be a positive number, 0 for unset or -1 for unlimited")
+                format!("{field_path}{key} must be a positive number, 0 for unset or -1 for unlimited")
             })
         },
     )
 }
 
-pub(super) fn doubts(b: &RequestLimit) -> Vec<String> {
+pub(super) fn warnings(b: &RequestLimit) -> Vec<String> {
     let is_set = |area: &RequestArea| b.block(*area).is_some_and(|rates| *rates != RequestRates::default());
     let unused = UNUSED.into_iter().filter(is_set);
     unused.map(|area| format!("no request is counted in {}", area.as_str())).collect()

@@ -1,4 +1,4 @@
-//! service-resolver.
+//! Validation of service-resolver entries.
 
 mod policy;
 
@@ -49,13 +49,13 @@ pub(super) fn check(name: &str, b: &ServiceResolver) -> Checked {
         })?;
     }
     for (subset, f) in &b.failover {
-        let place = format!("Bad Failover[{}]", quote(subset));
-        ensure(subset == "*" || known(subset), || format!("{place}: not a valid subset subset"))?;
-        check_failover(&place, f)?;
+        let field_path = format!("Bad Failover[{}]", quote(subset));
+        ensure(subset == "*" || known(subset), || format!("{field_path}: not a valid subset subset"))?;
+        check_failover(&field_path, f)?;
         let own = f.service.is_empty() || f.service == name;
         ensure(!own || known(&f.service_subset), || {
             format!(
-                "{place}.ServiceSubset {} is not a valid subset of {}",
+                "{field_path}.ServiceSubset {} is not a valid subset of {}",
                 quote(&f.service_subset),
                 quote(name)
             )
@@ -144,7 +144,7 @@ fn check_redirect(r: &Redirect) -> Checked {
     Ok(())
 }
 
-fn check_failover(place: &str, f: &Failover) -> Checked {
+fn check_failover(field_path: &str, f: &Failover) -> Checked {
     let nothing = f.service.is_empty()
         && f.service_subset.is_empty()
         && f.namespace.is_empty()
@@ -153,7 +153,7 @@ fn check_failover(place: &str, f: &Failover) -> Checked {
         && f.sameness_group.is_empty();
     ensure(!nothing, || {
         format!(
-            "{place}: one of Service, ServiceSubset, Namespace, Targets, SamenessGroup, or Datacenters is required"
+            "{field_path}: one of Service, ServiceSubset, Namespace, Targets, SamenessGroup, or Datacenters is required"
         )
     })?;
     for (what, set) in [
@@ -162,12 +162,12 @@ fn check_failover(place: &str, f: &Failover) -> Checked {
         ("Targets", !f.targets.is_empty()),
     ] {
         ensure(f.sameness_group.is_empty() || !set, || {
-            format!("{place}: SamenessGroup cannot be set with {what}")
+            format!("{field_path}: SamenessGroup cannot be set with {what}")
         })?;
     }
     if let Some(p) = &f.policy {
-        policy::check_failover_mode(p).map_err(|why| format!("{place}: {why}"))?;
-        within(&format!("{place}.Policy"), policy::check_regions(&p.regions))?;
+        policy::check_failover_mode(p).map_err(|why| format!("{field_path}: {why}"))?;
+        within(&format!("{field_path}.Policy"), policy::check_regions(&p.regions))?;
     }
     if !f.targets.is_empty() {
         for (what, set) in [
@@ -175,23 +175,23 @@ fn check_failover(place: &str, f: &Failover) -> Checked {
             ("ServiceSubset", !f.service_subset.is_empty()),
             ("Service", !f.service.is_empty()),
         ] {
-            ensure(!set, || format!("{place}: Targets cannot be set with {what}"))?;
+            ensure(!set, || format!("{field_path}: Targets cannot be set with {what}"))?;
         }
     }
     for (i, t) in f.targets.iter().enumerate() {
-        let place = format!("{place}.Targets[{i}]");
+        let field_path = format!("{field_path}.Targets[{i}]");
         if !t.peer.is_empty() {
             for (what, text) in [
                 ("ServiceSubset", &t.service_subset),
                 ("Partition", &t.partition),
                 ("Datacenter", &t.datacenter),
             ] {
-                ensure(text.is_empty(), || format!("{place}: Peer cannot be set with {what}"))?;
+                ensure(text.is_empty(), || format!("{field_path}: Peer cannot be set with {what}"))?;
             }
         }
     }
     ensure(f.datacenters.iter().all(|d| !d.is_empty()), || {
-        format!("{place}.Datacenters: found empty datacenter")
+        format!("{field_path}.Datacenters: found empty datacenter")
     })
 }
 

@@ -1,4 +1,4 @@
-//! sameness-group.
+//! Validation of sameness-group entries.
 
 use crate::{
     fields::{named, one_line},
@@ -22,18 +22,18 @@ pub(super) fn check(name: &Str, b: &SamenessGroup) -> Checked {
     })?;
     let mut seen = BTreeSet::new();
     for (i, m) in b.members.iter().enumerate() {
-        let place = format!("Members[{i}]");
+        let field_path = format!("Members[{i}]");
         ensure(m.partition.is_empty() != m.peer.is_empty(), || {
-            format!("{place}: exactly one of Partition and Peer is required")
+            format!("{field_path}: exactly one of Partition and Peer is required")
         })?;
-        one_line(&place, [("Name", name), ("Partition", &m.partition), ("Peer", &m.peer)])?;
+        one_line(&field_path, [("Name", name), ("Partition", &m.partition), ("Peer", &m.peer)])?;
         let member = if m.peer.is_empty() { &m.partition } else { &m.peer };
         ensure(member.len() <= MEMBER_NAME_MAX, || {
-            format!("{place} exceeds maximum length {MEMBER_NAME_MAX}")
+            format!("{field_path} exceeds maximum length {MEMBER_NAME_MAX}")
         })?;
-        ensure(!member.contains('*'), || format!("{place}: wildcard character '*' cannot be used"))?;
+        ensure(!member.contains('*'), || format!("{field_path}: wildcard character '*' cannot be used"))?;
         ensure(seen.insert(Member::new(&m.partition, &m.peer)), || {
-            format!("{place} lists {} more than once", quote(member))
+            format!("{field_path} lists {} more than once", quote(member))
         })?;
     }
     Ok(())

@@ -1,8 +1,8 @@
-//! service-defaults and proxy-defaults.
+//! Validation of service-defaults and proxy-defaults entries.
 
 pub(super) mod inbound;
 
-use super::gateway::one_owner;
+use super::gateway::check_exact_tenancy;
 use crate::{
     fields::{is_hostname, meta, named},
     proxy::route_policy,
@@ -59,7 +59,7 @@ pub(super) fn check(name: &str, pairs: &Map, b: &ServiceDefaults) -> Checked {
         ));
     }
     inbound::check(b, &mut errors);
-    // Without a protocol, that of proxy-defaults applies.
+    // An empty protocol is inherited from proxy-defaults, so it may be HTTP.
     extensions(&b.envoy_extensions, b.protocol != "tcp", &mut errors);
     if let Some(d) = &b.destination {
         if b.upstream_config.is_some() {
@@ -76,7 +76,7 @@ pub(super) fn check(name: &str, pairs: &Map, b: &ServiceDefaults) -> Checked {
                 "*" => Some("Wildcard name is not supported"),
                 _ => None,
             };
-            let owner = || one_owner(&u.name).err().map(|e| e.to_string());
+            let owner = || check_exact_tenancy(&u.name).err().map(|e| e.to_string());
             let wrong = named.map(str::to_owned).or_else(owner).or_else(|| upstream(u));
             errors
                 .extend(wrong.map(|e| format!("error in upstream override for {}:{}: {e}", u.name, u.peer)));
@@ -95,7 +95,7 @@ fn mutual_tls_mode(mode: &str) -> Checked {
     })
 }
 
-/// Words of modes that mean nothing. Clients have always been let write them, and tools compare with what they wrote.
+/// Returns warnings for unknown modes. They are stored unchanged, because clients expect to write them and tools compare the result.
 pub(super) fn unknown_modes(mode: &str, gateway: &str) -> Vec<String> {
     let mode = types::validate::proxy_mode(mode).err();
     let gateway = types::validate::mesh_gateway_mode(gateway).err();
@@ -126,7 +126,7 @@ fn limits(l: &UpstreamLimits) -> Option<String> {
     .map(|(what, _)| format!("{what} cannot be negative"))
 }
 
-/// What is wrong with outlier detection.
+/// Validates outlier detection settings, and returns the error if any.
 pub(super) fn passive_health_check(p: &PassiveHealthCheck) -> Option<String> {
     let percentage = |v: Option<u32>| v.is_none_or(|v| v <= 100);
     let text = if p.interval.0 < 0 {
@@ -190,7 +190,7 @@ fn extensions(list: &[EnvoyExtension], http: bool, errors: &mut Vec<String>) {
     }
 }
 
-/// `>= 1.2, < 2.0.0-rc1`
+/// Whether `text` is a version constraint such as `>= 1.2, < 2.0.0-rc1`.
 fn is_version_constraint(text: &str) -> bool {
     text.split(',').all(|part| {
         let part = part.trim();

@@ -3,10 +3,10 @@
 use crate::refusal::{Checked, ensure};
 use types::Str;
 
-/// From the oldest; the first leaves the choice to the proxy.
+/// TLS versions, oldest first. `TLS_AUTO` lets the proxy choose.
 const VERSIONS: [&str; 5] = ["TLS_AUTO", "TLSv1_0", "TLSv1_1", "TLSv1_2", "TLSv1_3"];
 
-/// Suites of TLS 1.2 and earlier that Envoy has.
+/// The cipher suites for TLS 1.2 and earlier that Envoy supports.
 const SUITES: [&str; 14] = [
     "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
     "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256",
@@ -24,7 +24,7 @@ const SUITES: [&str; 14] = [
     "TLS_RSA_WITH_AES_256_CBC_SHA",
 ];
 
-/// Looks at the versions and suites of one side.
+/// Validates a TLS version range and its cipher suites.
 pub(super) fn check(min: &str, max: &str, suites: &[Str]) -> Checked {
     for version in [min, max] {
         ensure(version.is_empty() || VERSIONS.contains(&version), || {
@@ -34,7 +34,7 @@ pub(super) fn check(min: &str, max: &str, suites: &[Str]) -> Checked {
             )
         })?;
     }
-    // The choice of the proxy is neither older nor newer than anything.
+    // `TLS_AUTO` is not ordered relative to other versions.
     let age = |version: &str| VERSIONS.iter().position(|v| *v == version).filter(|n| *n > 0);
     if let (Some(from), Some(to)) = (age(min), age(max)) {
         ensure(from <= to, || {

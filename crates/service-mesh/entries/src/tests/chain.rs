@@ -1,4 +1,4 @@
-//! Who answers for a service.
+//! Routers, splitters and resolvers.
 
 use super::*;
 

@@ -56,11 +56,11 @@ fn gateways() {
         ),
         (
             service("http", json!([{"Name": "a", "Namespace": "*"}])),
-            "Namespace of service \"a\" must be one by name, not \"*\"",
+            "Namespace of service \"a\" must be an exact name, not \"*\"",
         ),
         (
             tgw(json!([{"Name": "a", "Partition": "*"}])),
-            "Partition of service \"a\" must be one by name, not \"*\"",
+            "Partition of service \"a\" must be an exact name, not \"*\"",
         ),
         (
             service("http", json!([{"Name": "a", "Hosts": ["a.b", "a.b"]}])),
@@ -255,7 +255,7 @@ fn certificates_need_both_halves() {
         (cert("x", "y"), "failed to parse private key PEM"),
         (
             cert("x", "-----BEGIN X-----\nAAAA\n-----END X-----\n"),
-            "failed to parse private key: not a private key that can be read",
+            "failed to parse private key: unsupported or malformed key",
         ),
     ]);
 }

@@ -1,4 +1,4 @@
-//! Who may call, and by which proof.
+//! Intentions and JWT providers.
 
 use super::*;
 use base64::{Engine as _, engine::general_purpose::STANDARD};

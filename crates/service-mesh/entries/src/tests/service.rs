@@ -109,7 +109,7 @@ fn service_defaults() {
 }
 
 #[test]
-fn modes_without_meaning_are_kept_and_told() {
+fn unknown_modes_are_kept_with_a_warning() {
     for kind in ["service-defaults", "proxy-defaults"] {
         let name = if kind == "proxy-defaults" { "global" } else { "web" };
         let read = |fields: Value| {

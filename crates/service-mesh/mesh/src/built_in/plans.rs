@@ -31,12 +31,12 @@ const IGNORED_KEYS: [&str; 10] = [
     "envoy_extra_static_clusters_json",
     "envoy_extra_static_listeners_json",
 ];
-/// Keys that act through a bootstrap configuration.
+/// Keys that only take effect through a bootstrap configuration.
 const BOOTSTRAP_KEYS: [&str; 2] = ["envoy_prometheus_bind_addr", "envoy_stats_bind_addr"];
 const TLS_SETTINGS: &str = "the choice of TLS versions and cipher suites";
 const SDS: &str = "a certificate from SDS";
 
-/// What is added to, and closed in, the plans of one proxy.
+/// State for adapting one proxy's plans: settings to add, and listeners and clusters to close.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Plans {
     is_gateway: bool,
@@ -44,9 +44,9 @@ pub(crate) struct Plans {
     inbound: Option<&'static str>,
     has_custom_application: bool,
     pub(crate) tracing: Option<Tracing>,
-    /// The setting that closes each cluster.
+    /// Closed clusters, each with the unsupported setting that caused it.
     closed: BTreeMap<Str, Str>,
-    /// The settings and operators without effect.
+    /// The settings and format operators that the proxy ignores.
     pub(crate) ignored: BTreeSet<Str>,
 }
 
@@ -81,7 +81,7 @@ impl Plans {
         self.ignored.extend(unknown.map(|name| Str::from(format!("%{name}%"))));
     }
 
-    /// Notes the header operators that the proxy does not expand.
+    /// Records the header operators that the proxy does not expand.
     pub(crate) fn check_routes(&mut self, table: &RouteTable) {
         let mut all = Vec::new();
         for host in &table.hosts {
@@ -102,11 +102,11 @@ impl Plans {
         }
     }
 
-    /// The setting that keeps the proxy from calling a cluster, if there is one.
+    /// Returns the setting that prevents the proxy from using a cluster, if any.
     pub(crate) fn unsupported_in(&self, cluster: &Cluster, extensions: &Extensions) -> Option<Str> {
         let tls = cluster.tls.as_deref();
         let is_application = Side::of(Kind::Cluster, &cluster.name) == Some(Side::Inbound);
-        // Exposed paths also lead to the application.
+        // Closing the public listener is not enough, because exposed paths also use the application's cluster.
         (self.has_custom_application && is_application)
             .then_some(LOCAL_CLUSTER_KEY)
             .or_else(|| matches!(cluster.discovery, Discovery::Lambda(_)).then_some(function::NAME))
@@ -115,7 +115,7 @@ impl Plans {
             .map(Str::new)
     }
 
-    /// Makes the TCP chains that lead to a cluster close their connections.
+    /// Marks a cluster as closed, so that TCP filter chains targeting it reject connections.
     pub(crate) fn close_cluster(&mut self, name: &str, setting: &str) {
         self.closed.insert(name.into(), setting.into());
     }
@@ -125,8 +125,8 @@ impl Plans {
         self.closed.contains_key(cluster)
     }
 
-    /// Completes a listener, and closes the chains that need Envoy. Returns it, unless nothing is left open, and the settings that
-    /// closed something. A closed chain keeps its match, so that its connections do not fall to a wider chain.
+    /// Adapts a listener, closing the filter chains that need Envoy. Returns the listener (unless all chains are closed) and the
+    /// unsupported settings. A closed chain keeps its match, so that its connections do not fall through to a broader chain.
     pub(crate) fn adapt(
         &mut self,
         mut listener: Listener,
@@ -142,14 +142,15 @@ impl Plans {
                 self.complete(name, http, extensions);
             }
         }
-        // Without its port, the proxy also fails its health check. A transparent proxy's outbound listener has no such check.
+        // Omit a fully closed listener, so that the proxy also fails its health check. A transparent proxy's outbound listener has
+        // no health check and is kept.
         let is_useful = settings.is_empty()
             || listener.all_chains().any(|chain| chain.handler != Handler::Close)
             || listener.original_destination && listener.direction == Some(Direction::Outbound);
         (is_useful.then_some(listener), settings)
     }
 
-    /// The setting that closes a chain.
+    /// Returns the unsupported setting that requires closing a filter chain, if any.
     fn closing<'a>(&'a self, listener: &str, chain: &Chain, extensions: &'a Extensions) -> Option<&'a str> {
         let (target, own) = match &chain.handler {
             Handler::Close => return None,
@@ -173,7 +174,7 @@ impl Plans {
         )
     }
 
-    /// Adds what Envoy gets from its extensions and its tracing settings.
+    /// Applies the extensions and tracing settings to an HTTP plan.
     fn complete(&mut self, listener: &str, http: &mut Http, extensions: &Extensions) {
         http.filters.extend(extensions.faults(listener).map(Filter::Fault));
         http.tracing = self.tracing.clone().map(|mut tracing| {

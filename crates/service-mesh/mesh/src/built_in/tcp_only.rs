@@ -1,4 +1,4 @@
-//! The built-in proxy of earlier releases, which reads Envoy's resources and skips what it does not know.
+//! Support for the built-in proxy of earlier releases, which reads Envoy's resources and ignores unknown fields.
 
 use super::{IGNORED_SETTING, INBOUND_KEYS, closed_by, is_set};
 use crate::{extensions::Side, kind::Kind, resources::Resources, settings::Settings};

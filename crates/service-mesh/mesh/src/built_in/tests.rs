@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 
 const PLANNED: ProxyKind = ProxyKind::Planned { format: 1, has_bootstrap: true };
 
-/// All services speak `protocol`. An invalid entry is stored as it is.
+/// Builds inputs in which all services use `protocol`. Invalid entries are stored unchanged.
 fn world(protocol: &str, entries: &[Json]) -> World {
     let mut world = World { kind: Some(PLANNED), default_allow: true, ..World::default() };
     let defaults = json!({ "Kind": "proxy-defaults", "Name": "global", "Config": { "protocol": protocol } });
@@ -176,7 +176,7 @@ fn an_escape_hatch_closes_what_it_replaces() {
         let mut resources =
             if of_upstream { sidecar(&world, json!({}), hatch) } else { sidecar(&world, hatch, json!({})) };
         assert_names(&resources, key);
-        // Nor does an error bring back the earlier listeners.
+        // A build error must not restore the previous listeners either.
         resources
             .refused
             .extend(["db", "public_listener"].map(|name| (Kind::Listener, name.into(), String::new())));

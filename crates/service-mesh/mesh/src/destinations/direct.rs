@@ -1,4 +1,4 @@
-//! Destinations that a transparent proxy connects to itself.
+//! Destinations that a transparent proxy dials directly, without a gateway.
 
 use crate::{
     clusters::add_upstream,
@@ -24,7 +24,8 @@ use types::{
 };
 
 impl Upstreams<'_> {
-    /// Whether intentions let the proxy's service connect. Nothing enforces permissions or tokens on this path, so they deny.
+    /// Whether intentions allow the proxy's service to connect. Permissions and JWT requirements cannot be enforced here, so they
+    /// deny.
     pub(super) fn may_dial(&self, own: &str, destination: &str) -> bool {
         let tenancy = self.clusters.tenancy;
         let query = Query::Intentions {
@@ -36,7 +37,7 @@ impl Upstreams<'_> {
         let Some(QueryResult::ConfigEntries(found)) = found.as_deref() else { return false };
         let all = intentions::all(found);
         let first = all.iter().find(|i| i.is_to(tenancy, destination) && i.is_from(tenancy, own));
-        first.map_or(self.clusters.around.default_allow, intentions::Intention::allows_connection)
+        first.map_or(self.clusters.agent.default_allow, intentions::Intention::allows_connection)
     }
 
     /// The policy of a destination; empty until its entries are known.

@@ -1,8 +1,8 @@
 //! `builtin/ext-authz`, as Envoy's filters and as a plan.
 
 use super::{
-    Change, Neighbourhood, Side,
-    filters::{Filter, Place, ROUTER, Target, grpc, inbound, pairs, target},
+    Change, ExtensionContext, Side,
+    filters::{Filter, InsertPosition, ROUTER, Target, grpc, inbound, pairs, target},
 };
 use crate::{
     plan,
@@ -20,21 +20,21 @@ use proxy_plan::{
 use serde_json::{Value as Json, json};
 use types::record::ServiceKind;
 
-/// The cluster of the first authorizer on the proxy's host. Further ones are numbered.
+/// The cluster name of the first local authorizer. Later ones get a numeric suffix.
 pub(super) const CLUSTER: &str = "local_ext_authz";
 
 /// Reads the extension's arguments.
 pub(super) fn read(
-    given: &Settings,
+    args: &Settings,
     required: bool,
-    near: &Neighbourhood<'_>,
+    scope: &ExtensionContext<'_>,
     clusters: &mut Vec<(String, Json)>,
 ) -> Result<Change, String> {
     let own = &match clusters.iter().filter(|(name, _)| name.starts_with(CLUSTER)).count() {
         0 => CLUSTER.to_owned(),
         earlier => format!("{CLUSTER}_{earlier}"),
     };
-    let config = given.inner("Config").ok_or("Config is missing")?;
+    let config = args.inner("Config").ok_or("Config is missing")?;
     let value = |key: &str| config.get(key).cloned().unwrap_or_default();
     let text = |of: &Settings, key: &str| match of.text(key) {
         "" => Json::Null,
@@ -46,11 +46,11 @@ pub(super) fn read(
         config.inner("HttpService"),
     ) {
         (Some(service), None) => {
-            let target = target(&service, near, own, true)?;
+            let target = target(&service, scope, own, true)?;
             (grpc(&service, &target)?, Json::Null, target)
         }
         (None, Some(service)) => {
-            let target = target(&service, near, own, false)?;
+            let target = target(&service, scope, own, false)?;
             let r = service.inner("AuthorizationRequest").unwrap_or_default();
             allowed_headers = patterns(&r, "AllowedHeaders")?;
             let request = some(json!({ "headers_to_add": pairs(&r, "HeadersToAdd")? }));
@@ -86,7 +86,7 @@ pub(super) fn read(
     let common = json!({
         "stat_prefix": stat_prefix(&config),
         "grpc_service": grpc_service,
-        // The server of an optional extension may be unavailable.
+        // An optional extension fails open if its server is unavailable.
         "failure_mode_allow": !required,
         "include_peer_certificate": value("IncludePeerCertificate"),
         "transport_api_version": "V3",
@@ -100,33 +100,33 @@ pub(super) fn read(
     http["metadata_context_namespaces"] = namespaces.into();
     http["status_on_error"] = config.number("StatusOnError").map(|code| json!({ "code": code })).into();
     let asks_by_grpc = http_service.is_null();
-    let side = inbound(given, "ListenerType")?;
+    let side = inbound(args, "ListenerType")?;
     let filter = Filter {
-        // A gateway has one kind of listener.
-        side: if near.proxy == ServiceKind::ConnectProxy.as_str() { side } else { Side::Outbound },
+        // A gateway's listeners all have the same direction.
+        side: if scope.proxy == ServiceKind::ConnectProxy.as_str() { side } else { Side::Outbound },
         http: Some(filter("envoy.filters.http.ext_authz", "http.ext_authz.v3.ExtAuthz", some(http))),
         network: asks_by_grpc.then(|| {
             filter("envoy.filters.network.ext_authz", "network.ext_authz.v3.ExtAuthz", some(common))
         }),
-        place: Place::read(given)?,
+        insert_at: InsertPosition::read(args)?,
     };
     Ok(Change::Authorize(filter, planned, target.service))
 }
 
-/// Texts that are compared: `[{Exact = "a"}, {Prefix = "x-"}]`.
+/// Parses a list of string matchers, such as `[{Exact = "a"}, {Prefix = "x-"}]`.
 fn patterns(of: &Settings, key: &str) -> Result<Json, String> {
     if of.list(key).is_empty() {
         return Ok(Json::Null);
     }
     let one = |value: &Json| {
-        let given = Settings::of(Some(value.clone()));
-        check_regex(key, given.text("SafeRegex"))?;
-        let texts = ["Exact", "Prefix", "Suffix", "Contains"].iter().find(|how| !given.text(how).is_empty());
+        let args = Settings::of(Some(value.clone()));
+        check_regex(key, args.text("SafeRegex"))?;
+        let texts = ["Exact", "Prefix", "Suffix", "Contains"].iter().find(|how| !args.text(how).is_empty());
         let mut out = match texts {
-            Some(how) => json!({ how.to_lowercase(): given.text(how) }),
-            None => json!({ "safe_regex": { "regex": given.text("SafeRegex") } }),
+            Some(how) => json!({ how.to_lowercase(): args.text(how) }),
+            None => json!({ "safe_regex": { "regex": args.text("SafeRegex") } }),
         };
-        if given.flag("IgnoreCase") && texts.is_some() {
+        if args.flag("IgnoreCase") && texts.is_some() {
             out["ignore_case"] = true.into();
         }
         Ok(out)
@@ -148,7 +148,7 @@ fn stat_prefix(config: &Settings) -> &str {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Planned {
     authorizer: Authorizer,
-    /// Set unless it is an upstream.
+    /// The authorizer's cluster; `None` if the authorizer is an upstream.
     pub(super) cluster: Option<Cluster>,
 }
 
@@ -212,8 +212,8 @@ impl Planned {
         Some(Self { authorizer, cluster })
     }
 
-    /// Adds it to a filter chain. Returns false if it has no place there.
-    pub(super) fn add(&self, place: &Place, handler: &mut Handler) -> bool {
+    /// Inserts the authorizer into a filter chain. Returns false if it cannot be inserted there.
+    pub(super) fn add(&self, insert_at: &InsertPosition, handler: &mut Handler) -> bool {
         match (handler, &self.authorizer.protocol) {
             (Handler::Close, _) => {}
             (Handler::Tcp(_), AuthorizerProtocol::Http(_)) => return false,
@@ -221,12 +221,12 @@ impl Planned {
                 tcp.authorizers.push(self.authorizer.clone());
             }
             (Handler::Http(http), _) => {
-                // `InsertOptions` has the names of Envoy's filters.
+                // `InsertOptions` refers to Envoy filter names, so translate each step to its Envoy filters.
                 let of_step = |(step, plan)| http_filter(plan).into_iter().map(move |filter| (step, filter));
                 let router = (http.filters.len(), json!({ "name": ROUTER }));
                 let (steps, filters): (Vec<usize>, Vec<_>) =
                     http.filters.iter().enumerate().flat_map(of_step).chain([router]).unzip();
-                let Ok(at) = place.position(&filters, ROUTER) else { return false };
+                let Ok(at) = insert_at.position(&filters, ROUTER) else { return false };
                 let splits_step = steps[..at].last() == Some(&steps[at]);
                 let filter = proxy_plan::Filter::Authorize(Box::new(self.authorizer.clone()));
                 http.filters.insert(steps[at] + usize::from(splits_step), filter);
@@ -241,16 +241,16 @@ fn headers(of: &Settings, key: &str) -> Vec<(types::Str, types::Str)> {
     each.map(|pair| (pair.text("Key").into(), envoy::format::escape(pair.text("Value")).into())).collect()
 }
 
-/// Header names always ignore case. A name that matched nothing would let the client's own header pass.
+/// Parses header name matchers. They always ignore case, since a failed match would let a client-supplied header through.
 fn names(of: &Settings, key: &str) -> Vec<Text> {
     let one = |value: &Json| {
-        let given = Settings::of(Some(value.clone()));
-        let text = |how| Some(given.text(how)).filter(|text| !text.is_empty()).map(Into::into);
+        let args = Settings::of(Some(value.clone()));
+        let text = |how| Some(args.text(how)).filter(|text| !text.is_empty()).map(Into::into);
         (text("Exact").map(|text| Text::Exact(text, true)))
             .or_else(|| text("Prefix").map(|text| Text::Prefix(text, true)))
             .or_else(|| text("Suffix").map(|text| Text::Suffix(text, true)))
             .or_else(|| text("Contains").map(|text| Text::Contains(text, true)))
-            .unwrap_or_else(|| Text::Regex(given.text("SafeRegex").into()))
+            .unwrap_or_else(|| Text::Regex(args.text("SafeRegex").into()))
     };
     of.list(key).iter().map(one).collect()
 }

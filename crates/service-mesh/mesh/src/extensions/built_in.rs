@@ -1,4 +1,4 @@
-//! What extensions mean for a built-in proxy, which can run none but `builtin/ext-authz` and `praetor/fault`.
+//! Extension handling for the built-in proxy, which supports only `builtin/ext-authz` and `praetor/fault`.
 
 use super::{Change, Extension, Extensions, OTEL_LOG, Patch, Side, upstream};
 use crate::kind::Kind;
@@ -6,7 +6,7 @@ use entries::proxy::route_policy::FAULT_EXTENSION;
 use proxy_plan::{Cluster, Fault, Handler};
 
 impl Extension {
-    /// Whether it is known not to control access.
+    /// Whether the extension is known not to control access.
     fn is_optional(&self) -> bool {
         [OTEL_LOG, FAULT_EXTENSION].contains(&self.name.as_str())
     }
@@ -20,10 +20,10 @@ impl Patch {
 }
 
 impl Extensions {
-    /// For a proxy that cannot call authorizers. They then need Envoy.
+    /// Marks all authorizers as needing Envoy, for a proxy that cannot call them.
     pub(crate) fn discard_authorizer_plans(&mut self) {
         for extension in &mut self.list {
-            if let Ok(Change::Authorize(_, planned, _)) = &mut extension.does {
+            if let Ok(Change::Authorize(_, planned, _)) = &mut extension.effect {
                 *planned = None;
             }
         }
@@ -31,14 +31,14 @@ impl Extensions {
 
     /// The clusters of the authorizers on the proxy's host.
     pub(crate) fn authorizer_clusters(&self) -> Vec<Cluster> {
-        let each = self.list.iter().filter_map(|extension| match &extension.does {
+        let each = self.list.iter().filter_map(|extension| match &extension.effect {
             Ok(Change::Authorize(_, Some(planned), _)) => planned.cluster.clone(),
             _ => None,
         });
         each.collect()
     }
 
-    /// Adds the authorizers of `listener` to one of its filter chains. Returns the extension of one that has no place there.
+    /// Adds the authorizers of `listener` to one of its filter chains. Returns the name of an extension that cannot be inserted.
     pub(crate) fn add_authorizers(
         &self,
         listener: &str,
@@ -46,9 +46,9 @@ impl Extensions {
         either_side: bool,
     ) -> Option<&str> {
         for extension in &self.list {
-            if let Ok(Change::Authorize(filter, Some(planned), _)) = &extension.does
+            if let Ok(Change::Authorize(filter, Some(planned), _)) = &extension.effect
                 && (either_side || Side::of(Kind::Listener, listener) == Some(filter.side))
-                && !planned.add(&filter.place, handler)
+                && !planned.add(&filter.insert_at, handler)
             {
                 return Some(&extension.name);
             }
@@ -73,7 +73,7 @@ impl Extensions {
         ];
         let patches =
             |patch: &Patch| patch.side.map_or(either_side || side.is_some(), is_on) && patch.names(&names);
-        let concerned = |extension: &&Extension| match &extension.does {
+        let concerned = |extension: &&Extension| match &extension.effect {
             Ok(Change::Filter(filter) | Change::Authorize(filter, None, _)) => is_on(filter.side),
             Ok(Change::Override(all)) => all.iter().any(patches),
             Ok(Change::Authorize(..) | Change::Fault(..) | Change::Log { .. } | Change::Nothing) => false,
@@ -93,18 +93,18 @@ impl Extensions {
         let found = self
             .list
             .iter()
-            .find(|e| matches!(&e.does, Ok(Change::Override(all)) if all.iter().any(patches)));
+            .find(|e| matches!(&e.effect, Ok(Change::Override(all)) if all.iter().any(patches)));
         found.map(|e| e.name.as_str())
     }
 
-    /// Whether any may control access.
+    /// Whether any extension may control access.
     pub(crate) fn may_control_access(&self) -> bool {
-        self.list.iter().any(|e| !e.is_optional() && e.does != Ok(Change::Nothing))
+        self.list.iter().any(|e| !e.is_optional() && e.effect != Ok(Change::Nothing))
     }
 
-    /// Those that do not control access, without the valid faults if the proxy `injects_faults`.
+    /// Returns the extensions that the proxy ignores: those that do not control access, except valid faults if it `injects_faults`.
     pub(crate) fn ignored(&self, injects_faults: bool) -> impl Iterator<Item = &str> {
-        let is_ignored = move |e: &&Extension| match e.does {
+        let is_ignored = move |e: &&Extension| match e.effect {
             Ok(Change::Nothing) => false,
             Ok(Change::Fault(..)) => !injects_faults,
             _ => e.is_optional(),
@@ -115,7 +115,7 @@ impl Extensions {
     /// The faults for every request of a listener.
     pub(crate) fn faults(&self, listener: &str) -> impl Iterator<Item = Fault> {
         let wanted = Side::of(Kind::Listener, listener);
-        self.list.iter().filter_map(move |e| match e.does {
+        self.list.iter().filter_map(move |e| match e.effect {
             Ok(Change::Fault(side, fault)) if wanted == Some(side) => Some(fault),
             _ => None,
         })

@@ -1,4 +1,4 @@
-//! Extensions that put something on the way of requests and connections: scripts, questions to another service, logs.
+//! Extensions that add filters or logs to listeners: scripts, calls to other services and access logs.
 
 use super::{Change, Side};
 use crate::{
@@ -18,49 +18,49 @@ use types::{Str, Tenancy, record::EnvoyExtension};
 
 pub(super) const ROUTER: &str = "envoy.filters.http.router";
 const TCP_PROXY: &str = "envoy.filters.network.tcp_proxy";
-/// How long an answer of another service may take where nothing is said, nanoseconds.
+/// Default timeout for calls to another service, in nanoseconds.
 const TIMEOUT_NS: i64 = 1_000_000_000;
 /// The first Envoy whose Wasm plugins have `failure_policy`, which replaces `fail_open`.
 const FAILURE_POLICY_SINCE: Version = (1, 33, 0);
 /// The first Envoy whose OpenTelemetry log has the fields of `common_config` at its top level.
 const FLAT_OTEL_LOG_SINCE: Version = (1, 37, 0);
 
-/// Where a proxy is, by which the clusters of its upstreams have their names.
-pub(crate) struct Neighbourhood<'a> {
-    /// The kind of service that it is registered as.
+/// The proxy's kind and location, from which extensions derive upstream cluster names.
+pub(crate) struct ExtensionContext<'a> {
+    /// The proxy's service kind.
     pub(crate) proxy: &'a str,
     pub(crate) tenancy: &'a Tenancy,
     pub(crate) datacenter: &'a str,
     pub(crate) trust_domain: &'a str,
 }
 
-/// Something that every request or connection of one side passes.
+/// A filter for all requests or connections in one direction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Filter {
     pub(super) side: Side,
-    /// For requests.
+    /// The filter for HTTP chains.
     pub(super) http: Option<Json>,
-    /// For connections whose requests are not looked at.
+    /// The filter for TCP chains.
     pub(super) network: Option<Json>,
-    pub(super) place: Place,
+    pub(super) insert_at: InsertPosition,
 }
 
-/// A place among other filters.
+/// The position at which to insert a filter.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Place {
+pub(super) struct InsertPosition {
     location: String,
-    /// The filter that it refers to; `""` for the last.
+    /// The filter that the position is relative to; empty for the last one.
     name: String,
 }
 
-impl Place {
-    pub(super) fn read(given: &Settings) -> Result<Self, String> {
+impl InsertPosition {
+    pub(super) fn read(args: &Settings) -> Result<Self, String> {
         const KNOWN: [&str; 6] =
             ["First", "Last", "BeforeFirstMatch", "AfterFirstMatch", "BeforeLastMatch", "AfterLastMatch"];
-        let options = given.inner("InsertOptions").unwrap_or_default();
+        let options = args.inner("InsertOptions").unwrap_or_default();
         let location = options.text("Location");
         if !location.is_empty() && !KNOWN.contains(&location) {
-            return Err(format!("InsertOptions.Location {location:?} is none of {}", KNOWN.join(", ")));
+            return Err(format!("InsertOptions.Location {location:?} is not one of {}", KNOWN.join(", ")));
         }
         Ok(Self { location: location.to_owned(), name: options.text("FilterName").to_owned() })
     }
@@ -70,7 +70,7 @@ impl Place {
         Ok(())
     }
 
-    /// Where a new filter goes. The one that ends the list stays at its end.
+    /// Returns the insertion index. The terminal filter always stays last.
     pub(super) fn position(&self, filters: &[Json], last: &str) -> Result<usize, String> {
         let name = if self.name.is_empty() { last } else { &self.name };
         let mut found = filters.iter().enumerate().filter(|(_, f)| f["name"] == name).map(|(i, _)| i);
@@ -90,19 +90,19 @@ impl Place {
 }
 
 impl Filter {
-    /// The last filter before the router, which injects a fault.
+    /// Builds a fault injection filter, inserted just before the router.
     pub(super) fn of_fault(side: Side, fault: proxy_plan::Fault) -> Self {
         let http = http_filter(&proxy_plan::Filter::Fault(fault)).pop();
-        Self { side, http, network: None, place: Place { location: String::new(), name: String::new() } }
+        Self { side, http, network: None, insert_at: InsertPosition { location: String::new(), name: String::new() } }
     }
 
-    /// Adds it to a listener; answers whether there was a place for it.
+    /// Inserts the filter into a listener, and returns whether any chain received it.
     pub(super) fn add(&self, listener: &mut Json) -> Result<bool, String> {
         let mut changed = false;
         if let Some(http) = &self.http {
             for manager in managers(listener) {
                 if let Some(Json::Array(filters)) = field(manager, "http_filters", "httpFilters") {
-                    self.place.insert(filters, http, ROUTER)?;
+                    self.insert_at.insert(filters, http, ROUTER)?;
                     changed = true;
                 }
             }
@@ -113,7 +113,7 @@ impl Filter {
                 if let Some(Json::Array(filters)) = chain.get_mut("filters")
                     && filters.iter().any(|f| f["name"] == TCP_PROXY)
                 {
-                    self.place.insert(filters, network, TCP_PROXY)?;
+                    self.insert_at.insert(filters, network, TCP_PROXY)?;
                     changed = true;
                 }
             }
@@ -122,7 +122,7 @@ impl Filter {
     }
 }
 
-/// Adds a log to whatever ends requests or connections in a listener.
+/// Adds an access log to each terminal network filter of a listener.
 pub(super) fn add_log(listener: &mut Json, log: &Json) -> bool {
     let chains = field(listener, "filter_chains", "filterChains").and_then(Json::as_array_mut);
     let filters = chains.into_iter().flatten().filter_map(|c| c.get_mut("filters")?.as_array_mut()).flatten();
@@ -148,16 +148,16 @@ pub(super) fn fault(extension: &EnvoyExtension) -> Result<Change, String> {
     Ok(Change::Fault(side, plan::routes::fault(&fault)))
 }
 
-pub(super) fn lua(given: &Settings) -> Result<Change, String> {
-    let side = Side::read(given.text("Listener")).map_err(|e| format!("Listener: {e}"))?;
-    let script = Some(given.text("Script")).filter(|s| !s.is_empty()).ok_or("Script is missing")?;
+pub(super) fn lua(args: &Settings) -> Result<Change, String> {
+    let side = Side::read(args.text("Listener")).map_err(|e| format!("Listener: {e}"))?;
+    let script = Some(args.text("Script")).filter(|s| !s.is_empty()).ok_or("Script is missing")?;
     let settings = json!({ "default_source_code": { "inline_string": script } });
     let http = Some(filter("envoy.filters.http.lua", "http.lua.v3.Lua", settings));
-    Ok(Change::Filter(Filter { side, http, network: None, place: Place::read(given)? }))
+    Ok(Change::Filter(Filter { side, http, network: None, insert_at: InsertPosition::read(args)? }))
 }
 
-pub(super) fn inbound(given: &Settings, key: &str) -> Result<Side, String> {
-    match given.text(key) {
+pub(super) fn inbound(args: &Settings, key: &str) -> Result<Side, String> {
+    match args.text(key) {
         "" => Ok(Side::Inbound),
         text => Side::read(text).map_err(|e| format!("{key}: {e}")),
     }
@@ -171,23 +171,23 @@ pub(crate) struct TargetService {
     pub(crate) cluster: String,
 }
 
-/// Another service that is asked.
+/// A service that an extension calls.
 pub(super) struct Target {
     pub(super) cluster: String,
     pub(super) uri: String,
     pub(super) timeout_ns: i64,
-    /// Set if it is an upstream.
+    /// The mesh service, if the target is an upstream.
     pub(super) service: Option<TargetService>,
-    /// Set unless it is an upstream.
+    /// The local address, if the target is not an upstream.
     pub(super) local: Option<Address>,
-    /// A cluster to add for it.
+    /// The cluster to add for the target, if it needs one.
     pub(super) new: Option<(String, Json)>,
 }
 
-/// Reads `Target`: an upstream, or an address of this machine.
+/// Parses `Target`, which is an upstream or a local address.
 pub(super) fn target(
     of: &Settings,
-    near: &Neighbourhood<'_>,
+    scope: &ExtensionContext<'_>,
     own: &str,
     http2: bool,
 ) -> Result<Target, String> {
@@ -195,12 +195,12 @@ pub(super) fn target(
     let timeout_ns = target.nanos("Timeout").filter(|ns| *ns >= 0).unwrap_or(TIMEOUT_NS);
     if let Some(service) = target.inner("Service") {
         let name = service.text("Name");
-        let or_own = |key, own| Some(service.text(key)).filter(|given| !given.is_empty()).unwrap_or(own);
+        let or_own = |key, own| Some(service.text(key)).filter(|args| !args.is_empty()).unwrap_or(own);
         let tenancy = Tenancy::new(
-            or_own("Partition", near.tenancy.partition()),
-            or_own("Namespace", near.tenancy.namespace()),
+            or_own("Partition", scope.tenancy.partition()),
+            or_own("Namespace", scope.tenancy.namespace()),
         );
-        let cluster = server_name("", name, &tenancy, near.datacenter, near.trust_domain).to_string();
+        let cluster = server_name("", name, &tenancy, scope.datacenter, scope.trust_domain).to_string();
         let service = TargetService { tenancy, name: name.into(), cluster: cluster.clone() };
         return Ok(Target {
             uri: format!("http://{name}"),
@@ -242,10 +242,10 @@ pub(super) fn pairs(of: &Settings, key: &str) -> Result<Json, String> {
         return Ok(Json::Null);
     }
     let one = |value: &Json| {
-        let given = Settings::of(Some(value.clone()));
-        let value = envoy::format::escape(given.text("Value"));
-        headers::check_name(given.text("Key")).map_err(|why| format!("{key}: {why}"))?;
-        Ok(json!({ "key": given.text("Key"), "value": value }))
+        let args = Settings::of(Some(value.clone()));
+        let value = envoy::format::escape(args.text("Value"));
+        headers::check_name(args.text("Key")).map_err(|why| format!("{key}: {why}"))?;
+        Ok(json!({ "key": args.text("Key"), "value": value }))
     };
     of.list(key).iter().map(one).collect()
 }
@@ -259,15 +259,15 @@ pub(super) fn grpc(of: &Settings, target: &Target) -> Result<Json, String> {
     })))
 }
 
-/// Runs a program on requests or connections.
+/// Parses the arguments of `builtin/wasm`.
 pub(super) fn wasm(
-    given: &Settings,
+    args: &Settings,
     required: bool,
     version: Option<Version>,
-    near: &Neighbourhood<'_>,
+    scope: &ExtensionContext<'_>,
     clusters: &mut Vec<(String, Json)>,
 ) -> Result<Change, String> {
-    let plugin = given.inner("PluginConfig").ok_or("PluginConfig is missing")?;
+    let plugin = args.inner("PluginConfig").ok_or("PluginConfig is missing")?;
     let machine = plugin.inner("VmConfig").ok_or("PluginConfig.VmConfig is missing")?;
     let code = machine.inner("Code").ok_or("PluginConfig.VmConfig.Code is missing")?;
     let any_text = |of: &Settings| match of.text("Configuration") {
@@ -278,10 +278,10 @@ pub(super) fn wasm(
         (Some(local), _) => json!({ "local": { "filename": local.text("Filename") } }),
         (None, Some(remote)) => {
             let uri = remote.inner("HttpURI").ok_or("Remote.HttpURI is missing")?;
-            // The same as elsewhere, with the address at another place.
-            let mut asked = Map::new();
-            asked.insert("Target".into(), json!({ "Service": uri.get("Service"), "Timeout": uri.get("Timeout"), "URI": uri.text("URI") }));
-            let target = target(&Settings::of(Some(Json::Object(asked))), near, "local_wasm", false)?;
+            // Reshape `HttpURI` into a `Target` block to reuse its parser.
+            let mut target_args = Map::new();
+            target_args.insert("Target".into(), json!({ "Service": uri.get("Service"), "Timeout": uri.get("Timeout"), "URI": uri.text("URI") }));
+            let target = target(&Settings::of(Some(Json::Object(target_args))), scope, "local_wasm", false)?;
             let at = json!({ "uri": uri.text("URI"), "cluster": target.cluster, "timeout": seconds(target.timeout_ns) });
             clusters.extend(target.new);
             json!({ "remote": { "http_uri": at, "sha256": remote.text("SHA256") } })
@@ -293,7 +293,7 @@ pub(super) fn wasm(
         .map(|e| some(json!({ "host_env_keys": e.get("HostEnvKeys"), "key_values": e.get("KeyValues") })));
     let runtime = if machine.text("Runtime").is_empty() { "v8" } else { machine.text("Runtime") };
     if !["v8", "wamr", "wasmtime", "wavm"].contains(&runtime) {
-        return Err(format!("Runtime {runtime:?} is none of v8, wamr, wasmtime, wavm"));
+        return Err(format!("Runtime {runtime:?} is not one of v8, wamr, wasmtime, wavm"));
     }
     let has_policy = version >= Some(FAILURE_POLICY_SINCE);
     let config = some(json!({
@@ -317,25 +317,25 @@ pub(super) fn wasm(
             json!({ "config": config }),
         ))
     };
-    let (http, network) = match given.text("Protocol") {
+    let (http, network) = match args.text("Protocol") {
         "" | "http" => (of("http"), None),
         "tcp" => (None, of("network")),
         other => return Err(format!("Protocol {other:?} is neither \"http\" nor \"tcp\"")),
     };
-    let side = if given.get("ListenerType").is_some() { "ListenerType" } else { "Listener" };
-    Ok(Change::Filter(Filter { side: inbound(given, side)?, http, network, place: Place::read(given)? }))
+    let side = if args.get("ListenerType").is_some() { "ListenerType" } else { "Listener" };
+    Ok(Change::Filter(Filter { side: inbound(args, side)?, http, network, insert_at: InsertPosition::read(args)? }))
 }
 
-/// Tells a collector of OpenTelemetry of each request and connection.
+/// Parses the arguments of `builtin/otel-access-logging`.
 pub(super) fn otel_log(
-    given: &Settings,
+    args: &Settings,
     version: Option<Version>,
-    near: &Neighbourhood<'_>,
+    scope: &ExtensionContext<'_>,
     clusters: &mut Vec<(String, Json)>,
 ) -> Result<Change, String> {
-    let config = given.inner("Config").ok_or("Config is missing")?;
+    let config = args.inner("Config").ok_or("Config is missing")?;
     let service = config.inner("GrpcService").ok_or("Config.GrpcService is missing")?;
-    let target = target(&service, near, "local_otel_access_logging", true)?;
+    let target = target(&service, scope, "local_otel_access_logging", true)?;
     let text = |value: &Json, is_format: bool| {
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         json!({ "string_value": if is_format { envoy::format::escape(&text) } else { text } })
@@ -365,10 +365,10 @@ pub(super) fn otel_log(
     settings["resource_attributes"] = attributes("ResourceAttributes", false);
     let message = "envoy.extensions.access_loggers.open_telemetry.v3.OpenTelemetryAccessLogConfig";
     let log = json!({ "name": "envoy.access_loggers.open_telemetry", "typed_config": typed(message, some(settings)) });
-    Ok(Change::Log { side: inbound(given, "ListenerType")?, log })
+    Ok(Change::Log { side: inbound(args, "ListenerType")?, log })
 }
 
-/// Names of clusters that extensions bring with them.
+/// Whether `name` is a cluster that an extension added.
 pub(super) fn is_own(name: &str) -> bool {
     name.starts_with(super::authorizer::CLUSTER) && !name.contains('.')
         || ["local_wasm", "local_otel_access_logging"].contains(&name)

@@ -1,7 +1,7 @@
-//! API gateways: callers outside the mesh reach services in it by routes that are entries of their own.
+//! API gateways, which route external clients to mesh services according to separate route entries.
 //!
-//! Which route belongs to which listener is decided here, from the entries as they are. Each rule becomes the router of a
-//! service that nobody can call, so that everything behind it is what it is for any other caller.
+//! Routes are bound to listeners here, from the current entries. Each rule is compiled as the router of a synthetic service, so its
+//! backends resolve as they do for any other caller.
 
 mod access;
 mod backends;
@@ -43,24 +43,24 @@ use types::{
     record::{AccessLogs, NodeService},
 };
 
-/// Everything for an API gateway; `None` while something is missing without which it could not work.
+/// Builds an API gateway's resources. Returns `None` until all required inputs are available.
 pub(crate) fn api_gateway(
-    around: &AgentContext,
+    agent: &AgentContext,
     inputs: &Inputs<'_>,
     service: &NodeService,
-    asks: &Proxy,
+    requester: &Proxy,
     traced: Option<&Traced>,
 ) -> Option<Resources> {
     let tenancy = &service.tenancy;
     let (name, kind) = (&service.service.0, EntryKind::ApiGateway);
     let entry = inputs.read(Query::ConfigEntry { tenancy: tenancy.clone(), kind, name: name.clone() });
-    let (roots, settings_of_mesh, leaf) =
+    let (roots, mesh_config, leaf) =
         (inputs.read(Query::CaRoots), inputs.shared(tenancy, EntryKind::Mesh), inputs.leaf(tenancy, name));
     let referenced = Referenced::read(inputs, tenancy, name);
-    // Watched before a rule needs one, so that its listener need not close to wait for them.
+    // Watch JWT providers before any rule needs them, so that adding such a rule does not close the listener while they load.
     let _ = inputs.shared(tenancy, EntryKind::JwtProvider);
-    let (entry, roots, settings_of_mesh, leaf, referenced) =
-        (entry?, roots?, settings_of_mesh?, leaf?, referenced?);
+    let (entry, roots, mesh_config, leaf, referenced) =
+        (entry?, roots?, mesh_config?, leaf?, referenced?);
     let QueryResult::CaRoots(roots) = &*roots else { return None };
     let none = ApiGateway::default();
     let body = match &*entry {
@@ -70,7 +70,7 @@ pub(crate) fn api_gateway(
         },
         _ => &none,
     };
-    let mesh = mesh(&settings_of_mesh);
+    let mesh = mesh(&mesh_config);
     let identity = Identity { leaf: &leaf, roots, tls: mesh.and_then(|m| m.tls.as_ref()), qualifier: "" };
     let proxy = service.proxy.as_deref();
     let settings = Settings::new(proxy.and_then(|p| p.config.as_ref()));
@@ -78,18 +78,18 @@ pub(crate) fn api_gateway(
         name,
         body,
         edge: edge::limits(&settings),
-        clusters: Clusters::of_gateway(around, inputs, &identity, tenancy),
+        clusters: Clusters::of_gateway(agent, inputs, &identity, tenancy),
         referenced: &referenced,
         mesh,
         logs: proxy.and_then(|p| p.access_logs.as_deref()),
     };
-    let mut out = Resources::new(service, &settings, asks);
-    out.extend(around, service, &roots.trust_domain, asks);
-    out.observe(service, &settings, asks, traced);
+    let mut out = Resources::new(service, &settings, requester);
+    out.extend(agent, service, &roots.trust_domain, requester);
+    out.observe(service, &settings, requester, traced);
     identity.add_secrets(&mut out);
     let addresses: BTreeSet<BindHost> =
         binds(inputs, service, &settings).into_iter().map(|(_, address, _)| address).collect();
-    // Listeners on one port have the same protocol, and are served as one.
+    // Listeners on the same port share a protocol and are merged.
     let mut ports = BTreeMap::<i64, Vec<&ApiGatewayListener>>::new();
     body.listeners.iter().for_each(|listener| ports.entry(listener.port).or_default().push(listener));
     let authenticates = gateway.authenticates();
@@ -114,7 +114,7 @@ pub(crate) fn api_gateway(
                 }
                 gateway.add(&mut out, listener.port, &addresses, &chains);
             }
-            // Nothing is bound to it, or not all is known.
+            // The listener has no bound routes, or its inputs are still loading.
             Ok(None) => {}
             // The previous listener is not kept, because it may admit more clients.
             Err(why) if authenticates => out.report(Kind::Listener, &listener.name, why),
@@ -127,7 +127,7 @@ pub(crate) fn api_gateway(
 
 /// The listeners of the entry that share a port.
 struct Port<'a> {
-    /// The one whose settings count: the first with TLS, else the first.
+    /// The listener whose settings apply: the first with TLS, or else the first.
     listener: &'a ApiGatewayListener,
     merged: &'a [&'a ApiGatewayListener],
 }
@@ -149,10 +149,10 @@ impl Port<'_> {
     }
 }
 
-/// What serves a listener: the first part of its name, its handler, and the protocol for ALPN.
+/// A listener's name prefix, handler and ALPN protocol.
 type Serving = (String, Handler, &'static str);
 
-/// The first part of a listener's name, and its filter chains.
+/// A listener's name prefix and filter chains.
 type Chains = (String, Vec<Chain>);
 
 struct Gateway<'a> {
@@ -168,12 +168,12 @@ struct Gateway<'a> {
 /// A certificate that has been added as a secret.
 struct Added<'a> {
     name: Str,
-    /// `None` if it is in a file.
+    /// The certificate's PEM; `None` for a file-system certificate.
     pem: Option<&'a str>,
 }
 
 impl Gateway<'_> {
-    /// Whether any listener or route admits only some clients.
+    /// Whether any listener or route restricts access.
     fn authenticates(&self) -> bool {
         let restricts = |l: &ApiGatewayListener| {
             !l.tls.client_ca.is_empty()
@@ -240,7 +240,7 @@ impl Gateway<'_> {
         !self.parents(route, parents, port).is_empty()
     }
 
-    /// Adds the certificates of some listeners, each once.
+    /// Adds the listeners' certificates, without duplicates.
     fn add_certificates<'l>(
         &self,
         out: &mut Resources,
@@ -269,7 +269,7 @@ impl Gateway<'_> {
         let params = tls::params(&tls.min_version, &tls.max_version, &tls.cipher_suites);
         let mut server = self.clusters.identity.anonymous_server(params, certificates, alpn(protocol));
         if !tls.client_ca.is_empty() {
-            // Not in a secret, so that a change of the CAs also drains the connections that they admitted.
+            // The CAs are inline instead of in a secret, so that changing them drains the connections they admitted.
             server.clients = ClientAuth::Ca {
                 roots: tls.client_ca.clone(),
                 optional: tls.client_certificate_optional,
@@ -303,13 +303,14 @@ impl Gateway<'_> {
             names.iter().for_each(|name| *seen.entry(name.clone()).or_default() += 1);
             found.push((names, Certificate::Secret(name)));
         }
-        // Only the gateway can read files and the names in them, so it chooses among all certificates then.
+        // The agent cannot read the names in certificate files, so with files one chain holds all certificates and the gateway
+        // selects one.
         if found.len() == 1 || has_files {
             return Ok((name, vec![chain(found.into_iter().map(|(_, certificate)| certificate).collect())]));
         }
         let mut chains = Vec::new();
         for (names, certificate) in found {
-            // A name that two certificates have belongs to neither.
+            // A name that appears in two certificates is matched for neither.
             let own: Vec<String> = names.into_iter().filter(|name| seen.get(name) == Some(&1)).collect();
             if !own.is_empty() {
                 chains.push(Chain { matches: http::server_names(own), ..chain(vec![certificate]) });

@@ -26,7 +26,7 @@ pub(super) fn limits(settings: &Settings) -> Edge {
     }
 }
 
-/// A listener without its address. It reads the SNI if a chain depends on it.
+/// Builds a listener without an address. TLS inspection is enabled if any chain matches on SNI.
 pub(super) fn listener(name: &str, chains: Vec<Chain>, edge: Edge, logs: Option<&AccessLogs>) -> Listener {
     let inspect_tls = chains.iter().any(|chain| chain.matches != ChainMatch::default()).then_some(Ports::ALL);
     Listener {

@@ -1,4 +1,4 @@
-//! Ingress gateways: callers outside the mesh reach services in it.
+//! Ingress gateways, which route external clients to mesh services.
 
 use super::{binds, edge};
 use crate::{
@@ -33,12 +33,12 @@ use types::{
     record::{AccessLogs, NodeService},
 };
 
-/// Everything for an ingress gateway; `None` while something is missing without which it could not work.
+/// Builds an ingress gateway's resources. Returns `None` until all required inputs are available.
 pub(crate) fn ingress(
-    around: &AgentContext,
+    agent: &AgentContext,
     inputs: &Inputs<'_>,
     service: &NodeService,
-    asks: &Proxy,
+    requester: &Proxy,
     traced: Option<&Traced>,
 ) -> Option<Resources> {
     let tenancy = &service.tenancy;
@@ -53,25 +53,25 @@ pub(crate) fn ingress(
         Some(EntryBody::IngressGateway(body)) => &**body,
         _ => &none,
     };
-    let (roots, settings_of_mesh) = (inputs.read(Query::CaRoots), inputs.shared(tenancy, EntryKind::Mesh));
-    // The hosts have a leaf of their own: sidecars copy a client's certificate into a request header, which has to stay small.
-    let (hosts, left_out) = hosts(around, body);
+    let (roots, mesh_config) = (inputs.read(Query::CaRoots), inputs.shared(tenancy, EntryKind::Mesh));
+    // Use a separate leaf for the hosts, because sidecars copy the client certificate into a request header, which must stay small.
+    let (hosts, left_out) = hosts(agent, body);
     let qualifier = if hosts.is_empty() { "" } else { "?hosts" };
     let (leaf, public_leaf) = (inputs.leaf(tenancy, &name), inputs.leaf_for(tenancy, &name, hosts));
     let exposed =
         inputs.read(Query::GatewayServices { tenancy: tenancy.clone(), gateway: service.service.clone() });
-    let (roots, settings_of_mesh, leaf, exposed) = (roots?, settings_of_mesh?, leaf?, exposed?);
+    let (roots, mesh_config, leaf, exposed) = (roots?, mesh_config?, leaf?, exposed?);
     let QueryResult::CaRoots(roots) = &*roots else { return None };
     let QueryResult::GatewayServices(exposed) = &*exposed else { return None };
-    let mesh = mesh(&settings_of_mesh);
+    let mesh = mesh(&mesh_config);
     let identity = Identity { leaf: &leaf, roots, tls: mesh.and_then(|m| m.tls.as_ref()), qualifier: "" };
     let public_leaf = public_leaf?;
     let public = Identity { leaf: &public_leaf, qualifier, ..identity };
     let proxy = service.proxy.as_deref();
     let settings = Settings::new(proxy.and_then(|p| p.config.as_ref()));
     let gateway = Gateway {
-        clusters: Clusters::of_gateway(around, inputs, &identity, tenancy),
-        caller: Caller { inputs, instance: service, proxy: asks },
+        clusters: Clusters::of_gateway(agent, inputs, &identity, tenancy),
+        caller: Caller { inputs, instance: service, proxy: requester },
         edge: edge::limits(&settings),
         public: &public,
         body,
@@ -79,14 +79,14 @@ pub(crate) fn ingress(
         mesh,
         logs: proxy.and_then(|p| p.access_logs.as_deref()),
     };
-    let mut out = Resources::new(service, &settings, asks);
-    out.observe(service, &settings, asks, traced);
+    let mut out = Resources::new(service, &settings, requester);
+    out.observe(service, &settings, requester, traced);
     identity.add_secrets(&mut out);
     public.add_secrets(&mut out);
     if let Some(why) = left_out {
         out.report(Kind::Secret, &name, why);
     }
-    // Each listener has its own port, so those of the bind addresses are ignored.
+    // Each listener has its own port, so the ports of the bind addresses are ignored.
     let addresses: BTreeSet<BindHost> =
         binds(inputs, service, &settings).into_iter().map(|(_, address, _)| address).collect();
     for listener in &body.listeners {
@@ -96,13 +96,13 @@ pub(crate) fn ingress(
     Some(out)
 }
 
-/// DNS names of the certificate for clients outside the mesh, and why some are left out.
-fn hosts(around: &AgentContext, body: &IngressGateway) -> (Vec<Str>, Option<String>) {
+/// Returns the DNS names for the gateway's public certificate, and the reason if some are omitted.
+fn hosts(agent: &AgentContext, body: &IngressGateway) -> (Vec<Str>, Option<String>) {
     if !body.listeners.iter().any(|listener| uses_mesh_certificate(body, listener)) {
         return (Vec::new(), None);
     }
-    let own = around.domains.iter().flat_map(|domain| {
-        [format!("*.ingress.{domain}"), format!("*.ingress.{}.{domain}", around.datacenter)]
+    let own = agent.domains.iter().flat_map(|domain| {
+        [format!("*.ingress.{domain}"), format!("*.ingress.{}.{domain}", agent.datacenter)]
     });
     let (mut hosts, left_out) = certificate_hosts(body);
     hosts.extend(own.map(Str::from));
@@ -127,9 +127,9 @@ struct Backend {
     chain: Chain,
 }
 
-/// Limits as those of an upstream.
+/// Converts a service's limits and the gateway's defaults to upstream settings.
 fn limits(service: &IngressService, defaults: Option<&IngressDefaults>) -> Settings {
-    let most = |own: u32, all: fn(&IngressDefaults) -> u32| {
+    let limit = |own: u32, all: fn(&IngressDefaults) -> u32| {
         let number = if own > 0 { own } else { defaults.map_or(0, all) };
         if number > 0 { number.into() } else { Json::Null }
     };
@@ -146,9 +146,9 @@ fn limits(service: &IngressService, defaults: Option<&IngressDefaults>) -> Setti
     let found = own.or_else(|| defaults.and_then(|d| d.passive_health_check.as_ref()));
     let value = json!({
         "limits": {
-            "max_connections": most(service.max_connections, |d| d.max_connections),
-            "max_pending_requests": most(service.max_pending_requests, |d| d.max_pending_requests),
-            "max_concurrent_requests": most(service.max_concurrent_requests, |d| d.max_concurrent_requests),
+            "max_connections": limit(service.max_connections, |d| d.max_connections),
+            "max_pending_requests": limit(service.max_pending_requests, |d| d.max_pending_requests),
+            "max_concurrent_requests": limit(service.max_concurrent_requests, |d| d.max_concurrent_requests),
         },
         "passive_health_check": found.map(check),
     });
@@ -156,7 +156,7 @@ fn limits(service: &IngressService, defaults: Option<&IngressDefaults>) -> Setti
 }
 
 impl Gateway<'_> {
-    /// Services of a listener whose chains are known, with their clusters.
+    /// Returns the listener's services whose discovery chains are loaded, and adds their clusters.
     fn backends(&self, listener: &IngressListener, out: &mut Resources) -> Vec<Backend> {
         let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
         for service in &listener.services {
@@ -203,7 +203,7 @@ impl Gateway<'_> {
         let is_http = sees_requests(&listener.protocol);
         let name = match backends.first() {
             Some(first) if !is_http => format!("{}:{address}:{port}", first.service.name.name),
-            // A TCP listener needs its service's chain.
+            // A TCP listener is omitted until its service's discovery chain is loaded.
             None if !is_http => return,
             _ => format!("{}:{address}:{port}", listener.protocol),
         };
@@ -212,19 +212,19 @@ impl Gateway<'_> {
         let mut chains = Vec::new();
         if is_http {
             let mut taken = BTreeSet::from([Str::new_static("*")]);
-            for (special, sds) in backends.iter().filter_map(|b| Some((b, own_sds(b)?))) {
-                let route = format!("{port}_{}", special.service.name);
-                let hosts = special.service.hosts.iter().map(|host| fold(without_port(host)));
+            for (backend_with_sds, sds) in backends.iter().filter_map(|b| Some((b, own_sds(b)?))) {
+                let route = format!("{port}_{}", backend_with_sds.service.name);
+                let hosts = backend_with_sds.service.hosts.iter().map(|host| fold(without_port(host)));
                 let hosts: Vec<Str> = hosts.filter(|host| taken.insert(host.clone())).collect();
                 if hosts.is_empty() {
                     let why = "a service with its own certificate needs a host name of its own";
-                    out.report(Kind::Listener, &special.service.name, why.to_owned());
+                    out.report(Kind::Listener, &backend_with_sds.service.name, why.to_owned());
                     continue;
                 }
                 chains.push(FilterChain {
                     matches: http::server_names(hosts),
-                    tls: Some(self.context(listener, Some(sds))),
-                    ..http::chain(self.handler(out, &route, listener, &[special]))
+                    tls: Some(self.server_tls(listener, Some(sds))),
+                    ..http::chain(self.handler(out, &route, listener, &[backend_with_sds]))
                 });
             }
             let others: Vec<&Backend> = backends.iter().filter(|b| own_sds(b).is_none()).collect();
@@ -245,7 +245,7 @@ impl Gateway<'_> {
         out.add_listener_at(address, port, edge::listener(&name, chains, self.edge, self.logs));
     }
 
-    /// Adds the route table `name` for these services, and returns what applies it.
+    /// Adds the route table `name` for these services, and returns the HTTP handler that uses it.
     fn handler(
         &self,
         out: &mut Resources,
@@ -265,7 +265,7 @@ impl Gateway<'_> {
 
     /// A virtual host for each service.
     fn virtual_hosts(&self, out: &mut Resources, port: i64, backends: &[&Backend]) -> Vec<VirtualHost> {
-        // Envoy rejects a domain that occurs twice. Configured hosts go before those that only add the listener's port.
+        // Envoy rejects duplicate domains. Configured hosts take precedence over the generated `host:port` variants.
         let mut taken = BTreeSet::new();
         let configured: Vec<Vec<String>> = backends
             .iter()
@@ -299,7 +299,7 @@ impl Gateway<'_> {
         virtual_hosts
     }
 
-    /// The hosts by which clients ask for a service.
+    /// Returns the `Host` patterns that route to a service.
     fn hosts(&self, backend: &Backend) -> Vec<String> {
         let service = &backend.service;
         let (own, tenancy) = (self.clusters.tenancy, &backend.chain.tenancy);
@@ -316,17 +316,18 @@ impl Gateway<'_> {
         }
     }
 
-    /// TLS towards callers, if the listener has any.
+    /// Returns the listener's downstream TLS settings, if TLS is enabled.
     fn tls(&self, listener: &IngressListener) -> Option<Box<ServerTls>> {
         match listener_sds(self.body, listener) {
-            _ if uses_mesh_certificate(self.body, listener) => Some(self.context(listener, None)),
+            _ if uses_mesh_certificate(self.body, listener) => Some(self.server_tls(listener, None)),
             None => None,
-            sds => Some(self.context(listener, sds)),
+            sds => Some(self.server_tls(listener, sds)),
         }
     }
 
-    fn context(&self, listener: &IngressListener, sds: Option<GatewaySds>) -> Box<ServerTls> {
-        // Each setting is inherited separately, so that a listener's cipher suites do not lift the gateway's minimum version.
+    fn server_tls(&self, listener: &IngressListener, sds: Option<GatewaySds>) -> Box<ServerTls> {
+        // Each setting is inherited separately, so that setting a listener's cipher suites does not discard the gateway's minimum
+        // version.
         let (gateway, own) = (&self.body.tls, listener.tls.as_ref());
         let params = tls::params(
             &own.filter(|own| !own.min_version.is_empty()).unwrap_or(gateway).min_version,
@@ -354,9 +355,9 @@ mod tests {
         world.write(json!({ "Kind": "ingress-gateway", "Name": "p", "TLS": tls, "Listeners": listeners }));
         let resources = world.proxy("ingress-gateway", json!({}));
         let params = resources.of_kind(Kind::Listener).map(|(_, listener)| {
-            let context =
+            let server_tls =
                 &listener.to_json(Kind::Listener)["filter_chains"][0]["transport_socket"]["typed_config"];
-            context["common_tls_context"]["tls_params"].clone()
+            server_tls["common_tls_context"]["tls_params"].clone()
         });
         let expected =
             json!({ "tls_minimum_protocol_version": "TLSv1_2", "tls_maximum_protocol_version": "TLSv1_3" });

@@ -5,7 +5,7 @@ mod peering;
 
 use super::{Dialing, add_by_server_name, binds};
 use crate::{
-    endpoints::{self, Endpoint, From},
+    endpoints::{self, Endpoint, AddressScope},
     http::{self, tcp_proxy},
     input::{AgentContext, Inputs, Proxy, ProxyKind, bodies, mesh, proxy_defaults},
     peers,
@@ -32,15 +32,15 @@ use types::{
     service_ports::selectable_names,
 };
 
-/// In the metadata of gateways that take connections for servers.
+/// The metadata key of gateways that route to servers.
 const FEDERATION: &str = "consul-wan-federation";
 
-/// Everything for a mesh gateway; `None` while something is missing without which it could not work.
+/// Builds a mesh gateway's resources. Returns `None` until all required inputs are available.
 pub(crate) fn mesh_gateway(
-    around: &AgentContext,
+    agent: &AgentContext,
     inputs: &Inputs<'_>,
     service: &NodeService,
-    asks: &Proxy,
+    requester: &Proxy,
     traced: Option<&Traced>,
 ) -> Option<Resources> {
     let tenancy = &service.tenancy;
@@ -64,9 +64,9 @@ pub(crate) fn mesh_gateway(
     let settings = Settings::new(proxy.and_then(|p| p.config.as_ref()));
     let mut dialing = Dialing::new(&settings);
     // Only Envoy is limited to one host name for each cluster.
-    dialing.resolve.all |= matches!(asks.kind, ProxyKind::Planned { .. });
+    dialing.resolve.all |= matches!(requester.kind, ProxyKind::Planned { .. });
     let gateway = Gateway {
-        around,
+        agent,
         inputs,
         trust_domain: &roots.trust_domain,
         limits: limits_of(&own),
@@ -74,20 +74,20 @@ pub(crate) fn mesh_gateway(
         dialing,
         logs: proxy.and_then(|p| p.access_logs.as_deref()),
     };
-    let mut out = Resources::new(service, &settings, asks);
+    let mut out = Resources::new(service, &settings, requester);
     if traced.is_some() {
-        out.observe(service, &settings, asks, traced);
+        out.observe(service, &settings, requester, traced);
     }
     let mut routes = gateway.to_datacenters(&mut out, states, service, exposes);
     routes.extend(gateway.to_partitions(&mut out, tenancy));
     if let Some(servers) = servers {
         let servers = servers?;
         let QueryResult::ServiceHealth(rows) = &*servers else { return None };
-        let any = format!("server.{}.{}", fold(&around.datacenter), gateway.domain());
+        let any = format!("server.{}.{}", fold(&agent.datacenter), gateway.domain());
         let mut all = Vec::new();
         for row in rows {
             // Any server may become the leader, so health checks are ignored.
-            let mut server = endpoints::of_rows(std::slice::from_ref(row), From::Inside, false);
+            let mut server = endpoints::of_rows(std::slice::from_ref(row), AddressScope::Lan, false);
             server.iter_mut().for_each(|p| (p.healthy, p.weight) = (true, 1));
             let name = format!("{}.{any}", fold(&row.node.name));
             gateway.add(&mut out, &name, server.clone(), false);
@@ -100,7 +100,7 @@ pub(crate) fn mesh_gateway(
     for namespace in namespaces {
         let other = Tenancy::new(&partition, &namespace.name);
         if other != *tenancy {
-            // One that is not known yet holds up no other.
+            // A namespace that is still loading must not delay the others.
             let _ = gateway.add_services(&mut out, &other);
         }
     }
@@ -110,7 +110,7 @@ pub(crate) fn mesh_gateway(
         routes.extend(gateway.to_peer_servers(&mut out, &scope));
     }
     let mut exported = BTreeMap::new();
-    // Without the mesh entry, its TLS settings would be missing.
+    // Wait for the `mesh` entry, so that exports are never served without its TLS settings.
     if !peers.is_empty() && mesh_entry.is_some() {
         exported = Exports { gateway: &gateway, partition: &scope, roots, mesh }.add(&mut out, &peers);
         gateway.add_imports(&mut out, &scope, &peers);
@@ -124,7 +124,7 @@ pub(crate) fn mesh_gateway(
     Some(out)
 }
 
-/// Instances of a service, healthy or not.
+/// Builds the query for a service's instances, regardless of health.
 fn health(tenancy: &Tenancy, service: &str, lookup: ServiceLookup) -> Query {
     Query::ServiceHealth {
         tenancy: tenancy.clone(),
@@ -136,7 +136,7 @@ fn health(tenancy: &Tenancy, service: &str, lookup: ServiceLookup) -> Query {
     }
 }
 
-/// Limits that the defaults of the gateway's own name set for all that it reaches.
+/// Returns the limits for all of the gateway's clusters, from the gateway's own service-defaults.
 fn limits_of(own: &QueryResult) -> Settings {
     let body = match own {
         QueryResult::ConfigEntry(Some(entry)) => Some(&entry.body),
@@ -176,12 +176,12 @@ fn keepalive(settings: &Settings) -> Option<Keepalive> {
 struct SniRoute {
     pattern: String,
     cluster: String,
-    /// What they are, in the names of metrics.
+    /// The route's kind, as used in metric names.
     stat: &'static str,
 }
 
 struct Gateway<'a> {
-    around: &'a AgentContext,
+    agent: &'a AgentContext,
     inputs: &'a Inputs<'a>,
     trust_domain: &'a str,
     limits: Settings,
@@ -191,12 +191,12 @@ struct Gateway<'a> {
 }
 
 impl Gateway<'_> {
-    /// The domain of servers.
+    /// Returns the DNS domain of the servers.
     fn domain(&self) -> Str {
-        self.around.domains.first().map_or(Str::new_static("consul"), |domain| fold(domain))
+        self.agent.domains.first().map_or(Str::new_static("consul"), |domain| fold(domain))
     }
 
-    /// The settings of a cluster that TLS is passed through to.
+    /// Builds a cluster for TLS passthrough.
     fn cluster(&self, name: &str, remote: bool) -> Cluster {
         Cluster {
             keepalive: self.keepalive.filter(|_| remote),
@@ -217,10 +217,10 @@ impl Gateway<'_> {
         exposes: bool,
     ) -> Vec<SniRoute> {
         let mut routes = Vec::new();
-        let here = fold(&self.around.datacenter);
+        let here = fold(&self.agent.datacenter);
         for state in states.iter().filter(|state| state.key() != here) {
             let datacenter = state.key();
-            // One that is registered with the address of this gateway would lead back here, and round again.
+            // Skip remote gateways registered with this gateway's address, which would cause a routing loop.
             let rows: Vec<_> = state
                 .mesh_gateways
                 .iter()
@@ -231,7 +231,7 @@ impl Gateway<'_> {
                 .cloned()
                 .collect();
             let services = format!("{datacenter}.internal.{}", self.trust_domain);
-            self.add(out, &services, endpoints::of_rows(&rows, From::Outside, false), true);
+            self.add(out, &services, endpoints::of_rows(&rows, AddressScope::Wan, false), true);
             routes.push(SniRoute { pattern: format!("*.{services}"), cluster: services, stat: "remote" });
             if !exposes {
                 continue;
@@ -243,13 +243,13 @@ impl Gateway<'_> {
             let preferred: Vec<_> = rows.iter().filter(|row| exposes_servers(row)).cloned().collect();
             let preferred = if preferred.is_empty() { rows } else { preferred };
             let servers = format!("server.{datacenter}.{}", self.domain());
-            self.add(out, &servers, endpoints::of_rows(&preferred, From::Outside, false), true);
+            self.add(out, &servers, endpoints::of_rows(&preferred, AddressScope::Wan, false), true);
             routes.push(SniRoute { pattern: format!("*.{servers}"), cluster: servers, stat: "remote" });
         }
         routes
     }
 
-    /// Adds the gateways of other partitions of this datacenter, for the services there. What is not known yet holds up nothing.
+    /// Adds routes to the gateways of this datacenter's other partitions. Partitions that are still loading are skipped.
     fn to_partitions(&self, out: &mut Resources, own: &Tenancy) -> Vec<SniRoute> {
         let partitions = self.inputs.read(Query::Partitions { name: None });
         let Some(QueryResult::Partitions(partitions)) = partitions.as_deref() else { return Vec::new() };
@@ -262,14 +262,14 @@ impl Gateway<'_> {
                 continue;
             }
             let name =
-                partition_name(&partition.name, &self.around.datacenter, self.trust_domain).to_lowercase();
-            self.add(out, &name, endpoints::of_rows(rows, From::Outside, false), true);
+                partition_name(&partition.name, &self.agent.datacenter, self.trust_domain).to_lowercase();
+            self.add(out, &name, endpoints::of_rows(rows, AddressScope::Wan, false), true);
             routes.push(SniRoute { pattern: format!("*.{name}"), cluster: name, stat: "remote" });
         }
         routes
     }
 
-    /// Adds the services of a namespace; `None` while its names are not known.
+    /// Adds the services of a namespace. Returns `None` until its service list is loaded.
     fn add_services(&self, out: &mut Resources, owner: &Tenancy) -> Option<()> {
         let names = self.inputs.read(Query::Services { tenancy: owner.clone(), peer: Default::default() });
         let resolvers = self.inputs.entries(owner, EntryKind::ServiceResolver);
@@ -313,13 +313,13 @@ impl Gateway<'_> {
                     &self.limits,
                 );
                 let cluster = plan::or_balancer(cluster, resolver.and_then(|r| r.load_balancer.as_ref()));
-                let found = endpoints::ranked(rows, From::Inside, which.only_passing, &preference);
+                let found = endpoints::ranked(rows, AddressScope::Lan, which.only_passing, &preference);
                 self.dialing.add(out, plan::passed_through(cluster), Style::Plain, Some(found));
             }
         };
-        // Names of clusters are compared with what stands in the first bytes, which is in lower case.
+        // Cluster names are matched against the SNI, which is lowercase.
         let cluster = |subset: &str| {
-            server_name(subset, name, owner, &self.around.datacenter, self.trust_domain).to_lowercase()
+            server_name(subset, name, owner, &self.agent.datacenter, self.trust_domain).to_lowercase()
         };
         let default = resolver.map_or("", |r| r.default_subset.as_str());
         add(
@@ -340,9 +340,9 @@ impl Gateway<'_> {
     }
 
     fn chain(&self, route: &SniRoute, bind: &str) -> Chain {
-        // Names of metrics hold what the connection is for, not the whole name.
-        let what = match route.stat {
-            "local_server" => fold(&self.around.datacenter).to_string(),
+        // Metric names use a short label for the destination instead of the full SNI.
+        let label = match route.stat {
+            "local_server" => fold(&self.agent.datacenter).to_string(),
             _ => {
                 let name = route.cluster.strip_prefix("server.").unwrap_or(&route.cluster);
                 name.split('.').next().unwrap_or_default().to_owned()
@@ -350,7 +350,7 @@ impl Gateway<'_> {
         };
         let stat_prefix = match route.stat {
             "remote_peering_servers" => format!("mesh_gateway_{}.{}", route.stat, route.cluster),
-            stat => format!("mesh_gateway_{stat}.{bind}.{what}"),
+            stat => format!("mesh_gateway_{stat}.{bind}.{label}"),
         };
         Chain {
             matches: http::server_names([&route.pattern]),

@@ -1,4 +1,4 @@
-//! Gateways between the mesh and what is outside it.
+//! API, ingress, mesh and terminating gateways.
 
 mod api;
 mod edge;
@@ -63,7 +63,7 @@ fn add_by_server_name(
     traced: Option<&Traced>,
 ) {
     if let Some(tracing) = traced.and_then(Traced::plan) {
-        // Otherwise an SNI could name the collector.
+        // Block the trace collector's cluster, which a client could otherwise reach by using its name as the SNI.
         chains.push(Chain { matches: http::server_names([&tracing.cluster]), ..http::chain(Handler::Close) });
     }
     chains.push(http::chain(http::tcp(stat_prefix, None, Lifetime::default(), logs)));
@@ -71,7 +71,7 @@ fn add_by_server_name(
     out.add_listener_at(address, *port, Listener { inspect_tls: Some(Ports::ALL), ..listener });
 }
 
-/// Addresses and ports that a gateway listens on, each with its name, in the order of the names.
+/// Returns a gateway's bind addresses as (name, host, port), sorted by name.
 fn binds(inputs: &Inputs<'_>, service: &NodeService, settings: &Settings) -> Vec<(String, BindHost, i64)> {
     let address = inputs.default_bind(service);
     let mut out = Vec::new();
@@ -91,14 +91,14 @@ fn binds(inputs: &Inputs<'_>, service: &NodeService, settings: &Settings) -> Vec
             .map_or_else(|| address.clone(), BindHost::from);
         out.push((name.clone(), address, port));
     }
-    // Where IPv6 has a wildcard of its own, the default one would collide with it.
+    // A dual-stack wildcard would collide with an explicit `::`, so bind only IPv4 in that case.
     if out.iter().any(|(_, address, _)| *address == "::".into()) {
         for (_, address, _) in out.iter_mut().filter(|(_, address, _)| *address == BindHost::DualStack) {
             *address = "0.0.0.0".into();
         }
     }
     out.sort();
-    // Two names of one place are one listener.
+    // Binds with the same address and port share one listener.
     let mut seen = Vec::new();
     out.retain(|(_, address, port)| {
         let place = (address.clone(), *port);

@@ -1,9 +1,9 @@
-//! Terminating gateways: the mesh reaches services outside it. To the mesh the gateway is each of these services.
+//! Terminating gateways, which connect the mesh to external services. The gateway presents each service's mesh identity.
 
 use super::{Dialing, add_by_server_name, binds};
 use crate::{
     destinations,
-    endpoints::{self, Endpoint, From},
+    endpoints::{self, Endpoint, AddressScope},
     function::Function,
     guard::{Callers, Chain, Guard, intentions_for},
     http::{self, alpn, sees_requests, tcp_proxy},
@@ -42,38 +42,38 @@ use types::{
     record::{AccessLogs, NodeService},
 };
 
-/// Everything for a terminating gateway; `None` while something is missing without which it could not work.
+/// Builds a terminating gateway's resources. Returns `None` until all required inputs are available.
 pub(crate) fn terminating(
-    around: &AgentContext,
+    agent: &AgentContext,
     inputs: &Inputs<'_>,
     service: &NodeService,
-    asks: &Proxy,
+    requester: &Proxy,
     traced: Option<&Traced>,
 ) -> Option<Resources> {
     let tenancy = &service.tenancy;
-    let (roots, settings_of_mesh) = (inputs.read(Query::CaRoots), inputs.shared(tenancy, EntryKind::Mesh));
+    let (roots, mesh_config) = (inputs.read(Query::CaRoots), inputs.shared(tenancy, EntryKind::Mesh));
     let linked =
         inputs.read(Query::GatewayServices { tenancy: tenancy.clone(), gateway: service.service.clone() });
-    let (roots, settings_of_mesh, linked) = (roots?, settings_of_mesh?, linked?);
+    let (roots, mesh_config, linked) = (roots?, mesh_config?, linked?);
     let QueryResult::CaRoots(roots) = &*roots else { return None };
     let QueryResult::GatewayServices(linked) = &*linked else { return None };
     let proxy = service.proxy.as_deref();
     let settings = Settings::new(proxy.and_then(|p| p.config.as_ref()));
     let gateway = Gateway {
-        around,
+        agent,
         inputs,
         service,
         roots,
-        mesh: mesh(&settings_of_mesh),
+        mesh: mesh(&mesh_config),
         logs: proxy.and_then(|p| p.access_logs.as_deref()),
         dialing: Dialing::new(&settings),
     };
-    let mut out = Resources::new(service, &settings, asks);
-    out.extend(around, service, &roots.trust_domain, asks);
-    out.observe(service, &settings, asks, traced);
+    let mut out = Resources::new(service, &settings, requester);
+    out.extend(agent, service, &roots.trust_domain, requester);
+    out.observe(service, &settings, requester, traced);
     let mut chains = Chains::new();
     for row in linked {
-        // One that is not ready yet holds up no other.
+        // A service that is still loading must not delay the others.
         gateway.add_service(&mut out, row, &mut chains);
     }
     let chains: Vec<_> = chains.into_values().collect();
@@ -87,7 +87,7 @@ pub(crate) fn terminating(
 /// Filter chains by their server name in lower case.
 type Chains = BTreeMap<Str, FilterChain>;
 
-/// Whether a filter chain can be added for a server name; reports why not.
+/// Whether a filter chain can be added for a server name. If not, reports the reason.
 fn is_free(out: &mut Resources, chains: &Chains, name: &str) -> bool {
     let free = !name.contains('*') && !chains.contains_key(&fold(name));
     if !free {
@@ -98,7 +98,7 @@ fn is_free(out: &mut Resources, chains: &Chains, name: &str) -> bool {
 }
 
 struct Gateway<'a> {
-    around: &'a AgentContext,
+    agent: &'a AgentContext,
     inputs: &'a Inputs<'a>,
     service: &'a NodeService,
     roots: &'a CaRoots,
@@ -107,7 +107,7 @@ struct Gateway<'a> {
     dialing: Dialing,
 }
 
-/// What all filter chains of a service have in common.
+/// Settings shared by all filter chains of a service.
 struct Origin<'a> {
     row: &'a GatewayService,
     /// The tenancy of the service.
@@ -119,7 +119,7 @@ struct Origin<'a> {
     defaults: Option<&'a ProxyDefaults>,
     limiter: &'a RateLimiter,
     callee: Callee,
-    /// What answers instead of instances.
+    /// The Lambda function that replaces the service's instances, if any.
     function: Option<&'a Function>,
 }
 
@@ -134,7 +134,7 @@ impl Origin<'_> {
 }
 
 impl Gateway<'_> {
-    /// Adds a service and its subsets; answers nothing while something of it is missing.
+    /// Adds a service and its subsets. Returns `None` until its inputs are loaded.
     fn add_service(&self, out: &mut Resources, row: &GatewayService, chains: &mut Chains) -> Option<()> {
         let tenancy = &row.service.owner(&self.service.tenancy);
         let service = ServiceName::from(row.service.name.clone());
@@ -153,7 +153,7 @@ impl Gateway<'_> {
         let trusted_hops = view.defaults(&row.service).map_or(0, |d| d.trusted_hops);
         let guard_of = |callers, http, out: &mut Resources| {
             let chain = Chain { callers, http, port: None, trusted_hops };
-            Guard::for_chain(self.around, self.inputs, tenancy, chain, intentions, out)
+            Guard::for_chain(self.agent, self.inputs, tenancy, chain, intentions, out)
         };
         let guard = guard_of(callers, http, out)?;
         let qualifier = &named("", tenancy, &self.service.tenancy, &[]);
@@ -190,7 +190,7 @@ impl Gateway<'_> {
         let subsets =
             resolver.iter().flat_map(|r| &r.subsets).map(|(name, subset)| (name.clone(), subset.clone()));
         for (subset, which) in std::iter::once((Str::default(), Subset::default())).chain(subsets) {
-            let sni = server_name(&subset, &row.service, tenancy, &self.around.datacenter, trust);
+            let sni = server_name(&subset, &row.service, tenancy, &self.agent.datacenter, trust);
             if !is_free(out, chains, &sni) {
                 continue;
             }
@@ -199,7 +199,7 @@ impl Gateway<'_> {
             chains.insert(fold(&sni), self.chain(out, &origin, &sni, &policy));
         }
         let subset = resolver.map_or("", |resolver| &resolver.default_subset);
-        let cluster = server_name(subset, &row.service, tenancy, &self.around.datacenter, trust);
+        let cluster = server_name(subset, &row.service, tenancy, &self.agent.datacenter, trust);
         for peer in &consumers.direct {
             let sni = peer.export_name(&row.service, tenancy, trust);
             if !is_free(out, chains, &sni) {
@@ -218,7 +218,7 @@ impl Gateway<'_> {
     }
 
     fn stat_prefix(&self, origin: &Origin<'_>) -> String {
-        let (tenancy, datacenter) = (origin.tenancy, &self.around.datacenter);
+        let (tenancy, datacenter) = (origin.tenancy, &self.agent.datacenter);
         ["upstream", origin.row.service.as_str(), tenancy.namespace(), tenancy.partition(), datacenter]
             .join(".")
     }
@@ -257,7 +257,7 @@ impl Gateway<'_> {
         destination: &Destination,
         chains: &mut Chains,
     ) {
-        let (tenancy, datacenter) = (origin.tenancy, &self.around.datacenter);
+        let (tenancy, datacenter) = (origin.tenancy, &self.agent.datacenter);
         let policy = effective_policy(origin.defaults, origin.resolver, "");
         for address in &destination.addresses {
             let trust = &self.roots.trust_domain;
@@ -298,7 +298,7 @@ impl Gateway<'_> {
             Some(QueryResult::ServiceHealth(rows)) => {
                 let locality = effective_locality(origin.defaults, origin.resolver);
                 let preference = Preference::new(locality.as_ref(), &self.inputs.locality);
-                Some(endpoints::ranked(rows, From::Inside, which.only_passing, &preference))
+                Some(endpoints::ranked(rows, AddressScope::Lan, which.only_passing, &preference))
             }
             _ => None,
         };
@@ -306,7 +306,7 @@ impl Gateway<'_> {
     }
 }
 
-/// TLS towards the service itself, with files on the gateway's host.
+/// Returns the TLS origination settings for a service, which refer to files on the gateway's host.
 fn origination(row: &GatewayService) -> Option<Box<ClientTls>> {
     let file = |path: &Str| Source::File(path.clone());
     let kinds = [AltName::Uri, AltName::Dns, AltName::Email, AltName::Ip];

@@ -4,7 +4,7 @@ use super::*;
 use proxy_plan::{AltName, Discovery, Trust};
 use serde_json::{Value as Json, json};
 
-/// Its keys are in a file, unless `fields` has others.
+/// Builds a provider whose keys are in a file, unless `fields` overrides that.
 fn entry(mut fields: Json) -> JwtProvider {
     (fields["Kind"], fields["Name"]) = ("jwt-provider".into(), "p".into());
     let file = json!({ "Local": { "Filename": "/keys" } });

@@ -27,7 +27,7 @@ fn list(value: &Json) -> impl Iterator<Item = &Json> {
     value.as_array().into_iter().flatten()
 }
 
-/// The filter chain for a server name; `""` for the one without.
+/// Returns the filter chain for a server name; `""` selects the chain with no SNI match.
 fn chain(resources: &Resources, server_name: &str) -> Json {
     let listener = resources.of_kind(Kind::Listener).next().unwrap().1.to_json(Kind::Listener);
     let name = |chain: &Json| chain["filter_chain_match"]["server_names"][0].as_str().map(str::to_owned);
@@ -49,7 +49,7 @@ fn addresses(assignment: &Json) -> Vec<String> {
     each.collect()
 }
 
-/// Decides as Envoy does, for a certificate with these names.
+/// Evaluates RBAC rules as Envoy does, for a certificate with these names.
 fn allows(rules: &Json, names: &[&str], xfcc: &str) -> bool {
     fn holds(rule: &Json, names: &[&str], xfcc: &str) -> bool {
         let (kind, of) = rule.as_object().unwrap().iter().next().unwrap();
@@ -99,8 +99,8 @@ fn meta(protocol: &str) -> PeerMeta {
 #[test]
 fn the_consumers_of_a_service_are_watched_only_if_there_are_peers() {
     let watches_consumers = |world: &World| {
-        let asked = world.configure("connect-proxy", json!({ "DestinationServiceName": "web" })).asked;
-        asked.iter().any(|input| {
+        let dependencies = world.configure("connect-proxy", json!({ "DestinationServiceName": "web" })).dependencies;
+        dependencies.iter().any(|input| {
             let Input::Read { query: Query::Peering(query), .. } = input else { return false };
             matches!(query, PeeringQuery::TrustBundles { service: Some(_), .. })
         })

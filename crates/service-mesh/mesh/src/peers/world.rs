@@ -19,11 +19,11 @@ use types::{
 #[derive(Default)]
 pub(crate) struct World {
     pub(crate) default_allow: bool,
-    /// Peering queries get no answer.
+    /// Whether peering queries never return.
     pub(crate) old_servers: bool,
-    /// Lists of this namespace's entries get no answer.
+    /// A namespace whose config entry queries never return.
     pub(crate) pending_namespace: Option<&'static str>,
-    /// `None` is Envoy.
+    /// The proxy kind; `None` for Envoy.
     pub(crate) kind: Option<ProxyKind>,
     pub(crate) bundles: Vec<TrustBundle>,
     pub(crate) peerings: Vec<Peering>,
@@ -51,7 +51,7 @@ impl World {
         Self { bundles: ["alpha", "beta"].map(bundle).into(), ..Self::default() }
     }
 
-    /// Without peers, for the built-in proxy.
+    /// Returns inputs for the built-in proxy, with no peers.
     pub(crate) fn planned() -> Self {
         Self { kind: Some(ProxyKind::Planned { format: 1, has_bootstrap: true }), ..Self::default() }
     }

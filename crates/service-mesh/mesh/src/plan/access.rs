@@ -1,4 +1,4 @@
-//! From intentions to an access plan.
+//! Builds access plans from intentions.
 
 use crate::peers::{self, Peer};
 use entries::intentions::{Intention, conditions::network};
@@ -11,28 +11,28 @@ use types::{
     names::{ANY, fold},
 };
 
-/// Whose connections a filter chain accepts.
+/// The callers that a filter chain accepts.
 #[derive(Clone, Copy)]
 pub(crate) enum Callers<'a> {
-    /// Those with a certificate of the local CA.
+    /// Callers with a certificate from the local CA.
     Mesh {
         trust_domain: &'a str,
         /// The peers whose requests a mesh gateway forwards.
         forwarded: &'a [Peer],
     },
-    /// Those with a certificate of one peer's CA.
+    /// Callers with a certificate from one peer's CA.
     Peer(&'a Peer),
-    /// Those without TLS. They count as a nameless service in the destination's namespace.
+    /// Callers without TLS, treated as an unnamed service in the destination's namespace.
     Plaintext,
 }
 
-/// What is known about all connections of a filter chain.
+/// Properties shared by all connections of a filter chain.
 #[derive(Clone, Copy)]
 pub(crate) struct Chain<'a> {
     pub(crate) callers: Callers<'a>,
-    /// Whether it parses HTTP.
+    /// Whether the chain parses HTTP.
     pub(crate) http: bool,
-    /// The application's port that it leads to, if there is exactly one.
+    /// The application port that the chain forwards to, if there is exactly one.
     pub(crate) port: Option<u16>,
     /// The destination's `TrustedHops`.
     pub(crate) trusted_hops: u32,
@@ -41,7 +41,7 @@ pub(crate) struct Chain<'a> {
 /// The name and issuer of each usable JWT provider, by folded name.
 pub(crate) type Issuers = BTreeMap<Str, (Str, Str)>;
 
-/// Plans a filter chain of a service in `tenancy`. Its intentions are in order of precedence.
+/// Builds the access plan for a filter chain of a service in `tenancy`. The intentions must be sorted by precedence.
 pub(crate) fn of_service(
     chain: Chain<'_>,
     tenancy: &Tenancy,
@@ -51,7 +51,7 @@ pub(crate) fn of_service(
 ) -> Access {
     let planner = Planner { chain, tenancy, default, issuers };
     let (mut seen, mut rules) = (BTreeSet::new(), Vec::new());
-    // The servers replace sameness groups by their members.
+    // Skip sameness groups, which the servers have already expanded into their members.
     for intention in intentions.iter().filter(|i| i.source.sameness_group.is_empty()) {
         let Some(source) = planner.source(intention) else { continue };
         let is_reachable = match services_of(&source) {
@@ -75,7 +75,7 @@ pub(crate) fn of_gateway(
     trusted_hops: Option<u32>,
     issuers: &Issuers,
 ) -> Access {
-    // The gateway has appended the address of the connection.
+    // Add one hop, because the gateway appends the connection's address to `X-Forwarded-For`.
     let trusted_hops = trusted_hops.filter(|hops| *hops > 0).map_or(0, |hops| hops + 1);
     let chain = Chain { callers: Callers::Plaintext, http: true, port: None, trusted_hops };
     let planner = Planner { chain, tenancy: &Tenancy::default(), default: false, issuers };
@@ -83,7 +83,7 @@ pub(crate) fn of_gateway(
         let all = std::iter::once(planner.matches(p)).chain(p.jwt.iter().map(|jwt| token(issuers, jwt)));
         Permission { when: Condition::All(all.collect()), allow: p.action == "allow" }
     };
-    // A provider that cannot verify tokens would keep a denial from matching, and an exclusion from an allow.
+    // Fail closed on an unusable provider: it would prevent a deny, or an exclusion from an allow, from ever matching.
     let unknown = |jwt: &IntentionJwt| jwt.providers.iter().any(|p| !issuers.contains_key(&fold(&p.name)));
     let is_unverifiable = |p: &IntentionPermission| match p.action == "allow" {
         true => p.not.iter().flat_map(|not| &not.jwt).any(unknown),
@@ -111,7 +111,7 @@ pub(crate) fn services_of(source: &Source) -> Option<&Services> {
     }
 }
 
-/// The wildcards that include these services: their namespace and their partition.
+/// Returns the namespace and partition wildcards that cover these services.
 pub(crate) fn wildcards(services: &Services) -> BTreeSet<Services> {
     let namespaces = [services.namespace.clone(), ANY.into()];
     namespaces.map(|namespace| Services { namespace, name: ANY.into(), ..services.clone() }).into()
@@ -133,7 +133,7 @@ impl Planner<'_> {
     /// `None` if the source cannot be recognized in this filter chain.
     fn source(&self, Intention { entry, source }: &Intention<'_>) -> Option<Source> {
         let owner = source.owner(&entry.tenancy);
-        // Other letters are percent-encoded in certificates, where their case matters.
+        // Lowercase only ASCII: other letters are percent-encoded in certificates, so their case is significant.
         let (namespace, name) = (Str::new(owner.namespace()), Str::from(source.name.to_ascii_lowercase()));
         match self.chain.callers {
             Callers::Plaintext => (source.peer.is_empty() && name == ANY && owner.covers(self.tenancy))
@@ -161,9 +161,10 @@ impl Planner<'_> {
         Gateways { trust_domain: trust_domain.into(), partition: self.tenancy.partition().into() }
     }
 
-    /// What must be denied although the default allows: a mesh gateway's requests from callers that are not known consumers.
+    /// Returns the source to deny under default allow: requests that a mesh gateway forwards from callers that are not known
+    /// consumers.
     ///
-    /// Where callers cannot be told apart, the gateway's own check of the export suffices unless an intention restricts a peer.
+    /// If callers cannot be distinguished, the gateway's own export check suffices unless an intention restricts a peer.
     fn unidentified(&self, intentions: &[Intention<'_>]) -> Option<Source> {
         let Callers::Mesh { trust_domain, forwarded } = self.chain.callers else { return None };
         let known = if self.chain.http { forwarded } else { &[] };
@@ -178,7 +179,7 @@ impl Planner<'_> {
     /// A source whose conditions cannot be evaluated is denied.
     fn decision(&self, intention: &Intention<'_>) -> Decision {
         let can_evaluate =
-            (self.chain.http || !intention.needs_http()) && entries::is_readable(intention.source);
+            (self.chain.http || !intention.needs_http()) && entries::has_valid_regexes(intention.source);
         if !(intention.depends_on_request() && can_evaluate) {
             return Decision::Always(intention.allows_connection());
         }
@@ -216,7 +217,8 @@ impl Planner<'_> {
         }
     }
 
-    /// `permits` is whether a match leads to an allow. A condition that cannot be evaluated then does not match, and otherwise does.
+    /// Builds a permission's conditions. `permits` is true if a match leads to an allow. Conditions that cannot be evaluated fail
+    /// closed: they match only if `permits` is false.
     fn conditions(
         &self,
         c: &IntentionConditions,
@@ -230,13 +232,13 @@ impl Planner<'_> {
         };
         let mut out = http.map(|http| request(http, permits)).unwrap_or_default();
         out.extend(within(&c.ips, Condition::Address));
-        // A condition counts only if it is `certain` to be evaluated as it was meant.
+        // Fail closed unless `certain` holds, which means that the condition can be evaluated reliably.
         let guarded = |condition: Condition, certain: Condition| match permits {
             true => Condition::All(vec![condition, certain]),
             false => Condition::Any(vec![condition, !certain]),
         };
         out.extend(match self.chain.trusted_hops {
-            // Envoy would otherwise believe the client's own `X-Forwarded-For`.
+            // With no trusted hops, use the connection's address. Envoy would otherwise trust the client's `X-Forwarded-For`.
             0 => within(&c.remote_ips, Condition::Address),
             hops => {
                 within(&c.remote_ips, Condition::ClientAddress).map(|c| guarded(c, readable_client(hops)))
@@ -256,7 +258,7 @@ impl Planner<'_> {
     }
 }
 
-/// A regular expression for the IP addresses that Envoy reads.
+/// Returns a regex for the IP address formats that Envoy parses.
 fn bare_address() -> String {
     let (octet, group) = ("(?:25[0-5]|2[0-4][0-9]|1[0-9]{2}|[1-9]?[0-9])", "[0-9A-Fa-f]{1,4}");
     let groups = |least: usize, most: usize| match (least, most) {
@@ -269,13 +271,13 @@ fn bare_address() -> String {
     compressed.chain(others).collect::<Vec<_>>().join("|")
 }
 
-/// Holds unless the client's entry in `X-Forwarded-For`, `hops` from its end, is no bare address. For one with a port, say, Envoy takes
-/// the address of the connection, which is that of a trusted proxy.
+/// Builds a condition that fails if the client's entry in `X-Forwarded-For`, `hops` from the end, is not a bare IP address. For such
+/// an entry (one with a port, for example), Envoy falls back to the connection's address, which is a trusted proxy's.
 fn readable_client(hops: u32) -> Condition {
     let later = hops - 1;
     let mut regex = format!(r"(?:.*,)?[ \t]*(?:{})[ \t]*(?:,[^,]*){{{later}}}", bare_address());
     if later > 0 {
-        // Too few entries.
+        // Also accept a header with fewer than `hops` entries.
         regex = format!("{regex}|[^,]*(?:,[^,]*){{0,{}}}", later - 1);
     }
     let header = |value| Condition::Header { name: "x-forwarded-for".into(), value, invert: false };
@@ -298,7 +300,7 @@ pub(crate) fn token(issuers: &Issuers, jwt: &IntentionJwt) -> Condition {
         };
         let claims = wanted.verify_claims.iter().map(|c| match c.contains.is_empty() {
             true => claim(&c.path, &c.value, false),
-            // Issuers write a list of one, such as `aud`, as a string.
+            // Issuers may encode a single-element list, such as `aud`, as a string.
             false => Condition::Any([true, false].map(|in_list| claim(&c.path, &c.contains, in_list)).into()),
         });
         Some(Condition::All([claim(&["iss".into()], issuer, false)].into_iter().chain(claims).collect()))
@@ -319,7 +321,7 @@ fn request(http: &IntentionHttp, permits: bool) -> Vec<Condition> {
         .collect()
 }
 
-/// An inverted value matches a missing header only where that leads to a deny.
+/// Builds a header condition. An inverted match applies to a missing header only if that results in a deny.
 fn header(h: &IntentionHeaderMatch, permits: bool) -> Condition {
     let text =
         |text: &Str, how: fn(Str, bool) -> Text| (!text.is_empty()).then(|| how(text.clone(), h.ignore_case));

@@ -1,4 +1,4 @@
-//! How a proxy calls a destination: the destination's policy, overridden field by field by the caller's own settings.
+//! Cluster settings: the destination's policy, overridden field by field by the caller's upstream settings.
 
 pub(crate) mod locality;
 
@@ -19,7 +19,7 @@ use types::{
     entry::{self, DestinationPolicy, LoadBalancer, OutlierDetection, PoolLimits, Span},
 };
 
-/// Envoy's minimum ring size where none is set.
+/// Envoy's default minimum ring size.
 const RING_SIZE_DEFAULT: u64 = 1024;
 
 /// The name of a target's cluster.
@@ -45,7 +45,7 @@ pub(crate) fn count(settings: &Settings, key: &str) -> Option<u32> {
     settings.number(key).filter(|n| *n >= 0).map(clamped)
 }
 
-/// A cluster without endpoints, for routes and failover to name.
+/// Builds a cluster without endpoints, as a placeholder for routes and failover.
 pub(crate) fn empty(name: &str) -> Cluster {
     Cluster { name: name.into(), ..Cluster::default() }
 }
@@ -55,7 +55,7 @@ pub(crate) fn plain(name: &str, discovery: Discovery, connect_timeout: Duration)
     Cluster { discovery, connect_timeout: Some(connect_timeout), ..empty(name) }
 }
 
-/// The HTTP version towards a service with this protocol.
+/// Returns the upstream HTTP version for a service protocol.
 pub(crate) fn upstream_protocol(protocol: &str) -> UpstreamProtocol {
     if matches!(protocol, "http2" | "grpc") { UpstreamProtocol::Http2 } else { UpstreamProtocol::Http1 }
 }
@@ -91,8 +91,8 @@ pub(crate) fn of_policy(name: &str, policy: &DestinationPolicy, protocol: &str, 
     or_balancer(plan, policy.load_balancer.as_ref())
 }
 
-/// The cluster of the resolver's target or of one of its failover targets. These have the resolver's timeout and load balancer unless
-/// their own policy sets one.
+/// Builds the cluster of a resolver's primary or failover target. Failover targets inherit the resolver's timeout and load balancer
+/// unless their own policy sets them.
 pub(crate) fn of_target(
     name: &str,
     chain: &Chain,
@@ -117,12 +117,12 @@ pub(crate) fn or_balancer(mut plan: Cluster, given: Option<&LoadBalancer>) -> Cl
     plan
 }
 
-/// Never uses unhealthy instances, unless the policy says so.
+/// Disables the load balancer's panic mode, unless the policy sets a threshold.
 pub(crate) fn without_panic(plan: Cluster) -> Cluster {
     Cluster { panic_percent: plan.panic_percent.or(Some(0)), ..plan }
 }
 
-/// For connections that a mesh gateway passes through, which have nothing to hash.
+/// Removes hash-based load balancing, since connections passed through a mesh gateway have no hash key.
 pub(crate) fn passed_through(plan: Cluster) -> Cluster {
     Cluster {
         balancer: plan.balancer.filter(|b| !matches!(b, Balancer::RingHash(_) | Balancer::Maglev)),
@@ -130,20 +130,22 @@ pub(crate) fn passed_through(plan: Cluster) -> Cluster {
     }
 }
 
-/// For the gateways of a peer that exports the service with this protocol.
+/// Adapts a cluster to the mesh gateways of a peer that exports the service with this protocol.
 pub(crate) fn for_peer(mut plan: Cluster, exported: &str) -> Cluster {
-    // A gateway that terminates HTTP takes both versions, so all upstreams that share the cluster can use the exporter's.
+    // A gateway that terminates HTTP accepts HTTP/1.1 and HTTP/2, so all upstreams sharing the cluster can use the exporter's
+    // protocol.
     if is_http(exported) {
         plan.protocol = upstream_protocol(exported);
     }
-    // There may be only one gateway, and failover needs it ejected when the service behind it fails.
+    // The peer may have only one gateway, and failover requires ejecting it when the service behind it fails.
     if let Some(ejection) = &mut plan.ejection {
         ejection.max_percent.get_or_insert(100);
     }
     plan
 }
 
-/// A cluster that uses the first healthy one of its members. Retries are counted here, and everything else at the members.
+/// Builds an aggregate cluster that uses its first healthy member. The retry limit applies to the aggregate; other limits apply to
+/// the members.
 pub(crate) fn failover(primary: &Cluster, members: Vec<Str>) -> Cluster {
     let retries =
         |b: Breakers| Breakers { retries: b.retries, retry_budget: b.retry_budget, ..Breakers::default() };
@@ -179,7 +181,7 @@ fn ejection(policy: Option<&OutlierDetection>, own: &Settings) -> Option<Ejectio
     }
     let (own, none) = (own.unwrap_or_default(), OutlierDetection::default());
     let p = policy.unwrap_or(&none);
-    // Envoy's timers count milliseconds, and one of 0 would spin.
+    // Envoy's timers have millisecond resolution, and a zero interval would spin.
     let time = |key: &str| own.nanos(key).filter(|ns| *ns > 0).map(|ns| nanos(ns.max(1_000_000)));
     let percent = |key: &str| count(&own, key).map(|n| n.min(100));
     let failures = count(&own, "max_failures").and_then(positive).or(p.max_failures);

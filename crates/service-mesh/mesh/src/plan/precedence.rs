@@ -1,8 +1,8 @@
-//! Which rule of an API gateway serves a request that several match.
+//! Precedence among API gateway rules that match the same request.
 
 use types::entry::HttpMatch;
 
-/// The rank of a match. The greatest wins, and among equals the first.
+/// The rank of a match. The highest rank wins, and ties go to the first.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Precedence {
     priority: i64,
@@ -14,11 +14,11 @@ pub struct Precedence {
     query: usize,
 }
 
-/// Outranks the length of every wildcard.
+/// The rank of an exact hostname, which exceeds the length of any wildcard hostname.
 const EXACT_HOSTNAME: usize = 999;
 
 impl Precedence {
-    /// Of a match in an `http-route`: the priority, and then Consul's order, in which the method does not count.
+    /// Ranks an `http-route` match by priority and then in Consul's order, which ignores the method.
     pub fn of_entry(priority: i64, m: &HttpMatch) -> Self {
         Self {
             priority,
@@ -30,7 +30,7 @@ impl Precedence {
         }
     }
 
-    /// Of a match as the Gateway API orders it. `hostname` is exact, a wildcard or empty, and a prefix stands for `PathPrefix`.
+    /// Ranks a match in Gateway API order. `hostname` is exact, a wildcard or empty, and a prefix match means `PathPrefix`.
     pub fn of_gateway_api(hostname: &str, m: &HttpMatch) -> Self {
         let is_exact = !hostname.is_empty() && !hostname.starts_with('*');
         let path =
@@ -43,8 +43,8 @@ impl Precedence {
         }
     }
 
-    /// The `Priority` that gives a rule this rank of the Gateway API. It does not depend on other rules, so routes can be written one
-    /// by one. Each criterion has its own decimal digits, which hold the API's limits.
+    /// Encodes this Gateway API rank as a rule `Priority`. It is independent of other rules, so routes can be written individually.
+    /// Each criterion occupies enough decimal digits for the API's limits.
     pub fn as_priority(self) -> i64 {
         let criteria = [
             (self.hostname, 1000),

@@ -23,8 +23,8 @@ use types::{
     names::fold,
 };
 
-/// The routes of a chain in order, and the values that cannot act. `is_caller` tells whether an item of `Match.Callers` describes
-/// this proxy.
+/// Returns a chain's routes in order, and the values that were omitted as unusable. `is_caller` tests whether an item of
+/// `Match.Callers` matches this proxy.
 pub(crate) fn of_chain(
     chain: &Chain,
     defaults: Option<&RouteDefaults>,
@@ -86,12 +86,12 @@ pub(crate) fn callee_fault(to: &RouteDestination) -> Option<Fault> {
     to.policy.fault.as_ref().filter(|fault| fault.at == "callee").map(fault)
 }
 
-/// The first that is set. A negative one disables the timeout.
+/// Returns the first timeout that is set. A negative value disables the timeout.
 fn timeout(given: impl IntoIterator<Item = Option<Span>>) -> Option<Duration> {
     given.into_iter().flatten().find(|span| span.0 != 0).map(|span| nanos(span.0))
 }
 
-/// `None` if nothing is set.
+/// Builds the retry policy, or returns `None` if no retry option is set.
 fn retry(
     conditions: &[&str],
     status_codes: &[u32],
@@ -122,7 +122,7 @@ fn retry(
     }))
 }
 
-/// Each setting is the route's, else the resolver's, else the default.
+/// Builds a forwarding action. Each setting comes from the route, then the resolver, then the defaults.
 fn forward(
     to: Destination,
     route: Option<&RouteDestination>,
@@ -160,7 +160,7 @@ fn forward(
     }
 }
 
-/// `None` if the policy names no part of a request.
+/// Converts a hash policy, or returns `None` if it has no hash key.
 pub(crate) fn hash_policy(p: &entry::HashPolicy) -> Option<HashPolicy> {
     let name = p.field_value.clone();
     let key = match p.field.as_str() {
@@ -183,7 +183,7 @@ pub(crate) fn path_match(exact: &Str, regex: &Str, prefix: Str) -> PathMatch {
     given(exact).map(PathMatch::Exact).or_else(regex).unwrap_or(PathMatch::Prefix(prefix))
 }
 
-/// The first test that is given.
+/// Builds a matcher from the first non-empty argument.
 fn text_match(exact: &Str, prefix: &Str, suffix: &Str, regex: &Str) -> Option<Text> {
     (given(exact).map(|text| Text::Exact(text, false)))
         .or_else(|| given(prefix).map(|text| Text::Prefix(text, false)))

@@ -4,7 +4,7 @@ use super::{Resource, Resources, Style, digest};
 use crate::{
     bind_host::BindHost,
     built_in::{IGNORED_SETTING, Plans, closed_by},
-    extensions::{Extensions, Neighbourhood},
+    extensions::{Extensions, ExtensionContext},
     input::{AgentContext, Proxy, ProxyKind},
     kind::Kind,
     plan::{clusters, millis},
@@ -26,7 +26,7 @@ use types::{
 };
 
 impl Resources {
-    /// Without any resource yet. `settings` are the `Config` of the registration.
+    /// Creates an empty resource set. `settings` is the registration's `Config`.
     pub(crate) fn new(service: &NodeService, settings: &Settings, proxy: &Proxy) -> Self {
         let writer = Writer {
             fetch_timeout: settings.number("xds_fetch_timeout_ms").filter(|ms| *ms >= 0).map(millis),
@@ -44,22 +44,22 @@ impl Resources {
         Self { writer, plans, keeps_nothing, ..Self::default() }
     }
 
-    /// Applies the extensions of a registration to the resources that follow.
+    /// Applies a registration's extensions to all resources added afterwards.
     pub(crate) fn extend(
         &mut self,
-        around: &AgentContext,
+        agent: &AgentContext,
         service: &NodeService,
         trust_domain: &str,
         proxy: &Proxy,
     ) {
-        let near = Neighbourhood {
+        let scope = ExtensionContext {
             proxy: service.kind.as_str(),
             tenancy: &service.tenancy,
-            datacenter: &around.datacenter,
+            datacenter: &agent.datacenter,
             trust_domain,
         };
         let given = service.proxy.as_deref().map_or(&[][..], |proxy| &proxy.envoy_extensions);
-        self.extensions = Extensions::new(given, proxy.version, &near);
+        self.extensions = Extensions::new(given, proxy.version, &scope);
         if !matches!(proxy.kind, ProxyKind::Planned { format: Authorizer::SINCE_FORMAT.., .. }) {
             self.extensions.discard_authorizer_plans();
         }
@@ -77,7 +77,7 @@ impl Resources {
         }
     }
 
-    /// Reads what applies to all listeners of a proxy: tracing and access logs.
+    /// Reads the tracing and access log settings, which apply to all of a proxy's listeners.
     pub(crate) fn observe(
         &mut self,
         service: &NodeService,
@@ -103,7 +103,7 @@ impl Resources {
         self.plans.is_some()
     }
 
-    /// For the escape hatches, which edit Envoy's messages.
+    /// Returns the writer, for escape hatches that edit Envoy's messages.
     pub(crate) fn writer(&self) -> Writer {
         self.writer
     }
@@ -125,7 +125,7 @@ impl Resources {
         };
         match plans.unsupported_in(&plan, &self.extensions) {
             Some(setting) => self.close_cluster(&name, &setting),
-            // Another upstream with the same cluster must not open it again.
+            // Another upstream that shares a closed cluster must not reopen it.
             None if plans.is_closed(&name) => {}
             None => self.store(Kind::Cluster, name, &Plan::Cluster(Box::new(plan))),
         }
@@ -140,7 +140,7 @@ impl Resources {
         self.report_closed(Kind::Cluster, name, setting);
     }
 
-    /// Reports what a setting closes. No earlier resource is kept then, because it would skip that setting.
+    /// Reports a resource closed by an unsupported setting. Previous resources are then not retained, since they would bypass it.
     pub(crate) fn report_closed(&mut self, kind: Kind, name: &str, setting: &str) {
         self.report(kind, name, closed_by(setting));
         self.keep_nothing();
@@ -158,7 +158,7 @@ impl Resources {
         }
     }
 
-    /// Adds a route table, and returns how a listener refers to it.
+    /// Adds a route table, and returns a reference to it for use in a listener.
     pub(crate) fn add_routes(&mut self, plan: RouteTable) -> Routes {
         let name = plan.name.clone();
         match &mut self.plans {
@@ -215,7 +215,7 @@ impl Resources {
         }
     }
 
-    /// Reports the settings that a proxy which executes plans ignores. Call it after the last resource.
+    /// Reports the settings that the built-in proxy ignores. Call it after adding the last resource.
     pub(crate) fn report_ignored(&mut self) {
         for setting in self.plans.as_mut().map(|plans| std::mem::take(&mut plans.ignored)).unwrap_or_default()
         {

@@ -1,7 +1,7 @@
-//! What a service's router and the route defaults ask of its own proxy.
+//! The parts of a service's router and route defaults that the service's own proxy applies.
 //!
-//! Only the caller knows which route a request took, so it names the route's fault in a header. The callee injects no fault that its own
-//! router lacks, whatever the header says.
+//! Only the caller knows which route a request matched, so it names the route's fault in a header. The callee injects only faults
+//! that its own router defines, regardless of the header.
 
 use crate::plan::routes::callee_fault;
 use proxy_plan::{Action, FAULT_HEADER, Fault, Filter, VirtualHost};
@@ -11,7 +11,7 @@ use std::{collections::BTreeSet, time::Duration};
 /// The route policy of the proxy in front of a service.
 pub(crate) struct Callee {
     faults: BTreeSet<Fault>,
-    /// Zero if callers enforce the timeout, so that the proxy's default does not end a request here first.
+    /// Zero (disabled) if callers enforce the timeout, so that this proxy's default timeout does not fire first.
     timeout: Option<Duration>,
     idle_timeout: Option<Duration>,
 }
@@ -28,13 +28,13 @@ impl Callee {
         }
     }
 
-    /// A filter for each fault; they belong after authorization. They refer to faults by position, so that changing one leaves the
-    /// listener as it is.
+    /// Returns a filter per fault, to be placed after authorization. Filters refer to faults by index, so editing a fault does not
+    /// change the listener.
     pub(crate) fn filters(&self) -> impl Iterator<Item = Filter> {
         (0..).take(self.faults.len()).map(Filter::CalleeFault)
     }
 
-    /// Completes the virtual host that leads to the application.
+    /// Applies the policy to the application's virtual host.
     pub(crate) fn apply(&self, host: &mut VirtualHost) {
         host.callee_faults = self.faults.iter().copied().collect();
         if !self.faults.is_empty() {

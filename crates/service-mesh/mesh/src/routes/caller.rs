@@ -1,4 +1,4 @@
-//! The proxy that `Match.Callers` is compared with.
+//! Evaluates `Match.Callers` against a proxy.
 
 use crate::input::{Inputs, Proxy};
 use service_config::View;
@@ -20,7 +20,7 @@ pub(crate) struct Caller<'a> {
 }
 
 impl Caller<'_> {
-    /// Whether it is one of the callers that a router of `owner` describes.
+    /// Whether this proxy matches an item of `Callers` in a router whose tenancy is `owner`.
     pub(super) fn is(&self, wanted: &RouteCaller, owner: &Tenancy) -> bool {
         let tenancy = &self.instance.tenancy;
         let (service, lookup) = match &self.instance.proxy {

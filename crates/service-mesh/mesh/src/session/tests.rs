@@ -8,7 +8,7 @@ fn names(of: &[&str]) -> Vec<Str> {
     of.iter().map(Str::new).collect()
 }
 
-/// A listener `l` with routes `r` to clusters, each with its addresses.
+/// Builds a listener `l` with routes `r` to these clusters, each with its endpoints.
 fn resources(clusters: &[(&str, i64)], ports: i64) -> Resources {
     let mut out = Resources::default();
     for (name, version) in clusters {
@@ -32,11 +32,11 @@ fn some(of: &[&str]) -> Request {
 fn take(response: &Response) -> Request {
     Request { nonce: response.nonce.clone(), ..Request::default() }
 }
-fn refuse(response: &Response) -> Request {
+fn nack(response: &Response) -> Request {
     Request { refused: Some("no".into()), ..take(response) }
 }
 
-/// What is sent next, as text.
+/// Returns the next response and a text summary of it.
 fn next(session: &mut Session, resources: &Resources) -> Option<(Response, String)> {
     let response = session.next(resources)?;
     let list = |of: &[Str]| of.join(" ");
@@ -47,7 +47,7 @@ fn next(session: &mut Session, resources: &Resources) -> Option<(Response, Strin
     Some((response, text))
 }
 
-/// A proxy that has everything.
+/// Returns a session whose proxy has acknowledged all resources.
 fn settled(resources: &Resources) -> Session {
     let mut session = Session::default();
     for (kind, request) in [
@@ -56,9 +56,9 @@ fn settled(resources: &Resources) -> Session {
         (Kind::Listener, all()),
         (Kind::Route, some(&["r"])),
     ] {
-        session.hear(kind, request);
+        session.handle_request(kind, request);
         while let Some(response) = session.next(resources) {
-            assert_eq!(session.hear(response.kind, take(&response)), Heard::Taken);
+            assert_eq!(session.handle_request(response.kind, take(&response)), RequestOutcome::Acked);
         }
     }
     session
@@ -69,19 +69,19 @@ fn a_proxy_starts_as_envoy_does() {
     let found = resources(&[("a", 1), ("b", 1)], 1);
     let mut session = Session::default();
     assert_eq!(next(&mut session, &found), None, "nobody asked");
-    session.hear(Kind::Cluster, all());
+    session.handle_request(Kind::Cluster, all());
     let (clusters, text) = next(&mut session, &found).unwrap();
     assert_eq!(text, "Cluster a b");
-    // It takes clusters only once it has their addresses.
-    session.hear(Kind::Endpoints, some(&["a", "b"]));
+    // Envoy acknowledges clusters only after receiving their endpoints.
+    session.handle_request(Kind::Endpoints, some(&["a", "b"]));
     let (endpoints, text) = next(&mut session, &found).unwrap();
     assert_eq!(text, "Endpoints a b");
-    session.hear(Kind::Listener, all());
+    session.handle_request(Kind::Listener, all());
     assert_eq!(next(&mut session, &found), None, "the clusters are not there yet");
-    session.hear(Kind::Endpoints, take(&endpoints));
-    session.hear(Kind::Cluster, take(&clusters));
+    session.handle_request(Kind::Endpoints, take(&endpoints));
+    session.handle_request(Kind::Cluster, take(&clusters));
     assert_eq!(next(&mut session, &found).unwrap().1, "Listener l");
-    session.hear(Kind::Route, some(&["r"]));
+    session.handle_request(Kind::Route, some(&["r"]));
     assert_eq!(next(&mut session, &found).unwrap().1, "Route r");
     assert_eq!(next(&mut session, &found), None);
 }
@@ -94,12 +94,12 @@ fn failover_targets_are_warm_before_their_aggregate_replaces_a_cluster() {
     let (members, text) = next(&mut session, &found).unwrap();
     assert_eq!(text, "Cluster failover-target~0~a");
     assert_eq!(next(&mut session, &found), None);
-    session.hear(Kind::Cluster, take(&members));
+    session.handle_request(Kind::Cluster, take(&members));
     assert_eq!(next(&mut session, &found).unwrap().1, "Cluster a");
 }
 
 #[test]
-fn what_waits_for_something_gets_it_again() {
+fn dependent_resources_are_resent() {
     let before = resources(&[("a", 1), ("b", 1)], 1);
     let mut session = settled(&before);
     assert_eq!(next(&mut session, &before), None);
@@ -109,17 +109,17 @@ fn what_waits_for_something_gets_it_again() {
     assert_eq!(text, "Cluster b");
     let (endpoints, text) = next(&mut session, &after).unwrap();
     assert_eq!(text, "Endpoints b", "unchanged, but the cluster is warmed anew");
-    session.hear(Kind::Endpoints, take(&endpoints));
-    session.hear(Kind::Cluster, take(&clusters));
+    session.handle_request(Kind::Endpoints, take(&endpoints));
+    session.handle_request(Kind::Cluster, take(&clusters));
     let (listener, text) = next(&mut session, &after).unwrap();
     assert_eq!(text, "Listener l");
     assert_eq!(next(&mut session, &after).unwrap().1, "Route r");
-    session.hear(Kind::Listener, take(&listener));
+    session.handle_request(Kind::Listener, take(&listener));
     assert_eq!(next(&mut session, &after), None);
 }
 
 #[test]
-fn clusters_go_after_what_refers_to_them() {
+fn clusters_are_removed_after_their_references() {
     let mut session = settled(&resources(&[("a", 1), ("b", 1)], 1));
     let after = resources(&[("a", 1)], 2);
     session.changed();
@@ -127,84 +127,84 @@ fn clusters_go_after_what_refers_to_them() {
     assert_eq!(text, "Listener l");
     let (routes, _) = next(&mut session, &after).unwrap();
     assert_eq!(next(&mut session, &after), None);
-    session.hear(Kind::Route, take(&routes));
-    session.hear(Kind::Listener, refuse(&listener));
+    session.handle_request(Kind::Route, take(&routes));
+    session.handle_request(Kind::Listener, nack(&listener));
     assert_eq!(next(&mut session, &after), None, "the old listener still needs the cluster");
     session.changed();
     let (listener, _) = next(&mut session, &after).unwrap();
     let (routes, _) = next(&mut session, &after).unwrap();
-    session.hear(Kind::Listener, take(&listener));
-    session.hear(Kind::Route, take(&routes));
+    session.handle_request(Kind::Listener, take(&listener));
+    session.handle_request(Kind::Route, take(&routes));
     assert_eq!(next(&mut session, &after).unwrap().1, "Cluster  -b");
 }
 
 #[test]
-fn what_was_refused_is_sent_again_once_something_changed() {
+fn rejected_resources_are_resent_after_a_change() {
     let found = resources(&[("a", 1)], 1);
     let mut session = Session::default();
-    session.hear(Kind::Cluster, all());
+    session.handle_request(Kind::Cluster, all());
     let (clusters, _) = next(&mut session, &found).unwrap();
-    assert_eq!(session.hear(Kind::Cluster, refuse(&clusters)), Heard::Refused("no".into()));
+    assert_eq!(session.handle_request(Kind::Cluster, nack(&clusters)), RequestOutcome::Refused("no".into()));
     assert_eq!(next(&mut session, &found), None);
-    assert_eq!(session.hear(Kind::Cluster, take(&clusters)), Heard::Late);
+    assert_eq!(session.handle_request(Kind::Cluster, take(&clusters)), RequestOutcome::Stale);
     session.changed();
     assert_eq!(next(&mut session, &found).unwrap().1, "Cluster a");
 }
 
 #[test]
-fn a_proxy_that_comes_back_gets_what_it_lacks() {
+fn a_reconnecting_proxy_gets_missing_resources() {
     let found = resources(&[("a", 1), ("b", 2)], 1);
     let version = |name: &str| found.get(Kind::Cluster, &Str::new(name)).unwrap().version.clone();
     let has = [("a", version("a")), ("b", "old".into()), ("c", "x".into())];
     let has = has.into_iter().map(|(name, version)| (name.into(), version)).collect();
     let mut session = Session::default();
-    session.hear(Kind::Cluster, Request { has, ..Request::default() });
+    session.handle_request(Kind::Cluster, Request { has, ..Request::default() });
     let (response, text) = next(&mut session, &found).unwrap();
     assert_eq!(text, "Cluster b");
-    session.hear(Kind::Cluster, take(&response));
+    session.handle_request(Kind::Cluster, take(&response));
     assert_eq!(next(&mut session, &found).unwrap().1, "Cluster  -c");
 }
 
 #[test]
-fn a_refusal_of_something_past_holds_up_nothing_new() {
+fn an_outdated_nack_does_not_delay_updates() {
     let mut session = settled(&resources(&[("a", 1)], 1));
     let (wrong, right) = (resources(&[("a", 1)], 2), resources(&[("a", 1)], 3));
     session.changed();
     let (listener, _) = next(&mut session, &wrong).unwrap();
     session.changed();
-    session.hear(Kind::Listener, refuse(&listener));
+    session.handle_request(Kind::Listener, nack(&listener));
     assert_eq!(session.refusals().count(), 1);
     let (listener, text) = next(&mut session, &right).unwrap();
     assert_eq!(text, "Listener l");
-    session.hear(Kind::Listener, take(&listener));
+    session.handle_request(Kind::Listener, take(&listener));
     while let Some(response) = session.next(&right) {
-        session.hear(response.kind, take(&response));
+        session.handle_request(response.kind, take(&response));
     }
     assert!(session.is_current() && session.refusals().next().is_none());
 }
 
 #[test]
-fn what_was_put_right_is_refused_no_more() {
+fn a_corrected_resource_clears_its_nack() {
     let good = resources(&[("a", 1)], 1);
     let mut session = settled(&good);
     let wrong = resources(&[("a", 1)], 2);
     session.changed();
     let (listener, _) = next(&mut session, &wrong).unwrap();
     let (routes, _) = next(&mut session, &wrong).unwrap();
-    session.hear(Kind::Route, take(&routes));
-    session.hear(Kind::Listener, refuse(&listener));
+    session.handle_request(Kind::Route, take(&routes));
+    session.handle_request(Kind::Listener, nack(&listener));
     assert_eq!(next(&mut session, &wrong), None);
     assert_eq!(session.refusals().collect::<Vec<_>>(), [(Kind::Listener, &Str::new("no"))]);
-    // It has that from before, so nothing is sent and nothing taken.
+    // The proxy already has this version, so there is no response and no ACK.
     session.changed();
     assert_eq!(next(&mut session, &good), None);
     assert!(session.is_current() && session.refusals().next().is_none());
 }
 
-/// A listener that lets in one caller.
-fn guarded(who: &str, size: i64) -> Resources {
+/// Builds a listener that allows one caller.
+fn guarded(caller: &str, size: i64) -> Resources {
     let rules = json!({ "policies": { "p": { "permissions": [{ "any": true }],
-        "principals": [{ "authenticated": { "principal_name": { "exact": who } } }] } } });
+        "principals": [{ "authenticated": { "principal_name": { "exact": caller } } }] } } });
     let settings = json!({ "@type": "type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC",
         "stat_prefix": "a", "rules": rules });
     let filter = json!({ "name": "envoy.filters.network.rbac", "typed_config": settings });
@@ -216,34 +216,34 @@ fn guarded(who: &str, size: i64) -> Resources {
 }
 
 #[test]
-fn whoever_is_denied_now_is_not_let_in_by_what_was() {
-    // Everything that is sent to a proxy that refuses all of it.
-    let refuse_all = |session: &mut Session, resources: &Resources| {
+fn outdated_rules_are_replaced_after_a_nack() {
+    // Collects the responses sent to a proxy that rejects all of them.
+    let nack_all = |session: &mut Session, resources: &Resources| {
         let mut seen = Vec::new();
         session.changed();
         while let Some((response, text)) = next(session, resources) {
             seen.push(text);
-            let answer = if response.changed.is_empty() { take(&response) } else { refuse(&response) };
-            session.hear(response.kind, answer);
+            let answer = if response.changed.is_empty() { take(&response) } else { nack(&response) };
+            session.handle_request(response.kind, answer);
         }
         assert!(!session.is_current());
         seen
     };
     let mut session = settled(&guarded("web", 1));
-    assert_eq!(refuse_all(&mut session, &guarded("web", 2)), ["Listener l"], "the same may come in");
-    // The new one, the old one with new rules, none.
+    assert_eq!(nack_all(&mut session, &guarded("web", 2)), ["Listener l"], "the same may come in");
+    // Expect the new listener, then the old one with the new rules, then its removal.
     let all = ["Listener l", "Listener l", "Listener  -l"];
-    assert_eq!(refuse_all(&mut session, &guarded("shop", 2)), all);
+    assert_eq!(nack_all(&mut session, &guarded("shop", 2)), all);
     let right = guarded("shop", 3);
     session.changed();
     let (response, text) = next(&mut session, &right).unwrap();
     assert_eq!(text, "Listener l");
-    session.hear(Kind::Listener, take(&response));
+    session.handle_request(Kind::Listener, take(&response));
     assert_eq!(next(&mut session, &right), None);
     assert!(session.is_current());
 }
 
-/// An Envoy as far as clusters go: it answers them only once it has the addresses of all, and asks for addresses after the clusters came.
+/// A model of Envoy's cluster warming: it subscribes to endpoints on receiving clusters, and sends the ACK once all endpoints arrive.
 #[derive(Default)]
 struct Warming {
     clusters: BTreeSet<Str>,
@@ -253,7 +253,7 @@ struct Warming {
 }
 
 impl Warming {
-    fn hear(&mut self, response: &Response) {
+    fn handle_request(&mut self, response: &Response) {
         let names = || response.changed.iter().map(|(name, _)| name.clone());
         match response.kind {
             Kind::Cluster => {
@@ -286,20 +286,20 @@ impl Warming {
 }
 
 proptest! {
-    /// However answers and changes are mixed, a proxy that takes everything ends with what there is.
+    /// For any interleaving of ACKs and changes, a proxy that accepts everything converges to the current resources.
     #[test]
     fn no_change_is_lost(steps in proptest::collection::vec((0..3_usize, 0..4_i64, any::<bool>()), 1..40)) {
         let mut session = Session::default();
         let mut waiting = Vec::new();
         let mut now = resources(&[("a", 1)], 1);
         for kind in [Kind::Cluster, Kind::Listener] {
-            session.hear(kind, all());
+            session.handle_request(kind, all());
         }
-        session.hear(Kind::Endpoints, some(&["a", "b", "c"]));
-        session.hear(Kind::Route, some(&["r"]));
+        session.handle_request(Kind::Endpoints, some(&["a", "b", "c"]));
+        session.handle_request(Kind::Route, some(&["r"]));
         let answer = |session: &mut Session, response: &Response, refuses: bool| {
-            let request = if refuses { refuse(response) } else { take(response) };
-            session.hear(response.kind, request);
+            let request = if refuses { nack(response) } else { take(response) };
+            session.handle_request(response.kind, request);
         };
         for (what, version, flag) in steps {
             match what {
@@ -335,14 +335,14 @@ proptest! {
             prop_assert_eq!(session.channels[&kind].has.len(), now.of_kind(kind).count());
         }
     }
-    /// Whatever comes between, each cluster that was sent is followed by its addresses: otherwise the proxy waits, and takes nothing else.
+    /// For any interleaving, every cluster is followed by its endpoints. Otherwise the proxy would stall while warming.
     #[test]
-    fn no_cluster_waits_for_its_addresses(steps in proptest::collection::vec((0..4_usize, 0..8_usize, 0..3_i64), 1..60)) {
+    fn no_cluster_waits_for_its_endpoints(steps in proptest::collection::vec((0..4_usize, 0..8_usize, 0..3_i64), 1..60)) {
         let (mut session, mut proxy) = (Session::default(), Warming::default());
         let mut now = resources(&[("a", 1)], 1);
         let mut sent = VecDeque::new();
         for kind in [Kind::Cluster, Kind::Listener] {
-            session.hear(kind, all());
+            session.handle_request(kind, all());
         }
         let drained = std::iter::repeat_n([1, 2, 3], 100).flatten().map(|what| (what, 0, 0));
         for (what, which, version) in steps.into_iter().chain(drained) {
@@ -354,10 +354,10 @@ proptest! {
                     session.changed();
                 }
                 1 => sent.extend(session.next(&now)),
-                2 => sent.pop_front().iter().for_each(|response| proxy.hear(response)),
+                2 => sent.pop_front().iter().for_each(|response| proxy.handle_request(response)),
                 _ => {
                     if let Some((kind, request)) = proxy.says.pop_front() {
-                        session.hear(kind, request);
+                        session.handle_request(kind, request);
                     }
                 }
             }
@@ -380,13 +380,13 @@ fn refused_roots_of_a_peer_are_replaced_and_delay_nothing() {
         out
     };
     let mut session = Session::default();
-    session.hear(Kind::Secret, some(&["roots", "roots:alpha", "roots:beta"]));
+    session.handle_request(Kind::Secret, some(&["roots", "roots:alpha", "roots:beta"]));
     let exchange = |session: &mut Session, resources: &Resources| {
         let mut seen = Vec::new();
         while let Some((response, text)) = next(session, resources) {
             let secret = response.changed[0].1.to_json(Kind::Secret);
             let pem = secret["validation_context"]["trusted_ca"]["inline_string"].as_str().unwrap();
-            session.hear(Kind::Secret, if pem == "BAD" { refuse(&response) } else { take(&response) });
+            session.handle_request(Kind::Secret, if pem == "BAD" { nack(&response) } else { take(&response) });
             seen.push(format!("{text} {pem}"));
         }
         seen
@@ -402,6 +402,6 @@ fn refused_roots_of_a_peer_are_replaced_and_delay_nothing() {
 fn removals_are_sorted_by_name() {
     let mut session = Session::default();
     let has = ('a'..='h').map(|name| (name.to_string().into(), "1".into())).collect();
-    session.hear(Kind::Listener, Request { has, ..all() });
+    session.handle_request(Kind::Listener, Request { has, ..all() });
     assert_eq!(next(&mut session, &Resources::default()).unwrap().1, "Listener  -a b c d e f g h");
 }

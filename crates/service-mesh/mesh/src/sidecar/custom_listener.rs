@@ -17,16 +17,16 @@ use entries::proxy::EscapeHatch;
 use proxy_plan::{Chain, Handler};
 use serde_json::{Value as Json, json};
 
-/// The listener, or why it is invalid.
+/// The parsed listener, or its validation error.
 pub(super) struct Custom(Result<Json, String>);
 
 impl Custom {
-    /// `None` if there is none, or the proxy executes plans: its public listener is closed then.
+    /// Returns `None` if the key is unset, or for the built-in proxy, whose public listener is then closed.
     pub(super) fn read(out: &Resources, settings: &Settings) -> Option<Self> {
         EscapeHatch::PUBLIC_LISTENER.read(settings).transpose().filter(|_| !out.is_planned()).map(Self)
     }
 
-    /// Adds it under this name. `closed` is the chain that refuses named ports.
+    /// Adds the listener under `name`. `closed` is the filter chain that rejects named ports.
     pub(super) fn add(
         self,
         out: &mut Resources,
@@ -47,7 +47,7 @@ impl Custom {
     }
 }
 
-/// Puts mutual TLS and intentions into every filter chain of a custom listener. Each peer gets a copy of the chain without a match.
+/// Adds mutual TLS and intentions to every filter chain of a custom listener. The catch-all chain is copied for each peer.
 fn protect(
     mut listener: Json,
     local: &Inbound,
@@ -124,7 +124,7 @@ fn add_guard(filters: &mut Vec<Json>, inbound: &Inbound, writer: Writer) -> Resu
         filters.iter_mut().find_map(|f| f.pointer_mut("/typed_config/http_filters")?.as_array_mut());
     let why =
         "envoy_public_listener_json: each filter chain of an HTTP service needs an HTTP connection manager";
-    // The user's routes have no rules, so the filter has them itself.
+    // The user's routes carry no access rules, so they go in the filter itself.
     let rules = rbac_filter(REQUESTS, writer.rbac(&guard.plan));
     requests.ok_or(why)?.splice(0..0, guard.tokens.iter().flat_map(http_filter).chain([rules]));
     Ok(())

@@ -47,25 +47,25 @@ pub(super) struct Inbound {
     pub(super) guard: Guard,
     /// The application's port, unless it is the default.
     port: Option<u16>,
-    /// What follows the listener's name in that of its routes; `None` if it does not inspect requests.
+    /// The suffix of the chain's route table name, after the listener name; `None` for a TCP chain.
     pub(super) routes: Option<String>,
 }
 
 impl Inbound {
-    /// A chain with its match and its TLS.
+    /// Builds the filter chain with its match and TLS settings.
     pub(super) fn chain(&self, handler: Handler) -> Chain {
         Chain { matches: self.matches.clone(), tls: self.tls.clone(), ..http::chain(handler) }
     }
 }
 
-/// The filter chains that have a guard.
+/// The filter chains that enforce intentions.
 struct Chains {
-    /// For the local mesh, to the default port.
+    /// The chain from the local mesh to the default port.
     local: Inbound,
     peers: Vec<Inbound>,
-    /// For named ports and redirected connections.
+    /// The chains for named ports and redirected connections.
     ports: Vec<Inbound>,
-    /// Refuses the names of ports that are not served.
+    /// The chain that rejects the SNIs of unknown ports.
     unknown_ports: Option<Inbound>,
 }
 
@@ -75,22 +75,22 @@ impl Chains {
     }
 }
 
-/// What the public listener is made from.
+/// The inputs of the public listener.
 pub(super) struct Public<'a> {
-    pub(super) around: &'a AgentContext,
+    pub(super) agent: &'a AgentContext,
     pub(super) inputs: &'a Inputs<'a>,
     pub(super) service: &'a NodeService,
     pub(super) proxy: &'a ServiceProxy,
     pub(super) settings: &'a Settings,
     pub(super) identity: &'a Identity<'a>,
     pub(super) mesh: Option<&'a Mesh>,
-    /// The entries of the service's own chain.
+    /// The config entries of the service's own discovery chain.
     pub(super) own: &'a View<'a>,
     pub(super) tcp_only: bool,
 }
 
 impl Public<'_> {
-    /// Where the proxy listens.
+    /// Returns the public listener's bind host and port.
     pub(super) fn address(&self) -> (BindHost, i64) {
         let address = match self.settings.text("bind_address") {
             "" => self.inputs.default_bind(self.service),
@@ -108,7 +108,7 @@ impl Public<'_> {
         !self.tcp_only && sees_requests(&self.protocol())
     }
 
-    /// Adds the listener and the clusters behind it; `None` while something is missing.
+    /// Adds the listener and its clusters. Returns `None` until all inputs are available.
     pub(super) fn add(
         &self,
         out: &mut Resources,
@@ -116,7 +116,7 @@ impl Public<'_> {
         consumers: &Consumers,
     ) -> Option<()> {
         let name = &self.proxy.destination_service_name;
-        let (datacenter, trust_domain) = (&self.around.datacenter, &self.identity.roots.trust_domain);
+        let (datacenter, trust_domain) = (&self.agent.datacenter, &self.identity.roots.trust_domain);
         let custom = Custom::read(out, self.settings);
         let context = Context {
             server_name: &server_name("", name, &self.service.tenancy, datacenter, trust_domain),
@@ -127,7 +127,7 @@ impl Public<'_> {
         let ports = Ports::plan(self.proxy, self.own, context);
         ports.problems.iter().for_each(|why| out.report(Kind::Listener, name, why.clone()));
         let chains = self.plan_chains(out, &ports, intentions, consumers)?;
-        // Nobody comes in through a proxy without a port.
+        // A proxy without a port or socket has no public listener.
         if context.listener > 0 || !self.service.socket_path.is_empty() {
             self.add_application(out);
             for port in chains.ports.iter().filter_map(|chain| chain.port).collect::<BTreeSet<_>>() {
@@ -152,7 +152,7 @@ impl Public<'_> {
         let mesh = Callers::Mesh { trust_domain, forwarded: &consumers.forwarded };
         let inbound = |out: &mut Resources, callers, port: Option<u16>, matches| {
             let chain = guard::Chain { callers, http, port, trusted_hops };
-            let guard = Guard::for_chain(self.around, self.inputs, tenancy, chain, intentions, out)?;
+            let guard = Guard::for_chain(self.agent, self.inputs, tenancy, chain, intentions, out)?;
             let other = port.filter(|_| port != ports.default);
             let (tls, routes) = match callers {
                 Callers::Mesh { .. } => {
@@ -175,7 +175,7 @@ impl Public<'_> {
         let local = inbound(out, mesh, ports.default, ChainMatch::default())?;
         let mut chains = Chains { local, peers: Vec::new(), ports: Vec::new(), unknown_ports: None };
         for peer in &consumers.direct {
-            // Any exported name, since another service may redirect to this one.
+            // Match any exported name, since another service may redirect to this one.
             let names = format!("*.{}", peer.export_suffix(tenancy.partition(), trust_domain));
             chains.peers.push(inbound(out, Callers::Peer(peer), ports.default, server_names([names]))?);
         }
@@ -191,12 +191,13 @@ impl Public<'_> {
             chains.ports.push(inbound(out, callers, Some(*port), to_port(*port))?);
         }
         if let Some(names) = &ports.any_name {
-            // It has the shape of a peer's chain, the only other kind that the TCP-only proxy reads. An older one serves nothing then.
-            let deny = AgentContext { default_allow: false, ..self.around.clone() };
+            // Shape this chain like a peer's, the only other kind that the TCP-only proxy parses. Older versions of that proxy then
+            // serve nothing.
+            let deny = AgentContext { default_allow: false, ..self.agent.clone() };
             let chain = guard::Chain { callers: mesh, http: false, port: None, trusted_hops: 0 };
             chains.unknown_ports = Some(Inbound {
                 matches: server_names([names]),
-                tls: Some(self.identity.incoming_from_nobody()),
+                tls: Some(self.identity.incoming_deny_all()),
                 guard: Guard::for_chain(&deny, self.inputs, tenancy, chain, &[], out)?,
                 port: None,
                 routes: None,
@@ -270,7 +271,7 @@ impl Public<'_> {
         let listener = Listener {
             original_destination: !ports.redirected.is_empty(),
             dual_stack: self.proxy.mode == "transparent" && path.is_empty(),
-            // Inspection waits for the client's first bytes, which never come where the server speaks first.
+            // TLS inspection waits for the client's first bytes, which would stall server-first protocols on plaintext ports.
             inspect_tls: reads_server_names.then(|| proxy_plan::Ports::Except(ports.plaintext().collect())),
             exact_balance: self.settings.text("balance_inbound_connections") == "exact_balance",
             ..http::listener(&name, Some(Direction::Inbound), planned, logs)

@@ -1,7 +1,7 @@
-//! How callers reach a named port.
+//! Routing to named ports.
 //!
-//! The port is part of the TLS server name, `PORT._port.SERVICE…`, so a gateway that does not know it refuses the connection. Callers
-//! and gateways choose only among the sidecars that list the port, so one that ignores server names is never asked for it.
+//! The port is part of the SNI, `PORT._port.SERVICE…`, so a gateway that does not know it rejects the connection. Callers and
+//! gateways select only sidecars that list the port, so a sidecar that ignores the SNI never receives such connections.
 
 use crate::{
     clusters::Clusters,
@@ -27,7 +27,7 @@ use types::{
     service_ports::{self, ServicePort, is_selectable},
 };
 
-/// The server name of a port, given that of its service; `*` stands for all ports. `None` if TLS cannot carry it.
+/// Derives a port's SNI from its service's SNI; `*` matches all ports. Returns `None` if the result is not a valid SNI.
 pub(crate) fn server_name(port: &str, service: &str) -> Option<String> {
     let name = format!("{port}._port.{service}").to_ascii_lowercase();
     let valid =
@@ -44,7 +44,7 @@ fn ports_of(sidecar: &CheckServiceNode) -> Vec<ServicePort> {
     sidecar.service.proxy.as_ref().map(|proxy| proxy.local_ports.to_vec()).unwrap_or_default()
 }
 
-/// An entry without what would lead away from its service.
+/// Strips the settings that would route traffic away from an entry's service.
 fn without_routing(entry: &Arc<ConfigEntry>) -> Option<Arc<ConfigEntry>> {
     if matches!(entry.body, EntryBody::ServiceRouter(_) | EntryBody::ServiceSplitter(_)) {
         return None;
@@ -60,12 +60,12 @@ fn without_routing(entry: &Arc<ConfigEntry>) -> Option<Arc<ConfigEntry>> {
     Some(entry)
 }
 
-/// A service whose ports are called.
+/// The destination service of a call to a named port.
 #[derive(Clone, Copy)]
 pub(crate) struct Called<'a> {
     pub(crate) owner: &'a Tenancy,
     pub(crate) service: &'a Str,
-    /// Empty for the local one.
+    /// Empty for the local datacenter.
     pub(crate) datacenter: &'a Str,
     pub(crate) overrides: &'a Overrides,
 }
@@ -89,7 +89,7 @@ impl Clusters<'_> {
             return self.chain(owner, service, datacenter, overrides);
         }
         let entries: Vec<_> = parts.entries.iter().filter_map(without_routing).collect();
-        let datacenter = if datacenter.is_empty() { &self.around.datacenter } else { datacenter };
+        let datacenter = if datacenter.is_empty() { &self.agent.datacenter } else { datacenter };
         let request = Request { service, datacenter, trust_domain: &parts.trust_domain, overrides };
         Some(compile(&View::new(&entries, owner), &request).and_then(|chain| to_port(chain, port)))
     }
@@ -101,7 +101,7 @@ impl Clusters<'_> {
     }
 
     pub(crate) fn sidecars(&self, called: Called<'_>) -> Option<Arc<QueryResult>> {
-        let remote = Some(called.datacenter).filter(|dc| !dc.is_empty() && **dc != self.around.datacenter);
+        let remote = Some(called.datacenter).filter(|dc| !dc.is_empty() && **dc != self.agent.datacenter);
         let query = Query::ServiceHealth {
             tenancy: called.owner.clone(),
             peer: Default::default(),
@@ -114,11 +114,11 @@ impl Clusters<'_> {
     }
 }
 
-/// Turns a chain that leads straight to its service into one to a port.
+/// Retargets a chain that resolves directly to its service at a named port.
 fn to_port(mut chain: Chain, port: &str) -> Result<Chain, String> {
     let unreachable = || format!("the port {port:?} has no valid TLS server name");
     let Some(Node::Resolver(resolver)) = chain.nodes.get_mut(&chain.start) else { return Err(unreachable()) };
-    // The default sameness group may have added some.
+    // The default sameness group may have added failover targets.
     resolver.failover.clear();
     chain.targets.retain(|id, _| *id == resolver.target);
     for target in chain.targets.values_mut() {
@@ -127,13 +127,13 @@ fn to_port(mut chain: Chain, port: &str) -> Result<Chain, String> {
         target.instances.filter = offered_by(port);
     }
     chain.customized = format!("{}port-{}", chain.customized, fold(port)).into();
-    // Escape hatches and functions stand for the default port.
+    // Escape hatches and Lambda functions apply only to the default port.
     chain.default = false;
     chain.extensions.clear();
     Ok(chain)
 }
 
-/// The ports other than the default that a Kubernetes cluster IP leads to, by the number that callers dial.
+/// Maps the port numbers dialed on a Kubernetes cluster IP to the names of non-default ports.
 fn by_dialed_number(sidecars: &[CheckServiceNode]) -> BTreeMap<i64, Str> {
     let mut out = BTreeMap::new();
     for row in sidecars {
@@ -143,7 +143,7 @@ fn by_dialed_number(sidecars: &[CheckServiceNode]) -> BTreeMap<i64, Str> {
             let tagged =
                 row.service.tagged_addresses.as_ref().and_then(|all| all.get(tag.as_str())).map(|a| a.port);
             let tagged = tagged.filter(|number| (1..=65535).contains(number));
-            // Where instances or ports disagree, a registered number wins, and then the default.
+            // On a conflict between instances or ports, prefer an explicitly registered number, and then the default port.
             let rank = (tagged.is_none(), !port.default, name);
             let best = out.entry(tagged.unwrap_or(port.port)).or_insert_with(|| rank.clone());
             *best = rank.min(best.clone());

@@ -1,4 +1,4 @@
-//! Which connections the public listener accepts besides the mesh's to the default port, and the application port that each leads to.
+//! Maps the public listener's additional connections (named ports and redirected traffic) to application ports.
 
 use super::named_ports::server_name;
 use service_config::View;
@@ -23,13 +23,13 @@ pub(super) struct Ports {
     pub(super) named: BTreeMap<u16, Vec<String>>,
     /// The pattern for the server names of all ports, if the sidecar lists any.
     pub(super) any_name: Option<String>,
-    /// Connections that were redirected on their way to these ports.
+    /// How redirected connections are admitted, by original destination port.
     pub(super) redirected: BTreeMap<u16, Admission>,
     /// Settings that have no effect, and why.
     pub(super) problems: Vec<String>,
 }
 
-/// What decides about the ports besides the registration and the service's entries.
+/// Inputs for the port mapping, besides the registration and the service's entries.
 #[derive(Clone, Copy)]
 pub(super) struct Context<'a> {
     /// The TLS server name of the service.
@@ -38,7 +38,7 @@ pub(super) struct Context<'a> {
     pub(super) listener: i64,
     /// `AllowEnablingPermissiveMutualTLS`.
     pub(super) allows_plaintext: bool,
-    /// The listener is no custom one, and the proxy not the TCP-only one.
+    /// False for a custom listener and for the TCP-only proxy.
     pub(super) is_generated: bool,
 }
 
@@ -76,16 +76,16 @@ impl Ports {
             }
             return out;
         }
-        // Callers that dial an instance directly arrive with the port that they meant.
+        // Connections from callers that dial an instance directly keep their original destination port.
         let secured = listed.iter().chain(out.named.keys()).filter(|port| Some(**port) != default);
         out.redirected.extend(secured.map(|port| (*port, Admission::MutualTls)));
         let admission = |guarded| if guarded { Admission::Plaintext } else { Admission::Open };
         out.redirected.extend(plaintext.into_iter().map(|(port, guarded)| (port, admission(guarded))));
-        // Its chain would take the connections of the mesh.
+        // A chain for the public listener's own port would capture mesh connections.
         if let Some(port) = number(context.listener)
             && out.redirected.remove(&port).is_some()
         {
-            out.problems.push(format!("the port {port} is the public listener's, and stays as it is"));
+            out.problems.push(format!("the port {port} is the public listener's, so its settings are ignored"));
         }
         out
     }

@@ -13,12 +13,12 @@ use service_config::View;
 /// The first Envoy that creates a bucket for each value of a descriptor.
 const PER_CALLER_SINCE: Version = (1, 34, 0);
 
-/// The limits of one service. Without any, it changes nothing.
+/// The rate limits of one service. A no-op if there are none.
 #[derive(Default)]
 pub(crate) struct RateLimiter {
-    /// Route matches, of which the first that fits applies.
+    /// Per-path limits. The first match applies.
     paths: Vec<(PathMatch, RateLimit)>,
-    /// For all other requests.
+    /// The limit for requests that match no path.
     rest: Option<RateLimit>,
 }
 
@@ -46,7 +46,7 @@ impl RateLimiter {
         if limits.per_caller && !per_caller {
             report("PerCaller needs Envoy 1.34, so all callers share each limit");
         }
-        // Restored entries were not validated here, so the numbers are clamped.
+        // Entries restored from a snapshot may be unvalidated, so clamp the numbers.
         let bucket = |per_second: i64, burst: i64| {
             let burst = clamped(if burst > 0 { burst } else { per_second });
             (per_second > 0).then(|| RateLimit { per_second: clamped(per_second), burst, per_caller })
@@ -65,7 +65,7 @@ impl RateLimiter {
         (self.rest.is_some() || !self.paths.is_empty()).then_some(Filter::RateLimit)
     }
 
-    /// Adds the buckets to a virtual host whose only route takes all requests.
+    /// Adds the token buckets to a virtual host that has a single catch-all route.
     pub(crate) fn apply(&self, host: &mut VirtualHost) {
         let Some(all) = host.routes.first().cloned() else { return };
         let limited = self.paths.iter().map(|(path, limit)| Route {

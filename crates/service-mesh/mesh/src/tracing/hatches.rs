@@ -1,4 +1,4 @@
-//! The tracing of Envoy's HTTP listeners, custom ones included: the escape hatches, or else the plan.
+//! Applies tracing to Envoy's HTTP listeners, including custom ones. Escape hatches take precedence over the plan.
 
 use crate::{
     input::Proxy,
@@ -13,13 +13,13 @@ use crate::{
 use entries::proxy::{EscapeHatch, bootstrap::tracer};
 use serde_json::Value as Json;
 
-/// What applies to all HTTP listeners of a proxy.
+/// The tracing settings for all HTTP listeners of a proxy.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct TracingHatches {
     /// `envoy_listener_tracing_json`
     settings: Option<Json>,
-    /// The provider of the plan, or that of `envoy_tracing_json`. The proxy reports the latter, because its collector is a cluster of
-    /// the bootstrap: one that was configured after the proxy started would be rejected.
+    /// The provider from the plan or from `envoy_tracing_json`. The latter is taken from the proxy's own report: its collector is a
+    /// bootstrap cluster, so Envoy would reject a provider configured after it started.
     provider: Option<Json>,
 }
 
@@ -34,7 +34,7 @@ impl TracingHatches {
         self.settings.as_ref().is_some_and(|settings| mentions_metadata(&settings.to_string()))
     }
 
-    /// Reads both; one that is invalid is reported and left out.
+    /// Parses the listener settings and the provider. Invalid values are reported and omitted.
     pub(crate) fn new(
         out: &mut Resources,
         settings: &Settings,

@@ -15,7 +15,7 @@ use types::{
 
 type Source<'a> = (&'a Tenancy, &'a str);
 
-/// Whether the answer to a [`Query::Chain`] has a cluster IP of Kubernetes.
+/// Whether the result of a [`Query::Chain`] includes a Kubernetes cluster IP.
 pub(super) fn has_cluster_ip(answer: &QueryResult) -> bool {
     matches!(answer, QueryResult::Chain(parts) if parts.addresses.as_ref().is_some_and(|a| !a.manual.is_empty()))
 }
@@ -55,7 +55,7 @@ impl<'a> Intentions<'a> {
         Self(entries.iter().map(|entry| ((entry.tenancy.clone(), fold(&entry.name)), entry)).collect())
     }
 
-    /// Whether a service may call another one, or could with some requests.
+    /// Whether intentions allow at least some requests from `source` to a service.
     pub(crate) fn allow(&self, source: Source<'_>, (owner, name): (&Tenancy, &str), default: bool) -> bool {
         let any = || Str::new_static(ANY);
         let keys = [(owner.clone(), fold(name)), (owner.clone(), any()), (owner.all_namespaces(), any())];
@@ -96,7 +96,7 @@ mod tests {
     use crate::input::{Answer, Input, InputSource};
     use types::query::{ChainParts, VirtualAddresses};
 
-    /// Has `web` in the catalog, and four routers, of which all but `plain` have a cluster IP.
+    /// A fake input source with `web` in the catalog and four routers. All routers except `plain` have a cluster IP.
     struct Servers;
 
     impl InputSource for Servers {

@@ -1,6 +1,7 @@
-//! IPv6 addresses that lead where an IPv4 address leads.
+//! Routes IPv6 addresses like their IPv4 counterparts.
 //!
-//! Virtual IPs are IPv4 addresses, and an instance has one address. A sidecar registers the IPv6 counterpart of either as a tagged address.
+//! Virtual IPs are IPv4, and an instance has only one address. A sidecar registers the IPv6 counterpart of either as a tagged
+//! address.
 
 use super::dialed;
 use proxy_plan::{Chain, Handler};
@@ -22,7 +23,7 @@ pub fn ipv6_tag(ipv4: &str) -> String {
 pub(super) struct Counterparts(BTreeSet<(Ipv4Addr, Ipv6Addr)>);
 
 impl Counterparts {
-    /// Adds the pairs of the sidecars in an answer.
+    /// Adds the address pairs of the sidecars in a query result.
     pub(super) fn read(&mut self, answer: &QueryResult) {
         let QueryResult::ServiceHealth(rows) = answer else { return };
         let tagged = rows.iter().flat_map(|row| row.service.tagged_addresses.iter().flatten());
@@ -40,8 +41,8 @@ impl Counterparts {
         ipv4.into_iter().flat_map(all).map(|(_, ipv6)| IpAddr::V6(*ipv6))
     }
 
-    /// Makes each chain match the counterparts of its addresses too. Any service can register a pair, so an address with several
-    /// meanings is closed, and one that a chain already has stays there.
+    /// Makes each chain also match the IPv6 counterparts of its addresses. Any service can register a pair, so an ambiguous address
+    /// is blocked, and an address that a chain already matches is not reassigned.
     pub(super) fn extend(&self, chains: &mut Vec<Chain>) {
         if self.0.is_empty() {
             return;

@@ -22,7 +22,7 @@ pub(crate) fn of_filter(plan: &AccessLog) -> Json {
     log(plan, "Consul Listener Filter Log")
 }
 
-/// The log of the connections that no filter chain takes.
+/// Builds the listener access log, for connections that match no filter chain.
 pub(super) fn of_listener(plan: &AccessLog) -> Json {
     let mut log = log(plan, "Consul Listener Log");
     log["filter"] = json!({ "response_flag_filter": { "flags": ["NR"] } });

@@ -19,13 +19,13 @@ const OVERPROVISIONING: u32 = 100_000;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Style {
     Plain,
-    /// With an `alt_stat_name`.
+    /// An upstream cluster, which has an `alt_stat_name`.
     Upstream,
     /// A server that the proxy itself calls. Its address has neither health nor weight.
     Server,
 }
 
-/// An object without its `null` fields, or `null` if no other is left.
+/// Removes an object's `null` fields, and returns `null` if none remain.
 fn unless_empty(value: Json) -> Json {
     Some(some(value)).filter(|value| *value != json!({})).unwrap_or_default()
 }
@@ -54,7 +54,7 @@ impl Writer {
         some(out)
     }
 
-    /// Sets where the endpoints of a cluster come from. An EDS source that it has already is kept.
+    /// Sets a cluster's discovery type. An existing EDS source is kept.
     pub(crate) fn discovery(self, out: &mut Json, plan: &Cluster, style: Style) {
         let name = plan.name.as_str();
         match &plan.discovery {
@@ -97,7 +97,7 @@ impl Writer {
                 let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
                 out["type"] = "LOGICAL_DNS".into();
                 out["dns_lookup_family"] = "V4_ONLY".into();
-                // The Lambda filter acts only on clusters with this mark.
+                // The Lambda filter acts only on clusters with this metadata.
                 out["metadata"] =
                     json!({ "filter_metadata": { "com.amazonaws.lambda": { "egress_gateway": true } } });
                 out["load_assignment"] =
@@ -134,7 +134,7 @@ pub(crate) fn assignment(cluster: &str, groups: &[Group]) -> Json {
     some(json!({ "cluster_name": cluster, "endpoints": groups, "policy": policy }))
 }
 
-/// A zero is spelled out only if a policy sets it.
+/// Returns the panic threshold. An explicit zero is written only if a policy sets it.
 fn panic_threshold(plan: &Cluster) -> Option<Json> {
     let by_policy = plan.ejection.is_none_or(|ejection| ejection.by_policy);
     plan.panic_percent.map(|n| if n > 0 || by_policy { json!({ "value": n }) } else { json!({}) })

@@ -21,7 +21,8 @@ use serde_json::{Value as Json, json};
 const HIDDEN_PARENT: &str = r"(?i).*(?:/|%2f|%5c)(?:\.|%2e){2}(?:(?:/|%2f|%5c|;|%3b).*)?";
 /// Matches a host without a final dot, or an IPv6 address, and an optional port.
 const PLAIN_AUTHORITY: &str = r"(?:[^:;%'\[\]]*[^:;%'.\[\]]|\[[0-9A-Fa-f:.]+\])?(?::[0-9]{1,5})?";
-/// Headers in which Envoy describes a request to the application. It removes a client's own only with `use_remote_address`, if at all.
+/// Headers with which Envoy describes a request to the application. Envoy strips client-supplied values only with
+/// `use_remote_address`, if at all.
 const ENVOY_HEADERS: [&str; 3] =
     ["x-envoy-original-path", "x-envoy-original-host", "x-envoy-external-address"];
 /// The HTTP/2 window of a client outside the mesh, in bytes.
@@ -101,25 +102,25 @@ impl Writer {
     }
 }
 
-/// An HTTP filter for access rules. Routes replace the rules of the filter that they name.
+/// Builds an HTTP RBAC filter. Routes override its rules by filter name.
 pub(crate) fn rbac_filter(name: &str, settings: Json) -> Json {
     filter(name, "http.rbac.v3.RBAC", settings)
 }
 
-/// Envoy's filters for one step.
+/// Translates one plan filter into Envoy's HTTP filters.
 pub(crate) fn http_filter(plan: &Filter) -> Vec<Json> {
     vec![match plan {
         Filter::Jwt(plan) => return jwt::filters(plan),
-        // Envoy gets its authorizers from the extension, so this only stands in for one, and denies.
+        // Envoy's authorizers come from the extension, so this is only a placeholder that denies everything.
         Filter::Authorize(_) => rbac_filter("envoy.filters.http.ext_authz", json!({ "rules": {} })),
         Filter::Cors => filter(CORS, "http.cors.v3.Cors", json!({})),
         Filter::RouteFault => fault_filter(FAULT, None),
         Filter::CalleeFault(index) => fault_filter(&callee_fault_name(*index), None),
-        // Its own name keeps the faults of routes from replacing it.
+        // A distinct filter name prevents per-route faults from overriding this one.
         Filter::Fault(fault) => fault_filter("praetor.fault", Some(*fault)),
         Filter::ListenerAccess => rbac_filter(LISTENER_ACCESS, json!({})),
         Filter::RouteAccess => rbac_filter(REQUESTS, json!({})),
-        // Empty rules deny every request, until those of a virtual host replace them.
+        // Empty rules deny every request unless a virtual host overrides them.
         Filter::Intentions => rbac_filter(REQUESTS, json!({ "rules": {} })),
         Filter::OnlyCallers(ids) => {
             let policy =
@@ -147,7 +148,7 @@ fn deny_ambiguous(host: bool) -> Json {
         "dot-segments": policy(path),
         "authority": host.then(|| policy(json!({ "not_rule": plain }))),
     }));
-    // Its own name keeps the access rules of routes from replacing it.
+    // A distinct filter name prevents per-route access rules from overriding this one.
     rbac_filter("praetor.dot_segments", json!({ "rules": { "action": "DENY", "policies": policies } }))
 }
 
@@ -197,7 +198,7 @@ fn protect_edge(manager: &mut Json, edge: Edge, filters: &[Filter]) {
         "initial_stream_window_size": EDGE_WINDOW,
         "initial_connection_window_size": EDGE_WINDOW,
     });
-    // Filters run after the route is chosen, so a forged claim header could otherwise select one.
+    // Strip claim headers early: filters run after routing, so a forged header could otherwise select a route.
     let claims = filters.iter().flat_map(|filter| match filter {
         Filter::Jwt(jwt) => &jwt.claim_headers[..],
         _ => &[],

@@ -89,7 +89,7 @@ pub(crate) fn http_options(settings: Json) -> Json {
     json!({ message: typed(message, settings) })
 }
 
-/// A field of a message that a user wrote, by its name in the protocol or in JSON.
+/// Looks up a field of a user-supplied message by its protobuf or JSON name.
 pub(crate) fn field<'a>(of: &'a mut Json, name: &str, in_json: &str) -> Option<&'a mut Json> {
     let name = if of.get(name).is_some() { name } else { in_json };
     of.get_mut(name)

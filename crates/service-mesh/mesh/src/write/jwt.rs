@@ -19,7 +19,7 @@ pub(super) fn payload(provider: &str) -> String {
 }
 
 pub(super) fn filters(plan: &Jwt) -> Vec<Json> {
-    // Envoy's JWT filter removes these headers only for the providers that it gets to run.
+    // Envoy's JWT filter removes these headers only for the providers that it actually runs.
     let remove = (!plan.claim_headers.is_empty()).then(|| {
         let removals: Json = plan.claim_headers.iter().map(|name| json!({ "remove": name })).collect();
         let settings = json!({ "mutations": { "request_mutations": removals } });

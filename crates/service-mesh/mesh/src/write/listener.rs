@@ -43,7 +43,7 @@ impl Writer {
         some(out)
     }
 
-    /// A filter chain of a listener with these limits.
+    /// Builds a filter chain. `edge` has the limits of a gateway listener.
     pub(crate) fn chain(self, plan: &Chain, edge: Option<Edge>) -> Json {
         let handler = match &plan.handler {
             // A chain without filters closes its connections.

@@ -18,14 +18,14 @@ const FIELDS: [(&str, &str); 4] = [
 /// Names the chains, and returns the `filter_chain_matcher` that replaces their matches. Each range must be a single address.
 pub(super) fn by_address(chains: &mut [Json]) -> Json {
     for chain in chains.iter_mut() {
-        // Envoy keeps the connections of a chain for as long as it is unchanged, name included.
+        // Derive a stable name from the match, because renaming a chain drains its connections.
         let each = FIELDS.iter().flat_map(|(field, _)| values(chain, field));
         chain["name"] = each.collect::<Vec<_>>().join(",").into();
     }
     choose(&chains.iter().collect::<Vec<_>>(), &FIELDS)["matcher"].take()
 }
 
-/// What the input of a field may be for a chain; empty for anything.
+/// Returns the values of `field` that a chain matches; empty if it matches any.
 fn values(chain: &Json, field: &str) -> Vec<String> {
     let text = |value: &Json| match value.get("address_prefix").unwrap_or(value) {
         Json::String(protocol) if field == "application_protocols" => format!("'{protocol}'"),

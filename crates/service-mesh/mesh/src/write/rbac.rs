@@ -1,7 +1,7 @@
-//! An access plan as Envoy's RBAC rules.
+//! Translates an access plan into Envoy's RBAC rules.
 //!
-//! The rules decide as [`Access::allows`] does, which a property test checks. The action of a filter is the opposite of the default: by
-//! default everything is denied and the filter lists who is allowed, or the reverse.
+//! The rules agree with [`Access::allows`], which a property test checks. A filter's action is the opposite of the default: an allow
+//! list under default deny, and a deny list under default allow.
 
 mod condition;
 mod first_match;
@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 pub(crate) const CONNECTIONS: &str = "envoy.filters.network.rbac";
 /// The HTTP filter, and the key of its settings in routes.
 pub(crate) const REQUESTS: &str = "envoy.filters.http.rbac";
-/// The filter with the `Access` of an API gateway's listener. Its own name keeps the rules of routes from replacing it.
+/// The filter for the `Access` of an API gateway listener. Its distinct name prevents per-route rules from overriding it.
 pub(crate) const LISTENER_ACCESS: &str = "praetor.listener_access";
 
 /// The policies of a filter, by name.
@@ -67,7 +67,7 @@ impl Writer {
     pub(crate) fn rules(self, access: &Access) -> Json {
         let (default, mut policies) = (access.default, Policies::default());
         let (mut layer4, mut unidentified) = (Vec::new(), None);
-        // For each entry, its JWT requirement and the callers whose decision follows from that alone.
+        // Group the callers whose decision depends only on their entry's JWT requirement.
         let mut by_token = BTreeMap::new();
         for (place, (rule, mut callers)) in access.rules.iter().zip(effective(access)).enumerate() {
             let (token, permissions) = match &rule.decision {
@@ -91,7 +91,7 @@ impl Writer {
                 }
             }
             let mut requests = self.permissions(permissions, default);
-            // Only a principal can match the caller's address, and it can match a request as well.
+            // Only an RBAC principal can match the caller's address. Principals can also match request properties.
             if permissions.iter().any(|p| has_address(&p.when)) {
                 callers =
                     Condition::all([callers, std::mem::replace(&mut requests, Condition::Constant(true))]);
@@ -159,8 +159,8 @@ fn range(network: &IpNet) -> Json {
     json!({ "address_prefix": network.addr().to_string(), "prefix_len": network.prefix_len() })
 }
 
-/// Clients in a network. A dual-stack proxy writes IPv4 addresses into `X-Forwarded-For` in their mapped form, which Envoy reads as
-/// IPv6. They belong to IPv4 networks, and to no IPv6 network.
+/// Matches clients in a network. A dual-stack proxy writes IPv4-mapped addresses into `X-Forwarded-For`, which Envoy parses as IPv6.
+/// Such addresses must match IPv4 networks only.
 fn client_address(network: IpNet) -> Condition {
     let within = |network: IpNet| Condition::matcher(json!({ "remote_ip": range(&network) }));
     let mapped = |v4: Ipv4Net| IpNet::new_assert(v4.addr().to_ipv6_mapped().into(), v4.prefix_len() + 96);
@@ -174,7 +174,7 @@ fn client_address(network: IpNet) -> Condition {
     }
 }
 
-/// The callers that each rule decides, since policies have no order: its source, minus the narrower sources before it.
+/// Returns the callers that each rule applies to: its source minus any earlier, narrower sources, since RBAC policies are unordered.
 fn effective(access: &Access) -> impl Iterator<Item = Condition> {
     let mut exceptions = BTreeMap::<Services, Vec<Condition>>::new();
     access.rules.iter().map(move |rule| {
@@ -198,7 +198,7 @@ fn principal(source: &Source) -> Condition {
         Source::Unidentified(gateways, known) => {
             Condition::all([gateway(gateways), !Condition::any(known.iter().map(first_hop))])
         }
-        // Their filter chain has no other callers.
+        // Plaintext callers have their own filter chain, so every caller matches.
         Source::Plaintext => Condition::Constant(true),
     }
 }
@@ -211,7 +211,7 @@ fn id(services: &Services) -> String {
     format!("{}/ns/{namespace}/dc/{any}/svc/{name}", id_prefix(&services.trust_domain, &services.partition))
 }
 
-/// Callers with a certificate that has such a name.
+/// Matches callers whose certificate has a name that matches `id`.
 fn authenticated(id: &str) -> Condition {
     let regex = format!("^{id}$");
     Condition::matcher(json!({ "authenticated": { "principal_name": { "safe_regex": { "regex": regex } } } }))
@@ -239,7 +239,7 @@ pub(super) fn string_match(text: &Text) -> Json {
     some(json!({ how: text.as_str(), "ignore_case": ignore_case.then_some(true) }))
 }
 
-/// The paths that a condition can match, as a prefix. An exact path ends with NUL, which no request contains.
+/// Returns a prefix of all paths that a condition can match. An exact path is terminated with NUL, which no request contains.
 fn scope(condition: &access::Condition) -> Option<String> {
     match condition {
         access::Condition::All(all) => all.iter().find_map(scope),

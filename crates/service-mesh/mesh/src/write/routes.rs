@@ -20,7 +20,7 @@ const FAULT_MESSAGE: &str = "http.fault.v3.HTTPFault";
 pub(super) const RATE_LIMIT: &str = "envoy.filters.http.local_ratelimit";
 pub(super) const RATE_LIMIT_MESSAGE: &str = "http.local_ratelimit.v3.LocalRateLimit";
 pub(super) const RATE_LIMIT_STATS: &str = "rate_limit";
-/// How often a retry picks an instance again to avoid those that it has tried.
+/// Maximum host selection attempts per retry, to avoid hosts that were already tried.
 const HOST_SELECTIONS: u32 = 5;
 
 impl Writer {
@@ -184,7 +184,7 @@ pub(super) fn back_off(plan: BackOff) -> Json {
 }
 
 fn retry(plan: &Retry) -> Json {
-    // The plan names the conditions as Envoy does.
+    // Retry conditions serialize to Envoy's names.
     let conditions: Vec<String> =
         plan.on.iter().filter_map(|on| Some(json!(on).as_str()?.to_owned())).collect();
     let mut out = some(json!({
@@ -212,7 +212,7 @@ fn redirect(plan: &Redirect) -> Json {
         308 => "PERMANENT_REDIRECT",
         _ => "MOVED_PERMANENTLY",
     };
-    // A redirect to HTTPS leaves out Envoy's defaults.
+    // An HTTPS redirect omits fields that have Envoy's default values.
     some(json!({
         "https_redirect": plan.https.then_some(true),
         "scheme_redirect": plan.scheme,
@@ -244,7 +244,7 @@ pub(super) fn callee_fault_name(index: u32) -> String {
     format!("praetor.route_fault.{index}")
 }
 
-/// A fault filter. Without a fault of its own, it does what routes set under its name.
+/// Builds a fault filter. With no `fault`, it applies only the per-route settings under its name.
 pub(super) fn fault_filter(name: &str, fault: Option<Fault>) -> Json {
     filter(name, FAULT_MESSAGE, fault.map_or_else(|| json!({}), fault_settings))
 }
@@ -257,7 +257,7 @@ fn fault_settings(fault: Fault) -> Json {
         Status::Http(code) => json!({ "http_status": code, "percentage": fraction(share) }),
         Status::Grpc(code) => json!({ "grpc_status": code, "percentage": fraction(share) }),
     });
-    // The caller chooses the name of these statistics, in a header.
+    // Disable downstream cluster stats, whose names the caller controls through a header.
     let settings = json!({ "delay": delay, "abort": abort, "disable_downstream_cluster_stats": true });
     typed(&format!("envoy.extensions.filters.{FAULT_MESSAGE}"), some(settings))
 }
@@ -291,11 +291,11 @@ fn rate_limit(plan: RateLimit) -> Json {
         "filter_enforced": always,
     });
     if plan.per_caller {
-        // From the verified certificate, which no header can influence.
+        // Take the identity from the verified certificate, which no header can influence.
         let identity = typed("envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput", json!({}));
         out["rate_limits"] =
             json!([{ "actions": [{ "extension": { "name": CALLER, "typed_config": identity } }] }]);
-        // An entry without a value stands for each value. Callers without an identity share the default bucket.
+        // A descriptor without a value creates a bucket per value. Callers without an identity share the default bucket.
         out["descriptors"] = json!([{ "entries": [{ "key": CALLER }], "token_bucket": bucket }]);
         out["always_consume_default_token_bucket"] = false.into();
         out["max_dynamic_descriptors"] = RateLimit::CALLERS_MAX.into();

@@ -4,7 +4,7 @@ use super::json::{percent, typed};
 use proxy_plan::{Collector, Tracing};
 use serde_json::{Value as Json, json};
 
-/// Traces only the requests that ask for it.
+/// Disables random sampling, so only requests that force tracing are traced.
 pub(crate) fn no_sampling() -> Json {
     json!({ "random_sampling": {} })
 }

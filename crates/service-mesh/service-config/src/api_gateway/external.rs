@@ -12,12 +12,12 @@ use types::{
 pub struct Externals<'a>(BTreeMap<Str, &'a ExternalService>);
 
 impl<'a> Externals<'a> {
-    /// Those of an `http-route` or `tcp-route`.
+    /// Indexes the external services of an `http-route` or `tcp-route`.
     pub fn of(route: &'a ConfigEntry) -> Self {
         Self(route.body.external_services().iter().map(|service| (fold(&service.name), service)).collect())
     }
 
-    /// The one that a service or mirror of the route names. A reference with a namespace is always to the mesh.
+    /// Looks up the external service that a backend or mirror refers to. A reference with a namespace always means a mesh service.
     pub fn get(&self, service: &ServiceRef) -> Option<&'a ExternalService> {
         self.0.get(&fold(service)).copied().filter(|_| !service.names_its_owner())
     }

@@ -1,4 +1,4 @@
-//! The tokens that an API gateway requires. A `JWT` block without providers counts as unset.
+//! The JWT requirements of an API gateway. A `JWT` block without providers counts as unset.
 
 use crate::permissions::jwts_of;
 use types::{
@@ -10,25 +10,26 @@ fn of(policy: Option<&ApiGatewayPolicy>) -> Option<&IntentionJwt> {
     policy?.jwt.as_ref().filter(|jwt| !jwt.providers.is_empty())
 }
 
-/// What a listener requires for all its routes.
+/// Returns the JWT requirement that a listener imposes on all its routes.
 pub fn override_jwt(listener: &ApiGatewayListener) -> Option<&IntentionJwt> {
     of(listener.overrides.as_ref())
 }
 
-/// What a listener requires for rules without a requirement.
+/// Returns a listener's default JWT requirement, for rules that have none.
 pub fn default_jwt(listener: &ApiGatewayListener) -> Option<&IntentionJwt> {
     of(listener.defaults.as_ref())
 }
 
-/// What the filters of a rule require.
+/// Returns the JWT requirement in a rule's filters.
 pub fn route_jwt(filters: &HttpFilters) -> Option<IntentionJwt> {
     let providers = &filters.jwt.as_ref()?.providers;
     (!providers.is_empty())
         .then(|| IntentionJwt { providers: providers.clone(), unknown: Default::default() })
 }
 
-/// What a rule requires at a listener. The rule's requirement replaces the default. An override then decides the providers and the
-/// claims that it names; other claims that were required of the same provider stay, so an override never widens access by omission.
+/// Returns a rule's effective JWT requirement at a listener. The rule's requirement replaces the listener's default. An override then
+/// sets the providers and the claims it names. Other claims required of the same provider are kept, so an override never widens
+/// access by omission.
 pub fn effective_jwt(listener: &ApiGatewayListener, filters: &HttpFilters) -> Option<IntentionJwt> {
     let base = route_jwt(filters).or_else(|| default_jwt(listener).cloned());
     let Some(overriding) = override_jwt(listener) else { return base };

@@ -1,4 +1,4 @@
-//! The rules of an `http-route` as routes of a `service-router`.
+//! Converts the rules of an `http-route` to `service-router` routes.
 
 use types::entry::{
     HeaderMatch, HeaderModifiers, HttpMatch, HttpNamedMatch, HttpRule, Hundredths, Mirror, QueryMatch,
@@ -6,8 +6,8 @@ use types::entry::{
     Split,
 };
 
-/// The port that the Gateway API gives a redirect without one: that of its scheme, or else the listener's. `None` where Envoy chooses
-/// the same: it keeps the port of the request, unless the host is replaced or the port is a scheme's default.
+/// Returns the Gateway API's default redirect port: the scheme's port, or else the listener's. Returns `None` if Envoy would choose
+/// the same port; Envoy keeps the request's port unless the host is replaced or the port is a scheme's default.
 pub fn redirect_port(scheme: &str, replaces_host: bool, listener: u32) -> Option<u32> {
     match (scheme, replaces_host) {
         _ if matches!(listener, 80 | 443) => None,
@@ -28,7 +28,7 @@ pub fn backends(rule: &HttpRule) -> impl Iterator<Item = ServiceRef> {
     rule.services.iter().map(|s| s.name.clone()).chain(rule.filters.policy.mirrors.iter().map(mirror))
 }
 
-/// A match of a rule as that of a router.
+/// Converts a rule's match to a router match.
 pub fn matches(m: &HttpMatch) -> RouteHttpMatch {
     let mut out = RouteHttpMatch { case_insensitive: m.path.case_insensitive, ..RouteHttpMatch::default() };
     let path = m.path.value.clone();
@@ -79,7 +79,8 @@ fn headers<'a>(all: impl Iterator<Item = &'a RouteHeaderFilter>) -> Option<Heade
     (out != HeaderModifiers::default()).then_some(out)
 }
 
-/// The destination of a rule. With several services it is `splitter`, the name of a service that has their [`splitter`].
+/// Returns a rule's route destination. A rule with several services targets the synthetic service `splitter`, defined by
+/// [`splitter`].
 pub fn destination(rule: &HttpRule, splitter: &str) -> RouteDestination {
     let (service, only) = match &rule.services[..] {
         [] => (ServiceRef::default(), None),
@@ -113,15 +114,15 @@ pub fn destination(rule: &HttpRule, splitter: &str) -> RouteDestination {
     out
 }
 
-/// Shares of several services, which together are the whole.
+/// Builds a splitter for a rule's services, with weights that sum to 100%.
 pub fn splitter(rule: &HttpRule) -> ServiceSplitter {
     let weight = |w: i64| i128::from(w.max(1));
     let sum: i128 = rule.services.iter().map(|s| weight(s.weight)).sum();
-    let (mut before, mut told) = (0, 0);
+    let (mut before, mut assigned) = (0, 0);
     let each = rule.services.iter().map(|service| {
         before += weight(service.weight);
-        let share = before * 10_000 / sum - told;
-        told += share;
+        let share = before * 10_000 / sum - assigned;
+        assigned += share;
         Split {
             weight: Hundredths(share.try_into().unwrap_or_default()),
             service: service.name.name.clone(),
@@ -140,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_are_the_whole() {
+    fn weights_sum_to_100_percent() {
         let service = |weight| types::entry::HttpService { weight, ..Default::default() };
         let rule = HttpRule { services: vec![service(1), service(0), service(1)], ..HttpRule::default() };
         let shares: Vec<i64> = splitter(&rule).splits.iter().map(|s| s.weight.0).collect();

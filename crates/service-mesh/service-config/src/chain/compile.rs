@@ -1,4 +1,4 @@
-//! Follows the entries of a chain.
+//! The discovery chain compiler.
 
 mod exported;
 mod failover;
@@ -10,7 +10,7 @@ pub use exported::ExportValidator;
 pub use policy::{effective_locality, effective_policy};
 pub use validate::{CHAIN_BYTES_MAX, Size, Validator};
 
-use super::{CONNECT_TIMEOUT_NS, Chain, Node, Request, Resolver, Shared, Target, hash::mark};
+use super::{CONNECT_TIMEOUT_NS, Chain, Node, Request, Resolver, CompiledSplit, Target, hash::customization_hash};
 use crate::{
     names::server_name,
     view::{View, is_http},
@@ -23,16 +23,15 @@ use types::{
     names::fold,
 };
 
-/// Most splitters within each other, and most redirects in a row: far beyond any use, and what it costs to follow a chain
-/// stays bounded.
+/// Maximum splitter nesting depth, and maximum consecutive redirects. Far above practical use, it bounds the cost of compilation.
 const STEPS_MAX: usize = 64;
-/// Most shares that a splitter has once those within it are resolved: each has at least a hundredth of a percent.
+/// Maximum splits in a flattened splitter, since each has at least 0.01%.
 pub const SHARES_MAX: usize = 10_000;
 
 /// Compiles the chain of a service.
 ///
 /// # Errors
-/// Entries that do not fit together, in the words that clients see.
+/// The entries are inconsistent. The message is returned to clients.
 pub fn compile(view: &View<'_>, request: &Request<'_>) -> Result<Chain, String> {
     Compiler::new(view, request).compile()
 }
@@ -72,7 +71,7 @@ fn protocol_source<'s>(view: &View<'s>, owner: &Tenancy, service: &'s str) -> (T
     source
 }
 
-/// The service that a split of `service` leads to, and whether a splitter there applies.
+/// Returns the destination of one of `service`'s splits, and whether the destination's own splitter applies.
 fn destination<'s>(
     view: &View<'_>,
     owner: &Tenancy,
@@ -85,21 +84,21 @@ fn destination<'s>(
     ((its, to), nests)
 }
 
-/// A chain on its way.
+/// The state of a chain being compiled.
 struct Compiler<'v, 'a> {
     view: &'v View<'a>,
     request: &'v Request<'v>,
     /// Protocol of the service without overrides.
-    natural: Str,
-    /// An override made a difference.
+    base_protocol: Str,
+    /// Whether an override changed the result.
     changed: bool,
     nodes: BTreeMap<Str, Node>,
     targets: BTreeMap<Str, Target>,
 }
 
-/// A place before it is known what is there.
+/// An unresolved reference to a target.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct Place {
+struct TargetRef {
     owner: Tenancy,
     service: Str,
     subset: Str,
@@ -107,16 +106,16 @@ struct Place {
     peer: Str,
 }
 
-/// A place after its redirects, and its resolver.
-type Found<'a> = (Place, Option<&'a ServiceResolver>);
+/// A target reference after redirects, with its resolver.
+type Found<'a> = (TargetRef, Option<&'a ServiceResolver>);
 
-impl Place {
-    /// The failover that applies to its subset.
+impl TargetRef {
+    /// Returns the failover settings for the target's subset.
     fn failover<'r>(&self, resolver: Option<&'r ServiceResolver>) -> Option<&'r Failover> {
         resolver.and_then(|r| r.failover.get(&self.subset).or_else(|| r.failover.get("*")))
     }
 
-    /// Another place, named relative to this one.
+    /// Builds a reference relative to this one.
     fn to(&self, owner: Tenancy, service: &str, subset: &Str, datacenter: &Str, peer: &Str) -> Self {
         let mut out = self.clone();
         if !service.is_empty() && fold(service) != fold(&self.service) {
@@ -145,8 +144,8 @@ impl Place {
 
 impl<'v, 'a> Compiler<'v, 'a> {
     fn new(view: &'v View<'a>, request: &'v Request<'v>) -> Self {
-        let natural = protocol(view, request.service);
-        Self { view, request, natural, changed: false, nodes: BTreeMap::new(), targets: BTreeMap::new() }
+        let base_protocol = protocol(view, request.service);
+        Self { view, request, base_protocol, changed: false, nodes: BTreeMap::new(), targets: BTreeMap::new() }
     }
 
     /// Adds all nodes and returns the key of the first.
@@ -160,20 +159,20 @@ impl<'v, 'a> Compiler<'v, 'a> {
     fn compile(mut self) -> Result<Chain, String> {
         let (view, request) = (self.view, self.request);
         let wanted = &request.overrides.protocol;
-        let protocol = if wanted.is_empty() { &self.natural } else { wanted }.clone();
-        self.changed = protocol != self.natural;
-        // Who speaks no HTTP cannot follow routes and splits that are there for those who do.
-        let plain = !is_http(&protocol) && is_http(&self.natural);
+        let protocol = if wanted.is_empty() { &self.base_protocol } else { wanted }.clone();
+        self.changed = protocol != self.base_protocol;
+        // A caller that overrides HTTP with a non-HTTP protocol skips the router and splitter.
+        let plain = !is_http(&protocol) && is_http(&self.base_protocol);
         let start = if plain { self.start_plain()? } else { self.start()? };
         self.flatten()?;
-        self.forget_unused(&start);
+        self.prune_unreachable(&start);
         let defaults = view.defaults(request.service).map(|d| &d.envoy_extensions);
         let of_all = view.proxy_defaults().map(|d| &d.envoy_extensions);
         Ok(Chain {
             service: Str::new(request.service),
             tenancy: view.tenancy().clone(),
             datacenter: Str::new(request.datacenter),
-            customized: if self.changed { mark(request.overrides) } else { Str::default() },
+            customized: if self.changed { customization_hash(request.overrides) } else { Str::default() },
             default: self.is_default(&start),
             protocol,
             meta: view.defaults_entry(request.service).map(|d| d.meta.clone()).unwrap_or_default(),
@@ -197,12 +196,12 @@ impl<'v, 'a> Compiler<'v, 'a> {
 
     /// The first node for an upstream that overrides the protocol with `tcp`, and so skips the router and the splitter.
     fn start_plain(&mut self) -> Result<Str, String> {
-        self.natural = Str::new(self.view.protocol(self.request.service));
-        self.resolve(self.place(self.view.tenancy(), self.request.service, ""))
+        self.base_protocol = Str::new(self.view.protocol(self.request.service));
+        self.resolve(self.target_ref(self.view.tenancy(), self.request.service, ""))
     }
 
-    /// Drops what no request can reach.
-    fn forget_unused(&mut self, start: &Str) {
+    /// Removes whatever is unreachable from `start`.
+    fn prune_unreachable(&mut self, start: &Str) {
         let mut todo = vec![start.clone()];
         let (mut nodes, mut targets) = (BTreeMap::new(), BTreeMap::new());
         while let Some(key) = todo.pop() {
@@ -223,8 +222,8 @@ impl<'v, 'a> Compiler<'v, 'a> {
         (self.nodes, self.targets) = (nodes, targets);
     }
 
-    fn place(&self, owner: &Tenancy, service: &str, subset: &str) -> Place {
-        Place {
+    fn target_ref(&self, owner: &Tenancy, service: &str, subset: &str) -> TargetRef {
+        TargetRef {
             owner: owner.clone(),
             service: Str::new(service),
             subset: Str::new(subset),
@@ -238,41 +237,41 @@ impl<'v, 'a> Compiler<'v, 'a> {
         Str::from(format!("{kind}:{service}.{}.{}", owner.namespace(), owner.partition()))
     }
 
-    /// Routing and splitting need HTTP.
-    fn advanced(&self) -> Result<(), String> {
-        if is_http(&self.natural) {
+    /// Checks that the protocol supports routing and splitting.
+    fn require_http(&self) -> Result<(), String> {
+        if is_http(&self.base_protocol) {
             return Ok(());
         }
         Err(format!(
             "discovery chain {:?} uses a protocol {:?} that does not permit advanced routing or splitting behavior",
-            self.request.service, self.natural
+            self.request.service, self.base_protocol
         ))
     }
 
-    /// All services of a chain speak one protocol.
+    /// Checks that a service uses the chain's protocol.
     fn join(&self, owner: &Tenancy, service: &str) -> Result<(), String> {
         let view = self.view.of(owner);
         let protocol = view.protocol(service);
-        if protocol == self.natural {
+        if protocol == self.base_protocol {
             return Ok(());
         }
         Err(format!(
             "discovery chain {:?} uses inconsistent protocols; service {service:?} has {protocol:?} which is not {:?}",
-            self.request.service, self.natural
+            self.request.service, self.base_protocol
         ))
     }
 
-    /// Checks that the splitter of a service fits this chain.
+    /// Checks that a service's splitter is compatible with this chain.
     fn join_splitter(&self, owner: &Tenancy, service: &str) -> Result<(), String> {
         let (owner, source) = protocol_source(self.view, owner, service);
         self.join(&owner, source)?;
-        self.advanced()
+        self.require_http()
     }
 
-    /// The destination of a split, and whether a splitter there applies.
-    fn share(&self, owner: &Tenancy, service: &str, split: &Split) -> (Place, bool) {
+    /// Returns the destination of a split, and whether the destination's own splitter applies.
+    fn share(&self, owner: &Tenancy, service: &str, split: &Split) -> (TargetRef, bool) {
         let ((its, to), nests) = destination(self.view, owner, service, split);
-        (self.place(&its, to, &split.service_subset), nests)
+        (self.target_ref(&its, to, &split.service_subset), nests)
     }
 
     fn split_or_resolve(
@@ -282,7 +281,7 @@ impl<'v, 'a> Compiler<'v, 'a> {
         splitting: &mut Vec<(Tenancy, Str)>,
     ) -> Result<Str, String> {
         let Some(splitter) = self.view.of(owner).splitter(service) else {
-            return self.resolve(self.place(owner, service, ""));
+            return self.resolve(self.target_ref(owner, service, ""));
         };
         let own = (owner.clone(), fold(service));
         if splitting.contains(&own) {
@@ -292,7 +291,7 @@ impl<'v, 'a> Compiler<'v, 'a> {
         }
         if splitting.len() >= STEPS_MAX {
             return Err(format!(
-                "discovery chain {:?} has more than {STEPS_MAX} splitters within each other",
+                "discovery chain {:?} has more than {STEPS_MAX} nested splitters",
                 self.request.service
             ));
         }
@@ -308,14 +307,14 @@ impl<'v, 'a> Compiler<'v, 'a> {
                 (to, true) => self.split_or_resolve(&to.owner, &to.service, splitting)?,
                 (to, false) => self.resolve(to)?,
             };
-            splits.push(Shared { split: split.clone(), weight: split.weight, next });
+            splits.push(CompiledSplit { split: split.clone(), weight: split.weight, next });
         }
         splitting.pop();
         self.nodes.insert(key.clone(), Node::Splitter { splits, load_balancer: None });
         Ok(key)
     }
 
-    /// Puts the shares of splitters that lead to others in the place of those that lead there.
+    /// Flattens nested splitters.
     fn flatten(&mut self) -> Result<(), String> {
         let mut flat = BTreeMap::new();
         let splitters = self.nodes.iter().filter(|(_, node)| matches!(node, Node::Splitter { .. }));
@@ -344,7 +343,7 @@ impl<'v, 'a> Compiler<'v, 'a> {
         Ok(())
     }
 
-    /// Notes where a splitter leads to in the end. Several ways to one place are one, so that many levels stay small.
+    /// Computes a splitter's flattened splits. Equivalent paths to the same target are merged, so deep nesting stays small.
     fn parts(&self, key: &Str, flat: &mut BTreeMap<Str, Vec<Part>>) -> Result<(), String> {
         if flat.contains_key(key) {
             return Ok(());
@@ -381,18 +380,18 @@ impl<'v, 'a> Compiler<'v, 'a> {
         Ok(())
     }
 
-    /// Leads to a place, and to others when it is not healthy.
-    fn resolve(&mut self, place: Place) -> Result<Str, String> {
-        let ((place, resolver), members) = self.locate(place)?;
-        let (target, connect_timeout_ns) = self.target(&place, resolver);
+    /// Adds the resolver node for a target and its failover targets, and returns its key.
+    fn resolve(&mut self, target_ref: TargetRef) -> Result<Str, String> {
+        let ((target_ref, resolver), members) = self.locate(target_ref)?;
+        let (target, connect_timeout_ns) = self.target(&target_ref, resolver);
         let key = Str::from(format!("resolver:{target}"));
         if self.nodes.contains_key(&key) {
             return Ok(key);
         }
-        let failover = place.failover(resolver).filter(|_| members.is_none());
+        let failover = target_ref.failover(resolver).filter(|_| members.is_none());
         let fallbacks = match members {
             Some(members) => members,
-            None => self.fallbacks(&place, failover)?,
+            None => self.fallbacks(&target_ref, failover)?,
         };
         let (mut others, mut seen) = (Vec::new(), BTreeSet::new());
         for (other, resolver) in fallbacks {
@@ -401,11 +400,11 @@ impl<'v, 'a> Compiler<'v, 'a> {
                 others.push(id);
             }
         }
-        let resolver = self.settings(&place, resolver);
+        let resolver = self.settings(&target_ref, resolver);
         let policy = self.targets.get(&target).map(|target| &target.policy);
         let balancer =
             policy.and_then(|p| p.load_balancer.as_ref()).or_else(|| resolver?.load_balancer.as_ref());
-        let view = self.view.of(&place.owner);
+        let view = self.view.of(&target_ref.owner);
         let order = failover
             .and_then(|f| f.policy.as_ref())
             .or_else(|| view.proxy_defaults()?.failover_policy.as_ref());
@@ -423,15 +422,15 @@ impl<'v, 'a> Compiler<'v, 'a> {
     }
 
     /// Follows redirects and default subsets. Stops at a redirect to a sameness group.
-    fn find(&self, mut place: Place) -> Result<Found<'a>, String> {
-        let mut seen = Vec::<Place>::new();
+    fn find(&self, mut target_ref: TargetRef) -> Result<Found<'a>, String> {
+        let mut seen = Vec::<TargetRef>::new();
         loop {
-            if !place.peer.is_empty() {
-                // What it speaks and has is known there.
-                return Ok((place, None));
+            if !target_ref.peer.is_empty() {
+                // Only the peer knows the service's protocol and resolver.
+                return Ok((target_ref, None));
             }
-            if seen.contains(&place) {
-                let circle: Vec<&str> = seen.iter().chain([&place]).map(|p| p.service.as_str()).collect();
+            if seen.contains(&target_ref) {
+                let circle: Vec<&str> = seen.iter().chain([&target_ref]).map(|p| p.service.as_str()).collect();
                 return Err(format!("detected circular resolver redirect: [{}]", circle.join(" -> ")));
             }
             if seen.len() >= STEPS_MAX {
@@ -440,56 +439,56 @@ impl<'v, 'a> Compiler<'v, 'a> {
                     self.request.service
                 ));
             }
-            self.join(&place.owner, &place.service)?;
-            let view = self.view.of(&place.owner);
-            let resolver = view.resolver(&place.service);
+            self.join(&target_ref.owner, &target_ref.service)?;
+            let view = self.view.of(&target_ref.owner);
+            let resolver = view.resolver(&target_ref.service);
             if let Some(resolver) = resolver {
                 if view.rules() == Rules::Original {
-                    inside(&view, &place.service, resolver)?;
+                    check_external_sni(&view, &target_ref.service, resolver)?;
                 }
                 if let Some(r) = resolver.redirect.as_ref().filter(|r| r.sameness_group.is_empty()) {
-                    let owner = self.view.owner(&place.owner, &r.namespace, &r.partition);
-                    let to = place.to(owner, &r.service, &r.service_subset, &r.datacenter, &r.peer);
-                    if to != place {
-                        seen.push(place);
-                        place = to;
+                    let owner = self.view.owner(&target_ref.owner, &r.namespace, &r.partition);
+                    let to = target_ref.to(owner, &r.service, &r.service_subset, &r.datacenter, &r.peer);
+                    if to != target_ref {
+                        seen.push(target_ref);
+                        target_ref = to;
                         continue;
                     }
                 }
-                inside(&view, &place.service, resolver)?;
-                if place.subset.is_empty() {
-                    place.subset = resolver.default_subset.clone();
+                check_external_sni(&view, &target_ref.service, resolver)?;
+                if target_ref.subset.is_empty() {
+                    target_ref.subset = resolver.default_subset.clone();
                 }
             }
-            let known = resolver.is_some_and(|r| r.subsets.contains_key(&place.subset));
-            if !place.subset.is_empty() && !known {
+            let known = resolver.is_some_and(|r| r.subsets.contains_key(&target_ref.subset));
+            if !target_ref.subset.is_empty() && !known {
                 return Err(format!(
                     "service {:?} does not have a subset named {:?}",
-                    place.service.as_str(),
-                    place.subset.as_str()
+                    target_ref.service.as_str(),
+                    target_ref.subset.as_str()
                 ));
             }
-            return Ok((place, resolver));
+            return Ok((target_ref, resolver));
         }
     }
 
     /// The resolver whose timeouts and load balancer apply: for a peer's service, the local one of the same name.
-    fn settings(&self, place: &Place, resolver: Option<&'a ServiceResolver>) -> Option<&'a ServiceResolver> {
-        if place.peer.is_empty() { resolver } else { self.view.of(&place.owner).resolver(&place.service) }
+    fn settings(&self, target_ref: &TargetRef, resolver: Option<&'a ServiceResolver>) -> Option<&'a ServiceResolver> {
+        if target_ref.peer.is_empty() { resolver } else { self.view.of(&target_ref.owner).resolver(&target_ref.service) }
     }
 
-    /// Notes what is known about a place; answers its id, and how long a connection to it may take.
-    fn target(&mut self, place: &Place, resolver: Option<&'a ServiceResolver>) -> (Str, i64) {
-        let resolver = self.settings(place, resolver);
-        let (view, overrides) = (self.view.of(&place.owner), self.request.overrides);
-        let policy = effective_policy(view.proxy_defaults(), resolver, &place.subset);
+    /// Adds a target to the chain, and returns its ID and connect timeout.
+    fn target(&mut self, target_ref: &TargetRef, resolver: Option<&'a ServiceResolver>) -> (Str, i64) {
+        let resolver = self.settings(target_ref, resolver);
+        let (view, overrides) = (self.view.of(&target_ref.owner), self.request.overrides);
+        let policy = effective_policy(view.proxy_defaults(), resolver, &target_ref.subset);
         let timeouts = [policy.connect_timeout.0, resolver.map_or(0, |r| r.connect_timeout.0)];
         let mut connect_timeout_ns = timeouts.into_iter().find(|ns| *ns > 0).unwrap_or(CONNECT_TIMEOUT_NS);
         if overrides.connect_timeout_ns > 0 && overrides.connect_timeout_ns != connect_timeout_ns {
             connect_timeout_ns = overrides.connect_timeout_ns;
             self.changed = true;
         }
-        let Place { owner: tenancy, service, subset, datacenter, peer } = place;
+        let TargetRef { owner: tenancy, service, subset, datacenter, peer } = target_ref;
         let dot = if subset.is_empty() { "" } else { "." };
         let owner = format!("{}.{}", tenancy.namespace(), tenancy.partition());
         let id = Str::from(match peer.as_str() {
@@ -540,8 +539,8 @@ impl<'v, 'a> Compiler<'v, 'a> {
     }
 }
 
-/// A service outside the mesh is only found by its name.
-fn inside(view: &View<'_>, service: &str, resolver: &ServiceResolver) -> Result<(), String> {
+/// Rejects redirects, subsets and failover for a service with an external SNI.
+fn check_external_sni(view: &View<'_>, service: &str, resolver: &ServiceResolver) -> Result<(), String> {
     let outside = view.defaults(service).is_some_and(|d| !d.external_sni.is_empty());
     let what = if resolver.redirect.is_some() {
         "redirects"
@@ -560,11 +559,11 @@ fn inside(view: &View<'_>, service: &str, resolver: &ServiceResolver) -> Result<
     Ok(())
 }
 
-/// A share on its way to where it leads in the end.
+/// A split during flattening.
 #[derive(Clone)]
 struct Part {
     split: Split,
-    /// Of all, 1 for everything.
+    /// The fraction of all traffic, from 0 to 1.
     fraction: f64,
     next: Str,
 }
@@ -575,31 +574,31 @@ fn fraction(weight: Hundredths) -> f64 {
 }
 
 impl Part {
-    /// A share of the splitter that this one leads to.
+    /// Combines this split with a split of the nested splitter that it targets.
     fn with(&self, inner: &Self) -> Self {
         let (mut split, before) = (inner.split.clone(), &self.split);
-        // A request meets the outer changes first, an answer meets them last: who is last wins.
-        split.request_headers = both(before.request_headers.as_ref(), inner.split.request_headers.as_ref());
+        // The outer modifiers apply first to requests and last to responses. The last one applied wins.
+        split.request_headers = compose_headers(before.request_headers.as_ref(), inner.split.request_headers.as_ref());
         split.response_headers =
-            both(inner.split.response_headers.as_ref(), before.response_headers.as_ref());
+            compose_headers(inner.split.response_headers.as_ref(), before.response_headers.as_ref());
         Self { split, fraction: self.fraction * inner.fraction, next: inner.next.clone() }
     }
 
-    /// Equal for shares whose requests are treated alike.
+    /// Returns a key that is equal for splits that can be merged.
     fn key(&self) -> impl Ord + use<> {
         let headers = [&self.split.request_headers, &self.split.response_headers];
         (self.next.clone(), headers.map(|h| h.clone().map(|h| (h.add, h.set, h.remove))))
     }
 
-    fn into_share(self) -> Shared {
+    fn into_share(self) -> CompiledSplit {
         #[allow(clippy::cast_possible_truncation, reason = "it is at most a hundred percent")]
         let weight = Hundredths((self.fraction * 10_000.0).round() as i64);
-        Shared { split: self.split, weight, next: self.next }
+        CompiledSplit { split: self.split, weight, next: self.next }
     }
 }
 
-/// Changes of headers, one set after the other.
-fn both(first: Option<&HeaderModifiers>, last: Option<&HeaderModifiers>) -> Option<HeaderModifiers> {
+/// Composes two sets of header modifiers, applied in order.
+fn compose_headers(first: Option<&HeaderModifiers>, last: Option<&HeaderModifiers>) -> Option<HeaderModifiers> {
     let (Some(first), Some(last)) = (first, last) else { return first.or(last).cloned() };
     let mut out = first.clone();
     out.add.extend(last.add.iter().map(|(k, v)| (k.clone(), v.clone())));

@@ -1,7 +1,7 @@
-//! The mark of a customised chain.
+//! The customization hash of a chain with overrides.
 //!
-//! Metrics and scripts know some of them by heart (`c225dc1c` is "through local gateways"), so they are computed as
-//! `mitchellh/hashstructure` does for a record of the three overrides: FNV-1 over names and values, combined by XOR.
+//! Dashboards and scripts hard-code some values (`c225dc1c` means local mesh gateways), so it matches `mitchellh/hashstructure` for a
+//! struct of the three overrides: FNV-1 over names and values, combined by XOR.
 
 use super::Overrides;
 use types::{Str, hash::fnv1};
@@ -17,8 +17,7 @@ fn field(name: &str, value: u64) -> u64 {
     fnv(&pair)
 }
 
-/// The mark of these overrides.
-pub(super) fn mark(overrides: &Overrides) -> Str {
+pub(super) fn customization_hash(overrides: &Overrides) -> Str {
     let mode = fnv(b"MeshGatewayConfig") ^ field("Mode", fnv(overrides.mesh_gateway.as_bytes()));
     let hash = fnv(b"")
         ^ field("OverrideMeshGateway", mode)
@@ -34,7 +33,7 @@ mod tests {
     #[test]
     fn known_marks() {
         for (mode, known) in [("local", "c225dc1c"), ("remote", "dd412229")] {
-            assert_eq!(mark(&Overrides { mesh_gateway: mode.into(), ..Overrides::default() }), known);
+            assert_eq!(customization_hash(&Overrides { mesh_gateway: mode.into(), ..Overrides::default() }), known);
         }
     }
 }

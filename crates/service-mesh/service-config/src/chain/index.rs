@@ -7,12 +7,12 @@ use types::{
     entry::{ConfigEntry, EntryKey, EntryKind},
 };
 
-/// Entries by owner, kind and name. A chain looks up several entries per destination, too many for a linear search.
+/// Entries by tenancy, kind and name. A chain looks up several entries per destination, too many for a linear search.
 #[derive(Default, Debug)]
 pub struct EntryIndex(BTreeMap<(Tenancy, EntryKey), Arc<ConfigEntry>>);
 
 impl EntryIndex {
-    /// Indexes entries; of two with the same key, the first counts.
+    /// Indexes entries. For duplicate keys, the first entry wins.
     pub fn new(entries: &[Arc<ConfigEntry>]) -> Self {
         Self(
             entries.iter().rev().map(|entry| ((entry.tenancy.clone(), entry.key()), entry.clone())).collect(),

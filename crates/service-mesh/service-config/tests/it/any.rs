@@ -1,4 +1,4 @@
-//! Whatever is stored, a chain is compiled or refused, and one that is compiled holds together.
+//! For arbitrary entries, compilation either fails or produces a well-formed chain.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failing test panics")]
 
 use proptest::{collection::vec, prelude::*};
@@ -92,8 +92,8 @@ fn entries() -> impl Strategy<Value = Vec<Arc<ConfigEntry>>> {
     })
 }
 
-/// Every node and place that is named exists, nothing else does, and no way leads back.
-fn holds_together(chain: &Chain) {
+/// Asserts that all referenced nodes and targets exist, that none is unreachable, and that there are no cycles.
+fn assert_well_formed(chain: &Chain) {
     let (mut nodes, mut targets) = (BTreeSet::new(), BTreeSet::new());
     let mut todo = vec![(&chain.start, 0)];
     while let Some((key, depth)) = todo.pop() {
@@ -138,7 +138,7 @@ proptest! {
         for service in NAMES {
             let request = Request { service, datacenter: "dc1", trust_domain: "t.consul", overrides: &overrides };
             if let Ok(chain) = compile(&view, &request) {
-                holds_together(&chain);
+                assert_well_formed(&chain);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! What a real Consul 1.21.4 makes of configuration entries: discovery chains (`chains.jsonl`) and merged registrations (`merged.jsonl`).
+//! Compares with recordings from Consul 1.21.4: discovery chains (`chains.jsonl`) and merged registrations (`merged.jsonl`).
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failing test panics")]
 
 use serde_json::{Value as Json, json};
@@ -18,7 +18,7 @@ fn entries(of: &Json) -> Vec<Arc<ConfigEntry>> {
     let said = |entry: &&Json| !entry.is_null();
     let entry = |entry: &Json| {
         let mut entry = api::entry::decode(entry).unwrap();
-        // The API stores methods and protocols in one case.
+        // The API normalizes the case of methods and protocols.
         if let types::entry::EntryBody::ServiceDefaults(b) = &mut entry.body {
             b.protocol = b.protocol.to_lowercase().into();
         }
@@ -27,7 +27,7 @@ fn entries(of: &Json) -> Vec<Arc<ConfigEntry>> {
     of.as_array().unwrap().iter().filter(said).map(entry).collect()
 }
 
-/// Where two documents differ, at most a few places.
+/// Collects the first few differences between two documents.
 fn differences(at: &str, ours: &Json, theirs: &Json, out: &mut Vec<String>) {
     match (ours, theirs) {
         (Json::Object(a), Json::Object(b)) => {

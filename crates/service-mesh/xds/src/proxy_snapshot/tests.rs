@@ -99,7 +99,7 @@ async fn a_proxy_is_woken_by_its_own_registration_only() {
     let lines = [&[("own", 1)][..], &[("own", 1), ("other", 1)], &[("own", 2)], &[]].map(|services| {
         let row =
             |&(id, port): &(&str, i64)| Arc::new(NodeService { id: id.into(), port, ..Default::default() });
-        // Answers without an index arrive with pauses between them.
+        // Responses without an index make the watch pause between queries.
         Ok((0, QueryResult::NodeServices(Some((Arc::default(), services.iter().map(row).collect())))))
     });
     let script = Script::new(lines);
@@ -117,16 +117,16 @@ async fn a_refused_leaf_falls_back_to_the_previous_one_of_the_same_service() {
         hosts,
     };
     let (new, other) = (leaf("gw", vec!["a".into()]), leaf("other", vec!["a".into()]));
-    let mut answers = Answers::default();
+    let mut inputs = Subscriptions::default();
     for ask in [leaf("gw", Vec::new()), new.clone(), other.clone()] {
         let (following, subscriber) = follow(&Arc::new(Script::new([])), &ask);
         subscriber.changed.notified().await;
-        answers.0.insert(following.input(), (following, Some(Instant::now())));
+        inputs.0.insert(following.input(), (following, Some(Instant::now())));
     }
-    assert!(answers.get(&new).is_some() && answers.get(&other).is_none());
-    assert_eq!(answers.0[&new].0.leaf_error().as_deref(), Some("too many names"));
-    answers.mark_settled();
-    assert_eq!(answers.awaited(), None);
+    assert!(inputs.get(&new).is_some() && inputs.get(&other).is_none());
+    assert_eq!(inputs.0[&new].0.leaf_error().as_deref(), Some("too many names"));
+    inputs.mark_settled();
+    assert_eq!(inputs.awaited(), None);
 }
 
 #[tokio::test(start_paused = true)]

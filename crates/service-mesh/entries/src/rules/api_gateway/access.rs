@@ -12,25 +12,25 @@ use types::entry::IntentionPermission;
 /// Most items in the `Access` of a listener or rule.
 const ACCESS_RULES_MAX: usize = 1024;
 
-/// `http` says whether the listener parses requests.
+/// Validates an access list. `http` is true for HTTP listeners.
 pub(super) fn check(key: &str, list: &[IntentionPermission], http: bool, budget: &mut Budget) -> Checked {
     ensure(list.len() <= ACCESS_RULES_MAX, || format!("{key} has more than {ACCESS_RULES_MAX} items"))?;
     for (i, item) in list.iter().enumerate() {
-        let place = format!("{key}[{i}]");
+        let field_path = format!("{key}[{i}]");
         if *item == (IntentionPermission { action: item.action.clone(), ..Default::default() }) {
-            intention::check_action(&place, &item.action)?;
+            intention::check_action(&field_path, &item.action)?;
             continue;
         }
         ensure(jwts_of(item).all(|jwt| !jwt.providers.is_empty()), || {
-            format!("{place}: JWT.Providers must list providers by name")
+            format!("{field_path}: JWT.Providers must list providers by name")
         })?;
-        intention::check_permission(&place, item)?;
-        admission::check_permission(budget, &place, item)?;
+        intention::check_permission(&field_path, item)?;
+        admission::check_permission(budget, &field_path, item)?;
         let mut conditions = item.not.iter().map(|not| &not.conditions).chain([&item.conditions]);
         ensure(conditions.all(|c| c.ports.is_empty() && c.mutual_tls.is_none()), || {
-            format!("{place}: Ports and MutualTLS do not apply at a gateway")
+            format!("{field_path}: Ports and MutualTLS do not apply at a gateway")
         })?;
-        ensure(http || !needs_http(item), || format!("{place}: a tcp listener supports only IPs"))?;
+        ensure(http || !needs_http(item), || format!("{field_path}: a tcp listener supports only IPs"))?;
     }
     Ok(())
 }

@@ -38,7 +38,7 @@ pub(super) fn check_listeners(listeners: &[ApiGatewayListener]) -> Checked {
     Ok(())
 }
 
-/// Listeners on one port are served as one, and a redirect needs a port of its own.
+/// Checks two listeners for conflicts. Listeners on the same port are merged, and a redirect needs its own port.
 fn check_pair(l: &ApiGatewayListener, other: &ApiGatewayListener) -> Checked {
     let (a, b) = (&l.tls, &other.tls);
     if l.port != other.port {

@@ -14,7 +14,7 @@ use types::{
     names::fold,
 };
 
-/// Most routes of one router with a fault at the callee. Each is a filter on the callee's listener.
+/// Maximum routes per router that inject a fault at the callee. Each adds a filter to the callee's listener.
 const CALLEE_FAULTS_MAX: usize = 16;
 
 pub(super) fn check(name: &str, router: &ServiceRouter) -> Checked {
@@ -51,7 +51,7 @@ pub(super) fn check(name: &str, router: &ServiceRouter) -> Checked {
 }
 
 fn context(name: &str, to: &RouteDestination) -> Context {
-    // The entry's namespace may still change with the request. Proxies report a route that leads to another one.
+    // Compare only names, since the API request may still override the entry's namespace. Proxies report cross-namespace routes.
     let is_own = |service: &str| service.is_empty() || fold(service) == fold(name);
     let (policy, response_headers) = (to.policy.clone(), to.response_headers.clone());
     Context {

@@ -15,9 +15,9 @@ const SECOND: i64 = 1_000_000_000;
 const POLICY_DURATION_HOURS_MAX: i64 = 87_600;
 /// Most items in each list of regions or localities.
 const LOCALITIES_MAX: usize = 64;
-/// Linux refuses a longer keepalive time or interval, in seconds, and Envoy then fails every connection.
+/// Linux's maximum keepalive time and interval, in seconds. With a larger value, Envoy fails every connection.
 const KEEPALIVE_SECONDS_MAX: i64 = 32_767;
-/// Linux refuses more keepalive probes.
+/// Linux's maximum number of keepalive probes.
 const KEEPALIVE_PROBES_MAX: u32 = 127;
 
 /// Prefixes an error with the path of its block.
@@ -54,7 +54,7 @@ pub(super) fn check(p: &DestinationPolicy, inherited: Option<&LoadBalancer>) -> 
     })
 }
 
-/// Zero is unset.
+/// Validates a duration. Zero means unset.
 fn duration(key: &str, Span(ns): Span) -> Checked {
     ensure(ns == 0 || (1_000_000..=POLICY_DURATION_HOURS_MAX * 3600 * SECOND).contains(&ns), || {
         format!("{key} must be between 1ms and {POLICY_DURATION_HOURS_MAX}h")
@@ -80,7 +80,7 @@ fn limits(l: &PoolLimits) -> Checked {
         ensure(value != Some(0), || format!("{key} must be at least 1; Unlimited removes the limit"))?;
     }
     at_most("MaxConcurrentStreams", l.max_concurrent_streams, i32::MAX.unsigned_abs())?;
-    // A negative idle timeout disables it.
+    // A negative value disables the idle timeout.
     duration("IdleTimeout", Span(l.idle_timeout.0.max(0)))?;
     duration("MaxConnectionDuration", l.max_connection_duration)
 }

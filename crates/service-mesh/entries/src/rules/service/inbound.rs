@@ -47,7 +47,7 @@ fn rate_limits(limits: &InstanceRateLimits, errors: &mut Vec<String>) {
     if limits.routes.len() > RATE_LIMIT_ROUTES_MAX {
         return errors.push(format!("{AT}.Routes has more than {RATE_LIMIT_ROUTES_MAX} items"));
     }
-    // With routes, the other requests may stay unlimited.
+    // The instance-wide limit is optional if there are per-route limits.
     if limits.routes.is_empty() || (limits.requests_per_second, limits.requests_max_burst) != (0, 0) {
         bucket(AT, limits.requests_per_second, limits.requests_max_burst, errors);
     }
@@ -86,8 +86,8 @@ fn bucket(at: &str, per_second: i64, burst: i64, errors: &mut Vec<String>) {
     }
 }
 
-/// Settings that the entry's own protocol or mode leaves without effect.
-pub(in crate::rules) fn doubts(b: &ServiceDefaults) -> impl Iterator<Item = String> {
+/// Returns warnings for settings that have no effect with the entry's protocol or mode.
+pub(in crate::rules) fn warnings(b: &ServiceDefaults) -> impl Iterator<Item = String> {
     let is_tcp = b.protocol == "tcp";
     [
         (is_tcp && b.rate_limits.is_some(), "RateLimits apply only to HTTP protocols"),

@@ -1,6 +1,6 @@
-//! The tokens and `Access` lists of an API gateway's listener and its rules.
+//! The JWT requirements and `Access` lists of an API gateway's listeners and rules.
 //!
-//! The rules for requests are part of the route configuration, so a change within the same filters also applies to open connections.
+//! HTTP access rules are part of the route configuration, so changes apply to open connections as long as the filters stay the same.
 
 use super::Gateway;
 use crate::{
@@ -12,7 +12,7 @@ use proxy_plan::{EscapedSlashes, Filter, Normalization, Route, RouteAccess, acce
 use service_config::permissions::jwts_of;
 use types::entry::{ApiGatewayListener, IntentionJwt, IntentionPermission};
 
-/// What a rule requires of a request.
+/// A rule's access requirements.
 #[derive(PartialEq)]
 pub(super) struct Required<'a> {
     pub(super) jwt: Option<IntentionJwt>,
@@ -31,9 +31,9 @@ pub(super) struct Guard<'a> {
     providers: Providers,
     has_tokens: bool,
     has_access: bool,
-    /// Whether the listener's own rules read tokens.
+    /// Whether the listener's own rules depend on JWTs.
     always_verifies: bool,
-    /// Whether the path or host decides what is required.
+    /// Whether the requirements vary by path or host.
     varies: bool,
 }
 
@@ -59,7 +59,7 @@ impl Gateway<'_> {
         let mut permissions = listener.access.iter().chain(rules.iter().flat_map(|rule| rule.access));
         Some(Guard {
             listener,
-            providers: Providers::load(clusters.around, clusters.inputs, clusters.tenancy, jwts(), out)?,
+            providers: Providers::load(clusters.agent, clusters.inputs, clusters.tenancy, jwts(), out)?,
             has_tokens: jwts().next().is_some(),
             has_access: !listener.access.is_empty() || rules.iter().any(|rule| !rule.access.is_empty()),
             always_verifies: own().next().is_some(),
@@ -98,7 +98,7 @@ impl Guard<'_> {
         (!self.listener.access.is_empty()).then(|| Box::new(self.rules(&self.listener.access, None)))
     }
 
-    /// Makes a route admit only what its rule does, and skip the verification of tokens if nothing reads them.
+    /// Applies a rule's access requirements to a route, and skips JWT verification if no rule depends on it.
     pub(super) fn protect(&self, route: &mut Route, required: &Required<'_>) {
         route.access = match (required.access, &required.jwt) {
             ([], None) => None,
@@ -110,7 +110,7 @@ impl Guard<'_> {
         route.skip_jwt = self.has_tokens && !self.always_verifies && required.jwts().next().is_none();
     }
 
-    /// Keeps another spelling of a protected path or host from selecting a rule that requires less.
+    /// Enables normalization, so that an alternative spelling of a protected path or host cannot select a less restrictive rule.
     pub(super) fn normalize(&self, plan: &mut Normalization) {
         if !self.varies {
             return;

@@ -1,7 +1,7 @@
-//! Where the rules of an API gateway send requests.
+//! The backends of API gateway rules.
 //!
-//! A discovery chain leads only to the default port of a mesh service. Any other backend gets its cluster here, and a placeholder
-//! takes its place in the chain.
+//! A discovery chain can only target the default port of a mesh service. Other backends get their clusters here, and are represented
+//! by placeholders in the chain.
 
 use super::Gateway;
 use crate::{clusters, kind::Kind, resources::Resources, settings::Settings, sidecar::named_ports::Called};
@@ -24,10 +24,10 @@ use types::{
     query::{Query, QueryResult},
 };
 
-/// The cluster of an `Unresolved` service, which never exists.
+/// The cluster name for an `Unresolved` service. The cluster is never created.
 pub(super) const UNRESOLVED: &str = "unresolved~";
 
-/// One match of a rule with everything behind it.
+/// One match of a rule, compiled with its backends.
 pub(super) struct Served {
     pub(super) chain: Chain,
     /// Whether a backend speaks HTTP/2.
@@ -41,7 +41,7 @@ impl Served {
         self.placeholders.values().any(|cluster| cluster == UNRESOLVED)
     }
 
-    /// The part of the chain whose clusters are still to be added.
+    /// Returns the chain without its placeholders, whose clusters are already added.
     pub(super) fn without_placeholders(self) -> Chain {
         let Self { mut chain, placeholders, .. } = self;
         let is_placeholder =
@@ -72,7 +72,7 @@ fn without_catch_all(mut chain: Chain) -> Chain {
     chain
 }
 
-/// Reduces a chain to the resolver of one cluster. Routers and splitters do not apply to the calls of a filter.
+/// Reduces a chain to the resolver of one cluster. Routers and splitters do not apply to calls made by a filter.
 fn only_cluster(mut chain: Chain, cluster: &str) -> Result<Chain, String> {
     let is_wanted =
         |node: &Node| matches!(node, Node::Resolver(r) if clusters::name(&chain, &r.target) == cluster);
@@ -85,7 +85,7 @@ fn only_cluster(mut chain: Chain, cluster: &str) -> Result<Chain, String> {
 }
 
 impl Gateway<'_> {
-    /// The chain of a mesh service, to the port that a client in the mesh dials by this number, or to the default port for 0.
+    /// Returns the discovery chain to a mesh service's port. `port` is the number that mesh clients dial, or 0 for the default port.
     pub(super) fn chain_to(
         &self,
         from: &Tenancy,
@@ -97,7 +97,7 @@ impl Gateway<'_> {
         self.clusters.chain_to_port(called, &self.port_name(from, to, port)?)
     }
 
-    /// Empty for the default port; `None` until the service's instances are known.
+    /// Returns the name of a port (empty for the default port), or `None` until the service's instances are loaded.
     fn port_name(&self, from: &Tenancy, to: &ServiceRef, port: u32) -> Option<Str> {
         if port == 0 {
             return Some(Str::default());
@@ -106,7 +106,7 @@ impl Gateway<'_> {
         self.clusters.dialed_port(Called { owner, service: to, datacenter, overrides }, port)
     }
 
-    /// One match of a rule; `None` while entries or ports of its services are not known.
+    /// Compiles one match of a rule. Returns `None` until its services' entries and ports are loaded.
     pub(super) fn serve(
         &self,
         out: &mut Resources,
@@ -117,7 +117,7 @@ impl Gateway<'_> {
         let tenancy = &route.tenancy;
         let in_mesh = || backends(rule).filter(|service| externals.get(service).is_none());
         let services: BTreeSet<(Tenancy, Str)> = in_mesh().map(|s| (s.owner(tenancy), fold(&s))).collect();
-        // All are asked for at once.
+        // Request all inputs before checking any, so that they load concurrently.
         let read = |(tenancy, service): (Tenancy, Str)| {
             self.clusters.inputs.read(Query::Chain { tenancy, service: ServiceName::from(service) })
         };
@@ -129,7 +129,7 @@ impl Gateway<'_> {
             trust_domain = parts.trust_domain.clone();
             entries.extend(parts.entries.iter().cloned());
         }
-        // The mesh services of an accepted rule have one protocol.
+        // All mesh services of an accepted rule share a protocol.
         let of = |first: ServiceRef| {
             service_config::chain::protocol(&View::new(&entries, &first.owner(tenancy)), &first)
         };
@@ -177,7 +177,7 @@ impl Gateway<'_> {
         };
         let router = ServiceRouter { routes: vec![only], ..ServiceRouter::default() };
         entries.push(entry(&name, tenancy, EntryBody::ServiceRouter(Box::new(router))));
-        let (datacenter, overrides) = (&self.clusters.around.datacenter, &Overrides::default());
+        let (datacenter, overrides) = (&self.clusters.agent.datacenter, &Overrides::default());
         let request = Request { service: &name, datacenter, trust_domain: &trust_domain, overrides };
         Some(compile(&View::new(&entries, tenancy), &request).map(|chain| {
             let mut chain = self.clusters.name_peer_targets(without_catch_all(chain));

@@ -24,7 +24,7 @@ impl Gateway<'_> {
         let (entry, route) = match bound[..] {
             [] => return Ok(None),
             [one] => one,
-            _ => return Err("several tcp-routes want this listener".to_owned()),
+            _ => return Err("several tcp-routes are bound to this listener".to_owned()),
         };
         let Some(service) = route.services.first() else { return Ok(None) };
         let handler = self.to_service(out, entry, service)?;
@@ -33,7 +33,7 @@ impl Gateway<'_> {
             .transpose()
     }
 
-    /// The server names that a route takes on a port, each with whether its TLS is passed through.
+    /// Returns the server names that a route matches on a port, each with whether TLS is passed through.
     fn server_names(
         &self,
         entry: &ConfigEntry,
@@ -55,7 +55,7 @@ impl Gateway<'_> {
         port.merged.iter().any(|listener| listener.tls.passthrough) || names.any(|(name, _)| !name.is_empty())
     }
 
-    /// A filter chain for each server name. A name that cannot be served is closed, and does not fall to a wider route.
+    /// Builds a filter chain per server name. A name that cannot be served is closed instead of falling through to a broader route.
     pub(super) fn chains_by_server_name(
         &self,
         out: &mut Resources,
@@ -91,7 +91,7 @@ impl Gateway<'_> {
         Ok((!chains.is_empty()).then(|| ("tls".to_owned(), chains)))
     }
 
-    /// Adds the clusters of a route's service and returns the handler that leads there; `None` until its entries are known.
+    /// Adds the clusters of a route's service and returns its handler, or `None` until its entries are loaded.
     fn to_service(
         &self,
         out: &mut Resources,
@@ -99,7 +99,7 @@ impl Gateway<'_> {
         TcpService { name: service, port, .. }: &TcpService,
     ) -> Result<Option<Handler>, String> {
         if let Some(external) = Externals::of(route).get(service) {
-            // The gateway closes a connection to a cluster that does not exist.
+            // If the cluster does not exist, the gateway closes the connection.
             let cluster = self.add_external(out, route, external);
             return Ok(Some(tcp_proxy(&format!("upstream.external.{}", external.name), &cluster, self.logs)));
         }

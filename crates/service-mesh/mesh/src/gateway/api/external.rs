@@ -1,4 +1,4 @@
-//! The clusters of services outside the mesh. The gateway never shows them its mesh certificate.
+//! The clusters of services outside the mesh. The gateway never presents its mesh certificate to them.
 
 use super::{Gateway, backends::UNRESOLVED};
 use crate::{
@@ -19,7 +19,7 @@ use types::{
 };
 
 impl Gateway<'_> {
-    /// Adds the cluster of an external service, and returns its name. One whose TLS cannot be set up has no endpoints.
+    /// Adds the cluster of an external service and returns its name. The cluster has no endpoints if its TLS cannot be set up.
     pub(super) fn add_external(
         &self,
         out: &mut Resources,
@@ -30,7 +30,7 @@ impl Gateway<'_> {
             return UNRESOLVED.to_owned();
         }
         let (kind, namespace) = (route.kind(), route.tenancy.namespace());
-        // If Envoy rejects a cluster, it keeps the previous one of that name, which must not be one without TLS.
+        // TLS clusters have distinct names, because after a NACK Envoy keeps the previous cluster, which might be plaintext.
         let scheme = if service.tls.is_some() { "external-tls" } else { "external" };
         let name = format!("{scheme}~{}~{kind}~{namespace}~{}", service.name, route.name);
         if out.has_cluster(&name) {
@@ -56,7 +56,7 @@ impl Gateway<'_> {
     }
 
     fn external_tls(&self, out: &mut Resources, tls: &ExternalTls, http2: bool) -> Result<ClientTls, String> {
-        let trusted: &str = if tls.ca.is_empty() { &self.clusters.around.system_roots } else { &tls.ca };
+        let trusted: &str = if tls.ca.is_empty() { &self.clusters.agent.system_roots } else { &tls.ca };
         if trusted.is_empty() {
             return Err("the agent's host has no CA certificates: install them or set TLS.CA".to_owned());
         }

@@ -1,4 +1,5 @@
-//! HTTPS listeners that share a port and have different hostnames. The SNI selects one, which answers requests for another with 421.
+//! HTTPS listeners that share a port but have different hostnames. The SNI selects a listener, and requests for another listener's
+//! host get a 421.
 
 use super::{Gateway, Port};
 use crate::{http, resources::Resources, routes};
@@ -13,14 +14,15 @@ fn covering(host: &str) -> impl Iterator<Item = String> {
 }
 
 impl Port<'_> {
-    /// The hostnames of its listeners, including the empty one.
+    /// Returns the hostnames of the port's listeners, including the empty hostname.
     pub(super) fn hostnames(&self) -> BTreeSet<Str> {
         self.merged.iter().map(|listener| fold(&listener.hostname)).collect()
     }
 }
 
 impl Gateway<'_> {
-    /// A filter chain for each hostname. `table` has the routes of the whole port, and `handler` adds a table and serves it.
+    /// Builds a filter chain per hostname. `table` has the routes of the whole port; `handler` registers a table and returns its
+    /// handler.
     pub(super) fn chains_by_hostname(
         &self,
         out: &mut Resources,
@@ -44,7 +46,7 @@ impl Gateway<'_> {
             };
             let listeners = port.merged.iter().copied().filter(|l| l.hostname.eq_ignore_ascii_case(hostname));
             let certificates = self.add_certificates(out, listeners)?;
-            // HTTP/2 is always offered, because a client that reuses a connection for another listener is told so.
+            // HTTP/2 is always offered: a client that reuses a connection for another listener gets a 421.
             let chain = self.terminating(port, certificates, handler(out, own_table), "http2");
             let server_name = Some(hostname).filter(|name| !matches!(name.as_str(), "" | "*"));
             chains.push(Chain { matches: http::server_names(server_name), ..chain });
@@ -53,7 +55,7 @@ impl Gateway<'_> {
     }
 }
 
-/// The virtual hosts of the listener with the hostname `own`. Each of `all` is named after its domain.
+/// Returns the virtual hosts for the listener with hostname `own`. Each host in `all` is named after its domain.
 fn virtual_hosts(
     own: &Str,
     hostnames: &BTreeSet<Str>,
@@ -67,7 +69,7 @@ fn virtual_hosts(
     };
     let mut hosts: Vec<_> = all.iter().filter(is_served).cloned().collect();
     if !by_domain.contains_key(own.as_str()) {
-        // Otherwise the domain of a wider listener would match.
+        // Add a virtual host for the listener's own hostname. Otherwise the 421 host of a broader listener would match it.
         let wider = covering(own).find_map(|pattern| by_domain.get(pattern.as_str()));
         let routes = wider.map(|host| host.routes.clone()).unwrap_or_default();
         hosts.push(VirtualHost { domains: vec![own.clone()], ..routes::any_host(own, routes) });

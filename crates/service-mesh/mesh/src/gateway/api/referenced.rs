@@ -1,4 +1,4 @@
-//! The routes and certificates that an API gateway may use, from all namespaces of its partition that take part.
+//! The routes and certificates that an API gateway may use, across the namespaces of its partition.
 
 use crate::input::Inputs;
 use service_config::api_gateway::{FILES, INLINE, is_accepted};
@@ -12,13 +12,14 @@ use types::{
 const ROUTES: [EntryKind; 2] = [EntryKind::HttpRoute, EntryKind::TcpRoute];
 const CERTIFICATES: [EntryKind; 2] = [EntryKind::InlineCertificate, EntryKind::FileSystemCertificate];
 
-/// Entries; those of the gateway's namespace first, then by namespace and name.
+/// The entries, with the gateway's namespace first and the rest sorted by namespace and name.
 pub(super) struct Referenced(Vec<Arc<ConfigEntry>>);
 
 impl Referenced {
-    /// `None` until all of them are known: without a route of another namespace, a wider one would take its requests, and skip its access rules.
+    /// Returns `None` until all entries are loaded. If a route were missing, a broader one would match its requests and bypass its
+    /// access rules.
     pub(super) fn read(inputs: &Inputs<'_>, own: &Tenancy, gateway: &Str) -> Option<Self> {
-        // All are requested at once.
+        // Request all inputs before checking any, so that they load concurrently.
         let here = ROUTES.into_iter().chain(CERTIFICATES).map(|kind| inputs.entries(own, kind));
         let mut results: Vec<_> = here.collect();
         let entries = [EntryKind::ApiGateway, EntryKind::BoundApiGateway].map(|kind| {

@@ -31,7 +31,7 @@ pub(super) fn denies(rule: &HttpRule) -> bool {
     rule.authenticates() || rule.filters.policy.direct_response.as_ref().is_some_and(is_error)
 }
 
-/// Stands in for a restricted rule that cannot be served, so that no wider rule takes its requests.
+/// Builds a 503 rule to replace a restricted rule that cannot be served, so that no broader rule matches its requests.
 fn unavailable(rule: &HttpRule) -> HttpRule {
     let mut out = HttpRule { matches: rule.matches.clone(), priority: rule.priority, ..HttpRule::default() };
     out.filters.policy.direct_response = Some(DirectResponse { status: 503, ..DirectResponse::default() });
@@ -57,7 +57,7 @@ impl Gateway<'_> {
                     jwt: effective_jwt(port.listener, &rule.filters),
                     access: &rule.filters.access,
                 };
-                // A rule that answers by itself may be there to block requests, so it stays.
+                // Keep a rule that responds directly even if its route is not accepted, since it may exist to block requests.
                 let rule = match accepted || rule.responds() {
                     true => Cow::Borrowed(rule),
                     false if rule.authenticates() => Cow::Owned(unavailable(rule)),
@@ -77,7 +77,7 @@ impl Gateway<'_> {
 
     /// The filter chains of a listener; `None` if it has no rule, or while its JWT providers are not known.
     pub(super) fn requests(&self, out: &mut Resources, port: &Port<'_>) -> Result<Option<Chains>, String> {
-        let (listener, rules, whole) = (port.listener, self.rules(port), HttpMatch::default());
+        let (listener, rules, match_all) = (port.listener, self.rules(port), HttpMatch::default());
         let required: Vec<_> = rules.iter().map(|rule| &rule.required).collect();
         let Some(guard) = self.guard(out, listener, &required).filter(|_| !rules.is_empty()) else {
             return Ok(None);
@@ -85,7 +85,7 @@ impl Gateway<'_> {
         let mut by_host = BTreeMap::<&str, Vec<(&HttpMatch, &Rule<'_>)>>::new();
         for rule in &rules {
             for host in &rule.hosts {
-                let own = rule.rule.matches.iter().chain(rule.rule.matches.is_empty().then_some(&whole));
+                let own = rule.rule.matches.iter().chain(rule.rule.matches.is_empty().then_some(&match_all));
                 by_host.entry(host).or_default().extend(own.map(|m| (m, rule)));
             }
         }
@@ -94,9 +94,10 @@ impl Gateway<'_> {
             let priority = |rule: &Rule<'_>| if listener.route_priorities { rule.rule.priority } else { 0 };
             // The first route that matches applies.
             rules.sort_by_key(|(m, rule)| Reverse(Precedence::of_entry(priority(rule), m)));
-            // All are asked for at once.
+            // Request all inputs before checking any, so that they load concurrently.
             let all: Vec<_> = rules.iter().map(|(m, rule)| self.served(out, m, rule)).collect();
-            // A host that waits keeps its place, or its requests would go to a wildcard host.
+            // A host whose inputs are still loading gets an empty virtual host, so that its requests do not fall through to a
+            // wildcard host.
             let all = all.into_iter().collect::<Option<Vec<_>>>().unwrap_or_default();
             let mut routes = Vec::new();
             for (served, (_, rule)) in all.into_iter().zip(&rules) {
@@ -105,7 +106,7 @@ impl Gateway<'_> {
                     protocol = "http2";
                 }
                 routes.extend(routes_of(out, &served, &guard, rule));
-                // Rules share their clusters.
+                // Rules share clusters, so add each only once.
                 let mut chain = served.without_placeholders();
                 chain.nodes.retain(|key, _| added.insert(key.clone()));
                 self.clusters.add_all(out, &chain, &Settings::default());
@@ -116,7 +117,7 @@ impl Gateway<'_> {
         let mut filters = routes::filters(virtual_hosts.iter().flat_map(|host| &host.routes));
         filters.extend(guard.filters());
         let table = RouteTable {
-            // Behind a node port or a load balancer, `Host` has another port than the listener.
+            // Behind a node port or a load balancer, the port in `Host` differs from the listener's.
             ignore_port: true,
             access: guard.of_listener(),
             ..routes::table(&guard.route_name(), virtual_hosts)
@@ -141,7 +142,7 @@ impl Gateway<'_> {
         Ok(Some((name, self.chains_by_hostname(out, port, &table, &misdirected, &handler)?)))
     }
 
-    /// One match of a rule, without the rule's mirrors if they are what breaks it.
+    /// Compiles one match of a rule. On failure, retries without the rule's mirrors.
     fn served(&self, out: &mut Resources, m: &HttpMatch, rule: &Rule<'_>) -> Option<Result<Served, String>> {
         let route = (rule.route, &*rule.externals);
         match self.serve(out, route, m, &rule.rule)? {

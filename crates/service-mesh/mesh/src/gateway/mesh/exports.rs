@@ -3,7 +3,7 @@
 use super::{Gateway, health};
 use crate::{
     clusters,
-    endpoints::{self, From},
+    endpoints::{self, AddressScope},
     http::{self, Via, alpn, sees_requests},
     kind::Kind,
     paths,
@@ -26,7 +26,7 @@ use types::{
     query::{QueryResult, ServiceLookup},
 };
 
-/// Prefix of the clusters that exported services lead to.
+/// The name prefix of the clusters of exported services.
 const PREFIX: &str = "exported~";
 
 /// The exports of a gateway's partition.
@@ -42,7 +42,7 @@ pub(super) struct Exports<'a> {
 type Exported = BTreeMap<String, FilterChain>;
 
 impl Exports<'_> {
-    /// Adds all exported services. One that is not ready delays no other.
+    /// Adds all exported services. A service that is still loading does not delay the others.
     pub(super) fn add(&self, out: &mut Resources, peers: &[Peer]) -> Exported {
         let query = PeeringQuery::Exports { partition: Str::new(self.partition.partition()) };
         let exports = peers::read(self.gateway.inputs, query, |rows| match rows {
@@ -67,16 +67,16 @@ impl Exports<'_> {
         consumers: &[&Peer],
         exported: &mut Exported,
     ) -> Option<()> {
-        let Gateway { around, inputs, trust_domain, logs, .. } = *self.gateway;
+        let Gateway { agent, inputs, trust_domain, logs, .. } = *self.gateway;
         let (owner, service) = (&export.tenancy, &export.service.0);
-        let chain = clusters::chain(inputs, owner, service, &around.datacenter, &Overrides::default())?;
+        let chain = clusters::chain(inputs, owner, service, &agent.datacenter, &Overrides::default())?;
         let mut chain =
             chain.and_then(checked).map_err(|why| out.report(Kind::Listener, service, why)).ok()?;
         for target in chain.targets.values_mut() {
             let name = if target.name.is_empty() { &target.id } else { &target.name };
             target.name = format!("{PREFIX}{name}").into();
         }
-        // The empty name stands for the gateway's own identity.
+        // An empty service name requests the gateway's own certificate.
         let leaf = if sees_requests(&chain.protocol) { Some(inputs.leaf(self.partition, "")?) } else { None };
         let tls = self.mesh.and_then(|mesh| mesh.tls.as_ref());
         let identity =
@@ -91,7 +91,7 @@ impl Exports<'_> {
                 exported.insert(name, closed);
             }
         }
-        let host = [service.as_str(), owner.namespace(), owner.partition(), &around.datacenter].join(".");
+        let host = [service.as_str(), owner.namespace(), owner.partition(), &agent.datacenter].join(".");
         let stat_prefix = format!("mesh_gateway_local_peered.{host}").replace(':', "_");
         let route = named(service, owner, self.partition, &[]);
         let mut filters = Vec::new();
@@ -101,7 +101,7 @@ impl Exports<'_> {
             filters = routes::filters(each.iter());
             out.add_routes(routes::table(&route, vec![routes::any_host(&route, each)]));
         }
-        // A chain for each peer, so that its server name accepts only its own certificates.
+        // Use one filter chain per peer, so that each peer's SNI accepts only that peer's certificates.
         for peer in consumers {
             let (tls, handler) = match (&identity, chain.nodes.get(&chain.start)?) {
                 (Some(identity), _) => (
@@ -128,7 +128,7 @@ impl Exports<'_> {
         peer: &Peer,
         filters: &[Filter],
     ) -> Handler {
-        // The gRPC filters would create statistics for every method that a peer names.
+        // Omit the gRPC filters, which would create stats for every method name that a peer sends.
         let protocol = if protocol == "grpc" { "http2" } else { protocol };
         let mut http = http::routed(stat_prefix, protocol, Routes::Named(route.into()), self.gateway.logs);
         http::accept_from_mesh(&mut http, self.mesh, Via::Peer);
@@ -142,7 +142,7 @@ impl Exports<'_> {
     /// Whether a peer may reach a target. Exports are not transitive, so it must be in this datacenter and partition.
     fn is_local(&self, target: &Target) -> bool {
         target.peer.is_empty()
-            && target.datacenter == self.gateway.around.datacenter
+            && target.datacenter == self.gateway.agent.datacenter
             && target.tenancy.node_scope() == *self.partition
     }
 
@@ -169,7 +169,7 @@ impl Exports<'_> {
         let query = health(&target.tenancy, &target.service, ServiceLookup::Connect);
         let found = match gateway.inputs.instances(None, query, &target.instances.filter).as_deref() {
             Some(QueryResult::ServiceHealth(rows)) => {
-                Some(endpoints::ranked(rows, From::Inside, target.instances.only_passing, &preference))
+                Some(endpoints::ranked(rows, AddressScope::Lan, target.instances.only_passing, &preference))
             }
             _ => None,
         };
@@ -178,7 +178,7 @@ impl Exports<'_> {
     }
 }
 
-/// Refuses a chain with a name that Envoy would read as a wildcard server name.
+/// Rejects a chain with a name that Envoy would treat as a wildcard server name.
 fn checked(chain: Chain) -> Result<Chain, String> {
     match chain.service.contains('*') || chain.targets.keys().any(|id| id.contains('*')) {
         true => {

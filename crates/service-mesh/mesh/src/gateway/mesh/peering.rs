@@ -1,8 +1,8 @@
-//! What a mesh gateway passes through by server name for cluster peering: calls to imported services, and the servers' streams.
+//! A mesh gateway's SNI passthrough routes for cluster peering: imported services, and the servers' peering streams.
 
 use super::{Gateway, SniRoute, health};
 use crate::{
-    endpoints::{self, Endpoint, From},
+    endpoints::{self, Endpoint, AddressScope},
     imports::{Import, dialable},
     kind::Kind,
     peers::{self, Peer},
@@ -32,19 +32,19 @@ impl Gateway<'_> {
         }
     }
 
-    /// Adds the local servers, for peers that dial.
+    /// Adds the route to the local servers, for peers that dial this cluster.
     pub(super) fn to_own_servers(&self, out: &mut Resources) -> Option<SniRoute> {
         let found = self.inputs.read(health(&Tenancy::default(), SERVER_SERVICE, ServiceLookup::Plain))?;
         let QueryResult::ServiceHealth(rows) = &*found else { return None };
         let servers =
-            rows.iter().zip(endpoints::of_rows(rows, From::Inside, false)).filter_map(|(row, at)| {
+            rows.iter().zip(endpoints::of_rows(rows, AddressScope::Lan, false)).filter_map(|(row, at)| {
                 let meta = row.service.meta.as_ref()?;
                 let port: u16 = meta.get("grpc_tls_port")?.parse().ok()?;
-                // A read replica never leads.
+                // A read replica can never be the leader.
                 let votes = meta.get("read_replica").is_none_or(|value| value != "true");
                 (votes && port > 0).then_some(Endpoint { port: port.into(), ..at })
             });
-        let name = format!("server.{}.peering.{}", fold(&self.around.datacenter), self.trust_domain);
+        let name = format!("server.{}.peering.{}", fold(&self.agent.datacenter), self.trust_domain);
         self.add(out, &name, servers.collect(), false);
         Some(SniRoute { pattern: name.clone(), cluster: name, stat: "local_peering_server" })
     }
@@ -68,7 +68,8 @@ impl Gateway<'_> {
         routes.collect()
     }
 
-    /// The peerings of a partition. The default partition, which holds the servers, carries those of all.
+    /// Returns a partition's peerings. The default partition contains the servers, so its gateways handle the peerings of all
+    /// partitions.
     fn peerings(&self, own: &Tenancy) -> Vec<Arc<Peering>> {
         let mut partitions = vec![Str::new(own.partition())];
         if own.is_default()

@@ -1,4 +1,4 @@
-//! What planned permissions decide about requests.
+//! Evaluates planned permissions against requests.
 
 #![allow(clippy::unwrap_used, reason = "a failing test panics")]
 
@@ -12,7 +12,7 @@ fn issuers() -> Issuers {
     Issuers::from([("okta".into(), ("Okta".into(), "issuer".into()))])
 }
 
-/// Not validated, like an entry that an earlier release has stored.
+/// Builds an entry without validation, as an earlier release may have stored it.
 fn entry(sources: Json) -> ConfigEntry {
     api::entry::decode(&json!({ "Kind": "service-intentions", "Name": "db", "Sources": sources })).unwrap()
 }
@@ -73,7 +73,7 @@ fn matches(conditions: &Json, hops: Option<u32>, call: &Json) -> [bool; 4] {
     ]
 }
 
-/// The result of [`matches`] for a condition that cannot be evaluated: it matches only where that denies.
+/// The result of [`matches`] for a condition that cannot be evaluated and therefore fails closed.
 const DENIES: [bool; 4] = [false, true, true, false];
 
 #[test]
@@ -187,7 +187,7 @@ fn only_a_bare_address_identifies_the_client() {
         "::1:2:3:4:5:6:7:8",
         "1:2:3:4::5:6:7:8",
     ];
-    // The gateway appends an entry of its own.
+    // The gateway appends its own entry to `X-Forwarded-For`.
     for (hops, later) in [(1, ", b"), (2, ", a, b")] {
         let call = |header: String| json!({ "client": "192.0.2.1", "x-forwarded-for": header });
         for client in bare {

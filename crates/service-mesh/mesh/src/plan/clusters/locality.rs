@@ -6,13 +6,13 @@ use types::{
     record::{Locality, Node, NodeService},
 };
 
-/// The locality of an instance, else of its node. The region is empty if neither has one.
+/// Returns an instance's locality, falling back to its node's. The region is empty if neither has one.
 pub(crate) fn of_instance(node: Option<&Node>, service: &NodeService) -> Locality {
     let both = service.locality.iter().chain(node.and_then(|node| node.locality.as_ref()));
     both.into_iter().find(|at| !at.region.is_empty()).cloned().unwrap_or_default()
 }
 
-/// The group of an instance. Only the lowest priority with a healthy instance gets traffic.
+/// The priority group of an instance. Only the lowest priority number with a healthy instance gets traffic.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Rank {
     pub(crate) priority: usize,
@@ -22,11 +22,11 @@ pub(crate) struct Rank {
 
 /// How one caller ranks the instances of a destination.
 pub(crate) enum Preference<'a> {
-    /// All are equal.
+    /// All instances rank equally.
     None,
-    /// Its zone, its region, the failover region, elsewhere.
+    /// In order: the caller's zone, the caller's region, the failover region, then the rest.
     Nearest { caller: &'a Locality, failover_region: Option<&'a Str> },
-    /// Fixed shares, then the localities without one.
+    /// Localities with configured weights first, then the rest.
     Shares(&'a LocalityDistribution),
 }
 
@@ -43,7 +43,7 @@ fn most_specific<T>(all: impl Iterator<Item = T>, pattern: impl Fn(&T) -> &str, 
     matching.max_by_key(|(specificity, _)| *specificity).map(|(_, one)| one)
 }
 
-/// 0 in the caller's zone, 1 in the rest of its region.
+/// Returns 0 for the caller's zone, 1 for the rest of its region, and `None` otherwise.
 fn nearness(caller: &Locality, at: &Locality) -> Option<usize> {
     (!caller.region.is_empty() && at.region == caller.region).then_some(usize::from(at.zone != caller.zone))
 }
@@ -81,8 +81,8 @@ pub(crate) fn reorders(policy: &FailoverPolicy) -> bool {
     policy.mode == "order-by-locality" || !policy.regions.is_empty()
 }
 
-/// The sort key of a failover target, which is that of its best instance. With `order-by-locality` the caller's zone and region come
-/// first, unless `Regions` places that region; then follow `Regions` in order, and all others.
+/// Returns the sort key of a failover target, based on its nearest instance. With `order-by-locality`, the caller's zone and region
+/// come first unless `Regions` lists that region. `Regions` follow in order, then all others.
 pub(crate) fn failover_distance(
     policy: &FailoverPolicy,
     caller: &Locality,

@@ -13,7 +13,7 @@ pub(crate) enum Condition {
     Any(Vec<Self>),
 }
 
-/// The field names of the operators in one half of a policy.
+/// The field names of the Boolean operators, which differ between principals and permissions.
 pub(super) struct Operators {
     and: &'static str,
     or: &'static str,
@@ -62,7 +62,7 @@ impl Condition {
         }
     }
 
-    /// The list of a policy, which matches if any element does. Empty if nothing can match.
+    /// Converts to a policy's principal or permission list, which matches if any element does. Empty if nothing can match.
     pub(super) fn alternatives(&self, operators: &Operators) -> Vec<Json> {
         match self {
             Self::Constant(false) => Vec::new(),

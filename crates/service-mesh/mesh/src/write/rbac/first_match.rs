@@ -31,7 +31,8 @@ pub(super) fn first_match(rules: Vec<Rule>) -> Condition {
     combine(&runs, false, true)
 }
 
-/// Alternating between a disjunction and its dual lets each half merge into the enclosing set, which halves the depth.
+/// Combines runs recursively. Alternating between OR and AND forms lets each half merge into the enclosing set, which halves the
+/// depth.
 fn combine(runs: &[&[Rule]], default: bool, disjunction: bool) -> Condition {
     let any_with = |runs: &[&[Rule]], result: bool| {
         let rules = runs.iter().copied().flatten().filter(|rule| rule.result == result);

@@ -32,7 +32,7 @@ fn allows(rules: &Json, call: &Call<'_>) -> bool {
     envoy_allows(rules, Caller { id: Some(&id), address: None }, request.as_ref())
 }
 
-/// Decides as Envoy does.
+/// Evaluates RBAC rules as Envoy does.
 fn envoy_allows(rules: &Json, caller: Caller<'_>, request: Option<&Request<'_>>) -> bool {
     let any = |of: &Json| of.as_array().unwrap().iter().any(|rule| holds(rule, caller, request));
     let policies = rules["policies"].as_object();
@@ -107,7 +107,7 @@ fn rules(entries: &[Arc<ConfigEntry>], default: bool, http: bool) -> Json {
 }
 
 const SERVICES: [&str; 4] = ["web", "Cron", "a.b", "axb"];
-/// Partition and namespace of sources; the first is that of the destination, and is not always written.
+/// Source partitions and namespaces. The first is the destination's tenancy, which may be left implicit.
 const OWNERS: [(&str, &str); 4] = [("", ""), ("", "shop"), ("far", ""), ("far", "shop")];
 const PATHS: [&str; 4] = ["/", "/admin", "/admin/x", "/secret"];
 
@@ -133,7 +133,7 @@ fn source() -> impl Strategy<Value = Json> {
     )
 }
 
-/// Intentions for `db` and for all; those for all have no permissions.
+/// Generates intentions for `db` and for the wildcard. Wildcard intentions have no permissions.
 fn intentions() -> impl Strategy<Value = Vec<Arc<ConfigEntry>>> {
     (vec(source(), 0..5), vec(source(), 0..4)).prop_map(|(own, all)| {
         let entry = |name: &str, mut sources: Vec<Json>| {
@@ -152,7 +152,7 @@ fn intentions() -> impl Strategy<Value = Vec<Arc<ConfigEntry>>> {
     })
 }
 
-/// What an operator reads out of the intentions: the one that counts most decides, within it the first permission that fits.
+/// The reference model: the highest-precedence intention applies, and within it the first matching permission.
 fn expected(entries: &[Arc<ConfigEntry>], default: bool, call: &Call<'_>) -> bool {
     let all = entries::intentions::all(entries);
     let Some(found) = all.iter().find(|i| i.is_from(call.from.0, call.from.1)) else { return default };
@@ -217,7 +217,7 @@ fn tokens_are_asked_for_and_never_forgotten() {
 }
 
 #[test]
-fn whoever_cannot_be_judged_is_denied() {
+fn a_source_that_cannot_be_evaluated_is_denied() {
     let permission = json!({ "Action": "allow", "HTTP": { "PathRegex": "/a.*" } });
     let body = json!({ "Kind": "service-intentions", "Name": "db", "Sources": [
         { "Name": "web", "Permissions": [permission] }, { "Name": "api", "Action": "allow" }] });

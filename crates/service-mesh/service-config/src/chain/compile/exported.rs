@@ -1,36 +1,36 @@
 //! Rules for the chain of a service that is exported to a peer. A mesh gateway serves it from local instances only.
 
-use super::{Compiler, Place, STEPS_MAX};
+use super::{Compiler, TargetRef, STEPS_MAX};
 use crate::{View, chain::Request, is_http};
 use std::collections::BTreeMap;
 use types::{Str, Tenancy, names::fold};
 
-/// What a chain contains that an exported one must not.
+/// Describes a chain feature that is not allowed in an exported service.
 type Violation = Option<&'static str>;
 
 /// Checks chains of one unchanging set of entries, visiting shared splitters and resolvers once.
 #[derive(Default)]
 pub struct ExportValidator {
     splitters: BTreeMap<(Tenancy, Str), Violation>,
-    resolvers: BTreeMap<Place, Violation>,
+    resolvers: BTreeMap<TargetRef, Violation>,
 }
 
 impl ExportValidator {
-    /// Checks that a service can be exported to a peer. Whether its chain is valid at all is for [`super::Validator`].
+    /// Checks that a service can be exported to a peer. [`super::Validator`] checks the chain's general validity.
     ///
     /// # Errors
     /// The message for the client.
     pub fn check(&mut self, view: &View<'_>, service: &str) -> Result<(), String> {
-        // Without a datacenter of its own, a target has one only if an entry names it.
+        // Compile with an empty datacenter, so that a target has one only if an entry names it.
         let request = Request { service, datacenter: "", trust_domain: "", overrides: &Default::default() };
         let (compiler, here) = (Compiler::new(view, &request), view.tenancy());
         let routes = view.router(service).into_iter().flat_map(|router| &router.routes);
-        let mirrors = routes.clone().flat_map(|r| compiler.mirrors(r)).map(|place| (false, place));
-        let destinations = routes.flat_map(|r| compiler.destinations(r)).map(|(place, _)| place);
-        let destinations = destinations.chain([compiler.place(here, service, "")]);
-        let mut all = destinations.map(|place| (place.subset.is_empty(), place)).chain(mirrors);
-        let violation = all.find_map(|(splits, place)| match place.owner.partition() == here.partition() {
-            true => self.destination(&compiler, splits, place, 0),
+        let mirrors = routes.clone().flat_map(|r| compiler.mirrors(r)).map(|target_ref| (false, target_ref));
+        let destinations = routes.flat_map(|r| compiler.destinations(r)).map(|(target_ref, _)| target_ref);
+        let destinations = destinations.chain([compiler.target_ref(here, service, "")]);
+        let mut all = destinations.map(|target_ref| (target_ref.subset.is_empty(), target_ref)).chain(mirrors);
+        let violation = all.find_map(|(splits, target_ref)| match target_ref.owner.partition() == here.partition() {
+            true => self.destination(&compiler, splits, target_ref, 0),
             false => Some("cross-partition route destination"),
         });
         violation.map_or(Ok(()), |what| Err(format!("peer exported service {service:?} contains {what}")))
@@ -49,8 +49,8 @@ impl ExportValidator {
         let request = Request { service, datacenter: "", trust_domain: "", overrides: &Default::default() };
         let target = |view: &View<'_>| {
             let compiler = Compiler::new(view, &request);
-            let ((place, _), _) = compiler.locate(compiler.place(view.tenancy(), service, "")).ok()?;
-            Some((place.owner, fold(&place.service)))
+            let ((target_ref, _), _) = compiler.locate(compiler.target_ref(view.tenancy(), service, "")).ok()?;
+            Some((target_ref.owner, fold(&target_ref.service)))
         };
         let own = (after.tenancy().clone(), fold(service));
         let Some((owner, name)) =
@@ -68,25 +68,25 @@ impl ExportValidator {
         &mut self,
         compiler: &Compiler<'_, '_>,
         splits: bool,
-        place: Place,
+        target_ref: TargetRef,
         depth: usize,
     ) -> Violation {
-        let Some(splitter) = compiler.view.of(&place.owner).splitter(&place.service).filter(|_| splits)
+        let Some(splitter) = compiler.view.of(&target_ref.owner).splitter(&target_ref.service).filter(|_| splits)
         else {
-            return self.resolver(compiler, place);
+            return self.resolver(compiler, target_ref);
         };
-        let key = (place.owner.clone(), fold(&place.service));
+        let key = (target_ref.owner.clone(), fold(&target_ref.service));
         if let Some(known) = self.splitters.get(&key) {
             return *known;
         }
         if depth >= STEPS_MAX {
             return None;
         }
-        // This ends cycles.
+        // Insert a placeholder first, so that cycles terminate.
         self.splitters.insert(key.clone(), None);
         let violation = splitter.splits.iter().find_map(|split| {
-            let (to, nests) = compiler.share(&place.owner, &place.service, split);
-            match to.owner.partition() == place.owner.partition() {
+            let (to, nests) = compiler.share(&target_ref.owner, &target_ref.service, split);
+            match to.owner.partition() == target_ref.owner.partition() {
                 true => self.destination(compiler, nests, to, depth + 1),
                 false => Some("cross-partition split destination"),
             }
@@ -95,23 +95,23 @@ impl ExportValidator {
         violation
     }
 
-    fn resolver(&mut self, compiler: &Compiler<'_, '_>, place: Place) -> Violation {
-        if let Some(known) = self.resolvers.get(&place) {
+    fn resolver(&mut self, compiler: &Compiler<'_, '_>, target_ref: TargetRef) -> Violation {
+        if let Some(known) = self.resolvers.get(&target_ref) {
             return *known;
         }
-        let ((target, resolver), _) = compiler.locate(place.clone()).ok()?;
+        let ((target, resolver), _) = compiler.locate(target_ref.clone()).ok()?;
         // Failover to peers and partitions is allowed: it serves local callers, and the gateway ignores it.
-        let failover = target.failover(resolver).map(|f| compiler.places(&target, f)).unwrap_or_default();
+        let failover = target.failover(resolver).map(|f| compiler.target_refs(&target, f)).unwrap_or_default();
         let violation = if !target.peer.is_empty() {
             Some("cross-peer resolver redirect")
         } else if !target.datacenter.is_empty() {
             Some("cross-datacenter resolver redirect")
-        } else if target.owner.partition() != place.owner.partition() {
+        } else if target.owner.partition() != target_ref.owner.partition() {
             Some("cross-partition resolver redirect")
         } else {
             failover.iter().any(|other| !other.datacenter.is_empty()).then_some("cross-datacenter failover")
         };
-        self.resolvers.insert(place, violation);
+        self.resolvers.insert(target_ref, violation);
         violation
     }
 }

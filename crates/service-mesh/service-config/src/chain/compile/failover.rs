@@ -3,7 +3,7 @@
 //! A group never makes a chain invalid, because it may change, or differ between datacenters, after the resolver was accepted. Members
 //! that do not resolve, such as a partition where the service has another protocol, are left out.
 
-use super::{Compiler, Found, Place};
+use super::{Compiler, Found, TargetRef};
 use crate::sameness::{self, Member};
 use types::{
     Str,
@@ -11,31 +11,31 @@ use types::{
 };
 
 impl<'a> Compiler<'_, 'a> {
-    /// Follows redirects, including a final one to a group, whose first member is the result. Then it also returns the other members.
-    pub(super) fn locate(&self, place: Place) -> Result<(Found<'a>, Option<Vec<Found<'a>>>), String> {
-        let (place, resolver) = self.find(place)?;
+    /// Follows redirects. A final redirect to a sameness group resolves to its first member, and the other members are also returned.
+    pub(super) fn locate(&self, target_ref: TargetRef) -> Result<(Found<'a>, Option<Vec<Found<'a>>>), String> {
+        let (target_ref, resolver) = self.find(target_ref)?;
         // `find` has followed any other redirect.
         let redirect = resolver.and_then(|r| r.redirect.as_ref()).filter(|r| !r.sameness_group.is_empty());
-        let Some(redirect) = redirect else { return Ok(((place, resolver), None)) };
-        let (owner, none) = (&place.owner, Str::default());
+        let Some(redirect) = redirect else { return Ok(((target_ref, resolver), None)) };
+        let (owner, none) = (&target_ref.owner, Str::default());
         let namespace = self.view.owner(owner, &redirect.namespace, "");
-        let local = place.to(namespace, &redirect.service, &none, &none, &none);
+        let local = target_ref.to(namespace, &redirect.service, &none, &none, &none);
         let mut members = self.members(&local, self.view.of(owner).group(&redirect.sameness_group));
         if members.is_empty() {
-            return Ok((self.find(local).unwrap_or((place, resolver)), None));
+            return Ok((self.find(local).unwrap_or((target_ref, resolver)), None));
         }
         Ok((members.remove(0), Some(members)))
     }
 
-    /// Where a place fails over to, in order: by its resolver, or else to the default group of its partition.
+    /// Returns a target's failover targets in order, from its resolver or else from its partition's default sameness group.
     pub(super) fn fallbacks(
         &self,
-        from: &Place,
+        from: &TargetRef,
         failover: Option<&Failover>,
     ) -> Result<Vec<Found<'a>>, String> {
         let view = self.view.of(&from.owner);
         let Some(failover) = failover else {
-            // A chain without a datacenter is traced for its entries, and must see those of every datacenter.
+            // An empty datacenter means that dependencies are being traced, which must cover the entries for every datacenter.
             let datacenter = self.request.datacenter;
             let local = from.peer.is_empty() && (datacenter.is_empty() || from.datacenter == datacenter);
             let external = view.defaults(&from.service).is_some_and(|d| !d.external_sni.is_empty());
@@ -43,29 +43,30 @@ impl<'a> Compiler<'_, 'a> {
             return Ok(self.members(from, group.map(sameness::members).unwrap_or_default()));
         };
         let mut out = Vec::new();
-        for place in self.places(from, failover) {
+        for target_ref in self.target_refs(from, failover) {
             match failover.sameness_group.as_str() {
-                "" => out.push(self.locate(place)?.0),
-                group => out.extend(self.members(&place, view.group(group))),
+                "" => out.push(self.locate(target_ref)?.0),
+                group => out.extend(self.members(&target_ref, view.group(group))),
             }
         }
         Ok(out)
     }
 
-    /// The same service at each member. A member's own redirect to a group is not followed: every member usually has one.
-    fn members(&self, local: &Place, members: Vec<Member>) -> Vec<Found<'a>> {
+    /// Resolves the same service at each group member. A member's own redirect to a group is not followed, since every member usually
+    /// has one.
+    fn members(&self, local: &TargetRef, members: Vec<Member>) -> Vec<Found<'a>> {
         let none = Str::default();
-        let place = |member| match member {
+        let target_ref = |member| match member {
             Member::Partition(name) => {
                 local.to(self.view.owner(&local.owner, "", &name), "", &none, &none, &none)
             }
             Member::Peer(name) => local.to(local.owner.clone(), "", &none, &none, &name),
         };
-        members.into_iter().filter_map(|member| self.find(place(member)).ok()).collect()
+        members.into_iter().filter_map(|member| self.find(target_ref(member)).ok()).collect()
     }
 
-    /// The places that a failover names, in order, before groups are expanded.
-    pub(super) fn places(&self, from: &Place, f: &Failover) -> Vec<Place> {
+    /// Returns the targets that a failover names, in order, without expanding groups.
+    pub(super) fn target_refs(&self, from: &TargetRef, f: &Failover) -> Vec<TargetRef> {
         let none = Str::default();
         let owner = |namespace: &str, partition: &str| self.view.owner(&from.owner, namespace, partition);
         if !f.targets.is_empty() {

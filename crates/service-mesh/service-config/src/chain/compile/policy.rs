@@ -36,7 +36,7 @@ pub fn effective_policy(
     })
 }
 
-/// The resolver's setting, else the default.
+/// Returns the resolver's locality setting, or else the default.
 pub fn effective_locality(
     defaults: Option<&ProxyDefaults>,
     resolver: Option<&ServiceResolver>,

@@ -1,7 +1,7 @@
-//! The router of a chain: where each route sends requests and their copies.
+//! Compiles a chain's router: the destinations and mirrors of each route.
 
-use super::{Compiler, Place};
-use crate::chain::{Node, Routed, Shared};
+use super::{Compiler, TargetRef};
+use crate::chain::{Node, Routed, CompiledSplit};
 use types::{
     Str,
     entry::{DirectResponse, Route, RouteDestination, RouteHttpMatch, RouteMatch, ServiceRouter, Split},
@@ -10,7 +10,7 @@ use types::{
 impl Compiler<'_, '_> {
     /// Adds the router and all nodes behind it, and returns its key.
     pub(super) fn route(&mut self, router: &ServiceRouter) -> Result<Str, String> {
-        self.advanced()?;
+        self.require_http()?;
         let (here, own) = (self.view.tenancy(), self.request.service);
         let mut out = Vec::with_capacity(router.routes.len() + 1);
         for (i, route) in router.routes.iter().enumerate() {
@@ -20,7 +20,7 @@ impl Compiler<'_, '_> {
                     true => self.split_or_resolve(&to.owner, &to.service, &mut Vec::new())?,
                     false => self.resolve(to)?,
                 };
-                splits.extend(split.map(|s| Shared {
+                splits.extend(split.map(|s| CompiledSplit {
                     split: s.clone(),
                     weight: s.weight,
                     next: next.clone(),
@@ -34,7 +34,7 @@ impl Compiler<'_, '_> {
                 self.mirrors(route).into_iter().map(|to| self.resolve(to)).collect::<Result<_, _>>()?;
             out.push(Routed { route: route.clone(), next, mirrors });
         }
-        // It must be valid even with `Unmatched`, since other chains can lead there.
+        // The default destination must be valid even with `Unmatched`, since other chains can target it.
         let service = self.split_or_resolve(here, own, &mut Vec::new())?;
         let next = if router.unmatched == 0 { service } else { Str::default() };
         out.push(Routed { route: self.catch_all(router.unmatched), next, mirrors: Vec::new() });
@@ -45,7 +45,7 @@ impl Compiler<'_, '_> {
 
     /// The destination of a route, or that of each of its splits; none if the proxy responds itself. The splitter of a destination
     /// applies unless it names a subset.
-    pub(super) fn destinations<'r>(&self, route: &'r Route) -> Vec<(Place, Option<&'r Split>)> {
+    pub(super) fn destinations<'r>(&self, route: &'r Route) -> Vec<(TargetRef, Option<&'r Split>)> {
         let Some(to) = &route.destination else { return vec![(self.named("", "", "", ""), None)] };
         if to.policy.redirect.is_some() || to.policy.direct_response.is_some() {
             return Vec::new();
@@ -53,20 +53,20 @@ impl Compiler<'_, '_> {
         if to.splits.is_empty() {
             return vec![(self.named(&to.service, &to.service_subset, &to.namespace, &to.partition), None)];
         }
-        let place = |s: &Split| self.named(&s.service, &s.service_subset, &s.namespace, &s.partition);
-        to.splits.iter().map(|split| (place(split), Some(split))).collect()
+        let target_ref = |s: &Split| self.named(&s.service, &s.service_subset, &s.namespace, &s.partition);
+        to.splits.iter().map(|split| (target_ref(split), Some(split))).collect()
     }
 
     /// The mirrors of a route. Envoy mirrors to one cluster, so splitters do not apply.
-    pub(super) fn mirrors(&self, route: &Route) -> Vec<Place> {
+    pub(super) fn mirrors(&self, route: &Route) -> Vec<TargetRef> {
         let mirrors = route.destination.iter().flat_map(|to| &to.policy.mirrors);
         mirrors.map(|m| self.named(&m.service, &m.service_subset, &m.namespace, &m.partition)).collect()
     }
 
-    /// A place that the router names; empty parts are the router's own.
-    fn named(&self, service: &str, subset: &str, namespace: &str, partition: &str) -> Place {
+    /// Builds a target reference from a route. Empty fields default to the router's own.
+    fn named(&self, service: &str, subset: &str, namespace: &str, partition: &str) -> TargetRef {
         let service = if service.is_empty() { self.request.service } else { service };
-        self.place(&self.view.owner(self.view.tenancy(), namespace, partition), service, subset)
+        self.target_ref(&self.view.owner(self.view.tenancy(), namespace, partition), service, subset)
     }
 
     /// The route for requests that match no other.

@@ -2,7 +2,7 @@
 //!
 //! One write can affect thousands of chains that share splitters and resolvers. Each of those is visited once.
 
-use super::{Compiler, Place, SHARES_MAX, STEPS_MAX, compile};
+use super::{Compiler, TargetRef, SHARES_MAX, STEPS_MAX, compile};
 use crate::{View, chain::Request};
 use std::collections::{BTreeMap, BTreeSet};
 use types::{Str, Tenancy, entry::Split, names::fold};
@@ -15,7 +15,7 @@ const ITEM_BYTES: usize = 64;
 /// Size of a chain with nested splitters expanded, before equal shares are merged.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Size {
-    /// Shares of the largest splitter.
+    /// The number of splits in the largest splitter.
     pub shares: usize,
     /// Estimated size of all destinations and their header modifications.
     pub bytes: usize,
@@ -27,7 +27,7 @@ pub struct Size {
 #[derive(Default)]
 pub struct Validator {
     splitters: BTreeMap<(Tenancy, Str), Size>,
-    resolvers: BTreeSet<Place>,
+    resolvers: BTreeSet<TargetRef>,
 }
 
 impl Validator {
@@ -49,13 +49,13 @@ impl Validator {
         let (compiler, here) = (Compiler::new(view, &request), view.tenancy());
         let mut total = self.splitter(&compiler, here, service, 0)?;
         let Some(router) = view.router(service) else { return Some(total) };
-        compiler.advanced().ok()?;
+        compiler.require_http().ok()?;
         for route in &router.routes {
             let mut shares = 0usize;
-            for (place, split) in compiler.destinations(route) {
-                let size = match place.subset.is_empty() {
-                    true => self.splitter(&compiler, &place.owner, &place.service, 0)?,
-                    false => self.resolver(&compiler, place)?,
+            for (target_ref, split) in compiler.destinations(route) {
+                let size = match target_ref.subset.is_empty() {
+                    true => self.splitter(&compiler, &target_ref.owner, &target_ref.service, 0)?,
+                    false => self.resolver(&compiler, target_ref)?,
                 };
                 let headers = split.map_or(0, header_bytes).saturating_mul(size.shares);
                 shares = shares.saturating_add(size.shares);
@@ -63,8 +63,8 @@ impl Validator {
                 total.bytes = total.bytes.saturating_add(size.bytes).saturating_add(headers);
             }
             total.shares = total.shares.max(shares);
-            for place in compiler.mirrors(route) {
-                total.bytes = total.bytes.saturating_add(self.resolver(&compiler, place)?.bytes);
+            for target_ref in compiler.mirrors(route) {
+                total.bytes = total.bytes.saturating_add(self.resolver(&compiler, target_ref)?.bytes);
             }
         }
         Some(total)
@@ -78,7 +78,7 @@ impl Validator {
         depth: usize,
     ) -> Option<Size> {
         let Some(splitter) = compiler.view.of(owner).splitter(service) else {
-            return self.resolver(compiler, compiler.place(owner, service, ""));
+            return self.resolver(compiler, compiler.target_ref(owner, service, ""));
         };
         // From here on the chain has the splitter's protocol, so the result holds for every chain.
         compiler.join_splitter(owner, service).ok()?;
@@ -86,15 +86,15 @@ impl Validator {
         if let Some(size) = self.splitters.get(&key) {
             return Some(*size);
         }
-        // This also ends cycles.
+        // The depth limit also terminates cycles.
         if depth >= STEPS_MAX {
             return None;
         }
         let mut total = Size { depth: 1, ..Size::default() };
         for split in &splitter.splits {
             let size = match compiler.share(owner, service, split) {
-                (place, true) => self.splitter(compiler, &place.owner, &place.service, depth + 1)?,
-                (place, false) => self.resolver(compiler, place)?,
+                (target_ref, true) => self.splitter(compiler, &target_ref.owner, &target_ref.service, depth + 1)?,
+                (target_ref, false) => self.resolver(compiler, target_ref)?,
             };
             let headers = header_bytes(split).saturating_mul(size.shares);
             total.shares = total.shares.saturating_add(size.shares);
@@ -105,14 +105,14 @@ impl Validator {
         Some(total)
     }
 
-    fn resolver(&mut self, compiler: &Compiler<'_, '_>, place: Place) -> Option<Size> {
-        let bytes = ITEM_BYTES + place.service.len();
-        let ((place, resolver), members) = compiler.locate(place).ok()?;
-        if let Some(failover) = place.failover(resolver).filter(|_| members.is_none())
-            && !self.resolvers.contains(&place)
+    fn resolver(&mut self, compiler: &Compiler<'_, '_>, target_ref: TargetRef) -> Option<Size> {
+        let bytes = ITEM_BYTES + target_ref.service.len();
+        let ((target_ref, resolver), members) = compiler.locate(target_ref).ok()?;
+        if let Some(failover) = target_ref.failover(resolver).filter(|_| members.is_none())
+            && !self.resolvers.contains(&target_ref)
         {
-            compiler.fallbacks(&place, Some(failover)).ok()?;
-            self.resolvers.insert(place);
+            compiler.fallbacks(&target_ref, Some(failover)).ok()?;
+            self.resolvers.insert(target_ref);
         }
         Some(Size { shares: 1, bytes, depth: 0 })
     }

@@ -1,4 +1,4 @@
-//! The plan and the written rules, with every kind of caller and condition.
+//! Compares access plans with the generated RBAC rules, for every kind of caller and condition.
 
 use super::*;
 use crate::peers::Peer;
