@@ -34,8 +34,8 @@ fn prometheus(metrics: &Metrics, proxy: &Proxy, phase: Phase) -> String {
     let ejected: BTreeSet<_> =
         proxy.hosts().into_iter().filter(|host| host.ejected).map(|host| host.address).collect();
     metrics.prometheus(&[
-        ("routes", "Names that are routed.", metrics.routes.load().count() as u64),
-        ("backends_ejected", "Backends left out after failures.", ejected.len() as u64),
+        ("routes", "Routed server names.", metrics.routes.load().count() as u64),
+        ("backends_ejected", "Backends ejected after failures.", ejected.len() as u64),
         ("pipes", "Pipes in use.", proxy.pipes_in_use() as u64),
         ("ready", "1 while it accepts connections.", u64::from(phase == Phase::Live)),
     ])

@@ -1,4 +1,4 @@
-//! The agent as a gateway sees it.
+//! The gateway's client for the agent API.
 
 use crate::{
     Failure,
@@ -17,16 +17,16 @@ use std::{
 };
 use tokio::sync::Notify;
 
-/// Patience with what is not held back.
-const LIMIT: Duration = Duration::from_secs(15);
+/// Timeout for non-blocking requests.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The agent, and what this gateway has registered with it.
+/// The agent client and this gateway's registration state.
 pub(crate) struct Agent {
     pub(crate) api: proxy_process::Agent,
     pub(crate) plan: Plan,
     registered: AtomicBool,
-    /// Signalled when the agent answers again after an outage.
-    returned: Notify,
+    /// Notified when the agent is reachable again after an outage.
+    reconnected: Notify,
 }
 
 impl AgentApi for Agent {
@@ -34,21 +34,21 @@ impl AgentApi for Agent {
         &'a self,
         path: &'a str,
         query: &'a [(&'static str, String)],
-        limit: Duration,
+        timeout: Duration,
     ) -> BoxFuture<'a, Result<Reply, String>> {
         Box::pin(async move {
-            let answer = self
+            let response = self
                 .api
                 .client()
-                .call(Method::GET, path, query, "", limit)
+                .call(Method::GET, path, query, "", timeout)
                 .await
                 .map_err(|e| e.to_string())?;
-            Ok(Reply { status: answer.status, index: answer.index, body: answer.body })
+            Ok(Reply { status: response.status, index: response.index, body: response.body })
         })
     }
 
-    fn returned(&self) {
-        self.returned.notify_one();
+    fn reconnected(&self) {
+        self.reconnected.notify_one();
     }
 }
 
@@ -58,7 +58,7 @@ impl Agent {
             api: proxy_process::Agent::new(client),
             plan,
             registered: AtomicBool::new(false),
-            returned: Notify::new(),
+            reconnected: Notify::new(),
         }
     }
 
@@ -67,68 +67,68 @@ impl Agent {
         if self.plan.registration.is_none() {
             return std::future::pending().await;
         }
-        keeper::run(&self.returned, async || self.restore().await).await
+        keeper::run(&self.reconnected, async || self.restore().await).await
     }
 
     /// Registers the gateway if the agent does not have it.
     async fn restore(&self) -> Result<(), ClientError> {
         let path = Path::of("/v1/agent/service/", &self.plan.id);
-        let answer =
-            self.api.client().call(Method::GET, path, &self.api.client().tenancy(), "", LIMIT).await?;
-        if answer.status != 404 {
-            return good(answer).map(drop);
+        let response =
+            self.api.client().call(Method::GET, path, &self.api.client().tenancy(), "", REQUEST_TIMEOUT).await?;
+        if response.status != 404 {
+            return require_ok(response).map(drop);
         }
         self.register().await?;
         tracing::info!(service = self.plan.service, "registered again: the agent had lost it");
         Ok(())
     }
 
-    /// Registers the gateway unless the plan says that somebody else did.
+    /// Registers the gateway, unless the plan uses an existing registration.
     pub(crate) async fn register(&self) -> Result<(), ClientError> {
         let Some(body) = &self.plan.registration else { return Ok(()) };
         let query = self.api.client().tenancy();
         let body = body.to_string();
-        good(self.api.client().call(Method::PUT, "/v1/agent/service/register", &query, body, LIMIT).await?)?;
+        require_ok(self.api.client().call(Method::PUT, "/v1/agent/service/register", &query, body, REQUEST_TIMEOUT).await?)?;
         self.registered.store(true, Relaxed);
         Ok(())
     }
 
-    /// Takes back what [`Self::register`] did; answers whether there was something.
+    /// Undoes [`Self::register`]. Returns whether there was a registration to remove.
     pub(crate) async fn deregister(&self) -> Result<bool, ClientError> {
         if !self.registered.swap(false, Relaxed) {
             return Ok(false);
         }
         let path = Path::of("/v1/agent/service/deregister/", &self.plan.id);
-        good(self.api.client().call(Method::PUT, path, &self.api.client().tenancy(), "", LIMIT).await?)?;
+        require_ok(self.api.client().call(Method::PUT, path, &self.api.client().tenancy(), "", REQUEST_TIMEOUT).await?)?;
         Ok(true)
     }
 }
 
-fn good(answer: Answer) -> Result<Answer, ClientError> {
-    match answer.status {
-        200 => Ok(answer),
+fn require_ok(response: Answer) -> Result<Answer, ClientError> {
+    match response.status {
+        200 => Ok(response),
         status => {
-            Err(ClientError::Status { status, body: String::from_utf8_lossy(&answer.body).trim().to_owned() })
+            Err(ClientError::Status { status, body: String::from_utf8_lossy(&response.body).trim().to_owned() })
         }
     }
 }
 
-/// Reads a path whose answer must be good.
+/// Sends a GET request, and fails unless the status is 200.
 pub(crate) async fn read(
     client: &Client,
     path: &str,
     query: &[(&'static str, String)],
 ) -> Result<Answer, Failure> {
-    let answer = client.call(Method::GET, path, query, "", LIMIT).await.and_then(good);
-    answer.map_err(Failure::request("Error connecting to Consul agent"))
+    let response = client.call(Method::GET, path, query, "", REQUEST_TIMEOUT).await.and_then(require_ok);
+    response.map_err(Failure::request("Error connecting to Consul agent"))
 }
 
-/// Refuses to expose servers that do not federate through gateways: nobody would ever connect to them.
-pub(crate) fn check_federation(agent_self: &[u8], shown: &str) -> Result<(), Failure> {
-    let answer: Value = serde_json::from_slice(agent_self).unwrap_or_default();
-    let setting = answer["DebugConfig"]["ConnectMeshGatewayWANFederationEnabled"].as_bool();
-    // A client agent never has the setting, whatever its servers say.
-    if answer["Config"]["Server"] == true && setting == Some(false) {
+/// Rejects `-expose-servers` if the servers do not federate through mesh gateways, since the routes would be unused.
+pub(crate) fn check_federation(agent_self: &[u8], agent_address: &str) -> Result<(), Failure> {
+    let response: Value = serde_json::from_slice(agent_self).unwrap_or_default();
+    let setting = response["DebugConfig"]["ConnectMeshGatewayWANFederationEnabled"].as_bool();
+    // Only a server's setting is meaningful: client agents never have it.
+    if response["Config"]["Server"] == true && setting == Some(false) {
         return Err(Failure {
             hint: Some(
                 "Set connect { enabled = true, enable_mesh_gateway_wan_federation = true } on every server of every \
@@ -136,7 +136,7 @@ pub(crate) fn check_federation(agent_self: &[u8], shown: &str) -> Result<(), Fai
                     .to_owned(),
             ),
             message: format!(
-                "'-expose-servers' has no use here: the server at {shown} does not federate through mesh gateways \
+                "'-expose-servers' has no effect: the server at {agent_address} does not federate through mesh gateways \
                  (connect.enable_mesh_gateway_wan_federation is false)"
             ),
         });

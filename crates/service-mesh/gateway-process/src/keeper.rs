@@ -8,15 +8,15 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// Delay after the first failure; it doubles up to [`INTERVAL`].
 const RETRY_FIRST: Duration = Duration::from_millis(500);
 
-/// Calls `restore` periodically, at once when `returned` is signalled, and with backoff after it fails.
+/// Calls `restore` periodically, immediately when `reconnected` is notified, and with backoff after a failure.
 pub(crate) async fn run<E: Display>(
-    returned: &Notify,
+    reconnected: &Notify,
     mut restore: impl AsyncFnMut() -> Result<(), E>,
 ) -> Infallible {
     let mut backoff = None;
     loop {
         tokio::select! {
-            () = returned.notified() => backoff = None,
+            () = reconnected.notified() => backoff = None,
             () = tokio::time::sleep(backoff.unwrap_or(INTERVAL)) => {}
         }
         backoff = match (restore().await, backoff) {
@@ -36,13 +36,13 @@ mod tests {
     use tokio::time::{Instant, timeout};
 
     /// Milliseconds at which `restore` is called within 40 s, if its first `failures` calls fail.
-    async fn calls(returned: &Notify, failures: usize) -> Vec<u128> {
+    async fn calls(reconnected: &Notify, failures: usize) -> Vec<u128> {
         let (start, mut calls) = (Instant::now(), Vec::new());
         let restore = async || {
             calls.push(start.elapsed().as_millis());
             if calls.len() <= failures { Err("status 500") } else { Ok(()) }
         };
-        timeout(Duration::from_millis(39_999), run(returned, restore)).await.unwrap_err();
+        timeout(Duration::from_millis(39_999), run(reconnected, restore)).await.unwrap_err();
         calls
     }
 
@@ -53,8 +53,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_returning_agent_is_asked_at_once_and_until_it_succeeds() {
-        let returned = Notify::new();
-        returned.notify_one();
-        assert_eq!(calls(&returned, 6).await, [0, 500, 1_500, 3_500, 7_500, 15_500, 25_500, 35_500]);
+        let reconnected = Notify::new();
+        reconnected.notify_one();
+        assert_eq!(calls(&reconnected, 6).await, [0, 500, 1_500, 3_500, 7_500, 15_500, 25_500, 35_500]);
     }
 }

@@ -9,7 +9,7 @@ mod keeper;
 mod limits;
 mod metrics;
 mod overrides;
-mod place;
+mod address;
 mod plan;
 mod routes;
 mod run;
@@ -19,7 +19,7 @@ mod table;
 mod tests;
 
 pub use limits::limits;
-pub use place::bindable;
+pub use address::bindable;
 pub use plan::{Plan, Registration};
 pub use run::run;
 
@@ -29,28 +29,28 @@ use std::{fmt::Display, time::Duration};
 /// The settings of a gateway, besides those of its proxy.
 #[derive(Debug)]
 pub struct Options {
-    /// What to register; `None` for the gateway that the agent has.
+    /// The gateway to register; `None` to use one that is already registered with the agent.
     pub plan: Option<Plan>,
-    /// Name of that gateway's service, if there are several.
+    /// Selects the registered gateway by service name, if there are several.
     pub service: Option<String>,
     /// Replaces the connect timeouts of all clusters.
     pub connect_timeout: Option<Duration>,
 }
 
-/// Whoever started the gateway and reads what it says beside its log.
+/// Terminal output for the user, separate from the log.
 pub trait Console {
-    /// A line of output.
+    /// Prints a line.
     fn say(&mut self, line: &str);
-    /// A line of doubt.
+    /// Prints a warning.
     fn warn(&mut self, line: &str);
 }
 
-/// Why a gateway does not run.
+/// A fatal gateway error.
 #[derive(PartialEq, Eq, Debug)]
 pub struct Failure {
-    /// What went wrong.
+    /// The error message.
     pub message: String,
-    /// What to do about it.
+    /// A suggested fix.
     pub hint: Option<String>,
 }
 
@@ -59,7 +59,7 @@ impl Failure {
         Self { message: message.into(), hint: None }
     }
 
-    fn request(what: impl Display) -> impl FnOnce(ClientError) -> Self {
-        move |error| Self { hint: error.hint(), message: format!("{what}: {error}") }
+    fn request(context: impl Display) -> impl FnOnce(ClientError) -> Self {
+        move |error| Self { hint: error.hint(), message: format!("{context}: {error}") }
     }
 }

@@ -4,10 +4,10 @@ use proxy::Limits;
 
 /// File descriptors for everything but tunnels.
 const OTHER_FILES: u64 = 128;
-/// Bytes that wait in a socket beyond those in flight.
+/// Maximum unsent bytes queued in a socket, in addition to those in flight.
 const UNSENT_BYTES: u32 = 512 << 10;
 
-/// What fits into `open_files` file descriptors: two for each tunnel, and as many again for pipes.
+/// Derives the limits from the file descriptor limit: two descriptors per tunnel, and the same number again for pipes.
 pub fn limits(open_files: Option<u64>) -> Limits {
     let files = open_files.unwrap_or(1 << 20).saturating_sub(OTHER_FILES);
     let quarter = |max| (files / 4).clamp(8, max) as usize;

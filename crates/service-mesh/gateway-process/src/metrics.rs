@@ -16,7 +16,7 @@ use std::{
 const REASONS: [(&str, Option<Refusal>); 12] = [
     ("limit", Some(Refusal::Limit)),
     ("source_limit", Some(Refusal::SourceLimit)),
-    // A released series. An accepted connection is served also during a drain.
+    // Kept for compatibility, but always zero: accepted connections are served even during a drain.
     ("draining", None),
     ("not_tls", Some(Refusal::NotTls)),
     ("malformed_hello", Some(Refusal::MalformedHello)),
@@ -29,7 +29,7 @@ const REASONS: [(&str, Option<Refusal>); 12] = [
     ("needs_envoy", Some(Refusal::Closed)),
 ];
 
-/// Upper bounds of the connect time's buckets, microseconds.
+/// Upper bounds of the connect time histogram buckets, in microseconds.
 const BUCKETS_US: [u64; 12] =
     [250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 100_000, 250_000, 1_000_000, 2_500_000, 10_000_000];
 
@@ -89,8 +89,8 @@ impl Metrics {
         }
     }
 
-    /// Returns whether this ends an outage.
-    pub(crate) fn agent_answered(&self) -> bool {
+    /// Records a response from the agent, and returns whether it ends an outage.
+    pub(crate) fn agent_responded(&self) -> bool {
         let is_back = self.agent_away.swap(0, Relaxed) == 1;
         if is_back {
             tracing::info!("reconnected to the agent");
@@ -98,12 +98,12 @@ impl Metrics {
         is_back
     }
 
-    /// Tunnels that are open.
+    /// Returns the number of open tunnels.
     pub fn active(&self) -> u64 {
         self.kinds.iter().map(|k| k.active.load(Relaxed)).sum()
     }
 
-    /// The text format of Prometheus, with `gauges` (name, help, value) of the caller's added.
+    /// Renders the metrics in Prometheus text format, with additional `gauges` (name, help, value).
     pub fn prometheus(&self, gauges: &[(&str, &str, u64)]) -> String {
         let mut out = String::new();
         let mut head = |name: &str, kind: &str, help: &str, lines: &mut dyn FnMut(&mut String)| {
@@ -158,13 +158,13 @@ impl Metrics {
         let errors = self.agent_errors.load(Relaxed);
         plain("agent_errors_total", "counter", "Reads of the agent's API that failed.", errors);
         let away = self.agent_away.load(Relaxed);
-        plain("agent_away", "gauge", "1 while the agent does not answer.", away);
+        plain("agent_away", "gauge", "1 while the agent is unreachable.", away);
         let changes = self.table_changes.load(Relaxed);
-        plain("routes_changes_total", "counter", "Tables of routes since the start.", changes);
+        plain("routes_changes_total", "counter", "Routing table updates since startup.", changes);
         for (name, help, n) in gauges {
             plain(name, "gauge", help, *n);
         }
-        head("connect_seconds", "histogram", "Time until a backend took the connection.", &mut |out| {
+        head("connect_seconds", "histogram", "Time to connect to a backend.", &mut |out| {
             let mut sum = 0;
             for (i, count) in self.connect_buckets.iter().enumerate() {
                 sum += count.load(Relaxed);

@@ -1,22 +1,22 @@
 //! Applies the flags and defaults of `connect gateway` to its plans. Pure.
 
-use crate::{routes::Routes, table::Place};
+use crate::{routes::Routes, table::HostPort};
 use proxy_plan::{Address, Balancer, Cluster, Discovery, Ejection, Group, Listener, Resource, Str};
 use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
-/// Multiplied by the number of a backend's recent failures.
+/// The base ejection time, which is multiplied by the number of a backend's recent failures.
 const EJECTION_TIME: Duration = Duration::from_secs(5);
 
 pub(crate) struct Overrides {
-    /// The bound addresses. They replace those of the plans.
+    /// The bound addresses, which replace the listener addresses in the plans.
     pub(crate) listen: Vec<SocketAddr>,
-    /// Where others reach this gateway. A remote backend with such an address would make a loop.
-    pub(crate) own: BTreeSet<Place>,
+    /// This gateway's own addresses. A remote backend with one of them would cause a routing loop.
+    pub(crate) own: BTreeSet<HostPort>,
     pub(crate) connect_timeout: Option<Duration>,
 }
 
 impl Overrides {
-    /// Returns the resulting routes, and adds what it has left out to `omitted`.
+    /// Applies the overrides and returns the resulting routes. Anything dropped is recorded in `omitted`.
     pub(crate) fn apply(&self, plans: &mut Vec<Resource>, omitted: &mut BTreeSet<String>) -> Routes {
         let routes = Routes::of(plans);
         let omitted_before = omitted.len();

@@ -1,8 +1,8 @@
-//! What a gateway registers and where it listens.
+//! A gateway's service registration and bind addresses.
 
 use crate::{
-    place::{self, Address, PORT},
-    table::Place,
+    address::{self, Address, PORT},
+    table::HostPort,
 };
 use config::sockaddr::IfAddr;
 use serde::Deserialize;
@@ -12,29 +12,29 @@ use std::{
     net::{Ipv4Addr, SocketAddr},
 };
 
-/// Kind and default name.
+/// The service kind, which is also the default service name.
 const KIND: &str = "mesh-gateway";
-/// Set to `1` on gateways that take connections for servers.
+/// The metadata key that is `1` on gateways that route to servers.
 const FEDERATION: &str = "consul-wan-federation";
 
-/// A gateway to register, in the words of its user: addresses may be templates, and empty texts stand for what is not given.
+/// The registration flags of a gateway. Addresses may be templates, and empty strings mean unset.
 #[derive(Clone, Default, Debug)]
 pub struct Registration {
     /// Name and id of the service; `mesh-gateway` if empty.
     pub service: String,
-    /// Where the datacenter reaches it, `ip:port`.
+    /// The LAN address, as `ip:port`.
     pub address: String,
-    /// Where other datacenters do, `host:port`.
+    /// The WAN address, as `host:port`.
     pub wan_address: String,
-    /// Where to listen instead, each `name=ip:port`.
+    /// Overrides for the bind addresses, each as `name=ip:port`.
     pub bind_addresses: Vec<String>,
-    /// Whether to take connections for servers, too.
+    /// Whether to also route connections to servers.
     pub expose_servers: bool,
-    /// Time after which the agent removes it when it cannot be reached; 6h if empty.
+    /// How long the gateway may be critical before the agent deregisters it; 6h if empty.
     pub deregister_after: String,
 }
 
-/// A gateway: what it registers and where it listens.
+/// A gateway's resolved registration and bind addresses.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Plan {
     pub(crate) service: String,
@@ -42,34 +42,34 @@ pub struct Plan {
     pub(crate) expose_servers: bool,
     pub(crate) listen: BTreeSet<SocketAddr>,
     pub(crate) wan: Option<Address>,
-    /// What a user should know, and does not keep the gateway from running.
+    /// Non-fatal problems to show to the user.
     pub(crate) warnings: Vec<String>,
-    /// For `/v1/agent/service/register`; `None` when it is registered already.
+    /// The body for `/v1/agent/service/register`; `None` if the gateway is already registered.
     pub(crate) registration: Option<Value>,
 }
 
 impl Plan {
-    /// One that is to be registered, on a host with these `interfaces`.
+    /// Plans a new registration on a host with these `interfaces`.
     ///
     /// # Errors
-    /// The flag of `connect gateway` that cannot be used, and why.
-    pub fn new(wanted: &Registration, interfaces: &[IfAddr]) -> Result<Self, String> {
+    /// Names the invalid `connect gateway` flag and the reason.
+    pub fn new(flags: &Registration, interfaces: &[IfAddr]) -> Result<Self, String> {
         let address = |flag: &'static str, text: &str| {
             (!text.is_empty()).then(|| Address::read(flag, text, interfaces)).transpose()
         };
-        let lan = address("-address", &wanted.address)?;
-        let warnings = lan.iter().filter_map(|a| a.doubt("-address", &wanted.address)).collect();
-        let wan = address("-wan-address", &wanted.wan_address)?;
-        let service = if wanted.service.is_empty() { KIND } else { &wanted.service }.to_owned();
-        let expose_servers = wanted.expose_servers;
+        let lan = address("-address", &flags.address)?;
+        let warnings = lan.iter().filter_map(|a| a.template_warning("-address", &flags.address)).collect();
+        let wan = address("-wan-address", &flags.wan_address)?;
+        let service = if flags.service.is_empty() { KIND } else { &flags.service }.to_owned();
+        let expose_servers = flags.expose_servers;
         if wan.as_ref().is_some_and(|w| w.host.is_empty()) {
-            let given = &wanted.wan_address;
-            let why = if given.contains("{{") {
+            let given = &flags.wan_address;
+            let reason = if given.contains("{{") {
                 "the interface has no address that others can reach; name another interface, or write the address"
             } else {
                 "name the host that other datacenters connect to, as in 203.0.113.7:8443"
             };
-            return Err(format!("-wan-address {given:?}: {why}"));
+            return Err(format!("-wan-address {given:?}: {reason}"));
         }
         if expose_servers && wan.is_none() {
             return Err("'-expose-servers' needs '-wan-address': servers and gateways of other datacenters connect to the WAN \
@@ -77,10 +77,10 @@ impl Plan {
                         -wan-address '{{ GetInterfaceIP \"eth0\" }}:8443'"
                 .to_owned());
         }
-        let after = if wanted.deregister_after.is_empty() { "6h" } else { &wanted.deregister_after };
+        let after = if flags.deregister_after.is_empty() { "6h" } else { &flags.deregister_after };
         api::duration::parse(after)
             .map_err(|e| format!("-deregister-after-critical {after:?}: {e}; write a duration such as 6h"))?;
-        let named = bind_addresses(&wanted.bind_addresses, interfaces)?;
+        let named = bind_addresses(&flags.bind_addresses, interfaces)?;
         let (listen, config) = binding(lan.as_ref(), wan.as_ref(), &named, interfaces)?;
         let registration = registration(&service, lan.as_ref(), wan.as_ref(), expose_servers, config, after);
         Ok(Self {
@@ -94,14 +94,14 @@ impl Plan {
         })
     }
 
-    /// The one mesh gateway among the agent's services (the answer of `/v1/agent/services`).
+    /// Builds the plan for the only matching mesh gateway in a `/v1/agent/services` response.
     pub(crate) fn from_agent(
-        answer: &[u8],
+        response: &[u8],
         service: Option<&str>,
         interfaces: &[IfAddr],
     ) -> Result<Self, String> {
         let all: BTreeMap<String, Registered> =
-            serde_json::from_slice(answer).map_err(|e| format!("cannot decode the agent's services: {e}"))?;
+            serde_json::from_slice(response).map_err(|e| format!("cannot decode the agent's services: {e}"))?;
         let mut found =
             all.into_values().filter(|s| s.kind == KIND && service.is_none_or(|name| s.service == name));
         let hint = "register one with -register";
@@ -134,16 +134,16 @@ impl Plan {
         })
     }
 
-    /// What `/v1/agent/service/register` is told; `None` when it is registered already.
+    /// Returns the body for `/v1/agent/service/register`, or `None` if the gateway is already registered.
     pub fn registration(&self) -> Option<&Value> {
         self.registration.as_ref()
     }
 
-    /// Where others reach it.
-    pub(crate) fn own(&self) -> BTreeSet<Place> {
+    /// Returns the addresses at which this gateway is reachable.
+    pub(crate) fn own(&self) -> BTreeSet<HostPort> {
         let listen = self.listen.iter().filter(|at| !at.ip().is_unspecified());
-        let listen = listen.map(|at| Place { host: at.ip().to_string(), port: at.port() });
-        let wan = self.wan.iter().map(|a| Place { host: a.host.clone(), port: a.port });
+        let listen = listen.map(|at| HostPort { host: at.ip().to_string(), port: at.port() });
+        let wan = self.wan.iter().map(|a| HostPort { host: a.host.clone(), port: a.port });
         listen.chain(wan).collect()
     }
 }
@@ -170,15 +170,15 @@ struct Tagged {
 
 fn bind_addresses(given: &[String], interfaces: &[IfAddr]) -> Result<BTreeMap<String, SocketAddr>, String> {
     let one = |text: &String| {
-        let (name, place) = text.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or_else(|| {
+        let (name, address) = text.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or_else(|| {
             format!("-bind-address {text:?}: write name=ip:port, such as wan=10.0.0.1:8443")
         })?;
-        Ok((name.to_owned(), place::bindable("-bind-address", place, interfaces)?))
+        Ok((name.to_owned(), address::bindable("-bind-address", address, interfaces)?))
     };
     given.iter().map(one).collect()
 }
 
-/// Where to listen, and what of it a proxy's configuration says.
+/// Returns the bind addresses, and the proxy `Config` keys that describe them.
 fn binding(
     lan: Option<&Address>,
     wan: Option<&Address>,
@@ -189,11 +189,11 @@ fn binding(
         Map::from_iter([("envoy_gateway_no_default_bind".to_owned(), json!(true)), (key.to_owned(), value)])
     };
     if !named.is_empty() {
-        let shown: Map<String, Value> = named
+        let addresses: Map<String, Value> = named
             .iter()
             .map(|(name, at)| (name.clone(), json!({ "Address": at.ip().to_string(), "Port": at.port() })))
             .collect();
-        let config = config("envoy_gateway_bind_addresses", Value::Object(shown));
+        let config = config("envoy_gateway_bind_addresses", Value::Object(addresses));
         return Ok((named.values().copied().collect(), config));
     }
     let any = |port| SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port);
@@ -201,7 +201,7 @@ fn binding(
         let port = lan.map_or(PORT, |a| a.port);
         return Ok((BTreeSet::from([any(port)]), Map::new()));
     };
-    let here = lan.bindable(interfaces).ok_or_else(|| {
+    let lan_bind = lan.bindable(interfaces).ok_or_else(|| {
         format!(
             "The LAN address {:?} will not be bindable. Either set a bindable address or override the bind addresses with \
              -bind-address",
@@ -209,10 +209,10 @@ fn binding(
         )
     })?;
     Ok(match wan.and_then(|w| w.bindable(interfaces)) {
-        Some(there) => {
-            (BTreeSet::from([here, there]), config("envoy_gateway_bind_tagged_addresses", json!(true)))
+        Some(wan_bind) => {
+            (BTreeSet::from([lan_bind, wan_bind]), config("envoy_gateway_bind_tagged_addresses", json!(true)))
         }
-        None => (BTreeSet::from([here]), Map::new()),
+        None => (BTreeSet::from([lan_bind]), Map::new()),
     })
 }
 
@@ -244,7 +244,7 @@ fn registration(
             "TCP": checked.to_string(),
             "Interval": "10s",
             "DeregisterCriticalServiceAfter": after,
-            // It listens before it registers.
+            // The gateway is already listening when it registers.
             "Status": "passing",
         },
     });

@@ -1,4 +1,4 @@
-//! The routes that a gateway's plans amount to, for `/routes` and the labels of its metrics. Pure.
+//! Summarizes a gateway's plans as routes, for `/routes` and metric labels. Pure.
 
 use proxy_plan::{Address, Discovery, Group, Handler, Resource, Str};
 use serde_json::{Value as Json, json};
@@ -7,16 +7,16 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 /// The prefix of the clusters of exported services.
 const EXPORTED: &str = "exported~";
 
-/// The label `route` of the metrics.
+/// The kind of route, used as the `route` label of metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
 pub enum Kind {
     /// A service of another datacenter, through a gateway there.
     RemoteService,
     /// A server of another datacenter, through a gateway there.
     RemoteServer,
-    /// A server of the own datacenter.
+    /// A server in the local datacenter.
     LocalServer,
-    /// A service of the own datacenter.
+    /// A service in the local datacenter.
     LocalService,
     /// A local service, called by a peer.
     ExportedService,
@@ -27,7 +27,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// In the order of their declaration.
+    /// All kinds, in declaration order.
     pub const ALL: [Self; 7] = [
         Self::RemoteService,
         Self::RemoteServer,
@@ -38,7 +38,7 @@ impl Kind {
         Self::PeerServer,
     ];
 
-    /// Its name in metrics and logs.
+    /// Returns the name used in metrics and logs.
     pub fn label(self) -> &'static str {
         match self {
             Self::RemoteService => "remote_service",
@@ -51,7 +51,7 @@ impl Kind {
         }
     }
 
-    /// The first label of the `stat_prefix` of its filter chains. Other kinds are routed by the name of their cluster.
+    /// Returns the first label of the `stat_prefix` of this kind's filter chains, or `None` if it is routed by cluster name.
     pub fn stat_prefix(self) -> Option<&'static str> {
         match self {
             Self::RemoteService | Self::RemoteServer => Some("mesh_gateway_remote"),
@@ -62,7 +62,7 @@ impl Kind {
         }
     }
 
-    /// Whether its backends are outside this datacenter or partition.
+    /// Whether the route's backends are outside this datacenter or partition.
     pub fn is_remote(self) -> bool {
         matches!(self, Self::RemoteService | Self::RemoteServer | Self::PeerService | Self::PeerServer)
     }
@@ -86,18 +86,18 @@ impl Kind {
     }
 }
 
-/// Where the connections for a name go.
+/// The route for one server name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Route {
     pub kind: Kind,
-    /// The healthy ones, as hosts and ports.
+    /// The hosts and ports of the healthy backends.
     pub backends: BTreeSet<(Str, u16)>,
 }
 
 #[derive(Default, Debug)]
 pub struct Routes {
     pub by_cluster: HashMap<Str, Route>,
-    /// By server name or wildcard.
+    /// Routes by server name or wildcard.
     pub by_name: BTreeMap<Str, Route>,
 }
 
@@ -117,7 +117,7 @@ impl Routes {
         for chain in chains.into_iter().flatten() {
             let route = match &chain.handler {
                 Handler::Close => None,
-                // Each request is routed by itself.
+                // HTTP is routed per request, so the chain has no fixed backends.
                 Handler::Http(_) => Some(Route { kind: Kind::ExportedService, backends: BTreeSet::new() }),
                 Handler::Tcp(tcp) => tcp.cluster.as_ref().and_then(|cluster| {
                     let route = out.by_cluster.get_mut(cluster)?;
@@ -155,7 +155,7 @@ impl Routes {
     }
 }
 
-/// The cluster whose endpoints a plan has, and those.
+/// Returns the cluster name and endpoints in a plan, if it has endpoints.
 fn endpoints(plan: &Resource) -> Option<(&Str, &[Group])> {
     match plan {
         Resource::Endpoints(found) => Some((&found.cluster, &found.groups)),

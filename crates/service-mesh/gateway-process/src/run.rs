@@ -17,7 +17,7 @@ use tokio::sync::SetOnce;
 /// Runs the gateway until SIGTERM, SIGINT or a hot restart. Must not be called within a runtime.
 ///
 /// # Errors
-/// Why it cannot start, or has failed.
+/// The gateway cannot start, or fails while running.
 pub fn run(
     options: Options,
     mut proxy: proxy_process::Options,
@@ -100,11 +100,11 @@ async fn serve(process: Process, source: &Source) -> Result<(), RunError> {
         })
     };
     let outcome = process.serve(follow, maintain, withdraw).await;
-    tracing::info!(closed = metrics.active(), "the mesh gateway ends");
+    tracing::info!(closed = metrics.active(), "the mesh gateway has stopped");
     outcome
 }
 
-/// Asks the agent what has to be known before anything is opened.
+/// Fetches the agent's settings and resolves the plan, before any port is bound.
 async fn prepare(client: Client, plan: Option<Plan>, service: Option<&str>) -> Result<Agent, Failure> {
     let agent_self = read(&client, "/v1/agent/self", &[]).await?;
     let plan = match plan {
@@ -120,7 +120,7 @@ async fn prepare(client: Client, plan: Option<Plan>, service: Option<&str>) -> R
     Ok(Agent::new(client, plan))
 }
 
-/// Binds the gateway's addresses, and returns them. A wildcard stands for both address families.
+/// Binds the gateway's addresses and returns them. A wildcard address binds both IPv4 and IPv6.
 fn listen(process: &Process, plan: &Plan) -> Result<Vec<SocketAddr>, Failure> {
     let tried = Cell::new(String::new());
     let bound = wildcard::bind_each(&Vec::from_iter(plan.listen.iter().copied()), |at| {
@@ -131,14 +131,14 @@ fn listen(process: &Process, plan: &Plan) -> Result<Vec<SocketAddr>, Failure> {
 }
 
 fn cannot_listen(address: &str, error: &io::Error, flags: &str) -> Failure {
-    let what = match error.kind() {
+    let advice = match error.kind() {
         io::ErrorKind::AddrInUse => "Another process listens there: end it, or choose another port",
         io::ErrorKind::AddrNotAvailable => "This host has no such address: choose another",
         io::ErrorKind::PermissionDenied => "This user may not open that port: choose one above 1023",
         _ => "Choose another address",
     };
     Failure {
-        hint: Some(format!("{what} with {flags}.")),
+        hint: Some(format!("{advice} with {flags}.")),
         message: format!("cannot listen on {address}: {}", os_words(error)),
     }
 }

@@ -1,11 +1,11 @@
-//! Follows the gateway's plans. While the agent has none for it, the routes come from the catalog instead.
+//! Watches the gateway's plans, and falls back to routes from the catalog while the agent has none.
 //!
-//! That is so with an agent before 0.2.0, with a token that cannot write the gateway's service, and while the registration cannot
-//! reach the catalog. Federation must work in each case.
+//! The fallback applies with an agent before 0.2.0, with a token that cannot write the gateway's service, and while the registration
+//! cannot reach the catalog. Federation must work in each case.
 
 use crate::{
     api::Agent,
-    catalog::{AgentApi as _, Follower},
+    catalog::{AgentApi as _, CatalogWatcher},
     metrics::Metrics,
     overrides::Overrides,
 };
@@ -28,7 +28,7 @@ use tokio::{
 const FAILING_BACKOFF: Duration = Duration::from_secs(1);
 /// How long plans may be missing or slow before the gateway reads the catalog. It is longer than it takes to restore a lost registration.
 const PLANS_TIMEOUT: Duration = Duration::from_secs(15);
-/// A new registration reaches the catalog within about this time.
+/// The initial backoff: about the time that a new registration takes to reach the catalog.
 const RETRY_FIRST: Duration = Duration::from_millis(25);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
@@ -43,7 +43,7 @@ pub(crate) struct Source {
 }
 
 /// Why a request for plans has failed.
-enum Miss {
+enum FetchError {
     /// The agent does not know the gateway, refuses its token, or is too old.
     NoPlans(String),
     /// The agent or the servers are unavailable, so the last routes stay.
@@ -51,7 +51,8 @@ enum Miss {
 }
 
 impl Source {
-    /// Runs until the first plans are unusable. A predecessor's routes are protected like those of this process.
+    /// Watches and applies plans. Returns only if the first plans are unusable. After a hot restart, the predecessor's routes count
+    /// as existing routes, which failed queries must not remove.
     pub(crate) async fn follow(&self, has_predecessor: bool) -> Result<Infallible, RunError> {
         // The catalog has no routes for the services of another partition.
         let is_in_partition = self
@@ -86,7 +87,7 @@ impl Source {
             "configuration source: the catalog, without namespaces, partitions or exported HTTP services"
         );
         let plan = &self.agent.plan;
-        let follower = Follower::new(
+        let watcher = CatalogWatcher::new(
             self.agent.clone(),
             self.metrics.clone(),
             plan.expose_servers,
@@ -94,7 +95,7 @@ impl Source {
             self.tasks.clone(),
             RngSeed::from_os(),
         );
-        follower.run(has_routes, |table| self.publish(table.plans(), BTreeSet::new())).await
+        watcher.run(has_routes, |table| self.publish(table.plans(), BTreeSet::new())).await
     }
 
     async fn publish(
@@ -106,25 +107,25 @@ impl Source {
         self.plans.replace(&resources, omitted).await
     }
 
-    /// Waits for plans that differ from those with `hash`. Returns `None` once the agent has said for `timeout` that it has none.
+    /// Waits for plans whose hash differs from `hash`. Returns `None` once the agent has reported no plans for `timeout`.
     async fn next_plans(&self, hash: Option<String>, timeout: Duration) -> Option<Fetched> {
         let mut pause = RETRY_FIRST;
         let mut missing_since = None;
         let mut logged = String::new();
         loop {
-            // After a failure the query must not block, or the agent's return would go unnoticed.
+            // After a failure the query must not block, so that the agent's recovery is noticed immediately.
             let fetched = self.fetch(hash.clone().filter(|_| pause == RETRY_FIRST)).await;
             self.plans.set_connected(fetched.is_ok());
             let why = match fetched {
                 Ok(fetched) if pause == RETRY_FIRST && hash.is_some() && fetched.hash == hash => continue,
                 Ok(fetched) => return Some(fetched),
-                Err(Miss::NoPlans(_))
+                Err(FetchError::NoPlans(_))
                     if missing_since.get_or_insert_with(Instant::now).elapsed() >= timeout =>
                 {
                     return None;
                 }
-                Err(Miss::NoPlans(why)) => why,
-                Err(Miss::Error(why)) => {
+                Err(FetchError::NoPlans(why)) => why,
+                Err(FetchError::Error(why)) => {
                     missing_since = None;
                     why
                 }
@@ -139,27 +140,27 @@ impl Source {
         }
     }
 
-    async fn fetch(&self, hash: Option<String>) -> Result<Fetched, Miss> {
+    async fn fetch(&self, hash: Option<String>) -> Result<Fetched, FetchError> {
         let identity = ProxyIdentity::Registered(self.agent.plan.id.clone());
         let fetched = proxy_process::fetch(&self.agent.api, &identity, hash).await;
         if let Err(error @ ClientError::Network { .. }) = &fetched {
             self.metrics.agent_failed(&error.to_string());
-            return Err(Miss::Error(error.to_string()));
+            return Err(FetchError::Error(error.to_string()));
         }
-        if self.metrics.agent_answered() {
-            self.agent.returned();
+        if self.metrics.agent_responded() {
+            self.agent.reconnected();
         }
         match fetched {
             Ok(fetched) if fetched.resources.iter().any(|plan| matches!(plan, Resource::Listener(_))) => {
                 Ok(fetched)
             }
-            Ok(_) => Err(Miss::NoPlans("it sent no listener; it is older than 0.2.0, or envoy_gateway_no_default_bind leaves no address".to_owned())),
+            Ok(_) => Err(FetchError::NoPlans("it sent no listener; it is older than 0.2.0, or envoy_gateway_no_default_bind leaves no address".to_owned())),
             Err(error @ ClientError::Status { status: 403 | 404 | 501, .. }) => {
-                Err(Miss::NoPlans(error.to_string()))
+                Err(FetchError::NoPlans(error.to_string()))
             }
             Err(error) => {
                 self.metrics.agent_errors.fetch_add(1, Relaxed);
-                Err(Miss::Error(error.to_string()))
+                Err(FetchError::Error(error.to_string()))
             }
         }
     }

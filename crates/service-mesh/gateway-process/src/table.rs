@@ -1,6 +1,6 @@
-//! Routes from the catalog, as plans for the proxy. They serve while the agent sends no plans. Pure.
+//! Builds proxy plans from the catalog, as a fallback while the agent sends no plans. Pure.
 //!
-//! They cover the default namespace and partition, and terminate no TLS.
+//! The routes cover only the default namespace and partition, and do not terminate TLS.
 
 mod peering;
 
@@ -17,16 +17,16 @@ use std::{
     net::IpAddr,
 };
 
-/// Where to connect: an IP address or a DNS name, and a port.
+/// An IP address or DNS name, and a port.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
-pub struct Place {
+pub struct HostPort {
     /// IP address or DNS name.
     pub host: String,
     /// Port.
     pub port: u16,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for HostPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.host.contains(':') {
             write!(f, "[{}]:{}", self.host, self.port)
@@ -36,52 +36,51 @@ impl fmt::Display for Place {
     }
 }
 
-/// A server of the own datacenter.
+/// A server in the local datacenter.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Server {
     /// Node name.
     pub node: String,
-    /// Its server port.
-    pub place: Place,
+    /// The server's RPC address.
+    pub host_port: HostPort,
 }
 
 /// A mesh gateway of another datacenter.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RemoteGateway {
-    /// Its WAN address.
-    pub place: Place,
-    /// Whether it says that it takes connections for servers.
+    /// The gateway's WAN address.
+    pub host_port: HostPort,
+    /// Whether the gateway advertises that it routes to servers.
     pub serves_servers: bool,
 }
 
-/// Endpoints of one service of the own datacenter that take mesh connections and are healthy.
+/// The healthy mesh endpoints of a service in the local datacenter.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Endpoints {
-    /// Of the service without a subset.
-    pub whole: Vec<Place>,
-    /// By name of the subset.
-    pub subsets: BTreeMap<String, Vec<Place>>,
+    /// The endpoints to use when no subset is requested.
+    pub whole: Vec<HostPort>,
+    /// Endpoints by subset name.
+    pub subsets: BTreeMap<String, Vec<HostPort>>,
 }
 
-/// All that a table is made of.
+/// The inputs of a routing table.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct World {
-    /// Own datacenter.
+pub struct RoutingInputs {
+    /// The local datacenter.
     pub datacenter: String,
-    /// DNS domain of servers, without a dot at its end.
+    /// The DNS domain of servers, without a trailing dot.
     pub domain: String,
     /// Trust domain; while it is unknown there are no routes for services.
     pub trust_domain: Option<String>,
-    /// Whether connections for servers are taken.
+    /// Whether connections to servers are routed.
     pub expose_servers: bool,
-    /// Where this gateway itself is reached. A gateway of another datacenter that names one of these would lead back here, and
-    /// round again, so it is left out.
-    pub own: BTreeSet<Place>,
-    /// Servers of the own datacenter.
+    /// This gateway's own addresses. A remote gateway with one of them is omitted, because it would cause a routing loop.
+    pub own: BTreeSet<HostPort>,
+    /// Servers in the local datacenter.
     pub servers: Vec<Server>,
     /// Gateways of other datacenters, by datacenter.
     pub remote: BTreeMap<String, Vec<RemoteGateway>>,
-    /// Services of the own datacenter, by name.
+    /// Services in the local datacenter, by name.
     pub services: BTreeMap<String, Endpoints>,
     /// Cluster peering.
     pub peering: Peering,
@@ -91,64 +90,64 @@ pub struct World {
 #[derive(Default, Debug)]
 pub struct Table {
     /// The healthy backends of each name.
-    routes: BTreeMap<String, (Kind, BTreeSet<Place>)>,
+    routes: BTreeMap<String, (Kind, BTreeSet<HostPort>)>,
     /// Exported services that have no route because they speak HTTP.
     http_exports: BTreeSet<String>,
 }
 
 impl Table {
-    /// The routes of a world. Names that appear twice after folding to lower case share their backends.
-    pub fn new(world: &World) -> Self {
+    /// Builds the routing table. Names that differ only in case share their backends.
+    pub fn new(inputs: &RoutingInputs) -> Self {
         let mut out = Self::default();
         let lower = str::to_ascii_lowercase;
-        let (own, domain) = (lower(&world.datacenter), lower(&world.domain));
-        let trust_domain = world.trust_domain.as_deref().map(lower);
-        for (datacenter, gateways) in world.remote.iter().map(|(dc, g)| (lower(dc), g)) {
+        let (own, domain) = (lower(&inputs.datacenter), lower(&inputs.domain));
+        let trust_domain = inputs.trust_domain.as_deref().map(lower);
+        for (datacenter, gateways) in inputs.remote.iter().map(|(dc, g)| (lower(dc), g)) {
             if datacenter == own {
                 continue;
             }
             let gateways: Vec<&RemoteGateway> =
-                gateways.iter().filter(|g| !world.own.contains(&g.place)).collect();
+                gateways.iter().filter(|g| !inputs.own.contains(&g.host_port)).collect();
             if let Some(trust_domain) = &trust_domain {
-                let places = gateways.iter().map(|g| &g.place);
-                out.add(format!("{datacenter}.internal.{trust_domain}"), Kind::RemoteService, places);
+                let host_ports = gateways.iter().map(|g| &g.host_port);
+                out.add(format!("{datacenter}.internal.{trust_domain}"), Kind::RemoteService, host_ports);
             }
-            if world.expose_servers {
-                // A gateway that does not say so may be an old one; it is better than none.
-                let any_says = gateways.iter().any(|g| g.serves_servers);
-                let places = gateways.iter().filter(|g| g.serves_servers || !any_says).map(|g| &g.place);
-                out.add(format!("server.{datacenter}.{domain}"), Kind::RemoteServer, places);
+            if inputs.expose_servers {
+                // If no gateway advertises server routing, use them all: older gateways may not set the flag.
+                let any_serves_servers = gateways.iter().any(|g| g.serves_servers);
+                let host_ports = gateways.iter().filter(|g| g.serves_servers || !any_serves_servers).map(|g| &g.host_port);
+                out.add(format!("server.{datacenter}.{domain}"), Kind::RemoteServer, host_ports);
             }
         }
-        if world.expose_servers {
+        if inputs.expose_servers {
             let any = format!("server.{own}.{domain}");
-            for server in &world.servers {
+            for server in &inputs.servers {
                 let one = format!("{}.{any}", lower(&server.node));
-                out.add(one, Kind::LocalServer, [&server.place].into_iter());
+                out.add(one, Kind::LocalServer, [&server.host_port].into_iter());
             }
-            if !world.servers.is_empty() {
-                out.add(any, Kind::LocalServer, world.servers.iter().map(|s| &s.place));
+            if !inputs.servers.is_empty() {
+                out.add(any, Kind::LocalServer, inputs.servers.iter().map(|s| &s.host_port));
             }
         }
         if let Some(trust_domain) = &trust_domain {
-            for (service, endpoints) in &world.services {
+            for (service, endpoints) in &inputs.services {
                 let name = format!("{}.default.{own}.internal.{trust_domain}", lower(service));
-                for (subset, places) in &endpoints.subsets {
+                for (subset, host_ports) in &endpoints.subsets {
                     let subset = format!("{}.{name}", lower(subset));
-                    out.add(subset, Kind::LocalService, places.iter());
+                    out.add(subset, Kind::LocalService, host_ports.iter());
                 }
                 out.add(name, Kind::LocalService, endpoints.whole.iter());
             }
-            out.add_peering(world, trust_domain);
+            out.add_peering(inputs, trust_domain);
         }
         out
     }
 
-    fn add<'a>(&mut self, name: String, kind: Kind, places: impl Iterator<Item = &'a Place>) {
-        self.routes.entry(name).or_insert_with(|| (kind, BTreeSet::new())).1.extend(places.cloned());
+    fn add<'a>(&mut self, name: String, kind: Kind, host_ports: impl Iterator<Item = &'a HostPort>) {
+        self.routes.entry(name).or_insert_with(|| (kind, BTreeSet::new())).1.extend(host_ports.cloned());
     }
 
-    /// Its plans, with the names that an agent gives them. The listener has no address yet.
+    /// Converts the table to plans, named as an agent would name them. The listener has no address yet.
     pub fn plans(&self) -> Vec<Resource> {
         let chain = |name: Option<String>, handler| Chain {
             matches: ChainMatch {
@@ -164,8 +163,8 @@ impl Table {
         let mut chains: Vec<_> =
             self.http_exports.iter().map(|name| chain(Some(name.clone()), Handler::Close)).collect();
         let mut plans = Vec::new();
-        for (name, (kind, places)) in &self.routes {
-            plans.extend(cluster(name, places));
+        for (name, (kind, host_ports)) in &self.routes {
+            plans.extend(cluster(name, host_ports));
             let Some(stat_prefix) = kind.stat_prefix() else { continue };
             let is_remote = matches!(kind, Kind::RemoteServer | Kind::RemoteService);
             let pattern = if is_remote { format!("*.{name}") } else { name.clone() };
@@ -181,14 +180,14 @@ impl Table {
     }
 }
 
-fn cluster(name: &str, places: &BTreeSet<Place>) -> Vec<Resource> {
-    let endpoint = |place: &Place| Endpoint {
-        host: place.host.as_str().into(),
-        port: place.port,
+fn cluster(name: &str, host_ports: &BTreeSet<HostPort>) -> Vec<Resource> {
+    let endpoint = |host_port: &HostPort| Endpoint {
+        host: host_port.host.as_str().into(),
+        port: host_port.port,
         healthy: true,
         weight: 1,
     };
-    let groups = vec![Group { endpoints: places.iter().map(endpoint).collect(), ..Group::default() }];
+    let groups = vec![Group { endpoints: host_ports.iter().map(endpoint).collect(), ..Group::default() }];
     let with = |discovery| {
         Resource::Cluster(Box::new(Cluster {
             name: name.into(),
@@ -197,7 +196,7 @@ fn cluster(name: &str, places: &BTreeSet<Place>) -> Vec<Resource> {
             ..Cluster::default()
         }))
     };
-    if places.iter().all(|place| place.host.parse::<IpAddr>().is_ok()) {
+    if host_ports.iter().all(|host_port| host_port.host.parse::<IpAddr>().is_ok()) {
         vec![
             with(Discovery::Catalog),
             Resource::Endpoints(proxy_plan::Endpoints { cluster: name.into(), groups }),

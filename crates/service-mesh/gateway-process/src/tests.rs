@@ -7,7 +7,7 @@ use crate::{
     metrics::Metrics,
     overrides::Overrides,
     routes::Kind,
-    table::{Place, RemoteGateway, Server, Table, World},
+    table::{HostPort, RemoteGateway, Server, Table, RoutingInputs},
 };
 use proxy::{Context, HostNetwork, Limits, Proxy};
 use proxy_plan::{Resource, Update};
@@ -20,10 +20,10 @@ use tokio::{
     time::Instant,
 };
 
-/// Far more than anything here takes.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+/// A generous timeout for any step of a test.
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The first flight of a TLS client that asks for `name`.
+/// Builds a TLS `ClientHello` with the SNI `name`.
 pub fn hello(name: &str) -> Vec<u8> {
     let config = rustls::ClientConfig::builder()
         .with_root_certificates(rustls::RootCertStore::empty())
@@ -39,7 +39,7 @@ pub struct Gateway {
     proxy: Proxy,
     metrics: Arc<Metrics>,
     tasks: Tasks,
-    /// Keeps the port, without listening.
+    /// Reserves the port without listening.
     reserved: TcpSocket,
 }
 
@@ -101,39 +101,39 @@ pub fn limits() -> Limits {
     crate::limits(platform::process::raise_open_files(u64::MAX))
 }
 
-pub fn place(addr: SocketAddr) -> Place {
-    Place { host: addr.ip().to_string(), port: addr.port() }
+pub fn host_port(addr: SocketAddr) -> HostPort {
+    HostPort { host: addr.ip().to_string(), port: addr.port() }
 }
 
 /// Routes: `server.dc2.consul` to `backends`, `<name>.server.dc1.consul` to each of `servers`.
 pub fn table(backends: &[SocketAddr], servers: &[(&str, SocketAddr)]) -> Table {
-    let gateways = backends.iter().map(|a| RemoteGateway { place: place(*a), serves_servers: true });
-    let server = |(node, addr): &(&str, SocketAddr)| Server { node: (*node).to_owned(), place: place(*addr) };
-    Table::new(&World {
+    let gateways = backends.iter().map(|a| RemoteGateway { host_port: host_port(*a), serves_servers: true });
+    let server = |(node, addr): &(&str, SocketAddr)| Server { node: (*node).to_owned(), host_port: host_port(*addr) };
+    Table::new(&RoutingInputs {
         datacenter: "dc1".to_owned(),
         domain: "consul".to_owned(),
         expose_servers: true,
         servers: servers.iter().map(server).collect(),
         remote: [("dc2".to_owned(), gateways.collect())].into(),
-        ..World::default()
+        ..RoutingInputs::default()
     })
 }
 
-/// A socket that listens.
+/// Binds a listener for a backend.
 pub async fn backend() -> (TcpListener, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
     (listener, addr)
 }
 
-/// An address where nobody listens. It stays bound, so that no later socket gets the same port.
-pub fn nobody() -> SocketAddr {
+/// Returns an address that refuses connections. It stays bound, so that no later socket gets the same port.
+pub fn refusing_address() -> SocketAddr {
     let socket = Box::leak(Box::new(TcpSocket::new_v4().unwrap()));
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     socket.local_addr().unwrap()
 }
 
-/// A connection through the gateway whose hello is sent.
+/// Connects to the gateway and sends a `ClientHello` for `name`.
 pub async fn dial(gateway: SocketAddr, name: &str) -> TcpStream {
     let mut stream = TcpStream::connect(gateway).await.unwrap();
     stream.write_all(&hello(name)).await.unwrap();
@@ -142,7 +142,7 @@ pub async fn dial(gateway: SocketAddr, name: &str) -> TcpStream {
 
 /// Waits for a condition.
 pub async fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !done() {
         assert!(Instant::now() < deadline, "in vain: {what}");
         tokio::time::sleep(Duration::from_millis(2)).await;
@@ -153,7 +153,7 @@ pub async fn until(what: &str, mut done: impl FnMut() -> bool) {
 async fn readiness_metrics_and_routes() {
     let (gateway, _) = gateway(limits());
     let get = |path, phase| gateway.metrics.get(path, &gateway.proxy, phase).unwrap();
-    let server = nobody();
+    let server = refusing_address();
     gateway.publish(table(&[], &[("a", server)])).await;
     assert_eq!(
         [Phase::Initializing, Phase::Live, Phase::Draining].map(|phase| get("/ready", phase).status()),

@@ -1,12 +1,11 @@
-//! The server name of a TLS connection, read from its first bytes as they arrive.
+//! Incrementally parses the SNI from a TLS `ClientHello`.
 //!
-//! Only what is needed to find the name is looked at (RFC 8446 section 4.1.2, RFC 6066 section 3), so that a client which our
-//! own TLS library would not serve is still passed on: rustls' `Acceptor` refuses such clients while it reads, and it consumes
-//! bytes that have to go on to the backend unchanged.
+//! Only the fields needed to find the name are parsed (RFC 8446 section 4.1.2, RFC 6066 section 3). rustls' `Acceptor` is unsuitable:
+//! it rejects clients that the backend might accept, and consumes bytes that must be forwarded unchanged.
 //!
-//! A hello may come in any number of segments, and may be spread over any number of records.
+//! The message may span any number of TCP segments and TLS records.
 
-/// Most bytes that a client may send before its hello is complete, bytes on the wire.
+/// Maximum size of a `ClientHello` on the wire, in bytes.
 pub const HELLO_BYTES_MAX: usize = 16 << 10;
 /// Longest name (RFC 1035 section 2.3.4).
 pub const NAME_BYTES_MAX: usize = 255;
@@ -15,47 +14,47 @@ const RECORD_HEAD: usize = 5;
 const HANDSHAKE_HEAD: usize = 4;
 const RECORD_BYTES_MAX: usize = 16 << 10;
 
-/// Why the first bytes are not a TLS client's hello. Nothing can be done but to close.
+/// An invalid `ClientHello`. The connection must be closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum HelloError {
-    /// The first record is no handshake: plain HTTP, say, or another protocol.
+    /// The first record is not a TLS handshake, as with plain HTTP.
     #[error("the connection does not begin with TLS")]
     NotTls,
-    /// It began as TLS and went on as something else.
+    /// The data starts as TLS but is malformed.
     #[error("the TLS hello is malformed: {0}")]
     Malformed(&'static str),
-    /// [`HELLO_BYTES_MAX`] bytes, and not complete.
+    /// The message is still incomplete after [`HELLO_BYTES_MAX`] bytes.
     #[error("the TLS hello is larger than {HELLO_BYTES_MAX} bytes")]
     TooLarge,
 }
 
-/// A complete hello.
+/// A parsed `ClientHello`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Hello {
-    /// The name that the client asks for, in lower case; `None` if it names none.
+    /// The lowercase SNI, if the client sent one.
     pub server_name: Option<String>,
 }
 
-/// Collects the bytes of one connection until its hello is complete. The cost is linear in the bytes, however they are cut.
+/// Buffers a connection's bytes until its `ClientHello` is complete. Takes linear time regardless of fragmentation.
 #[derive(Default, Debug)]
 pub struct Peek {
-    /// What arrived, to be sent on.
+    /// The received bytes, to be forwarded to the backend.
     wire: Vec<u8>,
-    /// Up to where `wire` was looked at.
+    /// The offset up to which `wire` has been parsed.
     seen: usize,
-    /// Bytes of the current record that are still to come.
+    /// Bytes remaining in the current record.
     record_left: usize,
-    /// The handshake message, without the heads of records.
+    /// The handshake message, without record headers.
     message: Vec<u8>,
 }
 
 impl Peek {
-    /// Nothing has arrived.
+    /// Creates an empty buffer.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// All bytes so far, as they came.
+    /// Returns all bytes received so far.
     pub fn wire(&self) -> &[u8] {
         &self.wire
     }
@@ -65,12 +64,12 @@ impl Peek {
         HELLO_BYTES_MAX.saturating_sub(self.wire.len())
     }
 
-    /// The bytes so far, whole.
+    /// Consumes the buffer and returns all received bytes.
     pub fn into_wire(self) -> Vec<u8> {
         self.wire
     }
 
-    /// Takes bytes that arrived; answers the hello once it is complete, `None` while it is not.
+    /// Appends received bytes. Returns the `ClientHello` once it is complete, and `None` until then.
     ///
     /// # Errors
     /// [`HelloError`]: the connection should be closed.
@@ -79,14 +78,14 @@ impl Peek {
         while let Some(rest) = self.wire.get(self.seen..).filter(|r| !r.is_empty()) {
             if self.record_left == 0 {
                 let Some(head) = rest.get(..RECORD_HEAD) else {
-                    // The first two bytes tell what it is; others need not send more to be told.
+                    // Two bytes identify a TLS record, so other protocols are rejected without waiting for a full header.
                     check_record_start(rest, self.message.is_empty())?;
                     break;
                 };
                 check_record_start(head, self.message.is_empty())?;
                 let length = usize::from(u16::from_be_bytes([head[3], head[4]]));
                 if length == 0 || length > RECORD_BYTES_MAX {
-                    return Err(HelloError::Malformed("length of a record"));
+                    return Err(HelloError::Malformed("invalid record length"));
                 }
                 (self.record_left, self.seen) = (length, self.seen + RECORD_HEAD);
                 continue;
@@ -104,17 +103,17 @@ impl Peek {
 
 fn check_record_start(head: &[u8], first: bool) -> Result<(), HelloError> {
     let wrong =
-        if first { HelloError::NotTls } else { HelloError::Malformed("a record that is no handshake") };
+        if first { HelloError::NotTls } else { HelloError::Malformed("unexpected non-handshake record") };
     match head {
         [22] | [22, 3, ..] => Ok(()),
         _ => Err(wrong),
     }
 }
 
-/// The hello if all of it is there.
+/// Parses the `ClientHello`, or returns `None` if it is incomplete.
 fn complete(message: &[u8]) -> Result<Option<Hello>, HelloError> {
     if message.first().is_some_and(|kind| *kind != 1) {
-        return Err(HelloError::Malformed("the first message is no client hello"));
+        return Err(HelloError::Malformed("the first message is not a ClientHello"));
     }
     let Some((head, body)) = message.split_at_checked(HANDSHAKE_HEAD) else { return Ok(None) };
     let length = usize::from(head[1]) << 16 | usize::from(head[2]) << 8 | usize::from(head[3]);
@@ -129,7 +128,7 @@ fn complete(message: &[u8]) -> Result<Option<Hello>, HelloError> {
     }
 }
 
-/// A cursor over bytes; every step answers `None` beyond the end.
+/// A cursor over bytes. Reads past the end return `None`.
 struct Cursor<'a>(&'a [u8]);
 
 impl<'a> Cursor<'a> {
@@ -154,7 +153,7 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// The name in a client hello's body; the outer `None` when the body breaks off.
+/// Extracts the SNI from a `ClientHello` body. The outer `None` means that the body is truncated.
 fn server_name(body: &[u8]) -> Option<Result<Option<String>, HelloError>> {
     let mut c = Cursor(body);
     let (_version, _random) = (c.take(2)?, c.take(32)?);
@@ -173,7 +172,7 @@ fn server_name(body: &[u8]) -> Option<Result<Option<String>, HelloError>> {
             continue;
         }
         if found.is_some() {
-            return Some(Err(HelloError::Malformed("two lists of server names")));
+            return Some(Err(HelloError::Malformed("duplicate server name extension")));
         }
         found = Some(host_name(data)?);
     }
@@ -200,7 +199,7 @@ fn host_name(data: &[u8]) -> Option<Result<Option<String>, HelloError>> {
     Some(Ok(None))
 }
 
-/// A plain-text alert record of level fatal, for a client whose hello was understood and refused (RFC 8446 section 6).
+/// Builds a plaintext fatal alert record, to reject a well-formed `ClientHello` (RFC 8446 section 6).
 pub fn fatal_alert(description: u8) -> [u8; 7] {
     [21, 3, 1, 0, 2, 2, description]
 }

@@ -1,6 +1,6 @@
-//! Pipes through which the kernel moves bytes from socket to socket.
+//! A pool of pipes for splicing between sockets.
 //!
-//! A tunnel holds one only while bytes are on their way in that direction, so idle tunnels cost none.
+//! A tunnel holds a pipe only while data is in flight in that direction, so idle tunnels use none.
 
 use parking_lot::Mutex;
 use platform::socket::{AsSocket, splice::Pipe};
@@ -11,64 +11,64 @@ use std::{
 
 /// The size that is requested for each pipe.
 const PIPE_BYTES: usize = 256 << 10;
-/// Empty pipes that are kept for the next.
-const KEPT_MAX: usize = 32;
+/// Maximum number of idle pipes kept for reuse.
+const IDLE_MAX: usize = 32;
 
-/// A bounded set of pipes.
+/// A bounded pool of pipes.
 #[derive(Debug)]
 pub struct Pipes {
-    kept: Mutex<Vec<Pipe>>,
-    /// Pipes there are, kept ones among them.
-    made: AtomicUsize,
+    idle: Mutex<Vec<Pipe>>,
+    /// The number of open pipes, including idle ones.
+    open: AtomicUsize,
     max: usize,
 }
 
-/// A pipe in use. Put back when it is empty, closed otherwise.
+/// A pipe in use. On drop, it returns to the pool if empty and is closed otherwise.
 #[derive(Debug)]
-pub(crate) struct Lent<'a> {
+pub(crate) struct PooledPipe<'a> {
     pipe: Option<Pipe>,
     pipes: &'a Pipes,
-    /// Bytes in it.
+    /// The number of bytes in the pipe.
     pub(crate) filled: usize,
 }
 
 impl Pipes {
-    /// At most `max` pipes. Beyond that, bytes are copied.
+    /// Creates a pool of at most `max` pipes. When it is exhausted, tunnels copy in user space.
     pub fn new(max: usize) -> Self {
-        Self { kept: Mutex::default(), made: AtomicUsize::new(0), max }
+        Self { idle: Mutex::default(), open: AtomicUsize::new(0), max }
     }
 
-    /// An empty pipe; `None` when there are too many, or the kernel gives none.
-    pub(crate) fn take(&self) -> Option<Lent<'_>> {
-        if let Some(pipe) = self.kept.lock().pop() {
-            return Some(Lent { pipe: Some(pipe), pipes: self, filled: 0 });
+    /// Returns an empty pipe, or `None` if the pool is exhausted or a pipe cannot be created.
+    pub(crate) fn take(&self) -> Option<PooledPipe<'_>> {
+        if let Some(pipe) = self.idle.lock().pop() {
+            return Some(PooledPipe { pipe: Some(pipe), pipes: self, filled: 0 });
         }
-        if self.made.fetch_add(1, Relaxed) >= self.max {
-            self.made.fetch_sub(1, Relaxed);
+        if self.open.fetch_add(1, Relaxed) >= self.max {
+            self.open.fetch_sub(1, Relaxed);
             return None;
         }
-        // From here on its drop counts it back.
-        let mut lent = Lent { pipe: None, pipes: self, filled: 0 };
-        lent.pipe = Some(Pipe::new(PIPE_BYTES).ok()?);
-        Some(lent)
+        // Create the guard first, so that its drop decrements `open` if creating the pipe fails.
+        let mut pooled = PooledPipe { pipe: None, pipes: self, filled: 0 };
+        pooled.pipe = Some(Pipe::new(PIPE_BYTES).ok()?);
+        Some(pooled)
     }
 
-    /// Pipes in use.
+    /// Returns the number of pipes in use.
     pub fn in_use(&self) -> usize {
-        self.made.load(Relaxed).saturating_sub(self.kept.lock().len())
+        self.open.load(Relaxed).saturating_sub(self.idle.lock().len())
     }
 }
 
-impl Lent<'_> {
-    /// Moves what `from` has into the pipe, which must be empty. 0 = `from` ended.
+impl PooledPipe<'_> {
+    /// Splices from `from` into the pipe, which must be empty. Returns 0 at EOF.
     pub(crate) fn fill(&mut self, from: impl AsSocket) -> io::Result<usize> {
         let Some(pipe) = &self.pipe else { return Err(io::ErrorKind::NotConnected.into()) };
         self.filled = pipe.fill(from, PIPE_BYTES)?;
         Ok(self.filled)
     }
 
-    /// Moves what is in the pipe to `to`, or some of it.
-    pub(crate) fn empty(&mut self, to: impl AsSocket) -> io::Result<usize> {
+    /// Splices from the pipe to `to`. The write may be partial.
+    pub(crate) fn drain(&mut self, to: impl AsSocket) -> io::Result<usize> {
         let Some(pipe) = &self.pipe else { return Err(io::ErrorKind::NotConnected.into()) };
         let moved = pipe.drain(to, self.filled)?;
         self.filled = self.filled.saturating_sub(moved);
@@ -76,13 +76,13 @@ impl Lent<'_> {
     }
 }
 
-impl Drop for Lent<'_> {
+impl Drop for PooledPipe<'_> {
     fn drop(&mut self) {
-        let mut kept = self.pipes.kept.lock();
+        let mut idle = self.pipes.idle.lock();
         match self.pipe.take() {
-            Some(pipe) if self.filled == 0 && kept.len() < KEPT_MAX => kept.push(pipe),
+            Some(pipe) if self.filled == 0 && idle.len() < IDLE_MAX => idle.push(pipe),
             _ => {
-                self.pipes.made.fetch_sub(1, Relaxed);
+                self.pipes.open.fetch_sub(1, Relaxed);
             }
         }
     }
@@ -97,20 +97,20 @@ mod tests {
     };
 
     #[test]
-    fn bytes_pass_and_the_pipe_comes_back() {
+    fn a_drained_pipe_returns_to_the_pool() {
         let pipes = Pipes::new(1);
         let ((mut a, b), (c, mut d)) = (UnixStream::pair().unwrap(), UnixStream::pair().unwrap());
         a.write_all(b"hello").unwrap();
         {
             let mut pipe = pipes.take().unwrap();
             assert!(pipes.take().is_none(), "one is the bound");
-            assert_eq!((pipe.fill(&b).unwrap(), pipe.empty(&c).unwrap()), (5, 5));
+            assert_eq!((pipe.fill(&b).unwrap(), pipe.drain(&c).unwrap()), (5, 5));
         }
         let mut got = [0; 5];
         d.read_exact(&mut got).unwrap();
         assert_eq!(&got, b"hello");
         assert_eq!(pipes.in_use(), 0);
-        assert_eq!(pipes.kept.lock().len(), 1);
+        assert_eq!(pipes.idle.lock().len(), 1);
     }
 
     #[test]
@@ -119,7 +119,7 @@ mod tests {
         let (mut a, b) = UnixStream::pair().unwrap();
         a.write_all(b"x").unwrap();
         pipes.take().unwrap().fill(&b).unwrap();
-        assert_eq!((pipes.in_use(), pipes.kept.lock().len()), (0, 0));
+        assert_eq!((pipes.in_use(), pipes.idle.lock().len()), (0, 0));
         assert!(pipes.take().is_some());
     }
 }

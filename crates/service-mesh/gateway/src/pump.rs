@@ -1,31 +1,31 @@
-//! Carries bytes both ways between two sockets, ends of one direction among them.
+//! Forwards data in both directions between two sockets, including half-closes.
 
-use crate::pipes::{Lent, Pipes};
+use crate::pipes::{PooledPipe, Pipes};
 use std::{io, net::Shutdown, pin::pin};
 use tokio::{io::Interest, net::TcpStream};
 
-/// Size of the buffer where bytes are copied.
+/// Buffer size for copying without `splice`.
 const COPY_BYTES: usize = 32 << 10;
-/// What is copied in one go: a full TLS record and its head.
-const LITTLE_BYTES: usize = 20 << 10;
-/// A burst of so many bytes is likely to be followed by another.
+/// Reads up to this size are copied instead of spliced. It fits a full TLS record with its header.
+const SMALL_READ_BYTES: usize = 20 << 10;
+/// A burst of this size is likely to be followed by another, which is then spliced from the start.
 const BULK_BYTES: usize = 64 << 10;
-/// After so many moves without a pause other tasks have their turn.
-const TURN: u32 = 16;
+/// The number of consecutive transfers after which the task yields.
+const YIELD_INTERVAL: u32 = 16;
 
 /// Counts the bytes that were forwarded in one direction.
 pub type Count<'a> = dyn Fn(usize) + Sync + 'a;
 
-/// The side of a direction that has failed.
+/// A forwarding error, by the operation that failed.
 enum Failed {
     Read(io::Error),
     Write(io::Error),
 }
 
-/// Carries until both directions have ended, or one fails. Dropping it leaves bytes on their way behind.
+/// Forwards until both directions reach EOF, or one fails. Dropping the future loses data in flight.
 ///
 /// # Errors
-/// Of either socket. What its peer had sent before is forwarded first, until the future of `stalled` resolves.
+/// Either socket fails. Data already received from it is forwarded first, until the future of `stalled` resolves.
 pub async fn carry<F: Future<Output = ()>>(
     client: &TcpStream,
     backend: &TcpStream,
@@ -34,17 +34,17 @@ pub async fn carry<F: Future<Output = ()>>(
     pipes: &Pipes,
     stalled: impl FnOnce() -> F,
 ) -> io::Result<()> {
-    let mut there = pin!(one_way(client, backend, bytes_in, pipes));
-    let mut back = pin!(one_way(backend, client, bytes_out, pipes));
+    let mut to_backend = pin!(one_way(client, backend, bytes_in, pipes));
+    let mut to_client = pin!(one_way(backend, client, bytes_out, pipes));
     let (first, from, to, opposite) = tokio::select! {
-        ended = &mut there => (ended, client, backend, back),
-        ended = &mut back => (ended, backend, client, there),
+        ended = &mut to_backend => (ended, client, backend, to_client),
+        ended = &mut to_client => (ended, backend, client, to_backend),
     };
     match first {
         Ok(()) => {
-            end(to)?;
+            half_close(to)?;
             opposite.await.map_err(|(Failed::Read(error) | Failed::Write(error))| error)?;
-            end(from)
+            half_close(from)
         }
         Err(Failed::Read(error)) => Err(error),
         Err(Failed::Write(error)) => {
@@ -54,32 +54,32 @@ pub async fn carry<F: Future<Output = ()>>(
                 () = Box::pin(stalled()) => false,
             };
             if has_ended && follows_orderly_close(&error) {
-                end(from)?;
+                half_close(from)?;
             }
             Err(error)
         }
     }
 }
 
-/// Whether the peer had closed its direction before a write failed. The kernel reports a reset only once, so after any other error
-/// of a write, the EOF that a read returns is false.
+/// Whether the peer had sent a FIN before the write failed. The kernel reports a reset only once, so after any other write error, an
+/// EOF from a read is not a clean close.
 pub fn follows_orderly_close(write_error: &io::Error) -> bool {
     write_error.kind() == io::ErrorKind::BrokenPipe
 }
 
-/// A little is copied: that is one call for each side. What does not fit the buffer goes through a pipe.
+/// Forwards one direction. Small reads are copied, with one system call per socket; larger bursts are spliced through a pipe.
 async fn one_way(from: &TcpStream, to: &TcpStream, bytes: &Count<'_>, pipes: &Pipes) -> Result<(), Failed> {
     let mut bulk = false;
     loop {
         from.readable().await.map_err(Failed::Read)?;
         if !bulk {
-            let mut buffer = Vec::with_capacity(LITTLE_BYTES);
-            match read_little(from, &mut buffer) {
+            let mut buffer = Vec::with_capacity(SMALL_READ_BYTES);
+            match read_small(from, &mut buffer) {
                 Ok(0) => return Ok(()),
                 Ok(n) => {
                     write_all(to, &buffer).await.map_err(Failed::Write)?;
                     bytes(n);
-                    if n < LITTLE_BYTES {
+                    if n < SMALL_READ_BYTES {
                         continue;
                     }
                 }
@@ -88,7 +88,7 @@ async fn one_way(from: &TcpStream, to: &TcpStream, bytes: &Count<'_>, pipes: &Pi
             }
         }
         let Some(pipe) = pipes.take() else { return copy(from, to, bytes).await };
-        match through(pipe, from, to, bytes).await? {
+        match splice_burst(pipe, from, to, bytes).await? {
             Burst::Idle(moved) => bulk = moved >= BULK_BYTES,
             Burst::End => return Ok(()),
             Burst::NoSplice => return copy(from, to, bytes).await,
@@ -96,43 +96,43 @@ async fn one_way(from: &TcpStream, to: &TcpStream, bytes: &Count<'_>, pipes: &Pi
     }
 }
 
-/// Reads once. Less than the buffer holds means that there is no more for now, so that the next wait need not ask: then what the
-/// runtime knows of the socket is cleared within the same call, which keeps what arrives meanwhile.
-fn read_little(from: &TcpStream, buffer: &mut Vec<u8>) -> io::Result<usize> {
-    let mut got = 0;
-    let whole = from.try_io(Interest::READABLE, || {
-        got = platform::socket::read_spare(from, buffer)?;
-        if (1..LITTLE_BYTES).contains(&got) { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
+/// Reads once. A short read means that the socket is drained, so tokio's readiness is cleared to save a system call. Clearing it
+/// inside `try_io` ensures that no concurrent readiness event is lost.
+fn read_small(from: &TcpStream, buffer: &mut Vec<u8>) -> io::Result<usize> {
+    let mut count = 0;
+    let result = from.try_io(Interest::READABLE, || {
+        count = platform::socket::read_spare(from, buffer)?;
+        if (1..SMALL_READ_BYTES).contains(&count) { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
     });
-    match whole {
-        Err(e) if got == 0 => Err(e),
-        _ => Ok(got),
+    match result {
+        Err(e) if count == 0 => Err(e),
+        _ => Ok(count),
     }
 }
 
 /// How a burst of bytes ended.
 enum Burst {
-    /// There are no more for now; so many were moved.
+    /// The socket was drained after this many bytes.
     Idle(usize),
-    /// There are no more at all.
+    /// The socket reached EOF.
     End,
-    /// This kernel does not do it; nothing was lost.
+    /// The kernel does not support `splice`. No data was consumed.
     NoSplice,
 }
 
-/// Moves bytes for as long as there are more; the pipe goes back when there are not.
-async fn through(
-    mut pipe: Lent<'_>,
+/// Splices until `from` is drained, then releases the pipe.
+async fn splice_burst(
+    mut pipe: PooledPipe<'_>,
     from: &TcpStream,
     to: &TcpStream,
     bytes: &Count<'_>,
 ) -> Result<Burst, Failed> {
-    let (mut turn, mut moved) = (0_u32, 0);
+    let (mut transfers, mut moved) = (0_u32, 0);
     loop {
         match from.try_io(Interest::READABLE, || pipe.fill(from)) {
             Ok(0) => return Ok(Burst::End),
             Ok(n) => {
-                empty(&mut pipe, to).await.map_err(Failed::Write)?;
+                drain(&mut pipe, to).await.map_err(Failed::Write)?;
                 bytes(n);
                 moved += n;
             }
@@ -140,16 +140,16 @@ async fn through(
             Err(e) if cannot_splice(&e) => return Ok(Burst::NoSplice),
             Err(e) => return Err(Failed::Read(e)),
         }
-        turn = turn.wrapping_add(1);
-        if turn.is_multiple_of(TURN) {
+        transfers = transfers.wrapping_add(1);
+        if transfers.is_multiple_of(YIELD_INTERVAL) {
             tokio::task::yield_now().await;
         }
     }
 }
 
-async fn empty(pipe: &mut Lent<'_>, to: &TcpStream) -> io::Result<()> {
+async fn drain(pipe: &mut PooledPipe<'_>, to: &TcpStream) -> io::Result<()> {
     while pipe.filled > 0 {
-        match to.try_io(Interest::WRITABLE, || pipe.empty(to)) {
+        match to.try_io(Interest::WRITABLE, || pipe.drain(to)) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
             Ok(_) => {}
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => to.writable().await?,
@@ -159,7 +159,7 @@ async fn empty(pipe: &mut Lent<'_>, to: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Kernels and sandboxes without `splice` for sockets say so at the first call, when no byte has been taken.
+/// Whether the kernel or sandbox lacks `splice` for sockets. The first call fails, before any data is consumed.
 fn cannot_splice(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -167,10 +167,10 @@ fn cannot_splice(error: &io::Error) -> bool {
     )
 }
 
-/// The same by way of a buffer.
+/// Forwards one direction through a user-space buffer.
 async fn copy(from: &TcpStream, to: &TcpStream, bytes: &Count<'_>) -> Result<(), Failed> {
     let mut buffer = Vec::new();
-    let mut turn = 0_u32;
+    let mut transfers = 0_u32;
     loop {
         from.readable().await.map_err(Failed::Read)?;
         buffer.resize(COPY_BYTES, 0);
@@ -180,18 +180,17 @@ async fn copy(from: &TcpStream, to: &TcpStream, bytes: &Count<'_>) -> Result<(),
                 write_all(to, &buffer[..n]).await.map_err(Failed::Write)?;
                 bytes(n);
             }
-            // Idle: give the memory back.
+            // Free the buffer while the connection is idle.
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => buffer = Vec::new(),
             Err(e) => return Err(Failed::Read(e)),
         }
-        turn = turn.wrapping_add(1);
-        if turn.is_multiple_of(TURN) {
+        transfers = transfers.wrapping_add(1);
+        if transfers.is_multiple_of(YIELD_INTERVAL) {
             tokio::task::yield_now().await;
         }
     }
 }
 
-/// Writes all of `data`.
 async fn write_all(to: &TcpStream, mut data: &[u8]) -> io::Result<()> {
     while !data.is_empty() {
         match to.try_write(data) {
@@ -204,8 +203,8 @@ async fn write_all(to: &TcpStream, mut data: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// Tells the other side that no more bytes come this way. A side that is gone already needs no telling.
-fn end(to: &TcpStream) -> io::Result<()> {
+/// Half-closes the socket. An already disconnected socket is not an error.
+fn half_close(to: &TcpStream) -> io::Result<()> {
     // The data is complete, so a later abort must not discard it.
     let socket = socket2::SockRef::from(to);
     socket.set_linger(None)?;

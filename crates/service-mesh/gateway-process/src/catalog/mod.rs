@@ -1,7 +1,7 @@
-//! Follows the catalog through blocking queries, for a gateway whose agent sends no plans.
+//! Watches the catalog with blocking queries, for a gateway whose agent sends no plans.
 //!
-//! One task owns the [`model::Model`] and publishes tables; each read that is repeated is a task of its own, which hands what it
-//! got to the owner through a bounded channel. While the agent does not answer the last table goes on serving.
+//! One task owns the [`model::Model`] and publishes routing tables. Each watch runs in its own task and sends updates to the owner
+//! through a bounded channel. While the agent is unreachable, the last table stays in use.
 
 pub mod model;
 pub mod peers;
@@ -10,7 +10,7 @@ mod watch;
 
 use crate::{
     metrics::Metrics,
-    table::{Place, Table},
+    table::{HostPort, Table},
 };
 use bytes::Bytes;
 use model::{Model, Read, Update};
@@ -25,19 +25,19 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep_until};
 use watch::Watch;
 
-/// Updates that wait for the owner; watches wait when it is full.
+/// Capacity of the update channel. Watches block when it is full.
 const QUEUE: usize = 64;
-/// Reads of endpoints that are under way at a time. An agent bounds the connections of one client (200 by default).
+/// Maximum concurrent endpoint queries. An agent limits the connections per client (200 by default).
 const PARALLEL: usize = 64;
-/// Pause after a table, so that a catalog in motion costs one table per pause.
-const TABLE_PAUSE: Duration = Duration::from_millis(20);
-/// How long the first table waits for all answers.
+/// Minimum interval between routing table rebuilds while the catalog is changing.
+const REBUILD_INTERVAL: Duration = Duration::from_millis(20);
+/// How long to wait for all initial responses before publishing the first table.
 const FIRST_TABLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pauses between attempts while the agent does not answer.
+/// Initial backoff while the agent is unreachable.
 const RETRY_FIRST: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(8);
 
-/// An answer of the agent.
+/// An HTTP response from the agent.
 #[derive(Clone, Debug)]
 pub struct Reply {
     /// HTTP status.
@@ -50,32 +50,32 @@ pub struct Reply {
 
 /// The HTTP API of an agent.
 pub trait AgentApi: Send + Sync + 'static {
-    /// GET of `path` with parameters, neither of them percent-encoded, within `limit`. Cancel safe. The error says who could not be reached and why.
+    /// Sends a GET request. `path` and `query` must not be percent-encoded. Cancel safe. The error names the address and the cause.
     fn get<'a>(
         &'a self,
         path: &'a str,
         query: &'a [(&'static str, String)],
-        limit: Duration,
+        timeout: Duration,
     ) -> BoxFuture<'a, Result<Reply, String>>;
 
-    /// Called when the agent answers again after it did not. It is synchronous because the calling watch may be cancelled at any
-    /// time, typically by the first catalog of a restarted agent.
-    fn returned(&self) {}
+    /// Called when the agent is reachable again after an outage. Synchronous because the calling watch may be cancelled at any time,
+    /// typically by a restarted agent's first catalog response.
+    fn reconnected(&self) {}
 }
 
-/// What all watches share.
+/// State shared by all watches.
 pub(crate) struct Common {
     api: Arc<dyn AgentApi>,
     metrics: Arc<Metrics>,
     updates: mpsc::Sender<Update>,
-    places: Arc<Semaphore>,
-    /// Watches of endpoints.
+    permits: Arc<Semaphore>,
+    /// The number of endpoint watches.
     endpoints: AtomicUsize,
     seed: RngSeed,
 }
 
-/// Follows the catalog for a gateway.
-pub struct Follower {
+/// Watches the catalog and builds a gateway's routing tables.
+pub struct CatalogWatcher {
     common: Arc<Common>,
     updates: mpsc::Receiver<Update>,
     model: Model,
@@ -83,13 +83,13 @@ pub struct Follower {
     running: BTreeMap<Read, Shutdown>,
 }
 
-impl Follower {
-    /// `expose_servers` and `own` are as in [`crate::table::World`]. Its tasks end when it is dropped.
+impl CatalogWatcher {
+    /// Creates a watcher, whose tasks stop when it is dropped. See [`crate::table::RoutingInputs`] for `expose_servers` and `own`.
     pub fn new(
         api: Arc<dyn AgentApi>,
         metrics: Arc<Metrics>,
         expose_servers: bool,
-        own: BTreeSet<Place>,
+        own: BTreeSet<HostPort>,
         tasks: Tasks,
         seed: RngSeed,
     ) -> Self {
@@ -98,7 +98,7 @@ impl Follower {
             api,
             metrics,
             updates: sender,
-            places: Arc::new(Semaphore::new(PARALLEL)),
+            permits: Arc::new(Semaphore::new(PARALLEL)),
             endpoints: AtomicUsize::new(0),
             seed,
         };
@@ -111,29 +111,30 @@ impl Follower {
         }
     }
 
-    /// Publishes a table after each change, until that fails. If the gateway `has_routes`, failed queries must not leave it with fewer.
+    /// Publishes a table after each change, until publishing fails. With `has_routes`, failed queries must not remove existing
+    /// routes.
     pub async fn run<E, F: Future<Output = Result<(), E>>>(
         mut self,
         has_routes: bool,
         publish: impl Fn(Table) -> F,
     ) -> E {
-        let myself = watch::until_answered(&self.common, "/v1/agent/self", shapes::agent_self).await;
+        let myself = watch::get_with_retry(&self.common, "/v1/agent/self", shapes::agent_self).await;
         tracing::info!(
             datacenter = myself.datacenter,
             domain = myself.domain,
-            "following the agent's catalog"
+            "watching the agent's catalog"
         );
         self.model.apply(Update::Agent(myself));
         let deadline = Instant::now() + FIRST_TABLE_TIMEOUT;
         let mut has_published = false;
         loop {
-            self.watch_what_is_wanted();
+            self.reconcile_watches();
             let may_time_out = !has_published && !has_routes && self.model.has_catalog();
             let mut apply = |update| match update {
                 Update::Refused(read) if has_routes && !read.is_optional() => false,
                 update => self.model.apply(update),
             };
-            // `common` holds a sender.
+            // The channel never closes, because `common` holds a sender.
             let mut changed = tokio::select! {
                 Some(update) = self.updates.recv() => apply(update),
                 () = sleep_until(deadline), if may_time_out => false,
@@ -149,16 +150,16 @@ impl Follower {
             };
             if is_due {
                 has_published = true;
-                if let Err(error) = publish(Table::new(self.model.world())).await {
+                if let Err(error) = publish(Table::new(self.model.inputs())).await {
                     return error;
                 }
-                tokio::time::sleep(TABLE_PAUSE).await;
+                tokio::time::sleep(REBUILD_INTERVAL).await;
             }
         }
     }
 
-    /// Starts reads that are new and ends those that nobody wants.
-    fn watch_what_is_wanted(&mut self) {
+    /// Starts newly required watches and stops obsolete ones.
+    fn reconcile_watches(&mut self) {
         let wanted = self.model.wanted();
         self.running.retain(|read, stop| {
             let keep = wanted.contains(read);
@@ -175,7 +176,7 @@ impl Follower {
             let watch = Watch::new(Arc::clone(&self.common), read.clone());
             self.running.insert(read, stop.clone());
             self.tasks.spawn("catalog watch", async move {
-                // What a read had so far is read again by the next.
+                // Cancelling a watch loses nothing, because a new watch fetches the full result.
                 tokio::select! {
                     () = stop.wait() => {}
                     () = watch.run() => {}
@@ -185,13 +186,13 @@ impl Follower {
     }
 }
 
-impl Drop for Follower {
+impl Drop for CatalogWatcher {
     fn drop(&mut self) {
         self.running.values().for_each(Shutdown::trigger);
     }
 }
 
-/// The pause before attempt `n` (from 0), with a random half.
+/// Returns the backoff before attempt `n` (0-based). Half of it is jitter.
 fn pause(n: u32, rng: &mut impl Rng) -> Duration {
     let full = RETRY_FIRST.saturating_mul(1_u32.checked_shl(n).unwrap_or(u32::MAX)).min(RETRY_MAX);
     full / 2 + rng.random_range(Duration::ZERO..=full / 2)

@@ -1,18 +1,18 @@
-//! Answers of an agent into a [`World`], and which reads that takes. Pure.
+//! Builds a [`RoutingInputs`] from the agent's responses, and determines the required queries. Pure.
 
-use super::peers::{PeerAnswer, PeerRead, Peers};
-use crate::table::{Endpoints, Place, RemoteGateway, Server, World};
+use super::peers::{PeerResponse, PeerRead, Peers};
+use crate::table::{Endpoints, HostPort, RemoteGateway, Server, RoutingInputs};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Most services whose endpoints are followed; the rest, by name, get no routes.
+/// Maximum number of services whose endpoints are watched. Further services, in name order, get no routes.
 pub const SERVICES_MAX: usize = 10_000;
 
-/// What the agent says of itself.
+/// The agent's settings, from `/v1/agent/self`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AgentSelf {
-    /// Its datacenter.
+    /// The agent's datacenter.
     pub datacenter: String,
-    /// DNS domain, without a dot at its end.
+    /// The DNS domain, without a trailing dot.
     pub domain: String,
 }
 
@@ -21,16 +21,16 @@ pub struct AgentSelf {
 pub struct Subset {
     /// Filter expression; empty = all.
     pub filter: String,
-    /// Warnings exclude, too.
+    /// Whether instances with a warning status are also excluded.
     pub only_passing: bool,
 }
 
-/// What of a service-resolver concerns a gateway.
+/// The parts of a service-resolver that a gateway uses.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Resolver {
-    /// The subset of the service's plain name; empty = all instances.
+    /// The subset to use when none is requested; empty for all instances.
     pub default_subset: String,
-    /// By name.
+    /// Subsets by name.
     pub subsets: BTreeMap<String, Subset>,
 }
 
@@ -39,16 +39,16 @@ pub struct Resolver {
 pub struct InstancesOf {
     /// Service.
     pub service: String,
-    /// Subset as its resolver defines it, with its name; `None` = all instances.
+    /// The subset's name and definition; `None` for all instances.
     pub subset: Option<(String, Subset)>,
 }
 
-/// A read that is repeated for as long as it is wanted.
+/// A query that the gateway watches.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Read {
     /// Trust domain.
     Roots,
-    /// Servers of the own datacenter.
+    /// Servers of the local datacenter.
     Servers,
     /// Gateways of all datacenters.
     Federation,
@@ -63,18 +63,18 @@ pub enum Read {
 }
 
 impl Read {
-    /// Whether it can fail for good in a working datacenter: peering may be off or denied, and a subset's filter invalid.
+    /// Whether the query can fail permanently in a healthy datacenter: peering may be disabled or denied, or a subset filter invalid.
     pub fn is_optional(&self) -> bool {
         matches!(self, Self::Peer(_) | Self::Endpoints(InstancesOf { subset: Some(_), .. }))
     }
 }
 
-/// What a read answered.
+/// The result of a query.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Update {
-    /// Read once, at the start.
+    /// The agent's settings, read once at startup.
     Agent(AgentSelf),
-    /// `None` while there is no root.
+    /// The trust domain; `None` until the CA has a root.
     TrustDomain(Option<String>),
     /// Servers.
     Servers(Vec<Server>),
@@ -85,43 +85,43 @@ pub enum Update {
     /// Resolvers by service.
     Resolvers(BTreeMap<String, Resolver>),
     /// Healthy endpoints.
-    Endpoints(InstancesOf, Vec<Place>),
+    Endpoints(InstancesOf, Vec<HostPort>),
     /// Cluster peering.
-    Peer(PeerRead, PeerAnswer),
-    /// The agent answered that it does not answer this, or not now.
+    Peer(PeerRead, PeerResponse),
+    /// The agent returned an error for this query.
     Refused(Read),
 }
 
-/// All that was answered so far.
+/// The latest results of all queries.
 #[derive(Default, Debug)]
 pub struct Model {
-    world: World,
+    inputs: RoutingInputs,
     names: Option<BTreeSet<String>>,
     resolvers: BTreeMap<String, Resolver>,
-    endpoints: BTreeMap<InstancesOf, Vec<Place>>,
-    /// Reads that were answered, endpoints aside.
+    endpoints: BTreeMap<InstancesOf, Vec<HostPort>>,
+    /// Queries that have returned, excluding endpoint queries.
     answered: BTreeSet<Read>,
     peers: Peers,
 }
 
 impl Model {
-    /// Nothing is known but the gateway's own settings (see [`World`]).
-    pub fn new(expose_servers: bool, own: BTreeSet<Place>) -> Self {
-        Self { world: World { expose_servers, own, ..World::default() }, ..Self::default() }
+    /// Creates a model with only the gateway's own settings (see [`RoutingInputs`]).
+    pub fn new(expose_servers: bool, own: BTreeSet<HostPort>) -> Self {
+        Self { inputs: RoutingInputs { expose_servers, own, ..RoutingInputs::default() }, ..Self::default() }
     }
 
-    /// The world as it is known.
-    pub fn world(&self) -> &World {
-        &self.world
+    /// Returns the current routing inputs.
+    pub fn inputs(&self) -> &RoutingInputs {
+        &self.inputs
     }
 
-    /// Whether the servers have answered at all. Until then the routes are unknown.
+    /// Whether any response has come from the servers. Until then the routes are unknown.
     pub fn has_catalog(&self) -> bool {
-        self.names.is_some() || !self.world.servers.is_empty()
+        self.names.is_some() || !self.inputs.servers.is_empty()
     }
 
-    /// Whether every read was answered, so that an unknown name is unknown and not only early. A refusal is an answer: an agent
-    /// may have no trust domain for long, and servers are reached without.
+    /// Whether every query has returned, so that a missing name really does not exist. Error responses count: an agent may lack a
+    /// trust domain for a long time, and routes to servers do not need one.
     pub fn complete(&self) -> bool {
         let known = |read: &Read| match read {
             Read::Endpoints(of) => self.endpoints.contains_key(of),
@@ -132,44 +132,44 @@ impl Model {
         !wanted.is_empty() && wanted.iter().all(known)
     }
 
-    /// Takes an answer; answers whether the world changed.
+    /// Applies an update, and returns whether the routing inputs changed.
     pub fn apply(&mut self, update: Update) -> bool {
-        let before = self.world.clone();
+        let before = self.inputs.clone();
         match update {
             Update::Agent(agent) => {
-                self.world.datacenter = agent.datacenter;
-                self.world.domain = agent.domain;
+                self.inputs.datacenter = agent.datacenter;
+                self.inputs.domain = agent.domain;
             }
             Update::TrustDomain(trust_domain) => {
-                self.world.trust_domain = trust_domain;
+                self.inputs.trust_domain = trust_domain;
                 self.answered.insert(Read::Roots);
             }
             Update::Servers(servers) => {
-                self.world.servers = servers;
+                self.inputs.servers = servers;
                 self.answered.insert(Read::Servers);
             }
             Update::Federation(all) => {
-                for (datacenter, gateways) in all.iter().filter(|(dc, _)| **dc != self.world.datacenter) {
-                    for here in gateways.iter().filter(|g| self.world.own.contains(&g.place)) {
+                for (datacenter, gateways) in all.iter().filter(|(dc, _)| **dc != self.inputs.datacenter) {
+                    for here in gateways.iter().filter(|g| self.inputs.own.contains(&g.host_port)) {
                         tracing::warn!(
                             datacenter,
-                            place = %here.place,
-                            "a gateway of another datacenter gives this one's address as its WAN address; left out"
+                            place = %here.host_port,
+                            "ignoring a remote gateway whose WAN address is this gateway's own"
                         );
                     }
                 }
-                self.world.remote = all;
+                self.inputs.remote = all;
                 self.answered.insert(Read::Federation);
             }
             Update::Services(mut names) => {
                 self.answered.insert(Read::Services);
-                // The servers themselves; they take no mesh connections.
+                // The `consul` service represents the servers, which accept no mesh connections.
                 names.remove("consul");
                 if names.len() > SERVICES_MAX {
                     tracing::warn!(
                         services = names.len(),
                         SERVICES_MAX,
-                        "too many services; the last have no routes"
+                        "too many services; those over the limit have no routes"
                     );
                     names = names.into_iter().take(SERVICES_MAX).collect();
                 }
@@ -181,16 +181,16 @@ impl Model {
                 self.resolvers = resolvers;
                 self.rebuild_services();
             }
-            Update::Endpoints(of, places) => {
+            Update::Endpoints(of, host_ports) => {
                 let service = of.service.clone();
-                self.endpoints.insert(of, places);
+                self.endpoints.insert(of, host_ports);
                 self.rebuild_service(&service);
             }
             Update::Peer(read, answer) => {
                 self.peers.apply(read, Some(answer));
-                self.world.peering = self.peers.routes();
+                self.inputs.peering = self.peers.routes();
             }
-            // What was known before stays.
+            // Keep the previous result.
             Update::Refused(Read::Peer(read)) => self.peers.apply(read, None),
             Update::Refused(Read::Endpoints(of)) => {
                 self.endpoints.entry(of).or_default();
@@ -199,20 +199,20 @@ impl Model {
                 self.answered.insert(read);
             }
         }
-        self.world != before
+        self.inputs != before
     }
 
-    /// The reads that are wanted now.
+    /// Returns the queries that must currently be watched.
     pub fn wanted(&self) -> BTreeSet<Read> {
-        if self.world.datacenter.is_empty() {
+        if self.inputs.datacenter.is_empty() {
             return BTreeSet::new();
         }
         let mut out = BTreeSet::from([Read::Roots, Read::Federation, Read::Services, Read::Resolvers]);
-        if self.world.expose_servers {
+        if self.inputs.expose_servers {
             out.insert(Read::Servers);
         }
-        // Without a trust domain services have no names to be reached by.
-        if self.world.trust_domain.is_some() {
+        // Service SNIs include the trust domain, so services cannot be routed without it.
+        if self.inputs.trust_domain.is_some() {
             out.extend(self.wanted_endpoints().into_iter().map(Read::Endpoints));
             out.extend(self.peers.wanted().into_iter().map(Read::Peer));
         }
@@ -224,7 +224,7 @@ impl Model {
         names.flat_map(|name| self.reads_of(name)).collect()
     }
 
-    /// All instances, and each subset.
+    /// Returns a service's endpoint queries: one for all instances, and one per subset.
     fn reads_of(&self, service: &str) -> Vec<InstancesOf> {
         let of = |subset| InstancesOf { service: service.to_owned(), subset };
         let subsets = self.resolvers.get(service).into_iter().flat_map(|r| &r.subsets);
@@ -235,36 +235,36 @@ impl Model {
     fn rebuild_services(&mut self) {
         let wanted = self.wanted_endpoints();
         self.endpoints.retain(|of, _| wanted.contains(of));
-        self.world.services.clear();
+        self.inputs.services.clear();
         let services: BTreeSet<String> = self.endpoints.keys().map(|of| of.service.clone()).collect();
         for service in services {
             self.rebuild_service(&service);
         }
     }
 
-    /// Services without any mesh endpoint have no route: most services are no mesh services.
+    /// Rebuilds a service's endpoints. A service without mesh endpoints gets no route, since most services are not in the mesh.
     fn rebuild_service(&mut self, service: &str) {
         let mut found = Endpoints::default();
         for of in self.reads_of(service) {
-            let Some(places) = self.endpoints.get(&of) else { continue };
+            let Some(host_ports) = self.endpoints.get(&of) else { continue };
             match of.subset {
-                None => found.whole.clone_from(places),
+                None => found.whole.clone_from(host_ports),
                 Some((name, _)) => {
-                    found.subsets.insert(name, places.clone());
+                    found.subsets.insert(name, host_ports.clone());
                 }
             }
         }
-        // `whole` is replaced below when a default subset stands for the plain name.
+        // Check this first, because a default subset replaces `whole` below.
         let mesh = !found.whole.is_empty() || found.subsets.values().any(|p| !p.is_empty());
         let default = self.resolvers.get(service).map_or("", |r| r.default_subset.as_str());
-        if let Some(places) = found.subsets.get(default) {
-            found.whole.clone_from(places);
+        if let Some(host_ports) = found.subsets.get(default) {
+            found.whole.clone_from(host_ports);
         }
         let listed = self.names.as_ref().is_some_and(|n| n.contains(service));
-        if listed && (mesh || self.world.services.contains_key(service)) {
-            self.world.services.insert(service.to_owned(), found);
+        if listed && (mesh || self.inputs.services.contains_key(service)) {
+            self.inputs.services.insert(service.to_owned(), found);
         } else {
-            self.world.services.remove(service);
+            self.inputs.services.remove(service);
         }
     }
 }
@@ -273,8 +273,8 @@ impl Model {
 mod tests {
     use super::*;
 
-    fn place(host: &str) -> Place {
-        Place { host: host.to_owned(), port: 1 }
+    fn host_port(host: &str) -> HostPort {
+        HostPort { host: host.to_owned(), port: 1 }
     }
 
     fn all(service: &str) -> InstancesOf {
@@ -307,14 +307,14 @@ mod tests {
         assert!(m.wanted().contains(&Read::Endpoints(all("web"))));
         assert!(!m.wanted().contains(&Read::Endpoints(all("consul"))));
         assert!(!m.complete(), "endpoints are not known");
-        assert!(m.apply(Update::Endpoints(all("web"), vec![place("a")])));
+        assert!(m.apply(Update::Endpoints(all("web"), vec![host_port("a")])));
         assert!(m.complete());
-        assert!(!m.apply(Update::Endpoints(all("web"), vec![place("a")])), "nothing new");
-        assert_eq!(m.world().services["web"].whole, [place("a")]);
+        assert!(!m.apply(Update::Endpoints(all("web"), vec![host_port("a")])), "nothing new");
+        assert_eq!(m.inputs().services["web"].whole, [host_port("a")]);
         m.apply(Update::Endpoints(all("web"), vec![]));
-        assert!(m.world().services["web"].whole.is_empty(), "known, and nobody is healthy");
+        assert!(m.inputs().services["web"].whole.is_empty(), "known, and nobody is healthy");
         m.apply(Update::Services(BTreeSet::new()));
-        assert!(m.world().services.is_empty() && m.endpoints.is_empty());
+        assert!(m.inputs().services.is_empty() && m.endpoints.is_empty());
     }
 
     #[test]
@@ -323,7 +323,7 @@ mod tests {
         m.apply(Update::TrustDomain(Some("td".to_owned())));
         m.apply(Update::Services(["db".to_owned()].into()));
         assert!(!m.apply(Update::Endpoints(all("db"), vec![])));
-        assert!(m.world().services.is_empty());
+        assert!(m.inputs().services.is_empty());
     }
 
     #[test]
@@ -331,18 +331,18 @@ mod tests {
         let mut m = started(false);
         m.apply(Update::TrustDomain(Some("td".to_owned())));
         m.apply(Update::Services(["web".to_owned()].into()));
-        m.apply(Update::Endpoints(all("web"), vec![place("a"), place("b")]));
+        m.apply(Update::Endpoints(all("web"), vec![host_port("a"), host_port("b")]));
         let v1 = Subset { filter: "Service.Meta.v == 1".to_owned(), only_passing: true };
         let resolver =
             Resolver { default_subset: "v1".to_owned(), subsets: [("v1".to_owned(), v1.clone())].into() };
         m.apply(Update::Resolvers([("web".to_owned(), resolver)].into()));
         let of_v1 = InstancesOf { service: "web".to_owned(), subset: Some(("v1".to_owned(), v1)) };
         assert!(m.wanted().contains(&Read::Endpoints(of_v1.clone())));
-        m.apply(Update::Endpoints(of_v1, vec![place("b")]));
-        let web = &m.world().services["web"];
-        assert_eq!((&web.whole, &web.subsets["v1"]), (&vec![place("b")], &vec![place("b")]));
+        m.apply(Update::Endpoints(of_v1, vec![host_port("b")]));
+        let web = &m.inputs().services["web"];
+        assert_eq!((&web.whole, &web.subsets["v1"]), (&vec![host_port("b")], &vec![host_port("b")]));
         m.apply(Update::Resolvers(BTreeMap::new()));
-        let web = &m.world().services["web"];
+        let web = &m.inputs().services["web"];
         assert_eq!((web.whole.len(), web.subsets.len()), (2, 0));
     }
 
@@ -351,11 +351,11 @@ mod tests {
         let mut m = started(false);
         m.apply(Update::TrustDomain(Some("td".to_owned())));
         m.apply(Update::Services(["web".to_owned(), "db".to_owned()].into()));
-        m.apply(Update::Endpoints(all("web"), vec![place("a")]));
+        m.apply(Update::Endpoints(all("web"), vec![host_port("a")]));
         for of in [all("web"), all("db")] {
             assert!(!m.apply(Update::Refused(Read::Endpoints(of))));
         }
-        assert_eq!(m.world().services["web"].whole, [place("a")]);
+        assert_eq!(m.inputs().services["web"].whole, [host_port("a")]);
         for read in [Read::Federation, Read::Resolvers] {
             m.apply(Update::Refused(read));
         }
@@ -367,6 +367,6 @@ mod tests {
         let mut m = started(false);
         m.apply(Update::TrustDomain(Some("td".to_owned())));
         m.apply(Update::Services(BTreeSet::new()));
-        assert!(!m.apply(Update::Endpoints(all("web"), vec![place("a")])));
+        assert!(!m.apply(Update::Endpoints(all("web"), vec![host_port("a")])));
     }
 }

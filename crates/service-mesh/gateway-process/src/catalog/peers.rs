@@ -1,10 +1,10 @@
-//! Builds the peering routes from the agent's responses, and decides which reads that takes. Pure.
+//! Builds the peering routes from the agent's responses, and determines the required queries. Pure.
 
 use super::model::SERVICES_MAX;
-use crate::table::{Export, Peering, Place, Target};
+use crate::table::{Export, Peering, HostPort, Target};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A read for cluster peering.
+/// A query for cluster peering.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum PeerRead {
     /// The `mesh` config entry.
@@ -29,39 +29,39 @@ pub enum PeerRead {
 }
 
 impl PeerRead {
-    /// Whether the number of such reads grows with the catalog.
-    pub(super) fn is_one_of_many(&self) -> bool {
+    /// Whether the number of queries of this kind grows with the catalog.
+    pub(super) fn scales_with_catalog(&self) -> bool {
         matches!(self, Self::Chain(_) | Self::Imports(_) | Self::Import { .. })
     }
 }
 
 /// The response to a [`PeerRead`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum PeerAnswer {
+pub enum PeerResponse {
     /// `PeerThroughMeshGateways`.
     Mesh(bool),
-    /// Live peerings by name, with the server name and addresses of those that this cluster dials.
-    Peerings(BTreeMap<String, Option<(String, Vec<Place>)>>),
+    /// Active peerings by name. Dialed peerings include the peer's server name and addresses.
+    Peerings(BTreeMap<String, Option<(String, Vec<HostPort>)>>),
     /// The peers of each exported service.
     Exports(BTreeMap<String, BTreeSet<String>>),
     /// Addresses.
-    Servers(Vec<Place>),
+    Servers(Vec<HostPort>),
     /// The chain's result.
     Chain(Target),
     /// Service names.
     Imports(BTreeSet<String>),
     /// Healthy addresses, by SNI.
-    Import(BTreeMap<String, Vec<Place>>),
+    Import(BTreeMap<String, Vec<HostPort>>),
 }
 
-/// The latest response to each read; `None` if it was only ever refused.
+/// The latest response to each query; `None` if it has only returned errors.
 #[derive(Default, Debug)]
-pub(super) struct Peers(BTreeMap<PeerRead, Option<PeerAnswer>>);
+pub(super) struct Peers(BTreeMap<PeerRead, Option<PeerResponse>>);
 
 impl Peers {
-    /// Stores a response. A refusal keeps the previous one.
-    pub(super) fn apply(&mut self, read: PeerRead, answer: Option<PeerAnswer>) {
-        if let (PeerRead::Chain(service), Some(PeerAnswer::Chain(Target::Http))) = (&read, &answer)
+    /// Stores a response. An error (`None`) keeps the previous response.
+    pub(super) fn apply(&mut self, read: PeerRead, answer: Option<PeerResponse>) {
+        if let (PeerRead::Chain(service), Some(PeerResponse::Chain(Target::Http))) = (&read, &answer)
             && self.get(&read) != answer.as_ref()
         {
             tracing::warn!(
@@ -81,22 +81,22 @@ impl Peers {
         self.0.contains_key(read)
     }
 
-    fn get(&self, read: &PeerRead) -> Option<&PeerAnswer> {
+    fn get(&self, read: &PeerRead) -> Option<&PeerResponse> {
         self.0.get(read)?.as_ref()
     }
 
     fn through_gateways(&self) -> bool {
-        self.get(&PeerRead::Mesh) == Some(&PeerAnswer::Mesh(true))
+        self.get(&PeerRead::Mesh) == Some(&PeerResponse::Mesh(true))
     }
 
     /// Exported services and their peers. Without `peering:read`, every named peer is assumed to exist.
     fn exports(&self) -> impl Iterator<Item = (&String, BTreeSet<String>)> {
         let exists = |peer: &&String| match self.get(&PeerRead::Peerings) {
-            Some(PeerAnswer::Peerings(live)) => live.contains_key(*peer),
+            Some(PeerResponse::Peerings(live)) => live.contains_key(*peer),
             _ => true,
         };
         let all = match self.get(&PeerRead::Exports) {
-            Some(PeerAnswer::Exports(all)) => Some(all),
+            Some(PeerResponse::Exports(all)) => Some(all),
             _ => None,
         };
         all.into_iter()
@@ -112,10 +112,10 @@ impl Peers {
         let mut out = BTreeSet::from([PeerRead::Mesh, PeerRead::Peerings, PeerRead::Exports]);
         out.extend(self.through_gateways().then_some(PeerRead::Servers));
         out.extend(self.exports().map(|(service, _)| PeerRead::Chain(service.clone())));
-        if let Some(PeerAnswer::Peerings(live)) = self.get(&PeerRead::Peerings) {
+        if let Some(PeerResponse::Peerings(live)) = self.get(&PeerRead::Peerings) {
             for peer in live.keys() {
                 let names = PeerRead::Imports(peer.clone());
-                if let Some(PeerAnswer::Imports(services)) = self.get(&names) {
+                if let Some(PeerResponse::Imports(services)) = self.get(&names) {
                     let read =
                         |service: &String| PeerRead::Import { peer: peer.clone(), service: service.clone() };
                     out.extend(services.iter().take(SERVICES_MAX).map(read));
@@ -129,21 +129,21 @@ impl Peers {
     pub(super) fn routes(&self) -> Peering {
         let mut out = Peering::default();
         for (service, peers) in self.exports() {
-            if let Some(PeerAnswer::Chain(target)) = self.get(&PeerRead::Chain(service.clone())) {
+            if let Some(PeerResponse::Chain(target)) = self.get(&PeerRead::Chain(service.clone())) {
                 out.exports.insert(service.clone(), Export { peers, target: target.clone() });
             }
         }
         for answer in self.0.values().flatten() {
             match answer {
-                PeerAnswer::Servers(places) => out.local_servers.clone_from(places),
-                PeerAnswer::Peerings(live) if self.through_gateways() => {
-                    for (name, places) in live.values().flatten() {
-                        out.peer_servers.entry(name.clone()).or_default().extend_from_slice(places);
+                PeerResponse::Servers(host_ports) => out.local_servers.clone_from(host_ports),
+                PeerResponse::Peerings(live) if self.through_gateways() => {
+                    for (name, host_ports) in live.values().flatten() {
+                        out.peer_servers.entry(name.clone()).or_default().extend_from_slice(host_ports);
                     }
                 }
-                PeerAnswer::Import(by_name) => {
-                    for (name, places) in by_name {
-                        out.imports.entry(name.clone()).or_default().extend_from_slice(places);
+                PeerResponse::Import(by_name) => {
+                    for (name, host_ports) in by_name {
+                        out.imports.entry(name.clone()).or_default().extend_from_slice(host_ports);
                     }
                 }
                 _ => {}

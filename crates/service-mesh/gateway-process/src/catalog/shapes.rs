@@ -1,13 +1,13 @@
-//! What is read from the JSON of an agent's answers. Fields that are missing or null are taken for empty.
+//! Decodes the agent's JSON responses. Missing and null fields are treated as empty.
 
 pub(super) mod peering;
 
 use super::model::{AgentSelf, Resolver, Subset};
-use crate::table::{Place, RemoteGateway, Server};
+use crate::table::{HostPort, RemoteGateway, Server};
 use serde::{Deserialize, Deserializer, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Null as the default.
+/// Deserializes `null` as the default value.
 fn nullable<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(d: D) -> Result<T, D::Error> {
     Option::deserialize(d).map(Option::unwrap_or_default)
 }
@@ -58,26 +58,26 @@ struct Check {
 }
 
 impl Row {
-    /// `None` for addresses that nobody can connect to.
-    fn place(host: &str, port: u32) -> Option<Place> {
+    /// Returns `None` if the host is empty or the port is invalid.
+    fn host_port(host: &str, port: u32) -> Option<HostPort> {
         let port = u16::try_from(port).ok().filter(|p| *p != 0)?;
-        (!host.is_empty()).then(|| Place { host: host.to_owned(), port })
+        (!host.is_empty()).then(|| HostPort { host: host.to_owned(), port })
     }
 
-    fn lan(&self) -> Option<Place> {
+    fn lan(&self) -> Option<HostPort> {
         let host = if self.service.address.is_empty() { &self.node.address } else { &self.service.address };
-        Self::place(host, self.service.port)
+        Self::host_port(host, self.service.port)
     }
 
-    /// The service's WAN address, else its own; else the node's.
-    fn wan(&self) -> Option<Place> {
+    /// Returns the service's WAN address, falling back to its plain address and then to the node's address.
+    fn wan(&self) -> Option<HostPort> {
         let tagged = self.service.tagged_addresses.get("wan");
         if let Some(wan) = tagged.filter(|t| !t.address.is_empty()) {
-            return Self::place(&wan.address, if wan.port == 0 { self.service.port } else { wan.port });
+            return Self::host_port(&wan.address, if wan.port == 0 { self.service.port } else { wan.port });
         }
         let node = || self.node.tagged_addresses.get("wan").unwrap_or(&self.node.address);
         let host = if self.service.address.is_empty() { node() } else { &self.service.address };
-        Self::place(host, self.service.port)
+        Self::host_port(host, self.service.port)
     }
 
     fn no_check(&self, bad: &[&str]) -> bool {
@@ -90,7 +90,7 @@ fn decode<T: DeserializeOwned + Default>(body: &[u8]) -> Result<T, String> {
     Ok(value.unwrap_or_default())
 }
 
-/// `/v1/agent/self`.
+/// Decodes `/v1/agent/self`.
 pub(super) fn agent_self(body: &[u8]) -> Result<AgentSelf, String> {
     #[derive(Default, Deserialize)]
     #[serde(rename_all = "PascalCase", default)]
@@ -109,39 +109,39 @@ pub(super) fn agent_self(body: &[u8]) -> Result<AgentSelf, String> {
         #[serde(rename = "DNSDomain")]
         domain: String,
     }
-    let answer: Answer = decode(body)?;
-    if answer.config.datacenter.is_empty() {
-        return Err("it does not say its datacenter".to_owned());
+    let response: Answer = decode(body)?;
+    if response.config.datacenter.is_empty() {
+        return Err("the response has no datacenter".to_owned());
     }
-    let domain = answer.debug_config.domain.trim_end_matches('.');
+    let domain = response.debug_config.domain.trim_end_matches('.');
     let domain = if domain.is_empty() { "consul" } else { domain }.to_owned();
-    Ok(AgentSelf { datacenter: answer.config.datacenter, domain })
+    Ok(AgentSelf { datacenter: response.config.datacenter, domain })
 }
 
-/// `/v1/connect/ca/roots`.
+/// Decodes `/v1/connect/ca/roots`.
 pub(super) fn trust_domain(body: &[u8]) -> Result<Option<String>, String> {
     #[derive(Default, Deserialize)]
     #[serde(rename_all = "PascalCase", default)]
     struct Answer {
         trust_domain: String,
     }
-    let answer: Answer = decode(body)?;
-    Ok(Some(answer.trust_domain).filter(|t| !t.is_empty()))
+    let response: Answer = decode(body)?;
+    Ok(Some(response.trust_domain).filter(|t| !t.is_empty()))
 }
 
-/// `/v1/health/service/consul`. Those that fail stay: a server is asked for by name, and says itself whether it can be reached.
+/// Decodes `/v1/health/service/consul`. Unhealthy servers are kept: clients dial a server by name, and the attempt shows if it is up.
 pub(super) fn servers(body: &[u8]) -> Result<Vec<Server>, String> {
     let rows: Vec<Row> = decode(body)?;
-    let server = |r: &Row| Some(Server { node: r.node.node.clone(), place: r.lan()? });
+    let server = |r: &Row| Some(Server { node: r.node.node.clone(), host_port: r.lan()? });
     Ok(rows.iter().filter_map(server).collect())
 }
 
-/// `/v1/internal/federation-states/mesh-gateways`: gateways with a check that is critical are left out.
+/// Decodes `/v1/internal/federation-states/mesh-gateways`, omitting gateways with a critical check.
 pub(super) fn federation(body: &[u8]) -> Result<BTreeMap<String, Vec<RemoteGateway>>, String> {
     let all: BTreeMap<String, Option<Vec<Row>>> = decode(body)?;
     let gateway = |r: &Row| {
         let serves_servers = r.service.meta.get("consul-wan-federation").is_some_and(|v| v == "1");
-        Some(RemoteGateway { place: r.wan()?, serves_servers })
+        Some(RemoteGateway { host_port: r.wan()?, serves_servers })
     };
     let of = |rows: Option<Vec<Row>>| {
         let rows = rows.unwrap_or_default();
@@ -150,13 +150,13 @@ pub(super) fn federation(body: &[u8]) -> Result<BTreeMap<String, Vec<RemoteGatew
     Ok(all.into_iter().map(|(dc, rows)| (dc, of(rows))).collect())
 }
 
-/// `/v1/catalog/services`.
+/// Decodes `/v1/catalog/services`.
 pub(super) fn services(body: &[u8]) -> Result<BTreeSet<String>, String> {
     let all: BTreeMap<String, serde::de::IgnoredAny> = decode(body)?;
     Ok(all.into_keys().collect())
 }
 
-/// `/v1/config/service-resolver`.
+/// Decodes `/v1/config/service-resolver`.
 pub(super) fn resolvers(body: &[u8]) -> Result<BTreeMap<String, Resolver>, String> {
     #[derive(Default, Deserialize)]
     #[serde(rename_all = "PascalCase", default)]
@@ -184,8 +184,8 @@ pub(super) fn resolvers(body: &[u8]) -> Result<BTreeMap<String, Resolver>, Strin
     Ok(all.into_iter().map(resolver).collect())
 }
 
-/// `/v1/health/connect/<service>`: who is healthy.
-pub(super) fn endpoints(body: &[u8], only_passing: bool) -> Result<Vec<Place>, String> {
+/// Decodes the healthy endpoints from `/v1/health/connect/<service>`.
+pub(super) fn endpoints(body: &[u8], only_passing: bool) -> Result<Vec<HostPort>, String> {
     let rows: Vec<Row> = decode(body)?;
     let bad: &[&str] = if only_passing { &["critical", "warning"] } else { &["critical"] };
     Ok(rows.iter().filter(|r| r.no_check(bad)).filter_map(Row::lan).collect())

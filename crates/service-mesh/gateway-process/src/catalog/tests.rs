@@ -1,4 +1,4 @@
-//! A follower against an agent that a test plays, on paused time.
+//! Tests the catalog watcher against a fake agent, with paused time.
 
 mod peering;
 
@@ -11,13 +11,13 @@ use std::{
 };
 use tokio::sync::watch::Sender;
 
-/// Answers by path (and filter); a change wakes blocked reads.
+/// A fake agent with responses keyed by path and filter. A change wakes blocking queries.
 struct Fake {
     answers: Mutex<HashMap<String, (u16, String)>>,
     index: Sender<u64>,
     reachable: AtomicBool,
-    returned: AtomicUsize,
-    asked: AtomicUsize,
+    reconnected: AtomicUsize,
+    requested: AtomicUsize,
 }
 
 impl AgentApi for Fake {
@@ -31,7 +31,7 @@ impl AgentApi for Fake {
             let value = |name| query.iter().find(|(n, _)| *n == name).map(|(_, v)| v.as_str());
             let index: u64 = value("index").unwrap_or("0").parse().unwrap();
             let mut now = self.index.subscribe();
-            self.asked.fetch_add(1, Relaxed);
+            self.requested.fetch_add(1, Relaxed);
             if self.reachable.load(Relaxed) && index > 0 {
                 let wait = value("wait").unwrap().trim_end_matches("ms").parse().unwrap();
                 let moved = now.wait_for(|i| *i > index);
@@ -51,8 +51,8 @@ impl AgentApi for Fake {
             Ok(Reply { status, index, body: body.into() })
         })
     }
-    fn returned(&self) {
-        self.returned.fetch_add(1, Relaxed);
+    fn reconnected(&self) {
+        self.reconnected.fetch_add(1, Relaxed);
     }
 }
 
@@ -76,8 +76,8 @@ fn start_with(has_routes: bool) -> (Arc<Fake>, Gateway, Tasks) {
         answers: Mutex::default(),
         index: Sender::new(1),
         reachable: AtomicBool::new(true),
-        returned: AtomicUsize::new(0),
-        asked: AtomicUsize::new(0),
+        reconnected: AtomicUsize::new(0),
+        requested: AtomicUsize::new(0),
     });
     fake.set("/v1/agent/self", r#"{"Config":{"Datacenter":"dc1"},"DebugConfig":{"DNSDomain":"consul."}}"#);
     fake.set("/v1/catalog/services", r#"{"consul":[],"web":["a"],"web-sidecar-proxy":[]}"#);
@@ -87,8 +87,8 @@ fn start_with(has_routes: bool) -> (Arc<Fake>, Gateway, Tasks) {
     );
     let seed = RngSeed::fixed(7);
     let (gateway, tasks) = (Gateway::default(), Tasks::new(Shutdown::new()));
-    let follower =
-        Follower::new(fake.clone(), gateway.metrics.clone(), true, BTreeSet::new(), tasks.clone(), seed);
+    let watcher =
+        CatalogWatcher::new(fake.clone(), gateway.metrics.clone(), true, BTreeSet::new(), tasks.clone(), seed);
     let (published, shutdown) = (gateway.table.clone(), tasks.shutdown().clone());
     tasks.spawn("follower", async move {
         let publish = |table| {
@@ -96,14 +96,14 @@ fn start_with(has_routes: bool) -> (Arc<Fake>, Gateway, Tasks) {
             std::future::ready(Ok(()))
         };
         tokio::select! {
-            () = follower.run(has_routes, publish) => {}
+            () = watcher.run(has_routes, publish) => {}
             () = shutdown.wait() => {}
         }
     });
     (fake, gateway, tasks)
 }
 
-/// What a follower has published.
+/// The watcher's published output.
 #[derive(Default)]
 struct Gateway {
     table: Arc<Mutex<Option<Table>>>,
@@ -150,7 +150,7 @@ async fn servers_first_then_services_then_other_datacenters() {
     until("web", || hosts(&gateway, web).is_some()).await;
     assert_eq!(hosts(&gateway, web).unwrap(), ["10.0.0.7", "10.0.0.8"]);
 
-    // Subsets: the agent filters, warnings count where the resolver says so.
+    // The agent applies subset filters, and warnings exclude an instance only with `OnlyPassing`.
     fake.set("/v1/health/connect/web?Service.Meta.v == \"1\"", ENDPOINTS);
     fake.set(
         "/v1/config/service-resolver",
@@ -177,25 +177,25 @@ async fn servers_first_then_services_then_other_datacenters() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_last_table_serves_while_the_agent_is_away() {
+async fn the_last_table_is_kept_while_the_agent_is_down() {
     let (fake, gateway, _tasks) = start();
     until("ready", || gateway.is_ready()).await;
     fake.reach(false);
     until("it is noticed", || gateway.metrics.agent_away.load(Relaxed) == 1).await;
-    let asked = fake.asked.load(Relaxed);
+    let requested = fake.requested.load(Relaxed);
     tokio::time::sleep(Duration::from_secs(120)).await;
-    let attempts = fake.asked.load(Relaxed) - asked;
+    let attempts = fake.requested.load(Relaxed) - requested;
     assert!((30..200).contains(&attempts), "five reads back off to 4-8 s: {attempts}");
     assert_eq!(hosts(&gateway, "server.dc1.consul").unwrap(), ["10.0.0.1"]);
     fake.set(
         "/v1/health/service/consul",
         r#"[{"Node":{"Node":"s2","Address":"10.0.0.2"},"Service":{"Port":8300}}]"#,
     );
-    assert_eq!(fake.returned.load(Relaxed), 0);
+    assert_eq!(fake.reconnected.load(Relaxed), 0);
     fake.reach(true);
     until("the new server", || hosts(&gateway, "server.dc1.consul") == Some(vec!["10.0.0.2".to_owned()]))
         .await;
-    assert_eq!((fake.returned.load(Relaxed), gateway.metrics.agent_away.load(Relaxed)), (1, 0));
+    assert_eq!((fake.reconnected.load(Relaxed), gateway.metrics.agent_away.load(Relaxed)), (1, 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -212,7 +212,7 @@ async fn more_services_than_connections_take_turns() {
         names.iter().all(|n| hosts(&gateway, &format!("{n}.default.dc1.internal.ab.consul")).is_some())
     })
     .await;
-    // A change of one is seen soon, although most reads are not under way at any time.
+    // A change to one service is seen quickly, although most queries are waiting for a connection.
     fake.set("/v1/health/connect/s299", "[]");
     let changed = Instant::now();
     until("the change", || {

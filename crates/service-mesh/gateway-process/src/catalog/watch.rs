@@ -1,4 +1,4 @@
-//! One read, repeated for as long as it is wanted.
+//! Repeats one blocking query until it is cancelled.
 
 use super::{
     Common, Reply,
@@ -15,22 +15,22 @@ use std::{
 };
 use tokio::{sync::SemaphorePermit, time::Instant};
 
-/// How long an agent may hold a read back.
+/// The wait time of a blocking query.
 const WAIT: Duration = Duration::from_secs(300);
-/// Patience beyond that: the agent's own jitter (a sixteenth) and the network.
-const SLACK: Duration = Duration::from_secs(30);
-/// How old endpoints may become when there are more services than reads under way.
-const TURN_AROUND: Duration = Duration::from_secs(2);
+/// Added to the request timeout, beyond the wait time and the agent's jitter (1/16), for network delays.
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(30);
+/// Maximum staleness of endpoints when there are more services than concurrent queries.
+const STALENESS_MAX: Duration = Duration::from_secs(2);
 const WAIT_MIN: Duration = Duration::from_millis(50);
-/// How patiently an agent is asked that does not answer, or does not hold back what it should.
+/// Backoff for an agent that is unreachable or returns from blocking queries too early.
 const PACE: Pace =
     Pace { wait: WAIT, pause: super::RETRY_FIRST, pause_max: super::RETRY_MAX, gap: Duration::ZERO };
-/// Pause after an answer that says no (an agent that does not have the endpoint, a filter it refuses).
-const REFUSED_PAUSE: Duration = Duration::from_secs(5);
-/// The same for a peering read that the token or the server's version does not allow. Most gateways need none.
-const UNAVAILABLE_PAUSE: Duration = Duration::from_secs(30);
+/// Retry delay after an error response, such as for an unknown endpoint or an invalid filter.
+const ERROR_DELAY: Duration = Duration::from_secs(5);
+/// Retry delay for a peering query that is denied or unsupported by the server. Most gateways do not need peering.
+const UNAVAILABLE_DELAY: Duration = Duration::from_secs(30);
 
-/// A repeated read.
+/// A repeated blocking query.
 pub(super) struct Watch {
     common: Arc<Common>,
     read: Read,
@@ -40,7 +40,7 @@ pub(super) struct Watch {
 impl Watch {
     pub(super) fn new(common: Arc<Common>, read: Read) -> Self {
         let counted = match &read {
-            Read::Peer(read) => read.is_one_of_many(),
+            Read::Peer(read) => read.scales_with_catalog(),
             other => matches!(other, Read::Endpoints(_)),
         };
         if counted {
@@ -52,35 +52,35 @@ impl Watch {
     pub(super) async fn run(self) {
         let mut rng = self.common.seed.fork(&format!("{:?}", self.read));
         let (path, query) = request(&self.read);
-        let (mut poller, mut last_refusal) = (Poller::new(PACE, rng.random()), String::new());
+        let (mut poller, mut last_error) = (Poller::new(PACE, rng.random()), String::new());
         loop {
-            let (held, wait) = self.turn().await;
+            let (permit, wait) = self.acquire_slot().await;
             let started = Instant::now();
-            let mut asked = query.clone();
-            asked.push(("index", poller.after().to_string()));
-            asked.push(("wait", format!("{}ms", wait.as_millis())));
-            let answer = self.common.api.get(&path, &asked, wait + wait / 16 + SLACK).await;
-            drop(held);
+            let mut params = query.clone();
+            params.push(("index", poller.after().to_string()));
+            params.push(("wait", format!("{}ms", wait.as_millis())));
+            let response = self.common.api.get(&path, &params, wait + wait / 16 + TIMEOUT_MARGIN).await;
+            drop(permit);
             poller.set_wait(wait);
-            let pause = match answer {
+            let pause = match response {
                 Err(error) => {
                     self.common.metrics.agent_failed(&error);
                     poller.failed()
                 }
                 Ok(reply) => {
-                    self.answered();
-                    let update = self.take(&reply, &mut last_refusal);
+                    self.record_reachable();
+                    let update = self.decode_reply(&reply, &mut last_error);
                     let pause = match &update {
                         Some(_) => poller.answered(reply.index, started.elapsed()).pause,
                         None => {
                             poller.restart();
                             let unavailable =
                                 matches!((&self.read, reply.status), (Read::Peer(_), 403 | 404 | 501));
-                            let least = if unavailable { UNAVAILABLE_PAUSE } else { REFUSED_PAUSE };
-                            least + rng.random_range(Duration::ZERO..=REFUSED_PAUSE)
+                            let minimum = if unavailable { UNAVAILABLE_DELAY } else { ERROR_DELAY };
+                            minimum + rng.random_range(Duration::ZERO..=ERROR_DELAY)
                         }
                     };
-                    // The owner only goes away with everything else.
+                    // The receiver is only dropped on shutdown, so a failed send can be ignored.
                     let update = update.unwrap_or_else(|| Update::Refused(self.read.clone()));
                     let _ = self.common.updates.send(update).await;
                     pause
@@ -90,34 +90,34 @@ impl Watch {
         }
     }
 
-    fn answered(&self) {
-        if self.common.metrics.agent_answered() {
-            self.common.api.returned();
+    fn record_reachable(&self) {
+        if self.common.metrics.agent_responded() {
+            self.common.api.reconnected();
         }
     }
 
-    /// Reads of endpoints take turns when there are many; the others always have their connection. Answers how long the agent
-    /// may hold the read back.
-    async fn turn(&self) -> (Option<SemaphorePermit<'_>>, Duration) {
+    /// Acquires a connection permit for an endpoint query; other queries need none. Also returns the wait time, which shrinks when
+    /// queries must share connections.
+    async fn acquire_slot(&self) -> (Option<SemaphorePermit<'_>>, Duration) {
         if !self.counted {
             return (None, WAIT);
         }
-        let held = self.common.places.acquire().await.ok();
+        let permit = self.common.permits.acquire().await.ok();
         let watches = u32::try_from(self.common.endpoints.load(Relaxed)).unwrap_or(u32::MAX);
         let parallel = u32::try_from(super::PARALLEL).unwrap_or(u32::MAX);
-        let wait = if watches <= parallel { WAIT } else { (TURN_AROUND * parallel / watches).max(WAIT_MIN) };
-        (held, wait)
+        let wait = if watches <= parallel { WAIT } else { (STALENESS_MAX * parallel / watches).max(WAIT_MIN) };
+        (permit, wait)
     }
 
-    /// The update in an answer; `None` (told once) if it is none.
-    fn take(&self, reply: &Reply, last_refusal: &mut String) -> Option<Update> {
+    /// Decodes a response. On an error, returns `None` and logs it unless it repeats the previous error.
+    fn decode_reply(&self, reply: &Reply, last_error: &mut String) -> Option<Update> {
         let why = match reply.status {
             200 => match decode(&self.read, &reply.body) {
                 Ok(update) => {
-                    last_refusal.clear();
+                    last_error.clear();
                     return Some(update);
                 }
-                Err(e) => format!("cannot decode the answer: {e}"),
+                Err(e) => format!("cannot decode the response: {e}"),
             },
             status => {
                 let body: String = String::from_utf8_lossy(&reply.body).trim().chars().take(200).collect();
@@ -129,14 +129,14 @@ impl Watch {
         if !optional {
             self.common.metrics.agent_errors.fetch_add(1, Relaxed);
         }
-        if *last_refusal != why {
+        if *last_error != why {
             let read = request(&self.read).0;
             if optional {
                 tracing::info!(%read, why, "cannot read routes for cluster peering, which needs mesh:read and peering:read");
             } else {
-                tracing::warn!(%read, why, "the agent does not answer a question; asking again");
+                tracing::warn!(%read, why, "a catalog query failed; retrying");
             }
-            *last_refusal = why;
+            *last_error = why;
         }
         None
     }
@@ -150,9 +150,9 @@ impl Drop for Watch {
     }
 }
 
-/// Path and parameters of a read.
+/// Returns the path and parameters of a query.
 fn request(read: &Read) -> (String, Vec<(&'static str, String)>) {
-    // Any server may answer: routes should not wait for an election.
+    // Use stale reads, so that routes do not wait for a leader election.
     let mut query = vec![("stale", String::new())];
     let path = match read {
         Read::Roots => "/v1/connect/ca/roots".to_owned(),
@@ -197,8 +197,8 @@ fn decode(read: &Read, body: &[u8]) -> Result<Update, String> {
     })
 }
 
-/// Asks until there is an answer that can be read.
-pub(super) async fn until_answered<T>(
+/// Retries a request until its response can be decoded.
+pub(super) async fn get_with_retry<T>(
     common: &Common,
     path: &'static str,
     read: impl Fn(&[u8]) -> Result<T, String>,
@@ -206,11 +206,11 @@ pub(super) async fn until_answered<T>(
     let mut rng = common.seed.fork(path);
     let mut attempt = 0;
     loop {
-        match common.api.get(path, &[], SLACK).await {
+        match common.api.get(path, &[], TIMEOUT_MARGIN).await {
             Err(error) => common.metrics.agent_failed(&error),
             Ok(reply) => {
-                if common.metrics.agent_answered() {
-                    common.api.returned();
+                if common.metrics.agent_responded() {
+                    common.api.reconnected();
                 }
                 let found = if reply.status == 200 {
                     read(&reply.body)

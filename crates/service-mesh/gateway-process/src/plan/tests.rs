@@ -39,7 +39,7 @@ fn listens(plan: &Plan) -> Vec<String> {
 }
 
 #[test]
-fn the_whole_form() {
+fn a_registration_with_all_flags() {
     let p = plan(&[
         "-service",
         "gw",
@@ -84,7 +84,7 @@ fn defaults_and_overrides() {
     assert!(r.get("Meta").is_none());
     assert_eq!(listens(&plan(&["-address", "127.0.0.1"]).unwrap()), ["127.0.0.1:8443"]);
     assert_eq!(listens(&plan(&["-address", ":9000"]).unwrap()), ["0.0.0.0:9000"]);
-    // Behind address translation the WAN address is not one of this host.
+    // Behind NAT, the WAN address is not local to this host.
     let p = plan(&["-address", "127.0.0.1:9000", "-wan-address", "gw.example:443"]).unwrap();
     assert_eq!(listens(&p), ["127.0.0.1:9000"]);
     let p = plan(&[
@@ -101,9 +101,9 @@ fn defaults_and_overrides() {
     assert_eq!(config["envoy_gateway_bind_addresses"]["b"], json!({ "Address": "0.0.0.0", "Port": 2 }));
 }
 
-/// `lo` has no address for others; everything is listened on, and the node's address is the gateway's.
+/// `lo` has no routable address, so the gateway binds the wildcard address and advertises the node's address.
 #[test]
-fn an_interface_without_an_address_for_others() {
+fn an_interface_without_a_routable_address() {
     let args = [
         "-address",
         "{{ GetInterfaceIP \"lo\" }}:9100",
@@ -120,16 +120,16 @@ fn an_interface_without_an_address_for_others() {
 }
 
 #[test]
-fn mistakes_say_what_to_do() {
+fn errors_suggest_a_fix() {
     for (args, text) in [
         (
             &["-address", "db.example"][..],
-            "-address \"db.example\": there is no port; write host:port, such as db.example:8443",
+            "-address \"db.example\": missing port; write host:port, such as db.example:8443",
         ),
         (&["-address", "127.0.0.1:"], "the port must be a number from 1 to 65535"),
         (&["-address", "127.0.0.1:70000"], "the port must be a number from 1 to 65535"),
-        (&["-wan-address", "fd00::zz"], "there is no port; write host:port, such as 10.0.0.1:8443"),
-        (&["-address", "0.0.0.0:1"], "others cannot connect to it"),
+        (&["-wan-address", "fd00::zz"], "missing port; write host:port, such as 10.0.0.1:8443"),
+        (&["-address", "0.0.0.0:1"], "a wildcard address cannot be advertised"),
         (
             &["-address", "{{ GetInterfaceIP \"eth9\" }}:1"],
             "the template gives no address on this host, whose addresses are: lo 127.0.0.1, eth0 10.1.2.3",

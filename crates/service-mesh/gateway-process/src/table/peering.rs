@@ -1,27 +1,27 @@
 //! Routes for cluster peering.
 
-use super::{Kind, Place, Table, World};
+use super::{Kind, HostPort, Table, RoutingInputs};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a gateway routes to and from peers.
+/// The inputs for routes to and from peers.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Peering {
     /// Exported services, by name.
     pub exports: BTreeMap<String, Export>,
     /// The peers' healthy mesh gateways, by the SNI of an imported service.
-    pub imports: BTreeMap<String, Vec<Place>>,
+    pub imports: BTreeMap<String, Vec<HostPort>>,
     /// Addresses of the peers that this cluster dials, by TLS server name.
-    pub peer_servers: BTreeMap<String, Vec<Place>>,
+    pub peer_servers: BTreeMap<String, Vec<HostPort>>,
     /// gRPC TLS addresses of the local servers, if peers reach them through gateways.
-    pub local_servers: Vec<Place>,
+    pub local_servers: Vec<HostPort>,
 }
 
 /// An exported service.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Export {
-    /// The peers that may use it.
+    /// The peers that the service is exported to.
     pub peers: BTreeSet<String>,
-    /// Where its connections go.
+    /// The target of the service's discovery chain.
     pub target: Target,
 }
 
@@ -35,9 +35,9 @@ pub enum Target {
 }
 
 impl Table {
-    /// Adds the peering routes. Those of local services must exist already.
-    pub(super) fn add_peering(&mut self, world: &World, trust_domain: &str) {
-        let peering = &world.peering;
+    /// Adds the peering routes. The routes of local services must be added first.
+    pub(super) fn add_peering(&mut self, inputs: &RoutingInputs, trust_domain: &str) {
+        let peering = &inputs.peering;
         for (service, export) in &peering.exports {
             for peer in &export.peers {
                 let name =
@@ -56,7 +56,7 @@ impl Table {
             }
         }
         if !peering.local_servers.is_empty() {
-            let name = format!("server.{}.peering.{trust_domain}", world.datacenter).to_ascii_lowercase();
+            let name = format!("server.{}.peering.{trust_domain}", inputs.datacenter).to_ascii_lowercase();
             self.add(name, Kind::LocalServer, peering.local_servers.iter());
         }
         let local_suffix = format!(".{trust_domain}");
@@ -64,17 +64,17 @@ impl Table {
             (&peering.imports, ".external.", Kind::PeerService),
             (&peering.peer_servers, ".peering.", Kind::PeerServer),
         ] {
-            for (name, places) in routes {
-                // Peers choose these names and addresses. They may neither take over a local name nor lead back here.
+            for (name, host_ports) in routes {
+                // Peers control these names and addresses, so they must not shadow a local name or loop back to this gateway.
                 let name = name.to_ascii_lowercase();
                 if name.contains(label) && !name.ends_with(&local_suffix) && !self.is_routed(&name) {
-                    self.add(name, kind, places.iter().filter(|p| !world.own.contains(p)));
+                    self.add(name, kind, host_ports.iter().filter(|p| !inputs.own.contains(p)));
                 }
             }
         }
     }
 
-    /// Whether a name is a wildcard, or is or lies below one that has a route.
+    /// Whether `name` is a wildcard, already has a route, or is a subdomain of a routed name.
     fn is_routed(&self, name: &str) -> bool {
         let mut suffixes = std::iter::successors(Some(name), |name| Some(name.split_once('.')?.1));
         name.contains('*') || suffixes.any(|suffix| self.routes.contains_key(suffix))

@@ -1,4 +1,4 @@
-//! Which name leads where.
+//! Routing by SNI.
 
 use super::*;
 use crate::{
@@ -10,28 +10,28 @@ use proxy_core::connection::Connection;
 
 const TRUST: &str = "11111111-2222-3333-4444-555555555555.consul";
 
-fn place(host: &str, port: u16) -> Place {
-    Place { host: host.to_owned(), port }
+fn host_port(host: &str, port: u16) -> HostPort {
+    HostPort { host: host.to_owned(), port }
 }
 
 fn gateway(host: &str, serves_servers: bool) -> RemoteGateway {
-    RemoteGateway { place: place(host, 443), serves_servers }
+    RemoteGateway { host_port: host_port(host, 443), serves_servers }
 }
 
-fn world() -> World {
+fn inputs() -> RoutingInputs {
     let web = Endpoints {
-        whole: vec![place("10.0.0.7", 21000), place("10.0.0.8", 21000)],
-        subsets: [("v2".to_owned(), vec![place("10.0.0.8", 21000)])].into(),
+        whole: vec![host_port("10.0.0.7", 21000), host_port("10.0.0.8", 21000)],
+        subsets: [("v2".to_owned(), vec![host_port("10.0.0.8", 21000)])].into(),
     };
-    World {
+    RoutingInputs {
         datacenter: "DC1".to_owned(),
         domain: "consul".to_owned(),
         trust_domain: Some(TRUST.to_owned()),
         expose_servers: true,
         own: BTreeSet::new(),
         servers: vec![
-            Server { node: "Alpha".to_owned(), place: place("10.0.0.1", 8300) },
-            Server { node: "beta".to_owned(), place: place("10.0.0.2", 8300) },
+            Server { node: "Alpha".to_owned(), host_port: host_port("10.0.0.1", 8300) },
+            Server { node: "beta".to_owned(), host_port: host_port("10.0.0.2", 8300) },
         ],
         remote: [
             ("dc2".to_owned(), vec![gateway("198.51.100.2", true), gateway("old.example", false)]),
@@ -64,7 +64,7 @@ pub(crate) fn lead(table: &Table, name: &str) -> Option<(Kind, Vec<String>)> {
 
 #[test]
 fn each_form_of_name_has_its_route() {
-    let table = Table::new(&world());
+    let table = Table::new(&inputs());
     let td = TRUST;
     for (name, kind, hosts) in [
         (format!("x.default.dc2.internal.{td}"), Kind::RemoteService, &["198.51.100.2", "old.example"][..]),
@@ -98,7 +98,7 @@ fn each_form_of_name_has_its_route() {
 
 #[test]
 fn servers_are_hidden_unless_exposed() {
-    let table = Table::new(&World { expose_servers: false, ..world() });
+    let table = Table::new(&RoutingInputs { expose_servers: false, ..inputs() });
     for name in ["server.dc1.consul", "alpha.server.dc1.consul", "server.dc2.consul", "n.server.dc2.consul"] {
         assert_eq!(lead(&table, name), None, "{name}");
     }
@@ -107,30 +107,30 @@ fn servers_are_hidden_unless_exposed() {
 
 #[test]
 fn without_a_trust_domain_servers_are_reached_and_services_wait() {
-    let table = Table::new(&World { trust_domain: None, ..world() });
+    let table = Table::new(&RoutingInputs { trust_domain: None, ..inputs() });
     assert!(find(&table, "server.dc1.consul").is_some());
     assert!(table.routes.keys().all(|name| name.contains("server.")), "{table:?}");
 }
 
 #[test]
 fn a_datacenter_without_gateways_is_known_and_has_no_backend() {
-    let mut world = world();
-    world.remote.insert("dc9".to_owned(), Vec::new());
-    let table = Table::new(&world);
+    let mut inputs = inputs();
+    inputs.remote.insert("dc9".to_owned(), Vec::new());
+    let table = Table::new(&inputs);
     assert_eq!(lead(&table, "server.dc9.consul"), Some((Kind::RemoteServer, Vec::new())));
 }
 
 #[test]
 fn nothing_leads_back_to_the_gateway_itself() {
-    let own = BTreeSet::from([place("198.51.100.2", 443)]);
-    let table = Table::new(&World { own, ..world() });
+    let own = BTreeSet::from([host_port("198.51.100.2", 443)]);
+    let table = Table::new(&RoutingInputs { own, ..inputs() });
     assert_eq!(lead(&table, "server.dc2.consul"), Some((Kind::RemoteServer, vec!["old.example".to_owned()])));
 }
 
 #[test]
 fn overrides_remove_only_remote_backends_with_the_own_address() {
-    let own = [place("198.51.100.2", 443), place("198.51.100.3", 443), place("10.0.0.1", 8300)].into();
-    let mut plans = Table::new(&world()).plans();
+    let own = [host_port("198.51.100.2", 443), host_port("198.51.100.3", 443), host_port("10.0.0.1", 8300)].into();
+    let mut plans = Table::new(&inputs()).plans();
     let mut omitted = BTreeSet::new();
     let routes = Overrides { listen: vec![([127, 0, 0, 1], 1).into()], own, connect_timeout: None }
         .apply(&mut plans, &mut omitted)
@@ -149,17 +149,17 @@ proptest! {
     #[test]
     fn any_service_is_found_by_its_name(service in label(), subset in label(), dc in label(), host in label()) {
         let endpoints = Endpoints {
-            whole: vec![place(&host, 1)],
-            subsets: [(subset.clone(), vec![place(&host, 2)])].into(),
+            whole: vec![host_port(&host, 1)],
+            subsets: [(subset.clone(), vec![host_port(&host, 2)])].into(),
         };
-        let world = World {
+        let inputs = RoutingInputs {
             datacenter: dc.clone(),
             domain: "consul".to_owned(),
             trust_domain: Some(TRUST.to_owned()),
             services: [(service.clone(), endpoints)].into(),
-            ..World::default()
+            ..RoutingInputs::default()
         };
-        let table = Table::new(&world);
+        let table = Table::new(&inputs);
         let name = format!("{service}.default.{dc}.internal.{TRUST}").to_ascii_lowercase();
         prop_assert_eq!(find(&table, &name).unwrap().backends.first().unwrap().1, 1);
         let name = format!("{subset}.{name}").to_ascii_lowercase();
@@ -168,18 +168,18 @@ proptest! {
 
     #[test]
     fn no_name_panics_and_none_leaves_the_table(name in ".{0,60}", dotted in "[a-z.*]{0,60}") {
-        let table = Table::new(&world());
-        let all: BTreeSet<Place> = table.routes.values().flat_map(|(_, places)| places.clone()).collect();
+        let table = Table::new(&inputs());
+        let all: BTreeSet<HostPort> = table.routes.values().flat_map(|(_, host_ports)| host_ports.clone()).collect();
         for name in [name, dotted] {
             if let Some(route) = find(&table, &name) {
-                prop_assert!(route.backends.iter().all(|(host, port)| all.contains(&place(host, *port))));
+                prop_assert!(route.backends.iter().all(|(host, port)| all.contains(&host_port(host, *port))));
             }
         }
     }
 
     #[test]
-    fn what_ends_as_a_remote_datacenter_goes_to_its_gateways(labels in proptest::collection::vec(label(), 1..4)) {
-        let table = Table::new(&world());
+    fn a_remote_datacenter_suffix_routes_to_its_gateways(labels in proptest::collection::vec(label(), 1..4)) {
+        let table = Table::new(&inputs());
         let name = format!("{}.dc2.internal.{TRUST}", labels.join(".")).to_ascii_lowercase();
         prop_assert_eq!(find(&table, &name).map(|r| r.kind), Some(Kind::RemoteService));
     }

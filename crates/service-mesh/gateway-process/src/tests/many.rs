@@ -1,8 +1,8 @@
-//! A thousand idle tunnels and one whose client never reads: the others do not feel them, and memory stays bounded.
+//! A thousand idle tunnels and one stalled client must not slow other tunnels or use unbounded memory.
 
 #![allow(clippy::print_stdout, reason = "a test says what it measured")]
 
-use super::{PATIENCE, backend, dial, gateway, hello, limits, table, until};
+use super::{TIMEOUT, backend, dial, gateway, hello, limits, table, until};
 use crate::routes::Kind;
 use runtime::{Shutdown, Tasks};
 use std::time::Duration;
@@ -21,7 +21,7 @@ fn resident() -> u64 {
     line.split_whitespace().next().unwrap().parse().unwrap()
 }
 
-/// Answers each byte after the hello of `name` with itself.
+/// Runs an echo server that first skips the `ClientHello` for `name`.
 fn echo(tasks: &Tasks, listener: TcpListener, name: &'static str) {
     let owner = tasks.clone();
     tasks.spawn("echo listener", async move {
@@ -63,8 +63,8 @@ async fn idle_tunnels_and_one_that_never_reads() {
     assert!(each < 48, "{each} KiB for each idle tunnel");
     assert!(gateway.prometheus().contains("praetor_gateway_pipes 0\n"), "idle tunnels hold no pipe");
 
-    // The server of the one that never reads sends for as long as it can.
-    let deaf = dial(addr, FLOOD).await;
+    // This client never reads, while its backend sends as much as it can.
+    let stalled = dial(addr, FLOOD).await;
     let (mut server, _) = flood.accept().await.unwrap();
     let full = resident();
     let block = vec![7; 1 << 20];
@@ -80,19 +80,19 @@ async fn idle_tunnels_and_one_that_never_reads() {
     );
     assert!(grown < 4 << 10, "{grown} KiB");
 
-    // All others are served meanwhile, and fast.
+    // The other tunnels stay responsive meanwhile.
     let started = Instant::now();
     for stream in &mut idle {
         stream.write_all(b"x").await.unwrap();
         let mut byte = [0];
-        tokio::time::timeout(PATIENCE, stream.read_exact(&mut byte)).await.unwrap().unwrap();
+        tokio::time::timeout(TIMEOUT, stream.read_exact(&mut byte)).await.unwrap().unwrap();
     }
     let took = started.elapsed();
     println!("{IDLE} round trips beside it in {took:?}");
     assert!(took < Duration::from_secs(10), "{took:?}");
     assert_eq!(gateway.metrics.active(), IDLE as u64 + 1);
 
-    drop((deaf, server, idle));
+    drop((stalled, server, idle));
     until("all have ended", || gateway.metrics.active() == 0).await;
     tasks.shutdown().trigger();
 }

@@ -1,6 +1,6 @@
 //! Tunnels over real sockets.
 
-use super::{backend, dial, gateway, hello, limits, nobody, table, until};
+use super::{backend, dial, gateway, hello, limits, refusing_address, table, until};
 use crate::routes::Kind;
 use proxy::{Drain, Limits};
 use serde_json::json;
@@ -10,7 +10,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-/// Takes one connection and reads the hello of `name` from it, byte for byte.
+/// Accepts one connection and checks that the `ClientHello` for `name` arrives unchanged.
 async fn accept(listener: &TcpListener, name: &str) -> TcpStream {
     let (mut stream, _) = listener.accept().await.unwrap();
     let mut head = vec![0; hello(name).len()];
@@ -19,7 +19,7 @@ async fn accept(listener: &TcpListener, name: &str) -> TcpStream {
     stream
 }
 
-/// Without splice as well: both ways of moving bytes behave alike.
+/// Returns limits with and without `splice`, which must behave identically.
 fn both() -> [Limits; 2] {
     [limits(), Limits { pipes: 0, ..limits() }]
 }
@@ -50,9 +50,9 @@ async fn each_name_reaches_its_own_backend() {
     }
 }
 
-/// Several megabytes each way at once, with an end in one direction first.
+/// Transfers several megabytes in both directions, with a half-close.
 #[tokio::test]
-async fn bytes_pass_whole_and_each_direction_ends_alone() {
+async fn data_and_half_closes_are_forwarded() {
     const N: usize = 8 << 20;
     for limits in both() {
         let (gateway, addr) = gateway(limits);
@@ -63,7 +63,7 @@ async fn bytes_pass_whole_and_each_direction_ends_alone() {
         let mut server = accept(&listener, name).await;
         let data: Vec<u8> = (0..N).map(|i| u8::try_from(i % 251).unwrap()).collect();
 
-        // The client sends all and ends; the server answers only after that end.
+        // The client sends everything and half-closes; the server responds only after EOF.
         let sent = data.clone();
         let (mut read, mut write) = client.split();
         let sending = async {
@@ -96,11 +96,11 @@ async fn bytes_pass_whole_and_each_direction_ends_alone() {
 }
 
 #[tokio::test]
-async fn a_backend_that_refuses_is_passed_over() {
+async fn a_refusing_backend_is_skipped() {
     let (gateway, addr) = gateway(limits());
     let (listener, good) = backend().await;
-    gateway.publish(table(&[nobody(), nobody(), good], &[])).await;
-    // Enough that a dead one is drawn first now and then.
+    gateway.publish(table(&[refusing_address(), refusing_address(), good], &[])).await;
+    // Repeat often enough that a dead backend is sometimes picked first.
     for _ in 0..20 {
         let _client = dial(addr, "server.dc2.consul").await;
         accept(&listener, "server.dc2.consul").await;
@@ -109,9 +109,9 @@ async fn a_backend_that_refuses_is_passed_over() {
     assert!((1..=2).contains(&failures), "each dead one is met once, then left out: {failures}");
     assert_eq!(gateway.refusals("connect_failed"), 0);
 
-    // Another table keeps what is known of a backend.
-    gateway.publish(table(&[nobody(), good], &[("a", good)])).await;
-    let all_dead = table(&[nobody(), nobody()], &[]);
+    // A new routing table preserves each backend's state.
+    gateway.publish(table(&[refusing_address(), good], &[("a", good)])).await;
+    let all_dead = table(&[refusing_address(), refusing_address()], &[]);
     gateway.publish(all_dead).await;
     for _ in 0..2 {
         let mut client = dial(addr, "server.dc2.consul").await;
@@ -127,14 +127,14 @@ async fn a_backend_that_refuses_is_passed_over() {
     assert_eq!(gateway.metric("connect_failures_total"), failures + 4);
 }
 
-/// What a client sends, what it gets, and how it is counted.
+/// Each case has the client's bytes, the expected response and the expected metric.
 #[tokio::test]
-async fn who_cannot_be_routed_is_closed_and_counted() {
+async fn unroutable_connections_are_closed_and_counted() {
     let (gateway, addr) = gateway(Limits { handshake_timeout: Duration::from_millis(200), ..limits() });
     gateway.publish(table(&[], &[])).await;
     let unknown = hello("nowhere.example");
     let mut nameless = hello("a");
-    // The extension's type becomes one that nobody knows.
+    // Change the SNI extension's type to an unknown one.
     let at = nameless.windows(5).position(|w| w == [0, 0, 0, 6, 0]).unwrap();
     nameless[at..at + 2].copy_from_slice(&[0x7a, 0x7a]);
     let cases: [(&[u8], &str, &[u8]); 6] = [
@@ -149,7 +149,7 @@ async fn who_cannot_be_routed_is_closed_and_counted() {
         let mut client = TcpStream::connect(addr).await.unwrap();
         client.write_all(sent).await.unwrap();
         let mut got = Vec::new();
-        // Bytes that nobody read turn the end into a reset.
+        // Closing with unread data causes a reset, so the read may fail.
         let _ = client.read_to_end(&mut got).await;
         assert_eq!(got, answer, "{why:?}");
         until(why, || gateway.refusals(why) == 1).await;
@@ -160,7 +160,7 @@ async fn who_cannot_be_routed_is_closed_and_counted() {
 }
 
 #[tokio::test]
-async fn limits_hold_and_places_come_back() {
+async fn limits_are_enforced_and_slots_are_released() {
     let small = Limits { connections: 3, connections_per_source: Some(2), ..limits() };
     let (gateway, addr) = gateway(small);
     let (listener, server) = backend().await;
@@ -233,9 +233,9 @@ async fn draining_lets_tunnels_end_and_closes_the_rest() {
     }
 }
 
-/// A reset of one side ends the other.
+/// A reset on one side closes the other side.
 #[tokio::test]
-async fn a_side_that_breaks_ends_the_tunnel() {
+async fn a_reset_closes_the_tunnel() {
     let (gateway, addr) = gateway(limits());
     let (listener, server) = backend().await;
     gateway.publish(table(&[], &[("a", server)])).await;
@@ -251,7 +251,7 @@ async fn a_side_that_breaks_ends_the_tunnel() {
 async fn an_sni_cannot_name_the_trace_collector() {
     let (gateway, addr) = gateway(limits());
     gateway.publish(table(&[], &[])).await;
-    let endpoint = json!({ "host": "localhost", "port": nobody().port(), "healthy": true, "weight": 1 });
+    let endpoint = json!({ "host": "localhost", "port": refusing_address().port(), "healthy": true, "weight": 1 });
     let discovery =
         json!({ "Dns": { "groups": [{ "endpoints": [endpoint] }], "all": true, "background": true } });
     let changed = serde_json::from_value(

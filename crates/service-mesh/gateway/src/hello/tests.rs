@@ -1,4 +1,4 @@
-//! Hellos as a TLS library makes them, cut, spread and damaged.
+//! Parses real `ClientHello` messages, also truncated, fragmented and corrupted.
 
 use super::*;
 use proptest::prelude::*;
@@ -24,7 +24,7 @@ fn named(name: &str) -> Hello {
     Hello { server_name: Some(name.to_owned()) }
 }
 
-/// The same message in records of `n` bytes.
+/// Fragments a handshake message into records of `n` bytes.
 fn spread(wire: &[u8], n: usize) -> Vec<u8> {
     let records = wire[5..].chunks(n);
     records.flat_map(|c| [&[22, 3, 1, 0, u8::try_from(c.len()).unwrap()], c].concat()).collect()
@@ -61,18 +61,18 @@ fn what_follows_the_hello_is_kept() {
 }
 
 #[test]
-fn others_are_told_apart_at_once() {
+fn invalid_input_is_rejected_immediately() {
     for (first, error) in [
         (&b"GET / HTTP/1.1\r\n"[..], HelloError::NotTls),
         (b"\x16\x02", HelloError::NotTls),
         (b"\x80\x2e\x01\x03\x01", HelloError::NotTls),
-        (b"\x16\x03\x01\x00\x00", HelloError::Malformed("length of a record")),
-        (b"\x16\x03\x01\xff\xff", HelloError::Malformed("length of a record")),
-        (b"\x16\x03\x01\x00\x04\x02", HelloError::Malformed("the first message is no client hello")),
+        (b"\x16\x03\x01\x00\x00", HelloError::Malformed("invalid record length")),
+        (b"\x16\x03\x01\xff\xff", HelloError::Malformed("invalid record length")),
+        (b"\x16\x03\x01\x00\x04\x02", HelloError::Malformed("the first message is not a ClientHello")),
         (b"\x16\x03\x01\x00\x04\x01\xff\xff\xff", HelloError::TooLarge),
         (
             b"\x16\x03\x01\x00\x04\x01\x00\x00\x09\x17\x03\x03",
-            HelloError::Malformed("a record that is no handshake"),
+            HelloError::Malformed("unexpected non-handshake record"),
         ),
         (b"\x16\x03\x01\x00\x04\x01\x00\x00\x00", HelloError::Malformed("fields")),
     ] {
@@ -80,7 +80,7 @@ fn others_are_told_apart_at_once() {
     }
 }
 
-/// A hello with one list of server names.
+/// Builds a `ClientHello` with this SNI extension.
 fn handmade(extension: &[u8]) -> Vec<u8> {
     let len = |n: usize| u16::try_from(n).unwrap().to_be_bytes();
     let ext = [&[0, 0], &len(extension.len())[..], extension].concat();

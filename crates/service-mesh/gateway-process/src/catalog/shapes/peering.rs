@@ -1,54 +1,54 @@
-//! Decodes the responses to the reads for cluster peering.
+//! Decodes the responses to cluster peering queries.
 
 use super::{Row, decode, services};
 use crate::{
-    catalog::peers::{PeerAnswer, PeerRead},
-    table::{Place, Target},
+    catalog::peers::{PeerResponse, PeerRead},
+    table::{HostPort, Target},
 };
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-pub(in crate::catalog) fn answer(read: &PeerRead, body: &[u8]) -> Result<PeerAnswer, String> {
+pub(in crate::catalog) fn answer(read: &PeerRead, body: &[u8]) -> Result<PeerResponse, String> {
     Ok(match read {
         PeerRead::Mesh => {
             let entries: Vec<Value> = decode(body)?;
-            PeerAnswer::Mesh(entries.iter().any(|e| e["Peering"]["PeerThroughMeshGateways"] == true))
+            PeerResponse::Mesh(entries.iter().any(|e| e["Peering"]["PeerThroughMeshGateways"] == true))
         }
         PeerRead::Peerings => {
             let all: Vec<Value> = decode(body)?;
             let live = all.iter().filter(|p| !matches!(text(&p["State"]), "DELETING" | "TERMINATED"));
-            PeerAnswer::Peerings(live.map(|p| (text(&p["Name"]).to_owned(), dialed(p))).collect())
+            PeerResponse::Peerings(live.map(|p| (text(&p["Name"]).to_owned(), dialed(p))).collect())
         }
         PeerRead::Exports => {
             let all: Vec<Value> = decode(body)?;
             let supported = all.iter().filter(|e| matches!(text(&e["Namespace"]), "" | "default"));
             let peers = |e: &Value| texts(&e["Consumers"]["Peers"]).map(str::to_owned).collect();
-            PeerAnswer::Exports(supported.map(|e| (text(&e["Service"]).to_owned(), peers(e))).collect())
+            PeerResponse::Exports(supported.map(|e| (text(&e["Service"]).to_owned(), peers(e))).collect())
         }
         PeerRead::Servers => {
             let rows: Vec<Row> = decode(body)?;
-            let place = |row: &Row| {
-                Row::place(&row.lan()?.host, row.service.meta.get("grpc_tls_port")?.parse().ok()?)
+            let host_port = |row: &Row| {
+                Row::host_port(&row.lan()?.host, row.service.meta.get("grpc_tls_port")?.parse().ok()?)
             };
-            PeerAnswer::Servers(rows.iter().filter_map(place).collect())
+            PeerResponse::Servers(rows.iter().filter_map(host_port).collect())
         }
-        PeerRead::Chain(_) => PeerAnswer::Chain(target(&decode::<Value>(body)?["Chain"])),
+        PeerRead::Chain(_) => PeerResponse::Chain(target(&decode::<Value>(body)?["Chain"])),
         PeerRead::Imports(_) => {
             let names = services(body)?;
-            // The peer chose the name, and it becomes part of a path.
+            // The name is untrusted input from the peer, and becomes part of a URL path.
             let in_mesh =
                 names.iter().filter_map(|n| n.strip_suffix("-sidecar-proxy")).filter(|n| !n.contains('/'));
-            PeerAnswer::Imports(in_mesh.map(str::to_owned).collect())
+            PeerResponse::Imports(in_mesh.map(str::to_owned).collect())
         }
         PeerRead::Import { .. } => {
-            let mut by_name = BTreeMap::<String, Vec<Place>>::new();
+            let mut by_name = BTreeMap::<String, Vec<HostPort>>::new();
             for row in decode::<Vec<Row>>(body)? {
                 if let Some(name) = texts(&row.service.connect["PeerMeta"]["SNI"]).next() {
                     let healthy = row.wan().filter(|_| row.no_check(&["critical"]));
                     by_name.entry(name.to_owned()).or_default().extend(healthy);
                 }
             }
-            PeerAnswer::Import(by_name)
+            PeerResponse::Import(by_name)
         }
     })
 }
@@ -62,15 +62,15 @@ fn texts(list: &Value) -> impl Iterator<Item = &str> {
 }
 
 /// The server name and addresses of a peering that this cluster dials.
-fn dialed(peering: &Value) -> Option<(String, Vec<Place>)> {
+fn dialed(peering: &Value) -> Option<(String, Vec<HostPort>)> {
     let name = Some(text(&peering["PeerServerName"])).filter(|name| !name.is_empty())?;
     let manual = &peering["ManualServerAddresses"];
     let addresses = if texts(manual).next().is_some() { manual } else { &peering["PeerServerAddresses"] };
-    let place = |address: &str| {
+    let host_port = |address: &str| {
         let (host, port) = address.rsplit_once(':')?;
-        Row::place(host.trim_matches(['[', ']']), port.parse().ok()?)
+        Row::host_port(host.trim_matches(['[', ']']), port.parse().ok()?)
     };
-    Some((name.to_owned(), texts(addresses).filter_map(place).collect()))
+    Some((name.to_owned(), texts(addresses).filter_map(host_port).collect()))
 }
 
 fn target(chain: &Value) -> Target {

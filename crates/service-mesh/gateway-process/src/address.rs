@@ -1,31 +1,31 @@
-//! Addresses as flags give them: templates, `ip`, `ip:port`, `host:port`.
+//! Parses address flags: templates, `ip`, `ip:port` and `host:port`.
 
 use config::sockaddr::{IfAddr, expand};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-/// Port of an address that has none.
+/// The default gateway port.
 pub(crate) const PORT: u16 = 8443;
 
 /// An address of a gateway.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Address {
-    /// IP address or DNS name; empty = all of this host's.
+    /// IP address or DNS name; empty for all local addresses.
     pub(crate) host: String,
     pub(crate) port: u16,
 }
 
 impl Address {
-    /// Reads what `flag` was given.
-    pub(crate) fn read(flag: &str, given: &str, interfaces: &[IfAddr]) -> Result<Self, String> {
-        let is_template = given.contains("{{");
-        let text = expand(given, interfaces).map_err(|e| format!("{flag}: {e}"))?;
+    /// Parses the value of `flag`.
+    pub(crate) fn read(flag: &str, value: &str, interfaces: &[IfAddr]) -> Result<Self, String> {
+        let is_template = value.contains("{{");
+        let text = expand(value, interfaces).map_err(|e| format!("{flag}: {e}"))?;
         let text = text.trim();
-        let fail = |why: &str| {
-            let from = if is_template { format!(" (from {given:?})") } else { String::new() };
-            format!("{flag} {text:?}{from}: {why}")
+        let fail = |reason: &str| {
+            let from = if is_template { format!(" (from {value:?})") } else { String::new() };
+            format!("{flag} {text:?}{from}: {reason}")
         };
         if text.contains(char::is_whitespace) {
-            return Err(fail("these are several addresses; choose one, with GetInterfaceIP or a limit of 1"));
+            return Err(fail("found several addresses; choose one, with GetInterfaceIP or a limit of 1"));
         }
         if let Ok(ip) = text.parse::<IpAddr>() {
             return Self { host: ip.to_string(), port: PORT }.usable().map_err(|e| fail(&e));
@@ -39,12 +39,12 @@ impl Address {
             _ if is_template && text.is_empty() => return Err(fail(&no_result(interfaces))),
             _ => {
                 return Err(fail(&format!(
-                    "there is no port; write host:port, such as {}:{PORT}",
+                    "missing port; write host:port, such as {}:{PORT}",
                     example(text)
                 )));
             }
         };
-        if is_template && host.is_empty() && !names_an_interface(given, interfaces) {
+        if is_template && host.is_empty() && !names_an_interface(value, interfaces) {
             return Err(fail(&no_result(interfaces)));
         }
         let bad_port = || fail("the port must be a number from 1 to 65535, as in 10.0.0.1:8443");
@@ -52,23 +52,23 @@ impl Address {
         Self { host: host.to_owned(), port }.usable().map_err(|e| fail(&e))
     }
 
-    /// What to say of a template of an interface that has no address for others, such as `lo`.
-    pub(crate) fn doubt(&self, flag: &str, given: &str) -> Option<String> {
-        let empty = given.contains("{{") && self.host.is_empty();
+    /// Returns a warning if the template names an interface without a routable address, such as `lo`.
+    pub(crate) fn template_warning(&self, flag: &str, value: &str) -> Option<String> {
+        let empty = value.contains("{{") && self.host.is_empty();
         empty.then(|| {
             format!(
-                "{flag} {given:?}: the interface has no address that others can reach; listening on all addresses of this host, \
+                "{flag} {value:?}: the interface has no address that others can reach; listening on all addresses of this host, \
                  port {}. Name an address, such as 127.0.0.1:{0}, to listen on that alone.",
                 self.port
             )
         })
     }
 
-    /// Nobody can connect to an unspecified address.
+    /// Rejects an unspecified address, which cannot be dialed.
     fn usable(self) -> Result<Self, String> {
         match self.ip() {
             Some(ip) if ip.is_unspecified() => {
-                Err("others cannot connect to it; name an address of this host, and listen \
+                Err("a wildcard address cannot be advertised; name an address of this host, and listen \
                  elsewhere with -bind-address"
                     .to_owned())
             }
@@ -76,12 +76,12 @@ impl Address {
         }
     }
 
-    /// The IP address if it is one.
+    /// Returns the host as an IP address, unless it is a DNS name.
     pub(crate) fn ip(&self) -> Option<IpAddr> {
         self.host.parse().ok()
     }
 
-    /// The socket address to listen on if this host has it.
+    /// Returns the socket address to bind, if the IP is local to this host.
     pub(crate) fn bindable(&self, interfaces: &[IfAddr]) -> Option<SocketAddr> {
         let ip = self.ip()?;
         let loopback = matches!(ip, IpAddr::V4(v4) if v4.is_loopback());
@@ -104,7 +104,7 @@ fn example(text: &str) -> &str {
     if plain { text } else { "10.0.0.1" }
 }
 
-/// Whether a name in quotes, which may be a regular expression, is that of an interface.
+/// Whether any quoted name or regex in the template matches an interface.
 fn names_an_interface(template: &str, interfaces: &[IfAddr]) -> bool {
     let quoted = template.split(['"', '`']).skip(1).step_by(2);
     let known = |name: &str| match pattern::Regex::new(name) {
@@ -119,25 +119,25 @@ fn no_result(interfaces: &[IfAddr]) -> String {
     format!("the template gives no address on this host, whose addresses are: {}", all.join(", "))
 }
 
-/// What `flag` gives as an address to listen on, which may be all of this host's.
+/// Parses the value of `flag` as a bind address, which may be a wildcard.
 ///
 /// # Errors
-/// It is none.
-pub fn bindable(flag: &str, given: &str, interfaces: &[IfAddr]) -> Result<SocketAddr, String> {
-    let text = expand(given, interfaces).map_err(|e| format!("{flag}: {e}"))?;
+/// The value does not resolve to an IP address and port.
+pub fn bindable(flag: &str, value: &str, interfaces: &[IfAddr]) -> Result<SocketAddr, String> {
+    let text = expand(value, interfaces).map_err(|e| format!("{flag}: {e}"))?;
     let text = text.trim().replace("localhost:", "127.0.0.1:");
     let found = match text.strip_prefix(':') {
-        Some(port) if !given.contains("{{") => {
+        Some(port) if !value.contains("{{") => {
             port.parse().ok().map(|port| SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port))
         }
         _ => text.parse().ok(),
     };
     found.ok_or_else(|| {
-        let why = if given.contains("{{") {
+        let reason = if value.contains("{{") {
             no_result(interfaces)
         } else {
             "write ip:port, such as 127.0.0.1:19000".to_owned()
         };
-        format!("{flag} {given:?}: {why}")
+        format!("{flag} {value:?}: {reason}")
     })
 }
