@@ -36,34 +36,34 @@ pub(crate) const FORWARDED_CERT: HeaderName = HeaderName::from_static(XFCC);
 /// The listener and connection on which a request arrived.
 #[derive(Clone, Copy)]
 pub struct Arrival<'a> {
-    /// The settings of its chain.
+    /// The filter chain's HTTP settings.
     pub http: &'a Http,
-    /// Its connection.
+    /// The downstream connection.
     pub connection: &'a Connection,
-    /// The listener is for clients outside the mesh.
+    /// Whether the listener serves clients outside the mesh.
     pub edge: bool,
-    /// The connection's element of `x-forwarded-client-cert`, in the form that `http` asks for.
+    /// The connection's `x-forwarded-client-cert` element, in the format that `http` configures.
     pub certificate: Option<&'a HeaderValue>,
 }
 
-/// A request extension for a head whose body may have another length for a server in front of the proxy.
+/// Marks a request whose body length a server in front of the proxy might interpret differently.
 #[derive(Clone, Copy)]
 pub struct AmbiguousFraming;
 
 /// An accepted request.
 #[derive(Clone, Debug)]
 pub struct Admitted {
-    /// Its head.
+    /// The request head.
     pub head: Head,
     /// The client's address according to trusted proxies, if they gave one.
     pub client: Option<IpAddr>,
 }
 
 impl Arrival<'_> {
-    /// Accepts a parsed request.
+    /// Validates and normalizes a parsed request.
     ///
     /// # Errors
-    /// It is ambiguous, too large or not supported, or its path is to be redirected.
+    /// The request is ambiguous, too large or unsupported, or its path requires a redirect.
     pub fn admit(&self, parts: Parts, rng: &mut dyn RngCore) -> Result<Admitted, Reply> {
         let mut head = validate(parts)?;
         let has_underscore = |name: &HeaderName| name.as_str().contains('_');
@@ -88,7 +88,7 @@ impl Arrival<'_> {
     fn is_untrusted(&self, name: &str) -> bool {
         let is_claim = |filter: &Filter| matches!(filter, Filter::Jwt(jwt) if jwt.claim_headers.iter().any(|h| h == name));
         match name.strip_prefix("x-envoy-") {
-            // The caller's sidecar tells the application what it has rewritten.
+            // The caller's sidecar uses some of these headers to report its rewrites to the application.
             Some(rest) => {
                 self.edge || !matches!(rest, "original-path" | "original-host" | "external-address")
             }
@@ -110,7 +110,7 @@ impl Arrival<'_> {
         untrusted.into_iter().for_each(|name| drop(headers.remove(name)));
     }
 
-    /// Removes from a request's trailers what could pass for a header that the proxy sets or checks.
+    /// Removes request trailers that could spoof a header that the proxy sets or checks.
     pub fn clean_trailers(&self, trailers: &mut HeaderMap) {
         remove_hop_by_hop(trailers);
         self.remove_untrusted(trailers);
@@ -135,7 +135,7 @@ impl Arrival<'_> {
         }
     }
 
-    /// Completes the forwarding headers, and returns the client's address in them.
+    /// Updates the forwarding headers, and returns the client address that they contain.
     fn forward_address(&self, headers: &mut HeaderMap) -> Option<IpAddr> {
         let (hops, appends) = match self.http.forwarded_for {
             None => (0, false),
@@ -158,14 +158,14 @@ impl Arrival<'_> {
     }
 }
 
-/// Makes a header one field, with `value` at its end.
+/// Merges a header's values into one field and appends `value`.
 fn append(headers: &mut HeaderMap, name: HeaderName, value: HeaderValue) {
     if headers.append(&name, value) {
         join(headers, name, b",");
     }
 }
 
-/// Makes a header one field. Empty fields are dropped, as in Envoy, so that both count the same hops.
+/// Merges a header's values into one field. Empty values are dropped, as in Envoy, so that both count the same hops.
 fn join(headers: &mut HeaderMap, name: HeaderName, separator: &[u8]) {
     let values = headers.get_all(&name).into_iter().map(HeaderValue::as_bytes);
     let values: Vec<&[u8]> = values.filter(|value| !value.is_empty()).collect();
@@ -190,12 +190,12 @@ fn request_id(rng: &mut dyn RngCore) -> HeaderValue {
 }
 
 fn validate(Parts { method, uri, version, mut headers, extensions, .. }: Parts) -> Result<Head, Reply> {
-    // HTTP/2 keeps the white space around a value, which an HTTP/1 application would not see.
+    // HTTP/2 preserves whitespace around values. Trim it, so that rules see what an HTTP/1 application would.
     for value in headers.values_mut().filter(|value| value.as_bytes().trim_ascii().len() < value.len()) {
         *value = HeaderValue::from_bytes(value.as_bytes().trim_ascii())
             .map_err(|_e| Reply::bad_request("invalid_header"))?;
     }
-    // An HTTP/2 client sends each cookie as a field.
+    // An HTTP/2 client may send each cookie as a separate field.
     if headers.get_all(header::COOKIE).iter().nth(1).is_some() {
         join(&mut headers, header::COOKIE, b"; ");
     }
@@ -206,11 +206,11 @@ fn validate(Parts { method, uri, version, mut headers, extensions, .. }: Parts) 
     if method == Method::CONNECT {
         return Err(Reply::new(StatusCode::FORBIDDEN, "", "", "upgrade_failed"));
     }
-    // Applications that ignore its case would see another method than the rules.
+    // Reject lowercase methods: a case-insensitive application would see a different method than the access rules.
     if method.as_str().bytes().any(|b| b.is_ascii_lowercase()) {
         return Err(Reply::bad_request("http1.invalid_method"));
     }
-    // The header would be removed, and the last proxy taken for the client.
+    // A forwarding header listed in `Connection` would be stripped, and the last proxy mistaken for the client.
     let forwarding = ["x-forwarded-for", "x-forwarded-host", "x-forwarded-proto"];
     if headers.contains_key(header::CONNECTION)
         && forwarding.iter().any(|name| is_token_in(&headers, &header::CONNECTION, name))
@@ -239,7 +239,7 @@ fn validate(Parts { method, uri, version, mut headers, extensions, .. }: Parts) 
     if uri.authority().is_some() || !headers.contains_key(header::HOST) {
         headers.insert(header::HOST, host);
     }
-    // The client's address counts from the end of the whole list, so no rule may match one field of it alone.
+    // Merge repeated fields: hops are counted from the end of the whole list, so rules must not match a single field.
     if headers.get_all(FORWARDED_FOR).iter().nth(1).is_some() {
         join(&mut headers, FORWARDED_FOR, b",");
     }
@@ -252,7 +252,7 @@ fn not_a_path() -> Reply {
 
 fn parsed_target(uri: Uri) -> Result<(Uri, Target), Reply> {
     let parsed = uri.path_and_query().ok_or_else(not_a_path)?;
-    // The path of `http://host` and `http://host?query` is implied. The first only looks like `/`, and would be sent empty.
+    // `http://host` and `http://host?query` have an implied path. The first displays as `/` but would be sent empty.
     let target = match parsed.as_str() {
         "/" => PathAndQuery::from_static("/"),
         text if text.starts_with('?') || !text.is_ascii() => {
@@ -263,7 +263,7 @@ fn parsed_target(uri: Uri) -> Result<(Uri, Target), Reply> {
     Ok((uri, target.into()))
 }
 
-/// The only authority of a request.
+/// Returns the request's authority, which must be unambiguous.
 fn authority(
     in_target: Option<&Authority>,
     version: Version,
@@ -278,19 +278,19 @@ fn authority(
         {
             Some(host.clone())
         }
-        // RFC 9112, section 3.2.2.
+        // An absolute-form target overrides `Host` (RFC 9112, section 3.2.2).
         (Some(named), Some(_), None) if version < Version::HTTP_2 => named.as_str().parse().ok(),
         _ => None,
     };
     host.filter(|host| is_authority(text(Some(host)))).ok_or_else(|| Reply::bad_request("invalid_authority"))
 }
 
-/// Whether a text is a host with an optional numeric port. It has no user information.
+/// Whether `text` is a host with an optional numeric port and no user info.
 fn is_authority(text: &str) -> bool {
     let (host, _) = split_port(text);
     match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
         Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
-        // gRPC clients send the escaped path of a Unix socket. A comma could pass for two `Host` headers.
+        // gRPC clients send the escaped path of a Unix socket. A comma could be mistaken for two `Host` headers.
         None => {
             !host.is_empty()
                 && host.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._~%!$&'()*+;=".contains(&b))
@@ -322,7 +322,7 @@ fn length(headers: &HeaderMap) -> Result<Option<u64>, Reply> {
         .ok_or_else(|| Reply::bad_request("http.invalid_content_length"))
 }
 
-/// Whether a request asks for WebSocket. An offer of `h2c` or TLS is ignored, because later requests would escape the rules.
+/// Whether a request is a WebSocket upgrade. Upgrades to `h2c` or TLS are ignored, because later requests would bypass the rules.
 fn is_websocket(
     method: &Method,
     version: Version,

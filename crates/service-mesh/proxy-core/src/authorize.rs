@@ -1,4 +1,4 @@
-//! The calls to an external authorizer, and what its answers mean. They follow Envoy's `ext_authz` filter.
+//! Builds requests to an external authorizer and interprets its responses, like Envoy's `ext_authz` filter.
 
 mod grpc;
 mod messages;
@@ -24,9 +24,9 @@ const HEADERS_TO_REMOVE: &str = "x-envoy-auth-headers-to-remove";
 /// The start of a request's body.
 #[derive(Clone, Debug)]
 pub struct BodyPrefix {
-    /// At most the authorizer's limit.
+    /// The body's first bytes, up to the authorizer's limit.
     pub bytes: Bytes,
-    /// The body is longer.
+    /// Whether the body was truncated.
     pub is_partial: bool,
 }
 
@@ -40,12 +40,12 @@ pub struct CheckResponse {
     pub trailers: HeaderMap,
 }
 
-/// What an authorizer has decided.
+/// An authorizer's decision.
 #[derive(Debug)]
 pub enum Verdict {
-    /// The request goes on.
+    /// The request proceeds, with these changes.
     Allowed(Allowed),
-    /// The client gets this.
+    /// The request is denied with this response.
     Denied(Reply),
 }
 
@@ -55,9 +55,9 @@ enum Edit {
     Set,
     SetIfAbsent,
     SetIfPresent,
-    /// As a further field.
+    /// Adds another header field.
     Add,
-    /// To the value of a field that exists.
+    /// Appends to the value of an existing field.
     Append,
 }
 
@@ -66,7 +66,7 @@ enum Edit {
 pub struct HeaderEdit(Edit, HeaderName, HeaderValue);
 
 impl HeaderEdit {
-    /// Applies it, unless the header frames or addresses the message.
+    /// Applies the edit, unless the header controls the message's framing or destination.
     pub fn apply(self, headers: &mut HeaderMap) {
         let Self(edit, name, value) = self;
         match (edit, joined(headers, name.as_str())) {
@@ -92,7 +92,8 @@ pub struct Allowed {
 }
 
 impl Allowed {
-    /// Changes the request, and returns the changes to the response. The headers that `earlier` filters vouch for are not the client's.
+    /// Applies the request changes and returns the response changes. Headers set by `earlier` filters are not treated as
+    /// client-supplied.
     pub(crate) fn apply(
         self,
         authorizer: &Authorizer,
@@ -140,7 +141,7 @@ fn is_sent(plan: &HttpAuthorizer, name: &HeaderName) -> bool {
         || !is_fixed(name) && is_listed(&plan.to_authorizer, name)
 }
 
-/// Whether an authorizer sets this header and none reads the client's, which routes and rules must then not see either.
+/// Whether an authorizer sets this header and none reads the client's value. Routes and rules must then not see that value either.
 pub(crate) fn is_only_an_output(filters: &[Filter], name: &HeaderName) -> bool {
     let mut authorizers = filters
         .iter()
@@ -150,12 +151,12 @@ pub(crate) fn is_only_an_output(filters: &[Filter], name: &HeaderName) -> bool {
             .all(|one| matches!(&one.protocol, AuthorizerProtocol::Http(http) if !is_sent(http, name)))
 }
 
-/// The headers that the application takes for the authorizer's.
+/// Returns the request headers that the application would assume were set by the authorizer.
 pub(crate) fn owned_headers(authorizer: &Authorizer, headers: &HeaderMap) -> Vec<HeaderName> {
     headers.keys().filter(|name| owns(authorizer, name)).cloned().collect()
 }
 
-/// The call about a request, or without one about a connection. `None` if it cannot be expressed.
+/// Builds the check request for an HTTP request or, if there is none, for a connection. Returns `None` if it cannot be encoded.
 pub fn check_request(
     authorizer: &Authorizer,
     facts: &Facts<'_>,
@@ -187,7 +188,7 @@ pub fn check_request(
 
 fn http_request(plan: &HttpAuthorizer, request: &Head, length: usize) -> Option<Head> {
     let mut headers = HeaderMap::new();
-    // As one field, so that the authorizer cannot overlook a second value.
+    // Join repeated headers into one field, so that the authorizer cannot overlook a second value.
     for name in request.headers.keys().filter(|name| is_sent(plan, name)) {
         headers
             .insert(name, HeaderValue::from_bytes(joined(&request.headers, name.as_str())?.as_bytes()).ok()?);
@@ -196,7 +197,7 @@ fn http_request(plan: &HttpAuthorizer, request: &Head, length: usize) -> Option<
     Some(Head::new(request.method.clone(), target, headers, Some(length as u64)))
 }
 
-/// `None` if the response is an error, or malformed.
+/// Parses an authorizer's response. Returns `None` if it is an error or malformed.
 pub fn verdict(authorizer: &Authorizer, request: Option<&Head>, response: CheckResponse) -> Option<Verdict> {
     let verdict = match &authorizer.protocol {
         AuthorizerProtocol::Http(http) => http_verdict(http, response)?,
@@ -247,7 +248,7 @@ fn denial(status: StatusCode, mut headers: Vec<(HeaderName, HeaderValue)>, body:
     Verdict::Denied(Reply { body, headers, ..Reply::new(status, "", "UAEX", "ext_authz_denied") })
 }
 
-/// What the client gets if there is no verdict.
+/// Returns the response for the client when the authorizer fails.
 pub fn failure(authorizer: &Authorizer) -> Reply {
     Reply::new(final_status(authorizer.status_on_error), "", "UAEX", "ext_authz_error")
 }

@@ -1,7 +1,7 @@
-//! Chooses among the endpoints of a cluster.
+//! Load balancing among the endpoints of a cluster.
 //!
-//! Ring hash and Maglev are both rendezvous hashing: it needs no table, spreads keys exactly by weight, and moves only the keys of an
-//! endpoint that comes or goes.
+//! Ring hash and Maglev are both implemented as rendezvous hashing, which needs no table, spreads keys exactly by weight, and remaps
+//! only the keys of added or removed endpoints.
 
 use crate::eject::{self, Ejections, Observation};
 use proxy_plan::{Balancer as Policy, Cluster, Ejection, Ppm, WarmUp, defaults};
@@ -11,11 +11,11 @@ use std::{collections::HashMap, hash::Hasher as _, time::Duration};
 /// How often the weights of warming endpoints are raised.
 const WARM_UP_STEP: Duration = Duration::from_millis(100);
 
-/// What the balancer knows about the shell's state of an endpoint.
+/// The balancer's view of an endpoint's runtime state.
 pub trait Host {
-    /// [`key`] of its address.
+    /// Returns the [`key`] of the endpoint's address.
     fn key(&self) -> u64;
-    /// Its requests and TCP connections in flight.
+    /// Returns the number of requests and TCP connections in flight.
     fn active(&self) -> u64;
 }
 
@@ -28,7 +28,7 @@ impl<H: Host> Host for std::sync::Arc<H> {
     }
 }
 
-/// Identifies an address in every proxy.
+/// Hashes an address to a key that is the same in every proxy.
 pub fn key(address: &str) -> u64 {
     let mut hasher = fnv::FnvHasher::default();
     hasher.write(address.as_bytes());
@@ -42,7 +42,7 @@ fn mix(n: u64) -> u64 {
     n ^ n >> 31
 }
 
-/// A number in `0.0..1.0`.
+/// Maps `n` to `0.0..1.0`.
 fn fraction(n: u64) -> f64 {
     (n >> 11) as f64 / (1_u64 << 53) as f64
 }
@@ -54,22 +54,22 @@ pub struct Placement {
     pub healthy: bool,
     pub weight: u32,
     pub priority: u32,
-    /// The number of its group, and that group's weight.
+    /// The index and weight of the endpoint's group.
     pub share: Option<(u32, u32)>,
 }
 
 /// An endpoint with its state.
 pub struct Member<H> {
-    /// The shell's state.
+    /// The endpoint's runtime state.
     pub host: H,
-    /// Its part of the plan.
+    /// The endpoint's settings from the plan.
     pub placement: Placement,
     healthy_since: Duration,
     ejections: Ejections,
 }
 
 impl<H> Member<H> {
-    /// Whether outlier detection keeps traffic from it.
+    /// Whether outlier detection has ejected the endpoint.
     pub fn is_ejected(&self, now: Duration) -> bool {
         now < self.ejections.until || self.ejections.is_silent
     }
@@ -78,7 +78,7 @@ impl<H> Member<H> {
         self.placement.healthy && !self.is_ejected(now)
     }
 
-    /// The part of its weight that it has reached.
+    /// Returns the fraction of its weight that the endpoint has reached during slow start.
     fn warmth(&self, plan: &WarmUp, now: Duration) -> f64 {
         let part =
             (now.saturating_sub(self.healthy_since).as_secs_f64() / plan.duration.as_secs_f64()).min(1.0);
@@ -89,10 +89,10 @@ impl<H> Member<H> {
     }
 }
 
-/// What a choice depends on besides the cluster.
+/// Per-request inputs for endpoint selection.
 #[derive(Clone, Copy, Default)]
 pub struct Criteria<'a> {
-    /// For a hash balancer.
+    /// The request's hash, for hash-based balancing.
     pub hash: Option<u64>,
     /// Keys of endpoints that must not be chosen.
     pub avoid: &'a [u64],
@@ -101,12 +101,12 @@ pub struct Criteria<'a> {
 /// The endpoints of one cluster.
 pub struct Balancer<H> {
     members: Vec<Member<H>>,
-    /// The members that get traffic, each with the sum of the weights up to it.
+    /// The indexes of the members that receive traffic, with cumulative weights.
     candidates: Vec<(usize, f64)>,
     is_uniform: bool,
-    /// When `candidates` must be made again.
+    /// When `candidates` must be rebuilt.
     valid_until: Duration,
-    /// It starts at random, so that new proxies do not all choose the same endpoint.
+    /// The round-robin counter. It starts at a random value, so that new proxies do not all pick the same endpoint.
     turn: Option<u64>,
 }
 
@@ -128,7 +128,7 @@ impl<H: Host> Balancer<H> {
         &self.members
     }
 
-    /// Replaces the endpoints. One whose key is known keeps its state, and a repeated key counts once.
+    /// Replaces the endpoints. Existing endpoints keep their state, and duplicate keys are ignored.
     pub fn replace(&mut self, endpoints: impl IntoIterator<Item = (H, Placement)>, now: Duration) {
         let mut known: HashMap<_, _> =
             self.members.drain(..).map(|member| (member.host.key(), Some(member))).collect();
@@ -146,12 +146,12 @@ impl<H: Host> Balancer<H> {
         self.invalidate();
     }
 
-    /// Must follow a change of the cluster's plan.
+    /// Discards the cached candidates. Must be called when the cluster's plan changes.
     pub fn invalidate(&mut self) {
         self.valid_until = Duration::ZERO;
     }
 
-    /// Ejects an endpoint, unless too many are. Returns whether it did.
+    /// Ejects an endpoint unless the ejection limit is reached. Returns whether it was ejected.
     pub fn eject(&mut self, key: u64, plan: &Ejection, cause: Observation, now: Duration) -> bool {
         let found =
             self.members.iter().position(|member| member.host.key() == key && !member.is_ejected(now));
@@ -169,20 +169,21 @@ impl<H: Host> Balancer<H> {
         true
     }
 
-    /// Whether an endpoint that seems dead is ejected beyond the default limit, which permits no ejection among fewer than ten.
+    /// Decides whether to eject an apparently dead endpoint beyond the default limit, which allows no ejections with fewer than ten
+    /// endpoints.
     fn make_room(&mut self, key: u64, cause: Observation, now: Duration) -> bool {
         if matches!(cause, Observation::Status(..502 | 505..)) {
             return false;
         }
-        // A sidecar answers 503 for a dead application. Overload looks the same, and more ejections would spread it. So the last such
-        // endpoint returns, which also suits a rolling restart.
+        // A sidecar returns 503 for both a dead and an overloaded application, and further ejections would worsen an overload. So
+        // restore the endpoint previously ejected for this reason, which also suits rolling restarts.
         for member in self.members.iter_mut().filter(|member| member.ejections.is_provisional) {
             member.ejections.until = member.ejections.until.min(now);
         }
         self.invalidate();
         let has_room = self.members.iter().any(|other| other.host.key() != key && other.is_available(now));
         if !has_room {
-            // The last endpoint fails too, and the others may have recovered.
+            // The last available endpoint is failing too, so restore the ejected ones, which may have recovered.
             for member in self.members.iter_mut().filter(|member| member.ejections.exceeds_limit) {
                 member.ejections.until = member.ejections.until.min(now);
             }
@@ -190,7 +191,7 @@ impl<H: Host> Balancer<H> {
         has_room
     }
 
-    /// Records the result of a probe. Returns whether the endpoint is ejected for it, which only a healthy one is.
+    /// Records a probe result, and returns whether it ejected the endpoint. Only healthy endpoints are ejected.
     pub fn set_silent(&mut self, key: u64, is_silent: bool) -> bool {
         self.invalidate();
         let Some(member) = self.members.iter_mut().find(|member| member.host.key() == key) else {
@@ -200,7 +201,8 @@ impl<H: Host> Balancer<H> {
         member.ejections.is_silent
     }
 
-    /// A healthy but ejected endpoint, for when [`Self::choose`] has no other. Ejections within a configured limit are final.
+    /// Returns a healthy but ejected endpoint, for when [`Self::choose`] finds none. Ejections within a configured limit are never
+    /// overridden.
     pub fn last_resort(&self, plan: &Cluster, avoid: &[u64]) -> Option<&H> {
         let has_limit = plan.ejection.as_ref().is_some_and(|ejection| ejection.max_percent.is_some());
         let candidates = self.members.iter().filter(|member| {
@@ -222,7 +224,7 @@ impl<H: Host> Balancer<H> {
         let all =
             || self.members.iter().enumerate().filter(|(_, member)| !avoid.contains(&member.host.key()));
         let available = self.members.iter().filter(|member| member.is_available(now)).count();
-        // Lower priorities are the fallback, so those clusters panic only when nothing is left.
+        // A cluster with several priorities fails over first, so it enters panic mode only when no endpoint is available.
         let may_panic = available == 0 || self.members.iter().all(|member| member.placement.priority == 0);
         let threshold = plan.panic_percent.unwrap_or(defaults::PANIC_PERCENT) as usize;
         let panics = may_panic && available * 100 < threshold * self.members.len();
@@ -262,7 +264,7 @@ impl<H: Host> Balancer<H> {
             if avoid.is_empty() { ends.chain(step).min().unwrap_or(Duration::MAX) } else { Duration::ZERO };
     }
 
-    /// The endpoint for the next request or connection.
+    /// Picks the endpoint for the next request or connection.
     pub fn choose(
         &mut self,
         plan: &Cluster,
@@ -280,7 +282,7 @@ impl<H: Host> Balancer<H> {
         let at = match (plan.balancer, criteria.hash) {
             _ if count == 1 => return Some(&self.members[last].host),
             (None | Some(Policy::RoundRobin), _) => {
-                // A retry must not shift the turns of first tries.
+                // Retries must not advance the round-robin position of first attempts.
                 let is_first_try = criteria.avoid.is_empty();
                 let turn = self.turn.filter(|_| is_first_try).unwrap_or_else(|| rng.next_u32().into());
                 if is_first_try {
@@ -314,7 +316,7 @@ mod tests {
     use crate::testing::{plan, rng};
     use serde_json::{Value as Json, json};
 
-    /// Its position, and as many requests in flight.
+    /// A test host whose value is both its index and its number of requests in flight.
     impl Host for usize {
         fn key(&self) -> u64 {
             key(&self.to_string())
@@ -333,7 +335,7 @@ mod tests {
         out
     }
 
-    /// Each endpoint's share of 4,000 choices at a time, rounded to tenths.
+    /// Returns each endpoint's share of 4,000 picks at the time `seconds`, rounded to tenths.
     fn tenths(balancer: &mut Balancer<usize>, cluster: Json, seconds: u64) -> Vec<u32> {
         let (cluster, mut rng, mut counts) = (plan(cluster), rng(), vec![200; balancer.members.len()]);
         for n in 0..4000 {

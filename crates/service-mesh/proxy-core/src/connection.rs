@@ -1,4 +1,4 @@
-//! What is known about a client's connection, and the chain that it selects.
+//! Downstream connection properties, and filter chain selection.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -8,9 +8,9 @@ use std::{fmt::Write as _, net::SocketAddr};
 /// A downstream connection.
 #[derive(Clone, Default, Debug)]
 pub struct Connection {
-    /// Unique within the proxy.
+    /// An ID that is unique within the proxy.
     pub id: u64,
-    /// The name of its listener.
+    /// The listener's name.
     pub listener: Str,
     /// The client's address; `None` on a Unix socket.
     pub remote: Option<SocketAddr>,
@@ -18,18 +18,18 @@ pub struct Connection {
     pub local: Option<SocketAddr>,
     /// The SNI, in lower case.
     pub server_name: Option<Str>,
-    /// It begins with a TLS hello.
+    /// Whether the connection starts with a TLS `ClientHello`.
     pub looks_like_tls: bool,
-    /// It begins with an HTTP request.
+    /// Whether the connection starts with an HTTP request.
     pub looks_like_http: bool,
-    /// Set if the proxy terminates its TLS.
+    /// The TLS session, if the proxy terminates TLS.
     pub session: Option<Box<Session>>,
 }
 
 /// A completed TLS handshake.
 #[derive(Clone, Default, Debug)]
 pub struct Session {
-    /// As in `TLSv1.3`.
+    /// The TLS version, such as `TLSv1.3`.
     pub version: &'static str,
     /// The URI in the proxy's own certificate.
     pub own_uri: Str,
@@ -42,17 +42,17 @@ pub struct Session {
 /// The certificate of a client.
 #[derive(Clone, Default, Debug)]
 pub struct PeerCertificate {
-    /// It and its intermediates, as DER.
+    /// The leaf and its intermediates, as DER.
     pub chain: Vec<Vec<u8>>,
-    /// Its SHA-256 hash.
+    /// The leaf's SHA-256 hash.
     pub hash: [u8; 32],
-    /// Its subject.
+    /// The subject name.
     pub subject: String,
-    /// Its issuer.
+    /// The issuer name.
     pub issuer: String,
-    /// Its URI names.
+    /// The URI SANs.
     pub uris: Vec<String>,
-    /// Its DNS names.
+    /// The DNS SANs.
     pub dns_names: Vec<String>,
 }
 
@@ -85,7 +85,8 @@ impl Connection {
         self.session.as_ref()?.peer.as_ref()
     }
 
-    /// The client's SPIFFE ID. A certificate with several URIs has none, because it would be whichever a rule asks for.
+    /// Returns the client's SPIFFE ID. A certificate with several URIs has no identity, because it could match the rules of any of
+    /// them.
     pub fn identity(&self) -> Option<&str> {
         match (&self.session.as_ref()?.auth, &self.peer()?.uris[..]) {
             (ClientAuth::Mesh(_), [uri]) => Some(uri),
@@ -101,12 +102,12 @@ impl Connection {
             .is_some_and(|session| !matches!(session.auth, ClientAuth::Ca { accept_untrusted: true, .. }))
     }
 
-    /// The client, for access rules.
+    /// Returns the client's identity for access rules.
     pub fn caller(&self) -> Caller<'_> {
         Caller { id: self.identity(), address: self.remote.map(|address| address.ip()) }
     }
 
-    /// Its element of `x-forwarded-client-cert`. Only `full` has the certificates and their free text.
+    /// Builds the connection's `x-forwarded-client-cert` element. Only `full` includes the certificates and their free-text fields.
     pub fn forwarded_certificate(&self, full: bool) -> Option<String> {
         let (session, peer) = (self.session.as_ref()?, self.peer()?);
         let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
@@ -122,7 +123,7 @@ impl Connection {
         Some(out)
     }
 
-    /// The position of its chain in [`Listener::all_chains`].
+    /// Selects the connection's filter chain, and returns its index in [`Listener::all_chains`].
     pub fn select(&self, listener: &Listener) -> Option<usize> {
         let mut left: Vec<_> =
             listener.chains.iter().map(|chain| self.ranks(&chain.matches)).enumerate().collect();
@@ -139,7 +140,7 @@ impl Connection {
         left.first().map(|(at, _)| *at).or(default)
     }
 
-    /// How specifically each field matches: 0 if it is unset, `None` if it fails.
+    /// Returns the specificity of each match field: 0 if it is unset, `None` if it does not match.
     fn ranks(&self, wanted: &ChainMatch) -> [Option<u16>; 6] {
         let rank = |is_set: bool, holds: bool| if is_set { holds.then_some(1) } else { Some(0) };
         let name = |pattern: &Str| {

@@ -7,10 +7,10 @@ use crate::{
 use http::{HeaderName, HeaderValue, Method, StatusCode, header};
 use proxy_plan::Cors;
 
-/// The headers to set on the response to a request.
+/// Returns the CORS headers for the response to a request.
 ///
 /// # Errors
-/// The answer to a preflight.
+/// The request is a preflight, and the error is the response to send.
 pub fn apply(policy: &Cors, head: &Head) -> Result<Vec<(HeaderName, HeaderValue)>, Reply> {
     let get = |name| text(head.headers.get(name));
     let (origin, method) = (get(header::ORIGIN), get(header::ACCESS_CONTROL_REQUEST_METHOD));

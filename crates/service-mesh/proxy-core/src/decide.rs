@@ -19,7 +19,7 @@ use proxy_plan::{
 use rand::RngCore;
 use std::{sync::Arc, time::Duration};
 
-/// What a filter did, for metrics.
+/// A filter result to count in metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "the flag of each variant says whether the request may go on")]
 pub enum Event {
@@ -31,17 +31,17 @@ pub enum Event {
     Abort,
 }
 
-/// What filters need besides the request.
+/// The inputs that filters need besides the request.
 pub struct Environment<'a> {
     /// Monotonic time.
     pub now: Duration,
     /// Unix time in seconds.
     pub unix_seconds: &'a dyn Fn() -> u64,
-    /// For faults.
+    /// Randomness for fault injection.
     pub rng: &'a mut dyn RngCore,
-    /// The current keys of a provider.
+    /// Returns the current keys of a JWT provider.
     pub keys: &'a dyn Fn(&Keys) -> Option<Arc<KeySet>>,
-    /// Counts what filters do.
+    /// Records a filter event in the metrics.
     pub count: &'a dyn Fn(Event),
 }
 
@@ -55,25 +55,25 @@ pub struct Rules<'a> {
     pub connection: &'a Connection,
 }
 
-/// What becomes of a request.
+/// The result of routing and filtering a request.
 #[derive(Default, Debug)]
 pub struct Decision {
-    /// Its route.
+    /// The matched route.
     pub route: Option<Position>,
     /// An injected delay before anything else happens.
     pub delay: Duration,
-    /// Set if the route's action is not to run.
+    /// A local reply that replaces the route's action.
     pub reply: Option<Box<Reply>>,
     /// Headers to set on the response.
     pub response_headers: Vec<(HeaderName, HeaderValue)>,
-    /// The claims of its verified tokens.
+    /// The claims of the request's verified JWTs.
     pub tokens: Tokens,
-    /// What authorizers change in the response.
+    /// The authorizers' edits to the response headers.
     pub authorizer_headers: Vec<HeaderEdit>,
-    /// A WebSocket request before the changes of each authorizer, for [`Rules::still_allow`].
+    /// Snapshots of a WebSocket request before each authorizer's changes, for [`Rules::still_allow`].
     pub stages: Vec<Admitted>,
     host: Option<usize>,
-    /// The position of the filter whose authorizer is to be called.
+    /// The index of the filter that is waiting for its authorizer.
     paused_at: Option<usize>,
 }
 
@@ -91,14 +91,14 @@ impl<'a> Rules<'a> {
         Found { host, route: routes.into_iter().find(|(_, route)| is_match(&route.matches, head)) }
     }
 
-    /// Decides about a request. Tokens become headers, and [`Self::finish`] must follow before it is forwarded.
+    /// Routes a request and runs its filters, which may copy JWT claims to headers. Call [`Self::finish`] before forwarding it.
     pub fn decide(&self, request: &mut Admitted, environment: &mut Environment<'_>) -> Decision {
         let mut decision = Decision::default();
         self.run(0, self.find(&request.head), request, environment, &mut decision);
         decision
     }
 
-    /// The authorizer that a decision waits for. Until it is [resumed](Self::resume), it denies the request.
+    /// Returns the authorizer that a decision is waiting for. The decision denies the request until it is [resumed](Self::resume).
     pub fn authorizer(&self, decision: &Decision) -> Option<&'a Authorizer> {
         match self.http.filters.get(decision.paused_at?)? {
             Filter::Authorize(authorizer) => Some(authorizer),
@@ -127,7 +127,7 @@ impl<'a> Rules<'a> {
         let mut found = Found { host, route };
         if authorizer.reroutes {
             found = self.find(&request.head);
-            // The earlier filters have judged the request by its first route.
+            // The earlier filters evaluated the request against its original route, so check that rerouting does not bypass them.
             let skips_jwt = |route: Option<(usize, &Route)>| route.is_some_and(|(_, route)| route.skip_jwt);
             let is_bypassed = |filter: &Filter| match filter {
                 Filter::Jwt(_) => skips_jwt(route) && !skips_jwt(found.route),
@@ -167,17 +167,17 @@ impl<'a> Rules<'a> {
             .then(|| Reply::new(StatusCode::NOT_FOUND, "", "NR", "route_not_found").into());
     }
 
-    /// Removes what only the rules were to read.
+    /// Removes the headers that were kept only for the access rules.
     pub fn finish(&self, head: &mut Head) {
         if self.http.forward_cert == ForwardCert::Consume {
             head.headers.remove(FORWARDED_CERT);
         }
     }
 
-    /// Whether these rules allow a request that earlier ones did. Its tokens are not verified again.
+    /// Whether the current rules still allow a previously allowed request. Its JWTs are not verified again.
     ///
-    /// `stages` has the request before each authorizer and after the last, so that each filter judges the form that reaches it.
-    /// Those forms are unknown once the authorizers are not the first of the `earlier` ones.
+    /// `stages` holds the request before each authorizer and after the last, so that each filter sees the version that would reach
+    /// it. The stages are only valid while the current authorizers are a prefix of the `earlier` ones.
     pub fn still_allow(&self, earlier: &Http, stages: &[Admitted], tokens: &Tokens) -> bool {
         let mut stages = stages.iter();
         let mut called = earlier.filters.iter().filter(|filter| matches!(filter, Filter::Authorize(_)));
@@ -205,7 +205,7 @@ impl<'a> Rules<'a> {
         true
     }
 
-    /// `None` for a filter without access rules for this request.
+    /// Evaluates a filter's access rules. Returns `None` if it has none for this request.
     fn allows(
         &self,
         filter: &Filter,
@@ -272,8 +272,8 @@ impl<'a> Rules<'a> {
             Filter::RouteFault => inject(route.and_then(|route| route.fault.as_deref().copied())),
             Filter::CalleeFault(at) => {
                 let fault = found.host.and_then(|(_, host)| host.callee_faults.get(*at as usize));
-                let asked = request.head.headers.get(FAULT_HEADER);
-                inject(fault.copied().filter(|fault| asked.is_some_and(|asked| *asked == fault.label())))
+                let requested = request.head.headers.get(FAULT_HEADER);
+                inject(fault.copied().filter(|fault| requested.is_some_and(|requested| *requested == fault.label())))
             }
             Filter::Jwt(_) if route.is_some_and(|route| route.skip_jwt) => Ok(()),
             Filter::Jwt(settings) => {
@@ -304,7 +304,7 @@ impl<'a> Rules<'a> {
             }
             Filter::DenyAmbiguous { host } => {
                 let (name, port) = split_port(request.head.authority());
-                // Some URL parsers end a host at these characters, or decode it.
+                // Some URL parsers truncate or decode a host at these characters.
                 let is_odd = name.contains([';', '%', '\''])
                     || name.ends_with('.')
                     || port.is_some_and(|port| !(1..=5).contains(&port.len()));
@@ -338,7 +338,7 @@ fn inject(
     })
 }
 
-/// A configured status, or 500 if it cannot end a request.
+/// Converts a configured status code, or returns 500 if it is not a valid final status.
 pub fn final_status(code: u16) -> StatusCode {
     StatusCode::from_u16(code)
         .ok()

@@ -5,12 +5,12 @@ use proxy_plan::{Ejection, Ppm, defaults};
 use rand::RngCore;
 use std::time::Duration;
 
-/// What an endpoint did with a connection or request.
+/// The outcome of a connection or request to an endpoint.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Observation {
-    /// It answered with this status. A TCP connection that it accepts counts as 200.
+    /// The endpoint responded with this status. An accepted TCP connection counts as 200.
     Status(u16),
-    /// No connection was made.
+    /// The connection attempt failed.
     ConnectFailure,
     /// The connection was reset, or the request timed out.
     LocalFailure,
@@ -42,7 +42,7 @@ impl Streaks {
     }
 }
 
-/// Extends or ends a streak. One that reaches its limit starts anew.
+/// Updates a failure streak, and returns whether it reached its limit. Reaching the limit resets it.
 fn reaches(streak: &mut u32, failed: bool, limit: Option<u32>) -> bool {
     *streak = if failed { streak.saturating_add(1) } else { 0 };
     let reached = failed && limit.is_some_and(|limit| *streak >= limit);
@@ -52,22 +52,22 @@ fn reaches(streak: &mut u32, failed: bool, limit: Option<u32>) -> bool {
     reached
 }
 
-/// The ejections of an endpoint.
+/// The ejection state of an endpoint.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Ejections {
-    /// The end of the last one.
+    /// When the latest ejection ends.
     pub(crate) until: Duration,
-    /// It ends early if another endpoint needs its place.
+    /// Whether the ejection ends early when another endpoint must be ejected.
     pub(crate) is_provisional: bool,
-    /// Envoy would not have ejected it.
+    /// Whether the ejection exceeds the limit that Envoy would enforce.
     pub(crate) exceeds_limit: bool,
-    /// Its host answers no probe.
+    /// Whether the endpoint's host fails to respond to probes.
     pub(crate) is_silent: bool,
     recent: u32,
 }
 
 impl Ejections {
-    /// Ejects the endpoint, for longer each time. Each interval without an ejection forgives one.
+    /// Ejects the endpoint, for longer each time. Each interval without an ejection decrements the multiplier.
     pub(crate) fn eject(&mut self, plan: &Ejection, now: Duration) {
         let interval = plan.interval.unwrap_or(defaults::EJECTION_INTERVAL).as_millis().max(1);
         let base = plan.base_time.unwrap_or(defaults::EJECTION_TIME);

@@ -11,24 +11,24 @@ use std::{
     time::Duration,
 };
 
-/// What happened to a request or a TCP connection.
+/// The access log data of a request or TCP connection.
 #[derive(Clone, Default, Debug)]
 pub struct Record {
-    /// When it began, in Unix milliseconds.
+    /// The start time, in Unix milliseconds.
     pub start_ms: u64,
-    /// From then to its end.
+    /// The total duration.
     pub duration: Option<Duration>,
-    /// To the end of the request.
+    /// The time until the request was fully received.
     pub request_duration: Option<Duration>,
-    /// To the start of the upstream's response.
+    /// The time until the upstream's response started.
     pub response_duration: Option<Duration>,
-    /// Bytes of the request's body, or from the client.
+    /// Bytes received from the client; for HTTP, only the body.
     pub received: u64,
-    /// The same to the client.
+    /// Bytes sent to the client; for HTTP, only the body.
     pub sent: u64,
     /// Envoy's response flags.
     pub flags: Vec<&'static str>,
-    /// Why it got its status, or why the proxy closed the connection.
+    /// The response code details, or the reason why the proxy closed the connection.
     pub details: &'static str,
     /// The client's address according to trusted proxies.
     pub client: Option<IpAddr>,
@@ -36,13 +36,13 @@ pub struct Record {
     pub cluster: Option<Str>,
     /// The last endpoint that was tried.
     pub host: Option<Str>,
-    /// The proxy's end of the connection there.
+    /// The local address of the upstream connection.
     pub local: Option<SocketAddr>,
-    /// Tries, including the first.
+    /// The number of attempts, including the first.
     pub attempts: u32,
     /// Why the connection to the endpoint failed.
     pub failure: Option<String>,
-    /// The ID of its trace.
+    /// The trace ID.
     pub trace_id: Option<u128>,
 }
 
@@ -55,7 +55,7 @@ impl Record {
     }
 }
 
-/// Everything that an operator can refer to.
+/// The values available to format operators.
 #[derive(Clone, Copy)]
 #[allow(missing_docs, reason = "self-explanatory")]
 pub struct Facts<'a> {
@@ -68,7 +68,7 @@ pub struct Facts<'a> {
 }
 
 impl<'a> Facts<'a> {
-    /// Those of a connection without a request.
+    /// Creates the values for a connection without a request.
     pub fn new(connection: &'a Connection, record: &'a Record, hostname: &'a str) -> Self {
         Self { connection, record, hostname, request: None, response: None, trailers: None }
     }
@@ -152,7 +152,7 @@ impl<'a> Facts<'a> {
                 _ => return None,
             },
         };
-        // A certificate can hold any text, and must not start a line of its own.
+        // Certificates can contain arbitrary text, which must not inject log lines.
         let found =
             if found.contains(['\n', '\r']) { found.replace(['\n', '\r'], " ").into() } else { found };
         Some(found).filter(|text| !text.is_empty())
@@ -184,7 +184,7 @@ fn time(unix_ms: u64, format: &str) -> Option<String> {
     write!(out, "{}", time.format(&format)).ok().map(|()| out)
 }
 
-/// `%NAME(ARGUMENT):LENGTH%`
+/// A parsed `%NAME(ARGUMENT):LENGTH%`.
 struct Operator<'a> {
     name: &'a str,
     argument: &'a str,
@@ -192,7 +192,7 @@ struct Operator<'a> {
 }
 
 impl<'a> Operator<'a> {
-    /// Reads what follows a `%`. Also returns the text after the operator.
+    /// Parses the operator after an opening `%`. Also returns the remaining text.
     fn read(text: &'a str) -> Option<(Self, &'a str)> {
         let rest =
             text.trim_start_matches(|c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_');
@@ -233,12 +233,12 @@ pub fn expand<'a>(format: &'a str, facts: &Facts<'_>, missing: &str) -> Cow<'a, 
     (out + rest).into()
 }
 
-/// The format of an access log, ready to use.
+/// A parsed access log format.
 #[derive(Debug)]
 pub struct LogLine(Json);
 
 impl LogLine {
-    /// JSON that cannot be read counts as text.
+    /// Parses a format. Invalid JSON is treated as a text format.
     pub fn new(format: &LogFormat) -> Self {
         Self(match format {
             LogFormat::Text(text) => text.as_str().into(),
@@ -248,7 +248,7 @@ impl LogLine {
         })
     }
 
-    /// One line, with its line break.
+    /// Formats one log line, including the newline.
     pub fn write(&self, facts: &Facts<'_>) -> String {
         match &self.0 {
             Json::String(text) => expand(text, facts, "-").into_owned(),
@@ -257,7 +257,7 @@ impl LogLine {
     }
 }
 
-/// A string that is a single operator keeps the type of its value.
+/// Expands a JSON format. A string that consists of a single operator keeps the type of its value.
 fn fill(format: &Json, facts: &Facts<'_>) -> Json {
     match format {
         Json::String(text) => match text.strip_prefix('%').and_then(Operator::read) {
@@ -318,7 +318,7 @@ mod tests {
     fn every_announced_operator_has_a_value() {
         with_facts(|facts| {
             let connection = Facts { request: None, response: None, ..facts };
-            // Routes have no names, in Envoy as well.
+            // Routes are unnamed, as they are in Envoy's configuration.
             for name in proxy_plan::OPERATORS.split_whitespace().filter(|name| *name != "ROUTE_NAME") {
                 let operator = Operator { name, argument: "host", length: usize::MAX };
                 assert!(facts.value(&operator).or_else(|| connection.value(&operator)).is_some(), "{name}");

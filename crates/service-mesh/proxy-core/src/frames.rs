@@ -1,5 +1,5 @@
-//! Follows the frames of an HTTP/2 client, for two things that h2 has no interface for: counting the requests that it refuses itself,
-//! and accepting the authority of gRPC clients on a Unix socket. h2 still validates every frame.
+//! Scans an HTTP/2 client's frames for two things that h2 has no API for: counting the requests that h2 itself rejects, and accepting
+//! the `:authority` of gRPC clients on a Unix socket. h2 still validates every frame.
 
 use crate::connection::HTTP2_PREFACE;
 use std::ops::Range;
@@ -12,15 +12,15 @@ const PADDED_OR_PRIORITY: u8 = 0x28;
 /// Pseudo-headers come first, so only this much of a header block is searched.
 const SEARCHED_BYTES: usize = 1 << 10;
 
-/// A position in a client's bytes.
+/// The state of the incremental frame scanner.
 #[derive(Default)]
 pub struct Frames {
     rewrites_authority: bool,
-    /// The header of the current frame, so far.
+    /// The bytes of the current frame header received so far.
     header: Vec<u8>,
-    /// The rest of the preface, or of the current payload.
+    /// Bytes remaining in the preface or the current payload.
     left: usize,
-    /// The start of the current payload, if it is searched.
+    /// The start of the current payload, if it is being searched for `:authority`.
     block: Option<Vec<u8>>,
     /// The stream whose header block the current frame completes, or 0.
     completing: u32,
@@ -29,17 +29,17 @@ pub struct Frames {
 }
 
 impl Frames {
-    /// With `rewrites_authority`, each `%` in an authority becomes `_`. That keeps the sizes in the HPACK table.
+    /// With `rewrites_authority`, each `%` in an authority becomes `_`, which preserves the entry sizes in the HPACK table.
     pub fn new(rewrites_authority: bool) -> Self {
         Self { rewrites_authority, left: HTTP2_PREFACE.len(), ..Self::default() }
     }
 
-    /// The requests whose heads have passed.
+    /// Returns the number of complete request heads seen.
     pub fn requests(&self) -> u64 {
         self.requests
     }
 
-    /// Takes the next bytes of the connection.
+    /// Scans the next bytes of the connection, possibly rewriting them in place.
     pub fn pass(&mut self, mut bytes: &mut [u8]) {
         while !bytes.is_empty() {
             let wanted = if self.left > 0 { self.left } else { HEADER_BYTES - self.header.len() };
@@ -89,7 +89,7 @@ struct Block<'a> {
 }
 
 impl Block<'_> {
-    /// The place of a literal authority without Huffman coding, which is how gRPC's C core sends it.
+    /// Returns the byte range of a literal `:authority` without Huffman coding, which is how gRPC's C core sends it.
     fn authority(mut self) -> Option<Range<usize>> {
         loop {
             let (prefix, has_value) = match *self.bytes.get(self.at)? {

@@ -5,7 +5,7 @@ use http::{HeaderMap, HeaderValue, Method, Version, header, request::Parts, uri:
 use proxy_plan::access::HeaderLookup;
 use std::borrow::Cow;
 
-/// A validated request without its body. It has no hop-by-hop headers, and its authority is its only `Host` header.
+/// A validated request without its body. It has no hop-by-hop headers, and a single `Host` header holds its authority.
 #[derive(Clone, Debug)]
 pub struct Head {
     /// The method.
@@ -18,14 +18,14 @@ pub struct Head {
     pub headers: HeaderMap,
     /// The length of the body, if the client declared it.
     pub length: Option<u64>,
-    /// It asks for an upgrade to WebSocket.
+    /// Whether the request is a WebSocket upgrade.
     pub websocket: bool,
     /// The client accepts trailers.
     pub accepts_trailers: bool,
 }
 
 impl Head {
-    /// A request of the proxy's own.
+    /// Creates a request that originates in the proxy.
     pub fn new(method: Method, target: Target, headers: HeaderMap, length: Option<u64>) -> Self {
         Self {
             method,
@@ -38,7 +38,7 @@ impl Head {
         }
     }
 
-    /// A request as it arrived, for the log line of a refusal.
+    /// Copies a request without validation, for logging its rejection.
     pub fn unvalidated(parts: &Parts) -> Self {
         let raw = parts.extensions.get().and_then(|RawTarget(raw)| target::read(raw));
         let parsed = || parts.uri.path_and_query().cloned().unwrap_or(PathAndQuery::from_static("*")).into();
@@ -63,7 +63,7 @@ impl Head {
         }
     }
 
-    /// Whether its content type is gRPC's.
+    /// Whether the request has a gRPC content type.
     pub fn is_grpc(&self) -> bool {
         let rest = text(self.headers.get(header::CONTENT_TYPE)).strip_prefix("application/grpc");
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('+'))

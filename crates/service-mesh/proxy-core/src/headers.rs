@@ -23,7 +23,7 @@ fn is_hop_by_hop(name: &HeaderName) -> bool {
     )
 }
 
-/// Whether a header frames or addresses the message, so that no setting may change it.
+/// Whether a header controls the message's framing or destination, so that no setting may change it.
 pub(crate) fn is_fixed(name: &HeaderName) -> bool {
     is_hop_by_hop(name) || name == header::CONTENT_LENGTH || name == header::HOST
 }
@@ -38,7 +38,7 @@ pub fn is_token_in(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool 
     tokens(headers, name).any(|found| found.eq_ignore_ascii_case(token.as_bytes()))
 }
 
-/// Removes the headers that concern only one connection, and those that `Connection` names. Without `Trailer`, HTTP/1 sends no trailers.
+/// Removes hop-by-hop headers, including those named in `Connection`. `Trailer` is kept, because HTTP/1 sends no trailers without it.
 pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
     if !headers.keys().any(is_hop_by_hop) {
         return;
@@ -50,18 +50,18 @@ pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
     all.into_iter().for_each(|name| drop(headers.remove(name)));
 }
 
-/// Changes with their values expanded.
+/// Header changes with their format operators expanded.
 #[derive(Default)]
 pub struct Expanded(Vec<(HeaderName, Option<HeaderValue>)>);
 
 impl Expanded {
-    /// Expands the changes of one level. Hop-by-hop headers and the length cannot be changed.
+    /// Expands one set of header changes. Hop-by-hop headers and `Content-Length` cannot be changed.
     pub fn new(changes: &HeaderChanges, facts: &Facts<'_>) -> Self {
         let name = |text: &str| {
             let name = HeaderName::from_bytes(text.as_bytes()).ok();
             name.filter(|name| !is_fixed(name))
         };
-        // A replaced header goes even if its new value is empty, so that the sender's cannot pass for it.
+        // Remove a replaced header even if its new value is empty, so that the sender cannot spoof it.
         let replaced = changes.add.iter().filter(|added| added.replace).map(|added| &added.name);
         let removed = changes.remove.iter().map(|text| (text, None)).chain(replaced.map(|text| (text, None)));
         let is_replaced = |at: usize| {
@@ -78,7 +78,7 @@ impl Expanded {
         Self(removed.chain(added).filter_map(|(text, value)| Some((name(text)?, value))).collect())
     }
 
-    /// Applies them.
+    /// Applies the changes.
     pub fn apply(self, headers: &mut HeaderMap) {
         for (name, value) in self.0 {
             match value {
@@ -89,7 +89,7 @@ impl Expanded {
     }
 }
 
-/// The request for an upstream, framed anew. `None` if its authority cannot be sent in HTTP/2.
+/// Builds the upstream request with new framing headers. Returns `None` if its authority cannot be sent in HTTP/2.
 pub fn upstream_request(head: &Head, http2: bool, has_body: bool) -> Option<Request<()>> {
     let mut out = Request::new(());
     // Some HTTP/1 servers expect `Host` first.
@@ -107,11 +107,11 @@ pub fn upstream_request(head: &Head, http2: bool, has_body: bool) -> Option<Requ
         Some(length) if headers.get_all(header::CONTENT_LENGTH).iter().count() != 1 => {
             headers.insert(header::CONTENT_LENGTH, length.into());
         }
-        // Said explicitly, or the body of a GET would be dropped.
+        // Set chunked encoding explicitly, or the body of a GET would be dropped.
         None if has_body && !http2 => {
             drop(headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked")));
         }
-        // Strict servers answer 411 without it.
+        // Strict servers return 411 without `Content-Length`.
         None if !http2 && matches!(head.method.as_str(), "POST" | "PUT" | "PATCH") => {
             headers.insert(header::CONTENT_LENGTH, 0.into());
         }
@@ -127,7 +127,7 @@ pub fn upstream_request(head: &Head, http2: bool, has_body: bool) -> Option<Requ
         true => {
             headers.remove(header::HOST);
             *out.version_mut() = Version::HTTP_2;
-            // `frames` does the same for an HTTP/2 client.
+            // Replace `%` in the authority, as `frames` does for HTTP/2 clients.
             let without_escapes = |_| head.authority().replace('%', "_").parse();
             let authority: Authority = head.authority().parse().or_else(without_escapes).ok()?;
             let uri = Uri::builder().scheme(head.scheme()).authority(authority);
@@ -139,7 +139,7 @@ pub fn upstream_request(head: &Head, http2: bool, has_body: bool) -> Option<Requ
     Some(out)
 }
 
-/// Adds the headers of a WebSocket handshake that concern one connection.
+/// Adds the hop-by-hop headers of a WebSocket handshake.
 pub fn add_upgrade(headers: &mut HeaderMap) {
     headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));

@@ -1,4 +1,4 @@
-//! Finds and verifies the tokens of a request.
+//! Extracts and verifies a request's JWTs.
 
 use crate::{head::Head, reply::Reply};
 use base64::{
@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 /// Most tokens that the built-in proxy verifies for one request and provider.
 const TOKENS_MAX: usize = 8;
-/// Verified tokens that a provider remembers if its cache has no size.
+/// The default size of a provider's verified token cache.
 const CACHE_DEFAULT: usize = 100;
 const MALFORMED: &str = "Jwt is not in the form of Header.Payload.Signature with two dots and 3 sections";
 const WRONG_ISSUER: &str = "Jwt issuer is not configured";
@@ -67,7 +67,7 @@ fn object(encoded: &str) -> Option<Json> {
     serde_json::from_slice(&BASE64.decode(encoded).ok()?).ok().filter(Json::is_object)
 }
 
-/// The headers and query parameters in which a provider looks.
+/// Returns the headers and query parameters from which a provider extracts tokens.
 fn locations(provider: &Provider) -> (Vec<(&str, &str)>, Vec<&str>) {
     if provider.headers.is_empty() && provider.parameters.is_empty() && provider.cookies.is_empty() {
         return (vec![("authorization", "Bearer ")], vec!["access_token"]);
@@ -76,7 +76,8 @@ fn locations(provider: &Provider) -> (Vec<(&str, &str)>, Vec<&str>) {
     (headers.collect(), provider.parameters.iter().map(Str::as_str).collect())
 }
 
-/// All that follows the prefix in a header. Text after a token makes it malformed, because the application may read another one there.
+/// Returns everything after `prefix` in a header. Trailing text makes the token malformed, since the application might read a second
+/// token from it.
 fn after<'a>(value: &'a HeaderValue, prefix: &str) -> Option<&'a str> {
     // A value that is not text may still hold a token for the application, so it counts as a malformed one.
     let Ok(value) = value.to_str() else { return Some("") };
@@ -99,7 +100,7 @@ pub fn find<'a>(provider: &'a Provider, head: &'a Head) -> Vec<&'a str> {
     out
 }
 
-/// The claims of a valid token, or Envoy's text for what is wrong with it.
+/// Validates a token, and returns its claims or Envoy's error message.
 fn check(provider: &Provider, token: &str, keys: Option<&KeySet>, now: u64) -> Result<Json, &'static str> {
     let [_, payload, _] = token.splitn(4, '.').collect::<Vec<_>>()[..] else { return Err(MALFORMED) };
     let claims = object(payload).ok_or("Jwt payload is an invalid JSON")?;
@@ -133,10 +134,10 @@ fn audience(text: &str) -> &str {
     text.strip_suffix('/').unwrap_or(text)
 }
 
-/// Verifies the tokens of a request, and sets and removes headers for those that are valid.
+/// Verifies a request's tokens, and updates its headers for the valid ones.
 ///
 /// # Errors
-/// A provider with `Reject` found an invalid one.
+/// A provider with `Reject` found an invalid token.
 pub(crate) fn verify(
     settings: &Jwt,
     head: &mut Head,
@@ -151,7 +152,7 @@ pub(crate) fn verify(
         {
             let found = find(provider, head);
             let (Some(first), keys) = (found.first(), keys(&provider.keys)) else { continue };
-            // All must be valid, because the application may read another than the first.
+            // Every token must be valid, because the application may not read the first one.
             let checked = match found.len() {
                 ..=TOKENS_MAX => {
                     found.iter().map(|token| check(provider, token, keys.as_deref(), now)).collect()

@@ -30,7 +30,7 @@ mod testing;
 use proxy_plan::Ppm;
 use rand::{Rng as _, RngCore};
 
-/// Whether an event with this probability happens.
+/// Returns true with the probability `share`.
 pub fn happens(share: Ppm, rng: &mut dyn RngCore) -> bool {
     share >= Ppm::ALL || rng.random_range(0..Ppm::ALL.0) < share.0
 }

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-/// The byte that an escape at the start of `text` stands for.
+/// Decodes the percent escape at the start of `text`.
 fn escape(text: &[u8]) -> Option<u8> {
     let [b'%', high, low, ..] = *text else { return None };
     u8::try_from(char::from(high).to_digit(16)? * 16 + char::from(low).to_digit(16)?).ok()
@@ -17,7 +17,7 @@ fn is_unsafe(byte: u8) -> bool {
     !byte.is_ascii_graphic() || matches!(byte, b'"' | b'<' | b'>' | b'^' | b'`' | b'{' | b'|' | b'}')
 }
 
-/// Replaces the escapes of the bytes that `wanted` selects.
+/// Decodes the percent escapes of the bytes that `wanted` selects.
 fn unescape(path: &str, wanted: fn(u8) -> bool) -> String {
     let (mut out, mut rest) = (String::with_capacity(path.len()), path);
     while let Some(at) = rest.find('%') {
@@ -65,7 +65,7 @@ pub(crate) fn canonical(path: &str) -> Option<Cow<'_, str>> {
     let mut out = String::with_capacity(plain.len());
     let mut segments = plain.split('/').skip(1).peekable();
     while let Some(segment) = segments.next() {
-        // Some applications ignore the parameters of a segment.
+        // Some applications ignore path parameters (after `;`).
         match segment.split(';').next().unwrap_or_default() {
             "." => {}
             ".." => out.truncate(out.rfind('/').unwrap_or(0)),
@@ -81,7 +81,7 @@ pub(crate) fn canonical(path: &str) -> Option<Cow<'_, str>> {
     Some(Cow::Owned(out))
 }
 
-/// The path without adjacent slashes; `None` if it has none.
+/// Merges adjacent slashes. Returns `None` if there are none.
 pub(crate) fn merge_slashes(path: &str) -> Option<String> {
     path.contains("//").then(|| {
         let mut previous = '\0';
@@ -89,7 +89,8 @@ pub(crate) fn merge_slashes(path: &str) -> Option<String> {
     })
 }
 
-/// Whether some application may find a `..` segment in the path: also beside an escaped slash or a backslash, or with parameters.
+/// Whether an application might see a `..` segment in the path, including next to an escaped slash or a backslash, or with
+/// parameters.
 pub(crate) fn has_parent_segment(path: &str) -> bool {
     if !path.contains('%') && !path.contains("..") {
         return false;

@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use proxy_plan::{RateLimit, Str};
 use std::{collections::BTreeMap, time::Duration};
 
-/// A virtual host, and the route if that has its own limit.
+/// The index of a virtual host, and of the route if it has its own limit.
 pub(crate) type Scope = (usize, Option<usize>);
 
 /// The buckets of one route table, by caller. Callers without an identity share the empty name.

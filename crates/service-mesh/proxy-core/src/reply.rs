@@ -1,4 +1,4 @@
-//! Responses that the proxy makes itself.
+//! Local replies: responses that the proxy generates itself.
 
 use crate::head::Head;
 use bytes::Bytes;
@@ -7,19 +7,19 @@ use percent_encoding::{CONTROLS, percent_encode};
 
 /// The header or trailer with the result of a gRPC call.
 pub const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
-/// Its explanation.
+/// The header or trailer with a gRPC call's error message.
 pub const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 
-/// A local response, with what access logs say about it.
+/// A local reply, with its access log fields.
 #[derive(Debug)]
 pub struct Reply {
     /// The status.
     pub status: StatusCode,
-    /// The text.
+    /// The response body.
     pub body: Bytes,
-    /// Further headers.
+    /// Additional headers.
     pub headers: Vec<(HeaderName, HeaderValue)>,
-    /// For a gRPC request, instead of the code that follows from `status`.
+    /// Overrides the gRPC status that would be derived from `status`.
     pub grpc_status: Option<u32>,
     /// Envoy's response flag; empty for none.
     pub flag: &'static str,
@@ -34,17 +34,17 @@ impl Reply {
         Self { status, body, headers: Vec::new(), grpc_status: None, flag, details }
     }
 
-    /// Refuses a malformed request.
+    /// Builds the reply to a malformed request.
     pub fn bad_request(details: &'static str) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "Bad Request", "DPE", details)
     }
 
-    /// Refuses a request that access rules deny.
+    /// Builds the reply to a request that access rules deny.
     pub fn denied() -> Self {
         Self::new(StatusCode::FORBIDDEN, "RBAC: access denied", "", "rbac_access_denied_matched_policy[none]")
     }
 
-    /// A 503.
+    /// Builds a 503 reply.
     pub fn unavailable(body: &'static str, flag: &'static str, details: &'static str) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, body, flag, details)
     }
@@ -56,7 +56,7 @@ impl Reply {
         self
     }
 
-    /// The response to `request`, or to a request that could not be read. A gRPC client gets status 200 and a `grpc-status`.
+    /// Converts to a response. `request` is `None` if it could not be parsed. A gRPC client gets status 200 and a `grpc-status`.
     pub fn into_response(self, request: Option<&Head>) -> Response<Bytes> {
         let (mut headers, mut out) = (HeaderMap::from_iter(self.headers), Response::new(Bytes::new()));
         if request.is_some_and(Head::is_grpc) {
@@ -105,7 +105,7 @@ pub fn grpc_status(headers: &HeaderMap) -> Option<u32> {
     crate::head::text(headers.get(GRPC_STATUS)).parse().ok()
 }
 
-/// The HTTP status that stands for a response in outlier detection: that of its `grpc-status`, if the headers have one.
+/// Returns the status to use for outlier detection: the HTTP equivalent of `grpc-status` if that header is present, or else `status`.
 pub fn effective_status(status: StatusCode, headers: &HeaderMap) -> u16 {
     match grpc_status(headers) {
         None | Some(0) => status.as_u16(),

@@ -1,4 +1,4 @@
-//! Whether and when a request is sent again.
+//! Retry conditions, backoff and budgets.
 
 use crate::reply::grpc_status;
 use http::{HeaderMap, StatusCode};
@@ -6,12 +6,12 @@ use proxy_plan::{BackOff, Breakers, Ppm, Retry, RetryOn, defaults};
 use rand::{Rng as _, RngCore};
 use std::time::Duration;
 
-/// How a try ended.
+/// The outcome of one attempt.
 #[derive(Clone, Copy, Debug)]
 pub enum Outcome<'a> {
-    /// The upstream answered.
+    /// The upstream responded.
     Response(StatusCode, &'a HeaderMap),
-    /// No connection was made.
+    /// The connection attempt failed.
     ConnectFailure,
     /// The upstream refused the stream.
     RefusedStream,
@@ -53,7 +53,7 @@ pub fn is_retriable(policy: &Retry, outcome: Outcome<'_>) -> bool {
     })
 }
 
-/// The pause after `retries` earlier retries: random, below a bound that doubles each time.
+/// Returns the delay after `retries` earlier retries: exponential backoff with full jitter.
 pub fn pause(back_off: Option<BackOff>, default: Duration, retries: u32, rng: &mut dyn RngCore) -> Duration {
     let BackOff { base, max } = back_off.unwrap_or_default();
     let base = base.unwrap_or(default);

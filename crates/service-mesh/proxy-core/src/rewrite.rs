@@ -1,4 +1,4 @@
-//! What a route's action does to a request: its cluster, its rewrites, or a redirect.
+//! Route actions: weighted cluster selection, rewrites and redirects.
 
 use crate::{
     decide::final_status,
@@ -14,14 +14,14 @@ use std::{hash::Hasher as _, net::IpAddr};
 const ORIGINAL_PATH: HeaderName = HeaderName::from_static("x-envoy-original-path");
 const ORIGINAL_HOST: HeaderName = HeaderName::from_static("x-envoy-original-host");
 
-/// Draws one of several clusters.
+/// Picks a cluster at random, by weight.
 pub fn draw<'a>(shares: &'a [Share], rng: &mut dyn RngCore) -> Option<&'a Share> {
     let total: u64 = shares.iter().map(|share| u64::from(share.weight)).sum();
     let mut left = rng.random_range(0..total.max(1));
     shares.iter().find(|share| left.checked_sub(share.weight.into()).map(|rest| left = rest).is_none())
 }
 
-/// The path with the part that `matched` covers replaced.
+/// Replaces the matched part of `path` with `with`.
 fn replace_prefix(path: &str, matched: &PathMatch, with: &str) -> String {
     let rest = match matched {
         PathMatch::Prefix(prefix) => path.get(prefix.len()..).unwrap_or_default(),
@@ -38,7 +38,7 @@ fn with_query(mut path: String, query: Option<&str>) -> String {
 /// Rewrites the path of a request.
 ///
 /// # Errors
-/// The result is no path, or has a `..` segment that the rules have not seen.
+/// The result is not a valid path, or has a `..` segment that the access rules have not seen.
 pub fn path(head: &mut Head, matched: &PathMatch, rewrite: &PathRewrite) -> Result<(), Reply> {
     let refuse = || Reply::bad_request("invalid_path_rewrite");
     let old = head.target.path();
@@ -67,7 +67,7 @@ pub fn host(head: &mut Head, authority: &str) {
     }
 }
 
-/// Marks a mirrored request by its host.
+/// Marks a mirrored request by adding a suffix to its host.
 pub fn shadow(head: &mut Head) {
     let (host, port) = split_port(head.authority());
     let marked = port.map_or_else(|| format!("{host}-shadow"), |port| format!("{host}-shadow:{port}"));
@@ -76,7 +76,7 @@ pub fn shadow(head: &mut Head) {
     }
 }
 
-/// The answer of a route that redirects.
+/// Builds the response for a redirect route.
 pub fn redirect(head: &Head, matched: &PathMatch, to: &Redirect) -> Reply {
     let scheme = to.scheme.as_deref().unwrap_or(if to.https { "https" } else { head.scheme() });
     let (own_host, own_port) = split_port(head.authority());
@@ -100,7 +100,8 @@ pub fn redirect(head: &Head, matched: &PathMatch, to: &Redirect) -> Reply {
     }
 }
 
-/// The hash by which a balancer places a request, and the `Set-Cookie` values for cookies that it lacked. Every proxy gets the same hash.
+/// Returns a request's load balancing hash, and `Set-Cookie` values for missing affinity cookies. The hash is the same in every
+/// proxy.
 pub fn affinity(
     policies: &[HashPolicy],
     head: &Head,

@@ -13,7 +13,7 @@ use std::{
     collections::{BTreeSet, HashMap},
 };
 
-/// The positions of a virtual host in its table, and of a route in that.
+/// The index of a virtual host in its table, and of a route within the host.
 pub type Position = (usize, usize);
 
 /// The index of one route table, and the state of its rate limits.
@@ -38,7 +38,7 @@ impl Wildcards {
         self.lengths.insert(fixed.len());
     }
 
-    /// The longest match. A wildcard stands for at least one character.
+    /// Finds the longest matching wildcard domain. `*` matches at least one character.
     fn find<'a>(&self, name: &str, part: impl Fn(usize) -> Option<&'a str>) -> Option<usize> {
         self.lengths.range(..name.len()).rev().find_map(|length| self.hosts.get(part(*length)?).copied())
     }
@@ -61,7 +61,7 @@ impl Router {
         out
     }
 
-    /// The virtual host of a request. `table` is the one that this router was made from.
+    /// Selects the virtual host for a request. `table` must be the table that this router was built from.
     pub fn host(&self, table: &RouteTable, head: &Head) -> Option<usize> {
         if self.exact.is_empty() && self.suffixes.hosts.is_empty() && self.prefixes.hosts.is_empty() {
             return self.any;

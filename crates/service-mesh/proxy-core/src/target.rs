@@ -7,11 +7,11 @@ use http::{
 use percent_encoding::{AsciiSet, percent_encode, utf8_percent_encode};
 use std::{str::FromStr, sync::Arc};
 
-/// What clients send in a query, and the `http` crate refuses there.
+/// Characters that clients send in queries but the `http` crate rejects.
 const MASKED: [char; 3] = ['"', '<', '>'];
-/// The same, for escaping.
+/// The `MASKED` characters as a percent-encoding set.
 const QUERY_ESCAPES: &AsciiSet = &AsciiSet::EMPTY.add(b'"').add(b'<').add(b'>');
-/// What it refuses in a path. Normalization would escape those too.
+/// Characters that the `http` crate rejects in a path. Normalization would escape them anyway.
 const PATH_ESCAPES: &AsciiSet = &AsciiSet::EMPTY.add(b'<').add(b'>').add(b'`');
 
 /// A request extension with the target that the client sent, if the request's URI could not hold it.
@@ -21,14 +21,14 @@ pub struct RawTarget(pub Vec<u8>);
 /// A path and query. Unlike [`PathAndQuery`], its query may have quotes and angle brackets.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Target {
-    /// With an underscore for each of those.
+    /// The target with each `MASKED` character replaced by an underscore.
     masked: PathAndQuery,
-    /// Set if it differs.
+    /// The original text, if it differs from `masked`.
     unmasked: Option<Arc<str>>,
 }
 
 impl Target {
-    /// All of it.
+    /// Returns the original path and query.
     pub fn as_str(&self) -> &str {
         self.unmasked.as_deref().unwrap_or_else(|| self.masked.as_str())
     }
@@ -46,17 +46,17 @@ impl Target {
         }
     }
 
-    /// What hyper is given. It has the same length, so the real text can replace it on the wire.
+    /// Returns the form to pass to hyper. It has the same length as the original, which can therefore replace it on the wire.
     pub fn masked(&self) -> &PathAndQuery {
         &self.masked
     }
 
-    /// Whether [`Self::masked`] differs from it.
+    /// Whether [`Self::masked`] differs from the original.
     pub fn is_masked(&self) -> bool {
         self.unmasked.is_some()
     }
 
-    /// An equivalent that h2 can send.
+    /// Returns a percent-encoded equivalent that h2 can send.
     pub(crate) fn escaped(&self) -> Option<PathAndQuery> {
         if !self.is_masked() {
             return Some(self.masked.clone());
@@ -86,7 +86,8 @@ impl FromStr for Target {
     }
 }
 
-/// Reads a target in any form, drops its fragment, and escapes bytes outside ASCII. The URI has its authority, if there is one.
+/// Parses a request target in any form, dropping the fragment and escaping non-ASCII bytes. The returned URI holds the authority, if
+/// any.
 pub(crate) fn read(raw: &[u8]) -> Option<(Uri, Target)> {
     let text = percent_encode(raw, &AsciiSet::EMPTY).to_string();
     let (start, rest) = text.split_at(text.find(['?', '#']).unwrap_or(text.len()));

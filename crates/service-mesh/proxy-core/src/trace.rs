@@ -17,7 +17,7 @@ pub struct Span {
     pub sampled: bool,
 }
 
-/// The trace, the parent span and the sampling decision of a `traceparent`.
+/// Parses a `traceparent` into the trace ID, parent span ID and sampled flag.
 fn parse(header: &str) -> Option<(u128, u64, bool)> {
     let mut fields = header.split('-');
     let mut field = |digits: usize| {

@@ -17,9 +17,9 @@ pub const METADATA_KEY: &str = "praetor.access";
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Access {
-    /// Whether to allow what no rule or permission matches.
+    /// Whether to allow traffic that matches no rule or permission.
     pub default: bool,
-    /// The first whose source matches decides.
+    /// The rules, in order. The first with a matching source applies.
     pub rules: Vec<Rule>,
 }
 
@@ -27,9 +27,9 @@ pub struct Access {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rule {
-    /// The callers that it applies to.
+    /// The callers that the rule applies to.
     pub source: Source,
-    /// Its action or permissions.
+    /// The rule's action or permissions.
     pub decision: Decision,
 }
 
@@ -37,13 +37,13 @@ pub struct Rule {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum Source {
-    /// Those that present a certificate of these services.
+    /// Callers that present a certificate for one of these services.
     Services(Services),
     /// These services of a peer, as reported by a mesh gateway.
     Forwarded(Gateways, Services),
-    /// A mesh gateway that calls for none of these services.
+    /// A mesh gateway whose forwarded caller is none of these services.
     Unidentified(Gateways, Vec<Services>),
-    /// Those without a certificate.
+    /// Callers without a certificate.
     Plaintext,
 }
 
@@ -51,11 +51,11 @@ pub enum Source {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Services {
-    /// Empty for the local cluster.
+    /// The peer name; empty for the local cluster.
     pub peer: Str,
-    /// The trust domain of that cluster.
+    /// The trust domain of the services' cluster.
     pub trust_domain: Str,
-    /// The partition in that cluster.
+    /// The services' partition in their own cluster.
     pub partition: Str,
     /// A namespace, or `*`.
     pub namespace: Str,
@@ -77,13 +77,13 @@ pub struct Gateways {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum Decision {
-    /// Everything if true, otherwise nothing.
+    /// Allows (`true`) or denies (`false`) unconditionally.
     Always(bool),
-    /// It depends on the connection or request.
+    /// The decision depends on the connection or request.
     Conditional {
         /// The name of the entry and the JWT that it requires of every request.
         token: Option<(Str, Condition)>,
-        /// The first that matches decides. Without any, the token suffices.
+        /// The permissions, of which the first match applies. If there are none, a valid JWT suffices.
         permissions: Vec<Permission>,
     },
 }
@@ -92,23 +92,23 @@ pub enum Decision {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Permission {
-    /// What it matches.
+    /// The match condition.
     pub when: Condition,
-    /// Whether that is allowed.
+    /// Whether a match is allowed or denied.
     pub allow: bool,
 }
 
-/// The other end of a connection.
+/// The client of a connection.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Caller<'a> {
-    /// The SPIFFE ID of its verified certificate.
+    /// The SPIFFE ID in the client's verified certificate.
     pub id: Option<&'a str>,
-    /// Its address; `None` on a Unix socket.
+    /// The client's address; `None` on a Unix socket.
     pub address: Option<IpAddr>,
 }
 
 impl Access {
-    /// Whether a request is allowed, or a connection if there is none. A connection is denied by a rule that needs a request.
+    /// Whether a request is allowed, or the connection if `request` is `None`. A rule that needs a request denies a bare connection.
     pub fn allows(&self, caller: Caller<'_>, request: Option<&Request<'_>>) -> bool {
         let forwarded = request.and_then(|request| request.forwarded_id).map(Id::parse);
         let id = caller.id.map(Id::parse);
@@ -146,7 +146,7 @@ impl Source {
 
 impl Services {
     fn include(&self, id: &Id<'_>) -> bool {
-        // A peer's CA must not pass on the separators of `x-forwarded-client-cert`.
+        // A peer's CA must not be able to inject `x-forwarded-client-cert` separators through a name.
         let is = |name: &str, found: &str| match name {
             "*" => !found.is_empty() && (self.peer.is_empty() || !found.contains([';', ','])),
             name => is_component(name, found),
@@ -171,7 +171,7 @@ fn is_component(name: &str, found: &str) -> bool {
     }
 }
 
-/// The components of a SPIFFE ID. One that is longer than any identity is cut, and stays too long to match.
+/// The components of a SPIFFE ID. An overlong ID is truncated, but remains too long to match any identity.
 struct Id<'a> {
     parts: [&'a str; 10],
     len: usize,
@@ -189,7 +189,7 @@ impl<'a> Id<'a> {
         out
     }
 
-    /// What follows the trust domain and the partition.
+    /// Returns the components after the trust domain and partition.
     fn path(&self) -> &[&'a str] {
         match &self.parts[..self.len] {
             [_, "ap", _, rest @ ..] | [_, rest @ ..] => rest,

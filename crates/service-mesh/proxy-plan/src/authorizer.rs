@@ -5,35 +5,35 @@ use std::time::Duration;
 use types::Str;
 
 plans! {
-    /// A service that decides whether a request or connection may pass. Without its answer, nothing does.
+    /// An external service that authorizes requests or connections. If it does not respond, they are denied.
     pub struct Authorizer {
-        /// Its cluster.
+        /// The authorizer's cluster.
         pub cluster: Str,
-        /// For its complete answer. Zero is no limit.
+        /// The timeout for the complete response. Zero disables it.
         pub timeout: Duration,
-        /// How it is called.
+        /// The protocol of check requests.
         pub protocol: AuthorizerProtocol,
-        /// Set on each call. The values may have the operators of access logs.
+        /// Headers to set on each check request. Values may contain access log operators.
         pub headers: Vec<(Str, Str)>,
-        /// `None` sends no body.
+        /// How much of the request body to send; `None` sends no body.
         pub body: Option<CheckedBody>,
-        /// The client's status if the call fails.
+        /// The status returned to the client if the check fails with an error.
         pub status_on_error: u16,
-        /// The route is chosen again after its changes to the request.
+        /// Whether to select the route again after the authorizer has modified the request.
         pub reroutes: bool,
-        /// Names its metrics.
+        /// The prefix of the authorizer's metrics.
         pub stat_prefix: Str,
     }
 
     /// The protocols of Envoy's `ext_authz` filter.
     pub enum AuthorizerProtocol {
-        /// It gets a copy of the request, and allows it with status 200.
+        /// The authorizer receives a copy of the request, and allows it by returning 200.
         Http(HttpAuthorizer),
         /// `envoy.service.auth.v3.Authorization`
         Grpc {
-            /// `None` is the cluster's name.
+            /// The `:authority` of check requests; defaults to the cluster name.
             authority: Option<Str>,
-            /// It gets the client's certificate.
+            /// Whether check requests include the client certificate.
             includes_certificate: bool,
         },
     }
@@ -42,26 +42,26 @@ plans! {
 sparse_plans! {
     /// The names of the headers that are exchanged with an HTTP authorizer.
     pub struct HttpAuthorizer {
-        /// Put before the request's path.
+        /// A prefix for the path of check requests.
         pub path_prefix: Str,
-        /// From the request, besides `Host` and `Authorization`.
+        /// Request headers to send to the authorizer, besides `Host` and `Authorization`.
         pub to_authorizer: Vec<Text>,
-        /// Set on an allowed request. The client's own are removed.
+        /// Authorizer response headers to set on an allowed request. Client-supplied values are removed.
         pub to_upstream: Vec<Text>,
-        /// Appended to those of an allowed request.
+        /// Authorizer response headers to append to those of an allowed request.
         pub appended_to_upstream: Vec<Text>,
-        /// Added to the response to an allowed request.
+        /// Authorizer response headers to add to the client's response if the request is allowed.
         pub to_allowed_client: Vec<Text>,
-        /// Kept in a denial, besides `Location` and `WWW-Authenticate`. Empty keeps all.
+        /// Authorizer response headers to keep in a denial, besides `Location` and `WWW-Authenticate`. Empty keeps all.
         pub to_denied_client: Vec<Text>,
     }
 
     /// The part of a request's body that an authorizer gets.
     #[derive(Copy)]
     pub struct CheckedBody {
-        /// Its limit.
+        /// The maximum number of bytes to send.
         pub bytes_max: u32,
-        /// A longer body is truncated for the authorizer, instead of refused.
+        /// Whether a longer body is truncated for the authorizer instead of rejected.
         pub allows_partial: bool,
         /// A gRPC authorizer gets bytes instead of text.
         pub as_bytes: bool,

@@ -8,12 +8,12 @@ plans! {
     /// Where the endpoints of a cluster come from.
     #[derive(Default)]
     pub enum Discovery {
-        /// It has none. It exists so that routes and failover can name it.
+        /// No endpoints. The cluster exists only so that routes and failover can refer to it.
         #[default]
         Empty,
         /// One fixed address.
         Static(Address),
-        /// The [`Endpoints`] of its name. While those are unknown, the previous ones stay.
+        /// The [`Endpoints`] resource with the cluster's name. While it is missing, the previous endpoints are kept.
         Catalog,
         /// The proxy resolves host names.
         Dns {
@@ -21,7 +21,7 @@ plans! {
             groups: Vec<Group>,
             /// Every address of a name is an endpoint, not only the first.
             all: bool,
-            /// Envoy starts the cluster before its names are resolved. The built-in proxy always does.
+            /// Whether Envoy marks the cluster ready before its names resolve. The built-in proxy always does.
             background: bool,
         },
         /// The address that the client dialed.
@@ -32,14 +32,14 @@ plans! {
         Lambda(Str),
     }
 
-    /// The HTTP version towards a cluster.
+    /// The HTTP version of upstream requests.
     #[derive(Copy, Default)]
     #[allow(missing_docs, reason = "self-explanatory")]
     pub enum UpstreamProtocol {
         #[default]
         Http1,
         Http2,
-        /// That of the request.
+        /// The same version as the downstream request.
         Downstream,
     }
 
@@ -48,10 +48,10 @@ plans! {
     #[allow(missing_docs, reason = "the values of `LoadBalancer.Policy`")]
     pub enum Balancer {
         RoundRobin,
-        /// With the number of endpoints to compare.
+        /// Least request, with the number of endpoints to compare.
         LeastRequest(Option<u32>),
         Random,
-        /// With the minimum and maximum size of Envoy's ring, if it is configured.
+        /// Ring hash, with the minimum and maximum size of Envoy's ring if configured.
         RingHash(Option<(Option<u64>, Option<u64>)>),
         Maglev,
     }
@@ -60,25 +60,25 @@ plans! {
 sparse_plans! {
     /// How a proxy calls one destination.
     pub struct Cluster {
-        /// Unique among the proxy's clusters.
+        /// The name, unique among the proxy's clusters.
         pub name: Str,
-        /// Where its endpoints come from.
+        /// The source of the cluster's endpoints.
         pub discovery: Discovery,
         /// `None` for plaintext.
         pub tls: Option<Box<ClientTls>>,
-        /// Includes the TLS handshake.
+        /// The connect timeout, including the TLS handshake.
         pub connect_timeout: Option<Duration>,
-        /// `None` and empty limits both mean the defaults.
+        /// Circuit breakers. `None` and unset limits both mean the defaults.
         pub breakers: Option<Breakers>,
         /// `None` turns outlier detection off.
         pub ejection: Option<Ejection>,
-        /// With a smaller percentage of healthy endpoints, all endpoints are used.
+        /// The panic threshold: below this percentage of healthy endpoints, all endpoints are used.
         pub panic_percent: Option<u32>,
-        /// `None` is round robin.
+        /// The load balancer; `None` for round robin.
         pub balancer: Option<Balancer>,
-        /// Only with round robin or least request.
+        /// Slow start, which applies only to round robin and least request.
         pub warm_up: Option<WarmUp>,
-        /// Its groups have [shares](Group::share).
+        /// Whether endpoint groups have locality [weights](Group::share).
         pub weighs_localities: bool,
         /// The HTTP version.
         pub protocol: UpstreamProtocol,
@@ -91,24 +91,24 @@ sparse_plans! {
     /// Circuit breakers.
     #[derive(Copy)]
     pub struct Breakers {
-        /// Open connections.
+        /// Maximum open connections.
         pub connections: Option<u32>,
-        /// Requests that wait for a connection.
+        /// Maximum requests waiting for a connection.
         pub pending_requests: Option<u32>,
-        /// Requests in flight.
+        /// Maximum requests in flight.
         pub requests: Option<u32>,
-        /// Retries in flight.
+        /// Maximum retries in flight.
         pub retries: Option<u32>,
-        /// Replaces `retries`.
+        /// A retry budget, which overrides `retries`.
         pub retry_budget: Option<RetryBudget>,
     }
 
     /// A limit on retries in flight that grows with the requests.
     #[derive(Copy)]
     pub struct RetryBudget {
-        /// Of the pending requests and those in flight.
+        /// The allowed retries, as a share of pending and in-flight requests.
         pub share: Option<Ppm>,
-        /// Retries that are always allowed.
+        /// The number of concurrent retries that are always allowed.
         pub min: Option<u32>,
     }
 
@@ -117,41 +117,42 @@ sparse_plans! {
     pub struct Ejection {
         /// How often ejected endpoints are reviewed.
         pub interval: Option<Duration>,
-        /// Multiplied by the number of recent ejections.
+        /// The base ejection time, which is multiplied by the number of recent ejections.
         pub base_time: Option<Duration>,
         /// Consecutive 5xx responses or connection failures that eject an endpoint.
         pub failures: Option<u32>,
-        /// The chance in percent that `failures` ejects it.
+        /// The percentage chance that reaching `failures` ejects an endpoint.
         pub enforcing_failures: Option<u32>,
-        /// The same number for 502, 503 and 504. `None` is off.
+        /// Consecutive 502, 503 or 504 responses that eject an endpoint. `None` disables this check.
         pub gateway_errors: Option<u32>,
-        /// The same for connection failures, resets and timeouts, which then count only here. `None` is off.
+        /// Consecutive connection failures, resets or timeouts that eject an endpoint. If set, they count only towards this limit.
         pub local_failures: Option<u32>,
-        /// Of the endpoints that may be ejected at once.
+        /// The maximum percentage of endpoints that may be ejected at the same time.
         pub max_percent: Option<u32>,
-        /// A policy lists all rules, so Envoy's ejection by success rate is off. Without `max_percent`, one endpoint may always be ejected.
+        /// Whether the settings come from a destination policy. If so, Envoy's success-rate ejection is disabled, and one endpoint
+        /// may always be ejected unless `max_percent` is set.
         pub by_policy: bool,
     }
 
     /// Raises the weight of a new endpoint gradually.
     #[derive(Copy)]
     pub struct WarmUp {
-        /// Until it has its full weight.
+        /// The time until an endpoint reaches its full weight.
         pub duration: Duration,
-        /// Of its weight at the start.
+        /// The initial fraction of an endpoint's weight.
         pub min_share: Option<Ppm>,
-        /// In ten-thousandths. Above one, the weight rises faster at first.
+        /// The ramp's aggression, in ten-thousandths. Above 1.0, the weight rises faster at first.
         pub aggression: Option<u64>,
     }
 
     /// Limits of each HTTP connection.
     #[derive(Copy)]
     pub struct HttpPool {
-        /// Its idle and total time.
+        /// The idle timeout and maximum connection duration.
         pub lifetime: Lifetime,
-        /// Requests in all.
+        /// Maximum requests per connection.
         pub requests: Option<u32>,
-        /// HTTP/2 streams at once.
+        /// Maximum concurrent HTTP/2 streams.
         pub streams: Option<u32>,
     }
 
@@ -168,17 +169,17 @@ sparse_plans! {
     pub struct Endpoints {
         /// The cluster's name.
         pub cluster: Str,
-        /// By priority.
+        /// The endpoint groups, sorted by priority.
         pub groups: Vec<Group>,
     }
 
-    /// Endpoints at the same distance.
+    /// Endpoints with the same priority and locality weight.
     pub struct Group {
         /// Only the lowest priority with a healthy endpoint gets traffic. Priorities start at 0 and have no gaps.
         pub priority: u32,
         /// The locality pattern of the group, and its weight within the priority.
         pub share: Option<(Str, u32)>,
-        /// Its members.
+        /// The group's endpoints.
         pub endpoints: Vec<Endpoint>,
     }
 
@@ -186,11 +187,11 @@ sparse_plans! {
     pub struct Endpoint {
         /// An IP address, or a host name with [`Discovery::Dns`].
         pub host: Str,
-        /// Its port.
+        /// The port.
         pub port: u16,
-        /// By its health checks.
+        /// Whether health checks consider the endpoint healthy.
         pub healthy: bool,
-        /// At least 1.
+        /// The load balancing weight, at least 1.
         pub weight: u32,
     }
 }

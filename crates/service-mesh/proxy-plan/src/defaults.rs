@@ -1,4 +1,4 @@
-//! What an unset field of a plan means. Unless noted, the values are Envoy's.
+//! Default values for unset plan fields. Unless noted, they match Envoy's.
 
 use std::time::Duration;
 

@@ -1,15 +1,15 @@
-//! What happens to a request before its route applies.
+//! HTTP connection settings: request normalization and filters.
 
 use crate::{AccessLog, Authorizer, Fault, Jwt, Pattern, RouteTable, Tracing};
 use types::Str;
 
 /// The header in which a proxy passes on the client's certificate.
 pub const XFCC: &str = "x-forwarded-client-cert";
-/// The header in which a caller's route asks the callee for a fault.
+/// The header with which a caller's route requests fault injection at the callee.
 pub const FAULT_HEADER: &str = "x-praetor-fault";
 
 plans! {
-    /// The declared protocol. Listeners take HTTP/1.1 and HTTP/2 in any case.
+    /// The declared protocol. Listeners accept both HTTP/1.1 and HTTP/2 regardless.
     #[derive(Copy, Default)]
     #[allow(missing_docs, reason = "self-explanatory")]
     pub enum Protocol {
@@ -20,34 +20,34 @@ plans! {
         Grpc,
     }
 
-    /// Where the routes are.
+    /// The source of a chain's routes.
     pub enum Routes {
-        /// In the listener.
+        /// A route table embedded in the listener.
         Inline(Box<RouteTable>),
-        /// In a resource of this name.
+        /// The name of a route table resource.
         Named(Str),
     }
 
-    /// What becomes of [`XFCC`]. It is always removed on a connection without a client certificate.
+    /// How to handle the [`XFCC`] header. It is always removed on a connection without a client certificate.
     #[derive(Copy, Default)]
     pub enum ForwardCert {
-        /// It is removed.
+        /// The header is removed.
         #[default]
         Remove,
         /// The client's certificate is appended, with its subject, chain and names.
         Append,
-        /// The rules read it, and the application does not get it.
+        /// Access rules read the header, but it is not forwarded to the application.
         Consume,
-        /// It is replaced by the hash and the URI of the client's certificate.
+        /// The header is replaced with the hash and URI of the client certificate.
         Replace,
     }
 
-    /// How `X-Forwarded-For` gives the client's address.
+    /// How the client address is derived from `X-Forwarded-For`.
     #[derive(Copy)]
     pub enum ForwardedFor {
         /// The address is this many entries from the end. The header is not changed.
         Trust(u32),
-        /// The same, with 0 for the connection's address, which is then appended.
+        /// Like `Trust`, but 0 means the connection's address, and that address is appended to the header.
         Append(u32),
     }
 
@@ -71,7 +71,7 @@ plans! {
         DropHeader,
     }
 
-    /// One step between the choice of a route and its action.
+    /// An HTTP filter, which runs after route selection and before the route's action.
     pub enum Filter {
         /// Applies [`Route::cors`](crate::Route::cors).
         Cors,
@@ -89,7 +89,7 @@ plans! {
         RouteAccess,
         /// Applies [`VirtualHost::intentions`](crate::VirtualHost::intentions). Without them the request is denied.
         Intentions,
-        /// Denies a client unless its only URI matches.
+        /// Denies a client unless its certificate has exactly one URI, which matches this pattern.
         OnlyCallers(Pattern),
         /// Applies the rate limit of the route, or else of its virtual host.
         RateLimit,
@@ -100,11 +100,11 @@ plans! {
         },
         /// Calls an external authorizer.
         Authorize(Box<Authorizer>),
-        /// Calls an AWS Lambda function. Only Envoy can.
+        /// Invokes an AWS Lambda function. Only Envoy supports this.
         Lambda {
-            /// The function.
+            /// The function's ARN.
             arn: Str,
-            /// The body is passed on as it is, instead of as an event that describes the request.
+            /// Whether to send the raw request body instead of an event that describes the request.
             payload_passthrough: bool,
             /// The caller does not wait for the result.
             asynchronous: bool,
@@ -115,21 +115,21 @@ plans! {
 sparse_plans! {
     /// Routes the requests of a connection.
     pub struct Http {
-        /// Names its metrics.
+        /// The metric name prefix.
         pub stat_prefix: Str,
         /// The declared protocol.
         pub protocol: Protocol,
-        /// Its routes.
+        /// The routes.
         pub routes: Routes,
-        /// In order.
+        /// The filters, in execution order.
         pub filters: Vec<Filter>,
-        /// Applied before anything reads the request.
+        /// Request normalization, applied before anything else reads the request.
         pub normalize: Normalization,
-        /// What the upstream learns about the client's certificate.
+        /// How the client certificate is forwarded to the upstream.
         pub forward_cert: ForwardCert,
-        /// `None` trusts no hop.
+        /// How to derive the client address; `None` trusts no hops.
         pub forwarded_for: Option<ForwardedFor>,
-        /// Gets a line when a request ends.
+        /// The access log, written when a request ends.
         pub access_log: Option<Box<AccessLog>>,
         /// `None` exports no spans.
         pub tracing: Option<Box<Tracing>>,
@@ -142,9 +142,9 @@ sparse_plans! {
         pub path: bool,
         /// Merges adjacent slashes.
         pub merge_slashes: bool,
-        /// `None` keeps them.
+        /// The action for escaped slashes; `None` keeps them.
         pub escaped_slashes: Option<EscapedSlashes>,
-        /// `None` allows them.
+        /// The action for header names with underscores; `None` allows them.
         pub underscores: Option<Underscores>,
         /// Removes the port from the authority.
         pub strip_host_port: bool,

@@ -7,9 +7,9 @@ use types::Str;
 plans! {
     /// The keys of a provider.
     pub enum Keys {
-        /// A key set that the proxy has.
+        /// A key set that is available locally.
         Local(Source),
-        /// One that it fetches.
+        /// A key set fetched from a JWKS server.
         Remote(RemoteKeys),
     }
 }
@@ -17,48 +17,48 @@ plans! {
 sparse_plans! {
     /// The providers of a listener.
     pub struct Jwt {
-        /// The headers that are set from tokens, in lower case. A client's own are removed, also if no provider is usable.
+        /// The lowercase names of headers that are set from tokens. Client-supplied values are removed even if no provider is usable.
         pub claim_headers: Vec<Str>,
         /// The usable providers.
         pub providers: Vec<Provider>,
-        /// Each group runs, in order.
+        /// The provider groups. All of them run, in order.
         pub groups: Vec<ProviderGroup>,
     }
 
-    /// Providers of which only the first that accepts a token counts.
+    /// Alternative providers: only the first that accepts a token applies.
     pub struct ProviderGroup {
-        /// Their names.
+        /// The provider names.
         pub providers: Vec<Str>,
-        /// A token that none accepts is answered with 401. A missing one never is.
+        /// Whether to return 401 for a token that no provider accepts. A missing token is never rejected here.
         pub reject: bool,
     }
 
     /// An issuer of tokens.
     pub struct Provider {
-        /// The name by which conditions refer to its claims.
+        /// The name by which conditions refer to the provider.
         pub name: Str,
-        /// Empty accepts any.
+        /// The required issuer; empty accepts any.
         pub issuer: Str,
-        /// A token needs one of them, if there are any.
+        /// The accepted audiences; empty accepts any.
         pub audiences: Vec<Str>,
-        /// Its keys.
+        /// The verification keys.
         pub keys: Keys,
-        /// Headers with a token, each with the text before it. Without any location, these are `Authorization: Bearer` and the
-        /// query parameter `access_token`.
+        /// Headers that carry a token, each with its value prefix. If no location is set, the defaults are `Authorization: Bearer`
+        /// and the query parameter `access_token`.
         pub headers: Vec<(Str, Str)>,
         /// Query parameters with a token.
         pub parameters: Vec<Str>,
         /// Cookies with a token.
         pub cookies: Vec<Str>,
-        /// A verified token stays in the request.
+        /// Whether a verified token is forwarded to the upstream.
         pub forward: bool,
-        /// The header that gets the payload in base64url, and whether that is padded.
+        /// The header that receives the base64url payload, and whether to pad it.
         pub payload_header: Option<(Str, bool)>,
-        /// Claims, each with the header that gets it.
+        /// Claims to copy, each with its target header.
         pub claims_to_headers: Vec<(Str, Str)>,
         /// Tolerance for `exp` and `nbf`.
         pub clock_skew_seconds: Option<u32>,
-        /// Verified tokens to remember. `None` remembers none, and 0 a hundred.
+        /// The size of the verified token cache. `None` disables it, and 0 means 100.
         pub cache_size: Option<u32>,
     }
 
@@ -66,15 +66,15 @@ sparse_plans! {
     pub struct RemoteKeys {
         /// The URL of the key set.
         pub uri: Str,
-        /// The cluster that leads there.
+        /// The JWKS server's cluster.
         pub cluster: Str,
-        /// For one request.
+        /// The timeout of one fetch.
         pub timeout: Duration,
-        /// How long the keys are used.
+        /// How long fetched keys are cached.
         pub cache_duration: Option<Duration>,
         /// Envoy's listener starts before the keys arrive. In the built-in proxy, requests wait for them.
         pub fast_listener: bool,
-        /// Further tries after a failure, and the pause before them.
+        /// The number of retries after a failed fetch, and their backoff.
         pub retry: Option<(u32, Option<BackOff>)>,
     }
 }

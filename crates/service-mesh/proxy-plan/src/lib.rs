@@ -1,9 +1,9 @@
 //! Typed plans of a proxy's listeners, routes, clusters and access rules.
 //!
-//! `mesh` decides them. It writes Envoy's resources from them, or sends them as JSON to the built-in proxy, which executes them.
+//! `mesh` builds them, and either translates them into Envoy resources or sends them as JSON to the built-in proxy.
 //!
-//! Every type refuses unknown fields and variants, so that a plan of a later release never allows more than it says. A later field must
-//! therefore be omitted while it is unset. An unset `Option` stands for its value in [`defaults`], which is part of the [`FORMAT`].
+//! Every type rejects unknown fields and variants, so that a proxy never silently ignores a restriction from a later release. New
+//! fields must therefore be omitted when unset. An unset `Option` means its value in [`defaults`], which is part of the [`FORMAT`].
 
 /// Declares plan types.
 macro_rules! plans {
@@ -45,7 +45,7 @@ pub mod xds {
     include!("../proto/generated/envoy.service.discovery.v3.rs");
 }
 
-/// The version of these types. A proxy states it, and the agent closes whatever that version cannot express.
+/// The plan format version. A proxy advertises its version, and the agent fails closed for anything that version cannot express.
 pub const FORMAT: u32 = 2;
 /// The key of [`FORMAT`], as a decimal string, in the metadata of an xDS node.
 pub const FORMAT_KEY: &str = "plan_format";
@@ -65,7 +65,7 @@ plans! {
 }
 
 impl Resource {
-    /// Its name on the wire, as in `cluster/local_app`. The kinds are those that `connect status` shows.
+    /// Returns the resource name on the wire, such as `cluster/local_app`. The kinds are those shown by `connect status`.
     pub fn key(&self) -> String {
         let (kind, name) = match self {
             Self::Secret(secret) => ("secret", &secret.name),
@@ -83,6 +83,6 @@ impl Resource {
 pub struct Update {
     /// New and changed resources.
     pub changed: Vec<Resource>,
-    /// The [keys](Resource::key) of removed ones.
+    /// The [keys](Resource::key) of removed resources.
     pub removed: Vec<String>,
 }

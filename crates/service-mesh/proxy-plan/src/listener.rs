@@ -1,11 +1,11 @@
-//! Listeners, and what happens to a connection.
+//! Listeners and filter chains.
 
 use crate::{AccessLog, Authorizer, Http, ServerTls, access::Access};
 use std::{fmt, net::IpAddr, time::Duration};
 use types::Str;
 
 plans! {
-    /// Where something listens.
+    /// A TCP or Unix socket address.
     pub enum Address {
         /// An IP address or host name, and a port.
         Tcp(Str, u16),
@@ -29,23 +29,23 @@ plans! {
         Except(Vec<u16>),
     }
 
-    /// What serves the connections of a chain.
+    /// How a filter chain handles its connections.
     #[derive(Default)]
     pub enum Handler {
-        /// They are closed.
+        /// Closes the connection.
         #[default]
         Close,
-        /// Their bytes are forwarded.
+        /// Proxies the connection as TCP.
         Tcp(Box<Tcp>),
-        /// Their requests are routed.
+        /// Routes HTTP requests.
         Http(Box<Http>),
     }
 
-    /// The rules of a service.
+    /// The access rules of a service.
     pub struct Guard {
         /// The enforced rules.
         pub rules: Access,
-        /// Rules whose decisions are only counted.
+        /// Dry-run rules, whose decisions are only counted in metrics.
         pub dry_run: Option<Access>,
     }
 }
@@ -53,64 +53,65 @@ plans! {
 sparse_plans! {
     /// One address that a proxy accepts connections on.
     pub struct Listener {
-        /// Unique among the proxy's listeners.
+        /// The name, unique among the proxy's listeners.
         pub name: Str,
-        /// Where it listens.
+        /// The bind address.
         pub address: Address,
         /// `None` for mesh and terminating gateways.
         pub direction: Option<Direction>,
-        /// Connections were redirected here, and are matched by the address that their client dialed.
+        /// Whether connections are redirected here and matched by their original destination.
         pub original_destination: bool,
-        /// It also accepts redirected IPv6 connections on its port, if the host has IPv6.
+        /// Whether the listener also accepts redirected IPv6 connections on its port, if the host has IPv6.
         pub dual_stack: bool,
-        /// Envoy also accepts IPv4 connections on `::`. It is not sent to the built-in proxy, which always does.
+        /// Whether Envoy also accepts IPv4 connections on `::`. Not sent to the built-in proxy, which always does.
         #[serde(skip)]
         pub ipv4_compat: bool,
         /// The ports on which the SNI is read before a chain is selected.
         pub inspect_tls: Option<Ports>,
         /// The ports on which HTTP is recognized before a chain is selected.
         pub inspect_http: Option<Ports>,
-        /// The most specific match is selected. Its fields count in this order, without backtracking: port, address, server name, TLS,
-        /// HTTP, source.
+        /// The filter chains. The most specific match wins, comparing fields in this order without backtracking: port, address,
+        /// server name, TLS, HTTP, source.
         pub chains: Vec<Chain>,
-        /// The address counts before the port, and a field without a match falls back to the chains that do not set it.
+        /// Whether to match the address before the port, falling back to the chains that leave a field unset if none matches it.
         pub address_first: bool,
-        /// For connections that match no chain. Without it they are closed.
+        /// The chain for connections that match no other. If it is unset, they are closed.
         pub default_chain: Option<Box<Chain>>,
         /// Envoy spreads connections evenly over its workers. The workers of the built-in proxy share all connections anyway.
         pub exact_balance: bool,
         /// The limits of a listener for clients outside the mesh.
         pub edge: Option<Edge>,
-        /// For connections that no chain takes.
+        /// The access log for connections that match no chain.
         pub access_log: Option<Box<AccessLog>>,
     }
 
-    /// The limits of an ingress or API gateway. `None` is no limit. Its clients cannot set the headers of proxies.
+    /// The limits of an ingress or API gateway listener; `None` means unlimited. Clients of such a listener cannot set proxy-internal
+    /// headers.
     #[derive(Copy)]
     pub struct Edge {
-        /// Connections of each chain.
+        /// Maximum connections per filter chain.
         pub connections: Option<u32>,
-        /// Streams of each HTTP/2 connection.
+        /// Maximum concurrent streams per HTTP/2 connection.
         pub streams: Option<u32>,
-        /// For a request's head, and for the TLS handshake.
+        /// The timeout for request headers, and for the TLS handshake.
         pub headers_timeout: Option<Duration>,
     }
 
-    /// One kind of connection of a listener.
+    /// A filter chain.
     pub struct Chain {
-        /// Which connections it takes.
+        /// The conditions that select this chain.
         pub matches: ChainMatch,
         /// `None` for plaintext, or TLS that is passed through.
         pub tls: Option<Box<ServerTls>>,
-        /// Rules for connections. They also close those that they deny later.
+        /// Connection-level access rules. An update also closes established connections that it denies.
         pub access: Option<Box<Guard>>,
-        /// Further connections are closed.
+        /// The connection limit. Excess connections are closed.
         pub max_connections: Option<u32>,
-        /// What serves them.
+        /// The connection handler.
         pub handler: Handler,
     }
 
-    /// Conditions on a new connection. One that is empty or false always holds.
+    /// Conditions on a new connection. An empty or false field matches anything.
     pub struct ChainMatch {
         /// The destination port.
         pub port: Option<u16>,
@@ -118,9 +119,9 @@ sparse_plans! {
         pub addresses: Vec<IpAddr>,
         /// The SNI is one of these, ignoring case. `*.example` matches any name below `example`.
         pub server_names: Vec<Str>,
-        /// It begins with a TLS hello.
+        /// The connection starts with a TLS `ClientHello`.
         pub tls: bool,
-        /// It begins with an HTTP request.
+        /// The connection starts with an HTTP request.
         pub http: bool,
         /// The client has a loopback address, or one of these.
         pub loopback_or: Vec<IpAddr>,
@@ -128,25 +129,25 @@ sparse_plans! {
 
     /// Forwards the bytes of a connection.
     pub struct Tcp {
-        /// Names its metrics.
+        /// The metric name prefix.
         pub stat_prefix: Str,
-        /// `None` is the cluster that the SNI names.
+        /// The upstream cluster; `None` uses the cluster named by the SNI.
         pub cluster: Option<Str>,
-        /// Each must allow a new connection.
+        /// External authorizers, all of which must allow a new connection.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub authorizers: Vec<Authorizer>,
-        /// Unset or zero, the built-in proxy has no limit.
+        /// Connection time limits. For the built-in proxy, unset or zero means unlimited.
         pub lifetime: Lifetime,
-        /// Gets a line when a connection ends.
+        /// The access log, written when a connection ends.
         pub access_log: Option<Box<AccessLog>>,
     }
 
-    /// Limits of each connection. Zero is no limit.
+    /// Time limits for each connection. Zero means unlimited.
     #[derive(Copy)]
     pub struct Lifetime {
-        /// Without traffic.
+        /// The idle timeout.
         pub idle: Option<Duration>,
-        /// In all.
+        /// The maximum connection duration.
         pub total: Option<Duration>,
     }
 }
@@ -171,7 +172,7 @@ impl Ports {
     /// Every port.
     pub const ALL: Self = Self::Except(Vec::new());
 
-    /// Whether `port` is in the set. A Unix socket has none.
+    /// Whether `port` is in the set. `port` is `None` for a Unix socket.
     pub fn contains(&self, port: Option<u16>) -> bool {
         let is_listed = |ports: &[u16]| port.is_some_and(|port| ports.contains(&port));
         match self {
@@ -182,14 +183,14 @@ impl Ports {
 }
 
 impl Listener {
-    /// Its chains, with the default one last.
+    /// Iterates over the filter chains, with the default chain last.
     pub fn all_chains(&self) -> impl Iterator<Item = &Chain> {
         self.chains.iter().chain(self.default_chain.as_deref())
     }
 }
 
 impl Chain {
-    /// Its HTTP settings, if it routes requests.
+    /// Returns the HTTP settings, if this is an HTTP chain.
     pub fn http(&self) -> Option<&Http> {
         match &self.handler {
             Handler::Http(http) => Some(http),

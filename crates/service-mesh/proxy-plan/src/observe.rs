@@ -18,7 +18,7 @@ pub const OPERATORS: &str = "BYTES_RECEIVED BYTES_SENT CONNECTION_ID CONNECTION_
 plans! {
     /// An access log.
     pub struct AccessLog {
-        /// Where it goes.
+        /// The log destination.
         pub sink: LogSink,
         /// The format of a line.
         pub format: LogFormat,
@@ -53,11 +53,11 @@ plans! {
     pub struct Tracing {
         /// The cluster of the collector.
         pub cluster: Str,
-        /// Its protocol.
+        /// The collector's protocol.
         pub collector: Collector,
         /// The `service.name` of the spans.
         pub service: Str,
-        /// The share of the requests without a trace that start one.
+        /// The sampling rate for requests that are not already part of a trace.
         pub sampling: Ppm,
         /// Attributes of every span.
         pub tags: Vec<(Str, Str)>,

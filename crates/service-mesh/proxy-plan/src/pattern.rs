@@ -5,8 +5,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::sync::OnceLock;
 use types::Str;
 
-/// An RE2 expression that matches a whole text or, with `SEARCH`, anywhere and with groups. It is compiled when it is deserialized,
-/// and otherwise on first use, so an agent that only sends it never compiles it.
+/// An RE2 regex that must match the whole text or, with `SEARCH`, matches anywhere and captures groups. It is compiled on
+/// deserialization or else on first use, so an agent that only sends it never compiles it.
 #[derive(Clone)]
 pub struct Pattern<const SEARCH: bool = false> {
     source: Str,
@@ -19,7 +19,7 @@ impl<const SEARCH: bool> Pattern<SEARCH> {
         &self.source
     }
 
-    /// `None` if it is invalid.
+    /// Returns the compiled regex, or `None` if it is invalid.
     pub fn regex(&self) -> Option<&Regex> {
         let compile = || match SEARCH {
             true => Regex::capturing(&self.source, Dialect::Re2).ok(),

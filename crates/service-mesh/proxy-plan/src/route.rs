@@ -12,7 +12,7 @@ plans! {
     #[derive(Copy, Default, PartialOrd, Ord)]
     pub struct Ppm(pub u32);
 
-    /// A test of the path, without its query.
+    /// A matcher for the path, excluding the query.
     #[allow(missing_docs, reason = "self-explanatory")]
     pub enum PathMatch {
         Prefix(Str),
@@ -20,15 +20,15 @@ plans! {
         Regex(Pattern),
     }
 
-    /// A test of a header or query parameter.
+    /// A matcher for a header or query parameter.
     #[derive(Default)]
     pub enum ValueMatch {
-        /// It is there.
+        /// The header or parameter is present.
         #[default]
         Present,
-        /// Its value passes the test.
+        /// The value matches.
         Text(Text),
-        /// Its value is one of these.
+        /// The value is one of these.
         OneOf(Vec<Str>),
     }
 
@@ -36,9 +36,9 @@ plans! {
     pub enum Action {
         /// Sends the request to a cluster.
         Forward(Box<Forward>),
-        /// Answers with a `Location`.
+        /// Responds with a redirect.
         Redirect(Box<Redirect>),
-        /// Answers with a status and a body.
+        /// Responds directly with a status and a body.
         Respond(u16, Str),
     }
 
@@ -46,11 +46,11 @@ plans! {
     pub enum Destination {
         /// One cluster.
         Cluster(Str),
-        /// Several, by weight.
+        /// Several weighted clusters.
         Weighted(Vec<Share>),
     }
 
-    /// A change of the path.
+    /// A path rewrite.
     pub enum PathRewrite {
         /// Replaces the part that the route matched.
         Prefix(Str),
@@ -82,7 +82,7 @@ plans! {
         Unavailable,
     }
 
-    /// A part of a request by which a hash balancer chooses.
+    /// The request attribute to hash for load balancing.
     pub enum HashKey {
         /// The client's address.
         SourceIp,
@@ -92,18 +92,18 @@ plans! {
         Query(Str),
         /// A cookie.
         Cookie {
-            /// Its name.
+            /// The cookie name.
             name: Str,
-            /// With a lifetime, a missing cookie is set. Zero is a session cookie.
+            /// If set, a missing cookie is generated with this lifetime. Zero creates a session cookie.
             ttl: Option<Duration>,
-            /// Empty for none.
+            /// The cookie's path; empty for none.
             path: Str,
         },
     }
 
     /// One input of a hash balancer.
     pub struct HashPolicy {
-        /// What is hashed.
+        /// The attribute to hash.
         pub key: HashKey,
         /// Later policies are skipped once there is a hash.
         pub terminal: bool,
@@ -117,11 +117,11 @@ plans! {
         Grpc(u32),
     }
 
-    /// What a route of an API gateway requires.
+    /// The access requirement of an API gateway route.
     pub enum RouteAccess {
-        /// These rules allow the request.
+        /// These rules must allow the request.
         Rules(Access),
-        /// Its tokens meet this condition.
+        /// The request's JWTs must meet this condition.
         Tokens(Condition),
     }
 }
@@ -129,53 +129,53 @@ plans! {
 sparse_plans! {
     /// The routes of a listener.
     pub struct RouteTable {
-        /// Unique among the proxy's named tables.
+        /// The name, unique among the proxy's named tables.
         pub name: Str,
-        /// The authority selects one: by name, else by the longest `*suffix`, else by the longest `prefix*`, else `*`.
+        /// The virtual hosts, matched against the authority in this order: exact name, longest `*suffix`, longest `prefix*`, `*`.
         pub hosts: Vec<VirtualHost>,
         /// The authority is matched without its port.
         pub ignore_port: bool,
-        /// The rules of an API gateway's listener.
+        /// The access rules of an API gateway's listener.
         pub access: Option<Box<Access>>,
         /// Whether Envoy rejects the table if a cluster is missing. The built-in proxy fails only the requests to that cluster.
         pub validate_clusters: Option<bool>,
     }
 
-    /// The routes of some authorities.
+    /// The routes for a set of domains.
     pub struct VirtualHost {
-        /// Names it in Envoy's configuration.
+        /// The name in Envoy's configuration.
         pub name: Str,
-        /// The authorities, ignoring case.
+        /// The domains to match, ignoring case.
         pub domains: Vec<Str>,
-        /// The first that matches applies.
+        /// The routes, of which the first match applies.
         pub routes: Vec<Route>,
-        /// Applied after those of the route.
+        /// Header changes, applied after the route's.
         pub headers: Headers,
         /// The intentions of the service.
         pub intentions: Option<Box<Guard>>,
-        /// For routes without their own. They share it.
+        /// The rate limit shared by all routes that have none of their own.
         pub rate_limit: Option<RateLimit>,
-        /// The faults that callers may ask for by their [label](Fault::label).
+        /// The faults that callers may request by [label](Fault::label).
         pub callee_faults: Vec<Fault>,
     }
 
     /// One route.
     pub struct Route {
-        /// Which requests it takes.
+        /// The match conditions.
         pub matches: RouteMatch,
-        /// What it does with them.
+        /// The action for matching requests.
         pub action: Action,
-        /// Applied after those of a weighted cluster.
+        /// Header changes, applied after the weighted cluster's.
         pub headers: Headers,
-        /// Injected by this proxy.
+        /// A fault that this proxy injects.
         pub fault: Option<Box<Fault>>,
-        /// Its CORS policy.
+        /// The CORS policy.
         pub cors: Option<Box<Cors>>,
-        /// What it requires of a request.
+        /// The access requirement.
         pub access: Option<Box<RouteAccess>>,
-        /// Nothing reads the tokens of its requests.
+        /// Whether to skip JWT verification, because no rule for this route uses it.
         pub skip_jwt: bool,
-        /// Replaces that of the virtual host.
+        /// Overrides the virtual host's rate limit.
         pub rate_limit: Option<RateLimit>,
     }
 
@@ -183,7 +183,7 @@ sparse_plans! {
     pub struct RouteMatch {
         /// The path.
         pub path: PathMatch,
-        /// A prefix or an exact path ignores ASCII case.
+        /// Whether prefix and exact path matches ignore ASCII case.
         pub ignore_case: bool,
         /// Headers, including `:method`, `:authority` and `:path`.
         pub headers: Vec<NamedMatch>,
@@ -193,9 +193,9 @@ sparse_plans! {
 
     /// A condition on a header or query parameter.
     pub struct NamedMatch {
-        /// Its name.
+        /// The header or parameter name.
         pub name: Str,
-        /// The test.
+        /// The value matcher.
         pub value: ValueMatch,
         /// Inverts the result, except that a missing header never matches a value.
         pub invert: bool,
@@ -217,31 +217,31 @@ sparse_plans! {
 
     /// A header to add or set.
     pub struct AddedHeader {
-        /// Its name.
+        /// The header name.
         pub name: Str,
         /// A format string with Envoy's command operators.
         pub value: Str,
-        /// Earlier values are removed.
+        /// Whether to replace existing values instead of appending.
         pub replace: bool,
     }
 
     /// How a request is forwarded.
     pub struct Forward {
-        /// Where to.
+        /// The destination clusters.
         pub to: Destination,
-        /// From the end of the request to the end of the response. Zero is no limit.
+        /// The timeout from the end of the request to the end of the response. Zero disables it.
         pub timeout: Option<Duration>,
-        /// Without progress in either direction. Zero is no limit.
+        /// The maximum time without progress in either direction. Zero disables it.
         pub idle_timeout: Option<Duration>,
         /// `None` never retries.
         pub retry: Option<Box<Retry>>,
-        /// A change of the path.
+        /// The path rewrite.
         pub path: Option<Box<PathRewrite>>,
         /// Replaces the authority.
         pub host: Option<Str>,
         /// Whether the authority is replaced by the upstream's host name, if it has one.
         pub auto_host: Option<bool>,
-        /// Clusters that also get a share of the requests.
+        /// Mirror clusters, each with the share of requests to copy.
         pub mirrors: Vec<(Str, Ppm)>,
         /// The inputs of a hash balancer.
         pub hash: Vec<HashPolicy>,
@@ -249,35 +249,35 @@ sparse_plans! {
         pub missing_cluster_is_500: bool,
     }
 
-    /// One of several clusters.
+    /// A weighted cluster.
     pub struct Share {
-        /// Its name.
+        /// The cluster name.
         pub cluster: Str,
-        /// Relative to the others.
+        /// The weight, relative to the route's other clusters.
         pub weight: u32,
-        /// Changes for its requests.
+        /// Header changes for requests to this cluster.
         pub headers: Headers,
-        /// Replaces the authority, also that of the route.
+        /// Replaces the authority, overriding the route's host rewrite.
         pub host: Option<Str>,
     }
 
-    /// When a request is sent again.
+    /// A retry policy.
     pub struct Retry {
-        /// The reasons.
+        /// The conditions that trigger a retry.
         pub on: Vec<RetryOn>,
-        /// For [`RetryOn::RetriableStatusCodes`].
+        /// The status codes for [`RetryOn::RetriableStatusCodes`].
         pub status_codes: Vec<u32>,
-        /// Tries after the first.
+        /// The maximum number of retries.
         pub retries: Option<u32>,
-        /// Until the response begins.
+        /// The timeout of each attempt, until its response starts.
         pub per_try_timeout: Option<Duration>,
-        /// The pause before a retry.
+        /// The backoff between attempts.
         pub back_off: Option<BackOff>,
-        /// A retry avoids the instances that were tried.
+        /// Whether retries avoid the endpoints that were already tried.
         pub other_hosts: bool,
     }
 
-    /// An exponential pause with jitter.
+    /// Exponential backoff with jitter.
     #[derive(Copy)]
     #[allow(missing_docs, reason = "self-explanatory")]
     pub struct BackOff {
@@ -291,13 +291,13 @@ sparse_plans! {
         pub status: u16,
         /// The scheme becomes `https`.
         pub https: bool,
-        /// Another scheme.
+        /// Replaces the scheme.
         pub scheme: Option<Str>,
-        /// Another host.
+        /// Replaces the host.
         pub host: Option<Str>,
-        /// Another port.
+        /// Replaces the port.
         pub port: Option<u16>,
-        /// Another path, which may have a query.
+        /// Replaces the path. It may include a query.
         pub path: Option<Str>,
         /// Replaces the part of the path that the route matched.
         pub prefix: Option<Str>,
@@ -316,14 +316,14 @@ sparse_plans! {
     /// A CORS policy. The lists are header values, and empty if unset.
     #[allow(missing_docs, reason = "the `Access-Control-*` headers")]
     pub struct Cors {
-        /// A test that `*` passes allows every origin.
+        /// The allowed origins. A matcher that accepts the string `*` allows every origin.
         pub origins: Vec<Text>,
         pub allow_methods: Str,
         pub allow_headers: Str,
         pub expose_headers: Str,
         pub max_age: Str,
         pub allow_credentials: bool,
-        /// Preflights from other origins are answered instead of forwarded.
+        /// Whether the proxy responds to preflights from disallowed origins instead of forwarding them.
         pub answer_unmatched: bool,
     }
 
@@ -332,9 +332,9 @@ sparse_plans! {
     pub struct RateLimit {
         /// Tokens added each second.
         pub per_second: u32,
-        /// Its capacity.
+        /// The bucket's capacity.
         pub burst: u32,
-        /// Each identity has a bucket of its own.
+        /// Whether each caller identity has its own bucket.
         pub per_caller: bool,
     }
 }
@@ -345,7 +345,7 @@ impl Ppm {
 }
 
 impl RateLimit {
-    /// Most callers with a bucket of their own, per limit. The least recently used is evicted.
+    /// Maximum per-caller buckets for one limit. The least recently used bucket is evicted.
     pub const CALLERS_MAX: u32 = 10_000;
 }
 
@@ -368,7 +368,7 @@ impl Default for Destination {
 }
 
 impl Fault {
-    /// The value of [`FAULT_HEADER`](crate::FAULT_HEADER) that names it. Proxies of different releases must agree on it.
+    /// Returns the [`FAULT_HEADER`](crate::FAULT_HEADER) value for this fault. It must be stable across releases.
     pub fn label(self) -> String {
         let delay = self.delay.map(|(fixed, share)| format!("delay={}ns/{}ppm", fixed.as_nanos(), share.0));
         let abort = self.abort.map(|(status, share)| match status {

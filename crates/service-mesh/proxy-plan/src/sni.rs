@@ -1,6 +1,7 @@
-//! Aliases for the server names of services that are not valid DNS labels. Envoy sends any name as the SNI, but rustls only a DNS name.
+//! SNI aliases for service names that are not valid DNS labels. Envoy can send any SNI, but rustls only sends DNS names.
 //!
-//! Such a label is cut into pieces of the form `_cTEXT_`, of which the last is `_eTEXT_`. Other labels stay, so wildcards still match.
+//! An invalid label is split into pieces of the form `_cTEXT_`, ending with `_eTEXT_`. Valid labels are unchanged, so wildcards still
+//! match.
 
 const LABEL_BYTES_MAX: usize = 63;
 const PIECE_BYTES: usize = LABEL_BYTES_MAX - "_c_".len();
@@ -9,7 +10,7 @@ fn needs_alias(label: &str) -> bool {
     label.is_ascii() && (label.len() > LABEL_BYTES_MAX || label.starts_with('-') || label.ends_with('-'))
 }
 
-/// What the built-in proxy sends instead of a name with a label that is too long, or has a hyphen at either end.
+/// Returns the SNI alias for a name, if any label is too long or starts or ends with a hyphen.
 pub fn alias(name: &str) -> Option<String> {
     let encode = |mut label: &str| {
         if !needs_alias(label) {
@@ -25,7 +26,7 @@ pub fn alias(name: &str) -> Option<String> {
     name.split('.').any(needs_alias).then(|| Vec::from_iter(name.split('.').map(encode)).join("."))
 }
 
-/// The name that an SNI stands for.
+/// Decodes an SNI alias. Other names are returned unchanged.
 pub fn resolve(sni: String) -> String {
     let mut name = String::new();
     for label in sni.split('.') {

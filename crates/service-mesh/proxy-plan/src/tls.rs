@@ -29,11 +29,11 @@ impl fmt::Debug for Source {
 }
 
 plans! {
-    /// Key material that changes without a change to the listeners and clusters that name it.
+    /// Key material that can be updated independently of the listeners and clusters that use it.
     pub struct Secret {
-        /// Unique among the proxy's secrets.
+        /// The name, unique among the proxy's secrets.
         pub name: Str,
-        /// What it holds.
+        /// The key material.
         pub value: SecretValue,
     }
 
@@ -75,20 +75,20 @@ plans! {
         V1_3,
     }
 
-    /// Which clients a listener accepts. The first two have an identity for access rules.
+    /// How a listener authenticates clients. Only `Mesh` and `Peer` clients have an identity for access rules.
     #[derive(Default)]
     pub enum ClientAuth {
-        /// Those with a certificate of the roots in this secret.
+        /// Requires a certificate that chains to the roots in this secret.
         Mesh(Str),
-        /// The same, if its URI also matches.
+        /// Like `Mesh`, and the certificate's URI must match the pattern.
         Peer(Str, Pattern),
-        /// Those with a certificate of a CA outside the mesh.
+        /// Requires a certificate from a CA outside the mesh.
         Ca {
             /// The trusted certificates, as PEM.
             roots: Str,
-            /// Also those without a certificate.
+            /// Whether clients without a certificate are also accepted.
             optional: bool,
-            /// Also those with an untrusted one.
+            /// Whether clients with an untrusted certificate are also accepted.
             accept_untrusted: bool,
         },
         /// Any client. No certificate is requested.
@@ -96,11 +96,11 @@ plans! {
         Anonymous,
     }
 
-    /// Which servers a cluster accepts.
+    /// How a cluster verifies servers.
     pub enum Trust {
-        /// Those with a certificate of the roots in this secret, and one of these SPIFFE IDs.
+        /// Requires a certificate that chains to the roots in this secret and has one of these SPIFFE IDs.
         Mesh(Str, Vec<Str>),
-        /// Those with a certificate of these roots, and one of these names if there are any.
+        /// Requires a certificate that chains to these roots and, if any names are listed, has one of them.
         External(Source, Vec<AltName>),
     }
 
@@ -115,11 +115,11 @@ plans! {
 
     /// TLS towards an upstream.
     pub struct ClientTls {
-        /// `None` permits what the proxy does by default.
+        /// The TLS versions and cipher suites; `None` for the proxy's defaults.
         pub params: Option<TlsParams>,
         /// The protocols to offer.
         pub alpn: Vec<Str>,
-        /// Empty for none.
+        /// The SNI to send; empty for none.
         pub sni: Str,
         /// The client certificate.
         pub certificate: Option<Certificate>,
@@ -129,7 +129,7 @@ plans! {
 }
 
 sparse_plans! {
-    /// What may be negotiated.
+    /// The permitted TLS versions and cipher suites.
     pub struct TlsParams {
         /// The lowest version.
         pub min_version: Option<TlsVersion>,
@@ -141,19 +141,19 @@ sparse_plans! {
 
     /// TLS towards clients.
     pub struct ServerTls {
-        /// What may be negotiated.
+        /// The permitted TLS versions and cipher suites.
         pub params: TlsParams,
         /// The protocols to offer, best first.
         pub alpn: Vec<Str>,
-        /// The SNI chooses among several, and the first is the default.
+        /// The server certificates, selected by SNI. The first is the default.
         pub certificates: Vec<Certificate>,
         /// The clients that are accepted.
         pub clients: ClientAuth,
     }
 }
 
-/// The suites of TLS 1.2 that the built-in proxy has, best first. TLS 1.2 cannot replace a key, so a connection with AES-GCM ends after
-/// 2^24 records; ChaCha20 has no such limit.
+/// The TLS 1.2 suites that the built-in proxy supports, best first. TLS 1.2 cannot rekey, so an AES-GCM connection ends after 2^24
+/// records; ChaCha20 has no such limit.
 pub const TLS12_SUITES: [&str; 6] = [
     "ECDHE-ECDSA-CHACHA20-POLY1305",
     "ECDHE-RSA-CHACHA20-POLY1305",
@@ -176,7 +176,7 @@ impl TlsParams {
             && (self.cipher_suites.is_empty() || self.cipher_suites.iter().any(|listed| listed == name))
     }
 
-    /// Whether the built-in proxy can negotiate anything that they permit.
+    /// Whether the built-in proxy supports any of the permitted versions and suites.
     pub fn is_built_in(&self) -> bool {
         self.permits(TlsVersion::V1_3) || TLS12_SUITES.iter().any(|name| self.permits_suite(name))
     }

@@ -37,32 +37,32 @@ use tokio::{
 
 /// The static cluster that leads to the admin API.
 const CLUSTER: &str = "self_admin";
-/// Further connections wait in the listen backlog.
+/// Maximum concurrent admin connections. Others wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 32;
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// For the request and its response.
+/// Timeout for reading a request and writing its response.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The state of the process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Phase {
-    /// Its first plans are not in force yet.
+    /// The initial plans have not been applied yet.
     Initializing,
-    /// It serves.
+    /// The proxy is serving traffic.
     Live,
-    /// It is about to exit, or was told to fail its health checks.
+    /// The proxy is about to exit, or was told to fail its health checks.
     Draining,
 }
 
 /// Pages that a command adds to the admin API, or replaces.
 pub trait AdminPages: Send + Sync + 'static {
-    /// `None` leaves the path to the admin API.
+    /// Serves `path`, or returns `None` to fall back to the standard admin API.
     fn get(&self, path: &str, proxy: &Proxy, phase: Phase) -> Option<Response<String>>;
 }
 
-/// What the admin API shows and controls.
+/// The state behind the admin API.
 pub(crate) struct Admin {
     pub(crate) plans: Arc<Plans>,
     pages: Option<Arc<dyn AdminPages>>,
@@ -119,7 +119,7 @@ impl Admin {
     }
 }
 
-/// Binds the admin address, and points the static listeners at it. Without that address they get a free loopback port.
+/// Binds the admin address and points the static listeners at it. If none is configured, they use a free loopback port.
 pub(crate) fn bind(options: &mut Options, network: &dyn Network) -> Result<Vec<TcpListener>, RunError> {
     let listen = |address: SocketAddr, bind: fn(SocketAddr) -> io::Result<std::net::TcpListener>| {
         let socket = network
@@ -155,7 +155,7 @@ pub(crate) fn bind(options: &mut Options, network: &dyn Network) -> Result<Vec<T
     Ok(listeners)
 }
 
-/// Runs until it is dropped.
+/// Serves the admin API until the future is dropped.
 pub(crate) async fn serve(listeners: &[TcpListener], admin: &Arc<Admin>, tasks: &Tasks) {
     let mut is_failing = false;
     while let Ok(slot) = admin.slots.clone().acquire_owned().await {

@@ -29,7 +29,7 @@ pub enum ArgumentError {
     /// An option and its invalid value.
     #[error("invalid value {1:?} for {0}")]
     Invalid(String, String),
-    /// A word that belongs to no option.
+    /// An unexpected positional argument.
     #[error("unexpected argument {0:?}")]
     Unexpected(String),
 }
@@ -41,7 +41,7 @@ impl Arguments {
             && words.iter().any(|word| matches!(split(word).0, "-c" | "--config-path"))
     }
 
-    /// Reads the words after the program's name.
+    /// Parses the arguments after the program name.
     ///
     /// # Errors
     /// A known option has no valid value.
@@ -61,7 +61,7 @@ impl Arguments {
                 "--concurrency" => {
                     let count =
                         needed()?.parse::<usize>().ok().filter(|count| *count <= Options::CONCURRENCY_MAX);
-                    // Envoy also runs one worker for 0.
+                    // Like Envoy, treat 0 as one worker.
                     out.concurrency = NonZeroUsize::new(count.ok_or_else(invalid)?.max(1));
                 }
                 "--drain-time-s" => {
@@ -75,7 +75,7 @@ impl Arguments {
                     _ => return Err(invalid()),
                 },
                 "--log-format" if needed()?.starts_with('{') => out.json = true,
-                // These describe the proxy's defaults.
+                // These flags request the proxy's default behavior, so they are no-ops.
                 "--disable-hot-restart" => {}
                 "--drain-strategy" if needed()? == "immediate" => {}
                 _ => out.ignored.push(option.to_owned()),
@@ -84,7 +84,7 @@ impl Arguments {
         Ok(out)
     }
 
-    /// Overrides the settings that were given.
+    /// Applies the given arguments to `options`.
     pub fn apply(&self, options: &mut Options) {
         options.log.level = self.level.unwrap_or(options.log.level);
         options.log.json |= self.json;
@@ -98,12 +98,12 @@ impl Arguments {
     }
 }
 
-/// An option, and the value that is joined to it by `=` or a space.
+/// Splits an argument into the option and any value attached with `=` or a space.
 fn split(word: &str) -> (&str, Option<&str>) {
     word.split_once(['=', ' ']).map_or((word, None), |(option, value)| (option, Some(value)))
 }
 
-/// The nearest log level to one of Envoy's.
+/// Maps an Envoy log level to the nearest equivalent.
 pub(crate) fn level(name: &str) -> Option<Level> {
     match name {
         "warning" => Some(Level::Warn),

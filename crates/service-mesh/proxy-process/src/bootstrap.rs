@@ -46,7 +46,7 @@ pub struct Tags {
 /// An unusable bootstrap.
 #[derive(Debug, Error)]
 pub enum BootstrapError {
-    /// It is not JSON.
+    /// The file is not valid JSON.
     #[error("the built-in proxy reads only JSON: {0}")]
     Syntax(#[from] serde_json::Error),
     /// A necessary part is missing or invalid.
@@ -55,7 +55,7 @@ pub enum BootstrapError {
     /// A part that restricts access is unsupported.
     #[error("{0} needs Envoy")]
     Unsupported(String),
-    /// A file that it names cannot be read.
+    /// A referenced file cannot be read.
     #[error("cannot read {0}: {1}")]
     File(String, std::io::Error),
 }
@@ -121,7 +121,7 @@ fn endpoint(cluster: &Json) -> Option<Address> {
     address(first(first(cluster, "load_assignment.endpoints"), "lb_endpoints"), "endpoint.address")
 }
 
-/// The PEM of a validation context that checks nothing but the chain.
+/// Returns the CA certificates (PEM) of a validation context, which must verify only the chain.
 fn trusted(context: &Json) -> Result<String, BootstrapError> {
     let mut fields = context.as_object().into_iter().flat_map(|fields| fields.keys());
     if let Some(other) = fields.find(|name| !matches!(name.as_str(), "trusted_ca" | "trustedCa")) {

@@ -8,22 +8,22 @@ use thiserror::Error;
 /// Why the proxy could not start, or ended.
 #[derive(Debug, Error)]
 pub enum RunError {
-    /// Threads or signal handlers.
+    /// Starting threads or installing signal handlers failed.
     #[error("cannot start: {0}")]
     System(#[from] io::Error),
-    /// The log.
+    /// Logging could not be set up.
     #[error("cannot write logs: {0}")]
     Log(#[from] LogError),
-    /// The settings of the HTTP client.
+    /// The HTTP client settings are invalid.
     #[error(transparent)]
     Client(#[from] SetupError),
     /// The admin address cannot be bound.
     #[error("cannot listen for the admin API on {0}: {1}")]
     Admin(SocketAddr, io::Error),
-    /// The socket for hot restarts, or the process behind it.
+    /// The hot restart socket or the handover failed.
     #[error("cannot use the hot restart socket {path}: {1}", path = .0.display())]
     HotRestart(PathBuf, io::Error),
-    /// The proxy's own registration.
+    /// Registering the proxy failed.
     #[error("Error registering the proxy: {0}")]
     Register(ClientError),
     /// The agent refused the first request for plans.
@@ -35,7 +35,7 @@ pub enum RunError {
     /// The first plans have no listener, for these reasons.
     #[error("There is nothing to do for this proxy. {0}")]
     NothingToDo(String),
-    /// The options name no source.
+    /// No source of plans is configured.
     #[error("the proxy has no agent to connect to")]
     NoSource,
     /// A task panicked.

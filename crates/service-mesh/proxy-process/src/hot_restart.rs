@@ -29,9 +29,9 @@ const SOCKET: u8 = b'S';
 const END: u8 = b'E';
 const OTHER_PROXY: u8 = b'O';
 const READY: u8 = b'R';
-/// For the transfer of all sockets.
+/// Timeout for transferring all sockets.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// After a failed attempt.
+/// Delay after a failed handover.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// The host's network, with the inherited and reserved sockets that no listener has taken yet.
@@ -69,12 +69,12 @@ impl Network for Inherited {
     }
 }
 
-/// The Unix socket of a proxy. It passes from one process to the next with the listeners.
+/// A proxy's hot restart socket, which is handed to the successor along with the listeners.
 pub(crate) struct HotRestart {
     name: String,
     listener: UnixListener,
     predecessor: Option<UnixStream>,
-    /// A process that has got the sockets.
+    /// The connection to a successor that has received the sockets.
     successor: Option<UnixStream>,
 }
 

@@ -25,7 +25,7 @@ pub(crate) fn text<'a>(value: &'a Json, path: &str) -> &'a str {
     at(value, path).as_str().unwrap_or_default()
 }
 
-/// The elements at `path`. Envoy takes a single one without its list.
+/// Returns the list at `path`. Like Envoy, treats a single value as a list of one.
 pub(crate) fn list<'a>(value: &'a Json, path: &str) -> &'a [Json] {
     match at(value, path) {
         Json::Array(all) => all,

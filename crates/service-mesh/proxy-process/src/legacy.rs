@@ -1,4 +1,4 @@
-//! Converts the response of an agent without plans: Envoy's resources for a proxy that handles only TCP. Pure.
+//! Converts an older agent's response (Envoy resources for a TCP-only proxy) to plans. Pure.
 
 mod clusters;
 mod rbac;
@@ -69,7 +69,8 @@ fn listener(
     };
     let mut chains = vec![chain(local, leaf, ClientAuth::Mesh(LOCAL_ROOTS.into()))?];
     for value in of_peers {
-        // Without its chain, a peer's clients fail verification against the local roots. Local clients are unaffected.
+        // Dropping a peer's chain is safe: its clients then fail verification against the local roots, and local clients are
+        // unaffected.
         let names = list(value, "filter_chain_match.server_names").iter().filter_map(Json::as_str);
         let matches = ChainMatch { server_names: names.map(Into::into).collect(), ..ChainMatch::default() };
         match peer(value).and_then(|clients| chain(value, leaf, clients)) {
@@ -124,7 +125,7 @@ fn chain(value: &Json, leaf: &Certificate, clients: ClientAuth) -> Result<Chain,
     Ok(out)
 }
 
-/// The secret with the roots of a transport socket, and its matchers for SPIFFE IDs.
+/// Returns the name of a transport socket's roots secret, and its SPIFFE ID matchers.
 fn validation(socket: &Json) -> (&str, &[Json]) {
     let context = at(socket, "typed_config.common_tls_context.combined_validation_context");
     let matchers = list(context, "default_validation_context.match_typed_subject_alt_names");

@@ -14,17 +14,17 @@ pub type Environment = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 pub struct Options {
     /// The preferred source of plans.
     pub xds: Option<XdsSource>,
-    /// The source without `xds`, or if that is unreachable at startup or belongs to an older agent.
+    /// The fallback source, used if `xds` is unset, unreachable at startup, or served by an older agent.
     pub http: Option<HttpSource>,
     /// `None` serves no admin API, unless a static listener needs one.
     pub admin: Option<AdminAddress>,
-    /// Further pages of the admin API. With them it is read-only, and a wildcard address covers both address families.
+    /// Additional admin pages. If set, the admin API is read-only, and a wildcard address binds both IPv4 and IPv6.
     pub admin_pages: Option<Arc<dyn AdminPages>>,
-    /// For further metrics.
+    /// Receives connection events for additional metrics.
     pub observer: Option<Arc<dyn Observer>>,
-    /// Of the proxy's connections.
+    /// The proxy's connection limits.
     pub limits: Limits,
-    /// Idle TCP connections get the whole drain time too.
+    /// Whether idle TCP connections also stay open for the full drain time.
     pub keeps_idle_connections: bool,
     /// The labels of all metrics.
     pub tags: Tags,
@@ -40,9 +40,9 @@ pub struct Options {
     pub startup: Startup,
     /// The log's settings.
     pub log: LogConfig,
-    /// Logged at startup.
+    /// Warnings to log at startup.
     pub warnings: Vec<String>,
-    /// For plans that name a variable.
+    /// Resolves the environment variables that plans refer to.
     pub environment: Environment,
 }
 
@@ -60,7 +60,7 @@ pub struct AdminAddress {
 pub enum Startup {
     /// The process exits with that error.
     FailFast,
-    /// It logs the error and retries, as Envoy does.
+    /// The process logs the error and retries, as Envoy does.
     Retry,
 }
 
@@ -91,10 +91,10 @@ pub enum ProxyIdentity {
 }
 
 impl Options {
-    /// The most worker threads.
+    /// Maximum number of worker threads.
     pub const CONCURRENCY_MAX: usize = 1024;
 
-    /// One worker, Envoy's drain time, and no source yet.
+    /// Creates the default options: one worker, Envoy's drain time and no source of plans.
     pub fn new(environment: Environment) -> Self {
         Self {
             xds: None,
@@ -135,7 +135,7 @@ impl Options {
         }
     }
 
-    /// A process takes over only from one with the same name.
+    /// Returns the name for hot restarts. A process only takes over from one with the same name.
     pub(crate) fn name(&self, id: &str) -> String {
         let namespace = self.tags.fixed.get("consul.source.namespace");
         format!("{}/{id}", namespace.map_or("default", String::as_str))

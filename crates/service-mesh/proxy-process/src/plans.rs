@@ -13,7 +13,7 @@ use std::{
     hash::{BuildHasher as _, RandomState},
 };
 
-/// The most problems that one NACK names.
+/// Maximum number of problems listed in a NACK.
 const PROBLEMS_MAX: usize = 20;
 
 /// The proxy and its plans.
@@ -21,7 +21,7 @@ pub struct Plans {
     pub(crate) proxy: Proxy,
     pub(crate) startup: Startup,
     state: Mutex<State>,
-    /// Triggered when the first plans are in force.
+    /// Triggered once the initial plans are applied.
     first: Shutdown,
     /// Hashes the plans that come without a version.
     versions: RandomState,
@@ -38,9 +38,9 @@ pub(crate) struct State {
     pub(crate) listeners_rejected: u64,
     /// Other rejected plans.
     pub(crate) clusters_rejected: u64,
-    /// Whether the first plans are in force.
+    /// Whether the initial plans have been applied.
     pub(crate) started: bool,
-    /// Whether all listeners were bound at some time since. As with Envoy, a later failure does not take the others out of service.
+    /// Latches once all listeners have been bound. As in Envoy, a later bind failure does not make the proxy unready.
     ready: bool,
 }
 
@@ -116,7 +116,7 @@ impl Plans {
     pub async fn replace(&self, resources: &[Resource], omitted: BTreeSet<String>) -> Result<(), RunError> {
         self.report(omitted);
         let encode = |resource: &Resource| {
-            // The store rejects an empty plan.
+            // A serialization failure yields an empty plan, which the store rejects.
             let json = serde_json::to_vec(resource).unwrap_or_default();
             (resource.key(), format!("{:016x}", self.versions.hash_one(&json)), json)
         };
@@ -146,7 +146,7 @@ impl Plans {
         change.update
     }
 
-    /// The agent's listeners that are not bound.
+    /// Returns the listeners from the agent's plans that are not bound.
     pub(crate) fn unbound(&self) -> Vec<Str> {
         if self.proxy.unbound() == 0 {
             return Vec::new();
@@ -164,22 +164,22 @@ impl Plans {
         rejected.chain(unbound).collect()
     }
 
-    /// The message of a NACK, while any plan is not in effect.
+    /// Returns a NACK message if any plan is not in effect.
     pub(crate) fn nack(&self) -> Option<String> {
         let problems = self.problems();
         let lines = problems.iter().take(PROBLEMS_MAX).map(|(key, reason)| format!("{key}: {reason}"));
         (!problems.is_empty()).then(|| Vec::from_iter(lines).join("; "))
     }
 
-    /// Waits until the first plans are in force and their listeners are bound.
+    /// Waits until the initial plans are applied and their listeners are bound.
     pub async fn ready(&self) {
         self.first.wait().await;
-        // The proxy holds the sender.
+        // The channel never closes, because the proxy holds the sender.
         let mut binds = self.proxy.watch_unbound();
         while !self.is_ready() && binds.changed().await.is_ok() {}
     }
 
-    /// Whether the first plans are in force and their listeners are bound.
+    /// Whether the initial plans are applied and their listeners are bound.
     pub(crate) fn is_ready(&self) -> bool {
         let is_bound = self.unbound().is_empty();
         let mut state = self.state();

@@ -18,7 +18,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// How long the last access logs and spans may take.
+/// Timeout for flushing access logs and spans at exit.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The runtimes and the log of the process.
@@ -65,7 +65,7 @@ impl Process {
     /// # Errors
     /// The admin address or the hot restart socket is unusable.
     pub async fn start(threads: &Threads, mut options: Options, id: &str) -> Result<Self, RunError> {
-        // Log rotation sends these, and each write opens the access log anew.
+        // Ignore the log rotation signals: every write reopens the access log anyway.
         drop(Signals::new(&[Signal::User1, Signal::Hangup])?);
         let signals = Signals::new(&Signal::STOP)?;
         let inherited = Arc::new(Inherited::default());
@@ -97,7 +97,7 @@ impl Process {
         })
     }
 
-    /// For the source of plans.
+    /// Returns the handle through which a source applies plans.
     pub fn plans(&self) -> Arc<Plans> {
         self.sockets.admin.plans.clone()
     }
@@ -107,10 +107,10 @@ impl Process {
         self.sockets.restart.as_ref().is_some_and(HotRestart::is_shared)
     }
 
-    /// Binds the address of a listener of the first plans. Until they arrive, connections wait in its backlog.
+    /// Binds a listener's address before the initial plans arrive. Until then, connections wait in the backlog.
     ///
     /// # Errors
-    /// The system refuses the address.
+    /// The address cannot be bound.
     pub fn reserve(&self, address: SocketAddr) -> io::Result<()> {
         self.sockets.inherited.reserve(address)
     }
@@ -121,7 +121,7 @@ impl Process {
     /// listeners. It returns whether it has deregistered the proxy.
     ///
     /// # Errors
-    /// That of `follow`, or a task has panicked.
+    /// `follow` fails, or a task panics.
     pub async fn serve(
         self,
         follow: impl Future<Output = RunError>,
@@ -143,13 +143,13 @@ impl Process {
         };
         let exit = async {
             sockets.inherited.close_unused();
-            // If another process serves, the registration and the admin API are its own.
+            // If another process shares the sockets, it owns the registration and the admin API.
             let sockets =
                 Some(sockets).filter(|own| !own.restart.as_ref().is_some_and(HotRestart::is_shared));
             let mut has_plans = outcome.is_ok();
             if let Some(sockets) = &sockets {
                 admin.draining.trigger();
-                // A successor must wait for this, or it would lose its registration.
+                // Deregister before any handover, or this would remove the successor's registration.
                 tokio::select! {
                     is_deregistered = withdraw => has_plans &= !is_deregistered,
                     () = sockets.serve_admin() => {}
@@ -158,7 +158,7 @@ impl Process {
                     return;
                 }
             }
-            // Intentions still apply to the open connections.
+            // Keep applying plans during the drain, so that intention changes still affect open connections.
             tokio::select! {
                 () = drain(&admin, sockets, keeps_idle_connections) => {}
                 () = sleep(drain_time) => {}
@@ -175,7 +175,7 @@ impl Process {
     }
 }
 
-/// What passes from one process to the next.
+/// The sockets that are handed over in a hot restart.
 struct Sockets {
     restart: Option<HotRestart>,
     inherited: Arc<Inherited>,

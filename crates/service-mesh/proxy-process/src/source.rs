@@ -1,4 +1,4 @@
-//! Follows the agent's plans, over xDS or the HTTP API. The last plans stay in force while neither is reachable.
+//! Watches the agent's plans over xDS or the HTTP API. The last plans stay active while neither is reachable.
 
 pub(crate) mod agent;
 mod dial;
@@ -10,7 +10,7 @@ use crate::{ProxyIdentity, RunError, XdsSource, plans::Plans};
 use agent::Agent;
 use std::time::Duration;
 
-/// Runs until the proxy cannot start.
+/// Watches and applies plans. Returns only on a fatal startup error.
 pub(crate) async fn follow(
     plans: &Plans,
     xds: Option<XdsSource>,

@@ -1,4 +1,4 @@
-//! The versions of the plans in force, and what the next response changes. Pure.
+//! Tracks the versions of the active plans, and computes the changes in each response. Pure.
 
 use proxy_plan::{Resource, Str, Update};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ pub(crate) struct Encoded<'a> {
     pub(crate) json: &'a [u8],
 }
 
-/// A plan in force.
+/// An active plan.
 pub(crate) struct Accepted {
     pub(crate) version: Str,
     pub(crate) unix_ms: u64,
@@ -30,11 +30,11 @@ pub(crate) struct Rejected {
 #[derive(Default)]
 pub(crate) struct Change {
     pub(crate) update: Update,
-    /// The keys that it rejected.
+    /// The keys of the rejected plans.
     pub(crate) rejected: Vec<Str>,
 }
 
-/// What the agent has sent, by key.
+/// The plans received from the agent, by key.
 #[derive(Default)]
 pub(crate) struct Store {
     /// The keys of static resources, which the agent cannot replace.
@@ -48,7 +48,8 @@ impl Store {
         Self { reserved, ..Self::default() }
     }
 
-    /// Takes changed and removed plans. One that cannot be decoded is removed, because its predecessor may allow more.
+    /// Records changed and removed plans. A plan that cannot be decoded is removed, because its previous version may be more
+    /// permissive.
     pub(crate) fn change(&mut self, changed: &[Encoded<'_>], removed: &[String], unix_ms: u64) -> Change {
         let mut out = Change::default();
         for key in removed {
@@ -78,14 +79,14 @@ impl Store {
         out
     }
 
-    /// The keys that a complete set of plans no longer has.
+    /// Returns the stored keys that are absent from the complete set `all`.
     pub(crate) fn missing_from(&self, all: &[Encoded<'_>]) -> Vec<String> {
         let present: BTreeSet<&str> = all.iter().map(|plan| plan.key).collect();
         let known = self.accepted.keys().chain(self.rejected.keys());
         known.filter(|key| !present.contains(key.as_str())).map(Str::to_string).collect()
     }
 
-    /// The names of the listeners in force.
+    /// Returns the names of the active listeners.
     pub(crate) fn listeners(&self) -> impl Iterator<Item = &str> {
         self.accepted.keys().filter_map(|key| key.strip_prefix("listener/"))
     }
@@ -105,7 +106,7 @@ impl Store {
             Ok(resource) if resource.key() == plan.key => Ok(resource),
             Ok(resource) => Err(format!("it holds {}", resource.key())),
             Err(error) => {
-                // The message may quote a value.
+                // The error message may quote a value from the plan, such as a private key.
                 let message = error.to_string();
                 let reason = match plan.key.starts_with("secret/") || message.contains("PRIVATE KEY") {
                     true => format!("invalid at column {}", error.column()),

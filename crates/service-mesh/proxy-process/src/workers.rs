@@ -8,10 +8,10 @@ use tokio::{
 
 const NAME: &str = "worker";
 
-/// Dropping it ends the workers with all their connections.
+/// The worker threads. Dropping this stops them and closes their connections.
 pub(crate) struct Workers {
     pub(crate) handle: Handle,
-    /// The runtime of several workers.
+    /// The multi-threaded runtime, if there are several workers.
     pool: Option<Runtime>,
     /// A single worker runs until this is dropped.
     _stop: Option<oneshot::Sender<()>>,

@@ -1,4 +1,4 @@
-//! Writes access logs beside the workers, so that a slow disk or pipe delays no request.
+//! Writes access logs off the worker threads, so that a slow disk or pipe does not delay requests.
 
 use crate::{common::Common, stats::GlobalStats};
 use parking_lot::Mutex;
@@ -12,9 +12,9 @@ use std::{
 };
 use tokio::sync::Notify;
 
-/// Access log lines that the built-in proxy buffers for one destination. It drops and counts further ones.
+/// Maximum bytes of access log lines buffered per sink. Excess lines are dropped and counted.
 const LOG_BUFFER_BYTES_MAX: usize = 8 << 20;
-/// Least time between two writes.
+/// Minimum time between writes.
 const BATCH_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
@@ -54,7 +54,7 @@ impl AccessLogs {
     }
 }
 
-/// A file is opened each time, so that it can be rotated.
+/// Writes a batch. A file is reopened for each write, so that it can be rotated.
 fn write(sink: &LogSink, lines: &[u8]) -> io::Result<()> {
     match sink {
         LogSink::Stdout => io::stdout().lock().write_all(lines),

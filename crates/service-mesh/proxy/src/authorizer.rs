@@ -13,7 +13,7 @@ use tokio::time::timeout;
 /// Largest response of an external authorizer.
 const VERDICT_BYTES_MAX: usize = 1 << 20;
 
-/// Asks about a request, or without one about a connection. Whatever fails denies it.
+/// Authorizes a request, or the connection if there is no request. Any failure results in a denial.
 pub(crate) async fn check(
     shared: &Arc<Shared>,
     authorizer: &Authorizer,

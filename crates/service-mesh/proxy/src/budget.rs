@@ -1,4 +1,4 @@
-//! Amounts that all connections draw from.
+//! Resource budgets shared by all connections.
 
 use std::sync::{
     Arc,
@@ -6,14 +6,14 @@ use std::sync::{
 };
 use tokio::sync::Notify;
 
-/// A bounded amount. Nothing waits for it: what does not fit is refused.
+/// A non-blocking quota: a reservation that does not fit fails immediately.
 pub(crate) struct Budget {
     used: AtomicUsize,
     max: usize,
     unused: Notify,
 }
 
-/// A part of a budget, returned on drop.
+/// A reservation from a budget, released on drop.
 pub(crate) struct Reserved(Arc<Budget>, usize);
 
 impl Budget {
@@ -21,7 +21,7 @@ impl Budget {
         Arc::new(Self { used: AtomicUsize::new(0), max, unused: Notify::new() })
     }
 
-    /// An empty part, to [grow](Reserved::grow).
+    /// Returns an empty reservation that can [grow](Reserved::grow).
     pub(crate) fn account(self: &Arc<Self>) -> Reserved {
         Reserved(self.clone(), 0)
     }
@@ -48,7 +48,7 @@ impl Budget {
 }
 
 impl Reserved {
-    /// Adds to it, unless it would exceed `limit` or the budget.
+    /// Grows the reservation, unless that would exceed `limit` or the budget.
     pub(crate) fn grow(&mut self, amount: usize, limit: usize) -> bool {
         let within = |used: usize| used.checked_add(amount).filter(|sum| *sum <= self.0.max);
         let fits = self.1.saturating_add(amount) <= limit
@@ -57,7 +57,7 @@ impl Reserved {
         fits
     }
 
-    /// Moves all of it to a new owner.
+    /// Moves the whole amount into a new reservation.
     pub(crate) fn split(&mut self) -> Self {
         Self(self.0.clone(), std::mem::take(&mut self.1))
     }

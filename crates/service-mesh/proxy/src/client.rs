@@ -1,4 +1,4 @@
-//! An accepted connection, and what the current plans say about it.
+//! An accepted connection, and its filter chain under the current plans.
 
 use crate::{
     drain::Role,
@@ -22,7 +22,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// The chain that the connection would get now, if that would accept its handshake.
+    /// Returns the connection's filter chain under the current plans, provided that chain would accept its TLS handshake.
     pub(crate) fn chain(&self, snapshot: &Snapshot) -> Option<Chain> {
         let chain = snapshot.by_address.get(&self.address)?.select(&self.facts)?;
         let wanted = chain.plan().tls.as_ref().map(|tls| &tls.clients);

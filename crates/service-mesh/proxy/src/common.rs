@@ -1,4 +1,4 @@
-//! What all parts of one proxy use, whatever its plans: time, tasks, budgets, metrics and secrets.
+//! Plan-independent state shared across a proxy: time, tasks, budgets, metrics and secrets.
 
 use crate::{
     access_log::AccessLogs,
@@ -31,34 +31,34 @@ use tokio::{
     time::{Instant, Sleep},
 };
 
-/// HTTP requests in progress at the built-in proxy.
+/// Maximum concurrent HTTP requests in the built-in proxy.
 const REQUESTS_MAX: usize = 32_768;
 /// Bytes of all request heads at the built-in proxy, beyond the first 8 KiB of each.
 const HEADS_BYTES_MAX: usize = 64 << 20;
 /// Bytes of all bodies that the built-in proxy holds for retries, mirrors and the gRPC bridge.
 const BODIES_BYTES_MAX: usize = 64 << 20;
-/// A timer that is set further ahead is set again then.
+/// The maximum timer duration. A later deadline is rearmed when the timer fires.
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// What a proxy needs from its process.
+/// The dependencies that the process provides to a proxy.
 pub struct Context {
-    /// Owns its tasks. Their shutdown closes all connections.
+    /// Owns the proxy's tasks. Shutting them down closes all connections.
     pub tasks: Tasks,
-    /// The runtime of its connections. Updates, lookups and exports run on the runtime that creates the proxy.
+    /// The runtime for connections. Updates, lookups and exports run on the runtime that creates the proxy.
     pub workers: Handle,
-    /// For logs, spans and tokens.
+    /// The wall clock for logs, spans and JWT validation.
     pub clock: Arc<dyn WallClock>,
-    /// For balancers, faults and request IDs.
+    /// The random seed for load balancing, faults and request IDs.
     pub seed: RngSeed,
-    /// Makes its sockets.
+    /// Creates the proxy's sockets.
     pub network: Arc<dyn Network>,
-    /// For `%HOSTNAME%`.
+    /// The value of `%HOSTNAME%`.
     pub hostname: Str,
-    /// For certificates that a plan takes from the environment.
+    /// Looks up environment variables that plans name as certificate sources.
     pub environment: Arc<Environment>,
-    /// Of its connections.
+    /// The connection limits.
     pub limits: Limits,
-    /// For further metrics.
+    /// Receives connection events for additional metrics.
     pub observer: Option<Arc<dyn Observer>>,
 }
 
@@ -118,7 +118,7 @@ impl Common {
         }
     }
 
-    /// A number that this proxy has not used.
+    /// Returns an ID that is unique within this proxy.
     pub(crate) fn next_id(&self) -> u64 {
         self.ids.fetch_add(1, Relaxed)
     }
@@ -141,7 +141,7 @@ impl Common {
     }
 }
 
-/// A limit in which zero means none.
+/// Maps a zero duration to unlimited.
 pub(crate) fn unless_zero(limit: Duration) -> Duration {
     if limit.is_zero() { Duration::MAX } else { limit }
 }

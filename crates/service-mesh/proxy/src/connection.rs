@@ -1,4 +1,4 @@
-//! A new connection, up to its handler: inspection, the choice of a chain, TLS and access rules.
+//! Connection setup: protocol inspection, filter chain selection, TLS and access rules.
 
 use crate::{
     client::Client,
@@ -90,7 +90,7 @@ fn log_failure(
     step: &str,
     error: &io::Error,
 ) {
-    // TCP health checks connect and leave.
+    // TCP health checks connect and close immediately, which is not an error.
     if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) {
         return tracing::debug!(listener = %listener.plan.name, "{step} failed: {error}");
     }
@@ -159,7 +159,7 @@ async fn select(
     Some((Client { shared, facts, address: listener.address.clone(), role: Role::of(plan) }, chain, socket))
 }
 
-/// Reads the first bytes of a connection until they show what it is, and puts them back.
+/// Peeks at a connection's first bytes to detect its protocol.
 async fn inspect(
     socket: &mut Socket,
     facts: &mut Connection,
@@ -182,7 +182,7 @@ async fn inspect(
                         (false, true, hello.server_name.map(sni::resolve).map(Str::from));
                 }
                 Err(gateway::hello::HelloError::NotTls) => tls = false,
-                // Its name is unknown, so no chain may take it.
+                // The SNI could not be parsed, so no chain may match.
                 Err(error) => return Err(io::Error::new(io::ErrorKind::InvalidData, error)),
             }
         }
@@ -213,7 +213,7 @@ async fn handshake(
     plan: &plan::ServerTls,
     mut socket: Socket,
 ) -> io::Result<Stream> {
-    // rustls would send an alert, which the client would take for a response.
+    // Check for TLS first: rustls would send an alert, which a plaintext client would mistake for a response.
     if first_byte(&mut socket).await? != TLS_HANDSHAKE {
         return Err(io::Error::other(
             "the client sent plaintext; a transparent proxy does that without an intention",

@@ -1,8 +1,8 @@
-//! Which connections a drain concerns, and what it does to them.
+//! The scope and behavior of a drain.
 
 use proxy_plan::{Direction, Listener};
 
-/// Who connects to a listener.
+/// The kind of client that a listener serves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Role {
     /// The callers of a sidecar's service.
@@ -26,12 +26,12 @@ impl Role {
 /// A selection of listeners.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub enum Listeners {
-    /// Every one.
+    /// All listeners.
     #[default]
     All,
-    /// Those for the callers of a sidecar's service.
+    /// A sidecar's inbound listeners.
     Inbound,
-    /// All but those through which an application reaches its upstreams.
+    /// All listeners except a sidecar's upstream listeners.
     Public,
 }
 
@@ -40,9 +40,9 @@ pub enum Listeners {
 pub struct Drain {
     /// The drained listeners.
     pub listeners: Listeners,
-    /// They are closed.
+    /// Whether to close the listening sockets.
     pub stop_accepting: bool,
-    /// Their idle TCP and WebSocket connections are reset.
+    /// Whether to reset idle TCP and WebSocket connections.
     pub ends_idle_tunnels: bool,
 }
 

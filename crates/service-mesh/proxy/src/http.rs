@@ -1,4 +1,4 @@
-//! HTTP connections of clients, and their requests.
+//! Downstream HTTP connections and their requests.
 
 mod authorize;
 mod body;
@@ -71,7 +71,7 @@ pub(crate) async fn serve(
     }
 }
 
-/// Reads until the version is clear, and puts the bytes back.
+/// Peeks at the stream to detect the HTTP/2 preface.
 async fn is_http2(stream: &mut Stream) -> io::Result<bool> {
     let mut seen = Vec::new();
     while seen.len() < HTTP2_PREFACE.len() && HTTP2_PREFACE.starts_with(&seen) {

@@ -12,7 +12,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// Pause after a failed fetch, and the shortest time that keys are cached.
+/// Delay after a failed fetch, and the minimum cache duration.
 const REFETCH_PAUSE: Duration = Duration::from_secs(1);
 
 /// Fetched keys and their expiry; `None` until the first fetch has ended.
@@ -73,16 +73,16 @@ impl KeyRegistry {
         source
     }
 
-    /// Starts to fetch the new key sets, once their clusters are in force.
+    /// Starts fetching new key sets. Call it after their clusters are active.
     pub(crate) fn start(&mut self, shared: &Arc<Shared>) {
         self.new
             .drain(..)
-            .for_each(|(source, server)| shared.common.spawn("jwks", follow(shared.clone(), source, server)));
+            .for_each(|(source, server)| shared.common.spawn("jwks", refresh_loop(shared.clone(), source, server)));
     }
 }
 
 /// Refreshes a key set before it expires, for as long as a chain uses it.
-async fn follow(shared: Arc<Shared>, source: Weak<KeySource>, server: RemoteKeys) {
+async fn refresh_loop(shared: Arc<Shared>, source: Weak<KeySource>, server: RemoteKeys) {
     let lifetime = server.cache_duration.unwrap_or(defaults::JWKS_CACHE).max(REFETCH_PAUSE);
     let mut is_failing = false;
     while let Some(source) = source.upgrade() {
@@ -92,7 +92,7 @@ async fn follow(shared: Arc<Shared>, source: Weak<KeySource>, server: RemoteKeys
         }
         is_failing = fetched.is_err();
         source.remote.send_modify(|state| match fetched {
-            // The next fetch may take its full time.
+            // Extend the expiry by the fetch timeout, so that the keys stay valid during the next refresh.
             Ok(keys) => {
                 *state = Some((
                     Some(Arc::new(keys)),

@@ -1,22 +1,22 @@
-//! The limits of a proxy that its process sets, and the count of connections by source.
+//! Process-level proxy limits, and per-source connection counts.
 
 use parking_lot::Mutex;
 use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
 
-/// Downstream connections of the built-in proxy.
+/// Maximum downstream connections of the built-in proxy.
 const CONNECTIONS_MAX: usize = 65_536;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Limits that apply whatever the plans say.
+/// Limits that apply regardless of the plans.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Downstream connections.
+    /// Maximum downstream connections.
     pub connections: usize,
-    /// Downstream connections from one IP address.
+    /// Maximum downstream connections from one IP address.
     pub connections_per_source: Option<usize>,
-    /// For a client's first bytes at a listener that inspects them, and for its TLS handshake within the mesh.
+    /// Timeout for protocol inspection, and for TLS handshakes within the mesh.
     pub handshake_timeout: Duration,
-    /// Pipes for `splice`. Further connections copy their bytes.
+    /// Maximum pipes for `splice`. Beyond that, connections copy in user space.
     pub pipes: usize,
     /// `TCP_NOTSENT_LOWAT` of all connections, which bounds the kernel memory for a peer that does not read.
     pub unsent_bytes: Option<u32>,

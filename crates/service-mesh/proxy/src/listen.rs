@@ -17,15 +17,15 @@ use std::{
 };
 use tokio::sync::{oneshot, watch};
 
-/// Pause after the system refused another connection.
+/// Delay after a failed `accept`.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Queued connections that a closing listener still takes.
+/// Maximum backlogged connections that a closing listener still accepts.
 const LAST_CONNECTIONS: usize = 4096;
 
 /// A listener that could not be bound.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BindError {
-    /// Its name.
+    /// The listener's name.
     pub listener: Str,
     /// The reason.
     pub why: String,
@@ -44,7 +44,7 @@ struct Open {
     address: Address,
     dual_stack: bool,
     stop: Shutdown,
-    /// Their tasks own them.
+    /// Weak references, because the accept tasks own the sockets.
     sockets: Vec<Weak<Bound>>,
     /// For each socket, resolves when it is closed.
     closed: Vec<oneshot::Receiver<()>>,
@@ -52,7 +52,7 @@ struct Open {
 
 #[derive(Default)]
 pub(crate) struct Sockets {
-    /// By address.
+    /// The open sockets, by address.
     open: Mutex<BTreeMap<Str, Open>>,
     /// The number of listeners that could not be bound.
     pub(crate) unbound: watch::Sender<usize>,
@@ -190,7 +190,7 @@ async fn accept(
             },
         }
     }
-    // Closing the socket would reset them.
+    // Accept the backlogged connections, which closing the socket would reset.
     std::iter::from_fn(|| bound.accept_queued(&shared.common.liveness))
         .take(LAST_CONNECTIONS)
         .for_each(serve);

@@ -20,15 +20,15 @@ use std::{
 };
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-/// Connections that wait in the kernel for a listener.
+/// The listen backlog.
 const BACKLOG: u32 = 4096;
 
-/// Where the TCP sockets of a proxy come from, such as the network namespace of one workload.
+/// Creates a proxy's TCP sockets, for example in a workload's network namespace.
 pub trait Network: Send + Sync + 'static {
-    /// A new socket of the family of `address`.
+    /// Creates a socket of the address family of `address`.
     ///
     /// # Errors
-    /// The system refuses it.
+    /// The socket cannot be created.
     fn socket(&self, address: SocketAddr) -> io::Result<TcpSocket>;
 
     /// The addresses of a host name.
@@ -61,7 +61,7 @@ pub(crate) enum Bound {
 }
 
 impl Bound {
-    /// Registers it with the current runtime.
+    /// Opens a listening socket and registers it with the current runtime.
     pub(crate) fn new(context: &Context, address: &Address, only_v6: bool) -> io::Result<Self> {
         let network = &context.network;
         match address {
@@ -74,7 +74,7 @@ impl Bound {
                 }
                 let socket = network.socket(at)?;
                 platform::socket::prepare_listener(&SockRef::from(&socket))?;
-                // Accepted sockets inherit these.
+                // Accepted sockets inherit these options.
                 enable_keepalive(&socket)?;
                 configure(&socket, context)?;
                 if at.is_ipv6() {
@@ -114,7 +114,7 @@ impl Bound {
         }
     }
 
-    /// A connection that the kernel has completed, whether or not the runtime has noticed.
+    /// Accepts a backlogged connection without waiting for a readiness event.
     pub(crate) fn accept_queued(&self, liveness: &Arc<Liveness>) -> Option<(Io, Option<SocketAddr>)> {
         let Self::Tcp(listener) = self else { return None };
         let (socket, from) = SockRef::from(listener).accept().ok()?;
@@ -139,12 +139,12 @@ fn configure(socket: &impl AsSocket, context: &Context) -> io::Result<()> {
     socket.set_tcp_nodelay(true)
 }
 
-/// IPv4 for an IPv4-mapped address.
+/// Converts an IPv4-mapped address to IPv4.
 fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
-/// The address that a client dialed: with `original`, the one before a redirection.
+/// Returns a connection's local address or, with `original`, its destination before redirection.
 pub(crate) fn destination(io: &Io, original: bool) -> Option<SocketAddr> {
     let Io::Tcp(stream) = io else { return None };
     let (local, socket) = (canonical(stream.local_addr().ok()?), SockRef::from(&**stream));
@@ -152,7 +152,7 @@ pub(crate) fn destination(io: &Io, original: bool) -> Option<SocketAddr> {
     Some(before.flatten().map_or(local, canonical))
 }
 
-/// Connects to the first address of a host that accepts.
+/// Tries a host's addresses in order until one connects.
 pub(crate) async fn connect(
     common: &Common,
     address: &Address,

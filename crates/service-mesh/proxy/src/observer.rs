@@ -5,13 +5,13 @@ use std::{
     time::Duration,
 };
 
-/// Its methods run on the workers, and must not block.
+/// Receives connection events. Methods run on worker threads and must not block.
 pub trait Observer: Send + Sync + 'static {
     /// A connection is closed without being forwarded.
     fn refused(&self, why: Refusal);
-    /// An attempt to connect to an endpoint took this long, or has failed.
+    /// Reports the duration of an upstream connection attempt, or `None` if it failed.
     fn dialed(&self, duration: Option<Duration>);
-    /// Where a connection to this cluster is counted.
+    /// Returns the counters for connections to this cluster.
     fn counters(&self, cluster: &str) -> Option<&TunnelCounters>;
 }
 
@@ -20,30 +20,30 @@ pub trait Observer: Send + Sync + 'static {
 pub enum Refusal {
     /// The proxy or the cluster has too many connections.
     Limit,
-    /// Its source address has too many.
+    /// The source address has too many connections.
     SourceLimit,
-    /// It does not begin with TLS.
+    /// The connection does not start with TLS.
     NotTls,
-    /// Its ClientHello is malformed or too large.
+    /// The `ClientHello` is malformed or too large.
     MalformedHello,
-    /// Its ClientHello took too long.
+    /// The `ClientHello` timed out.
     HelloTimeout,
-    /// It was closed before the end of its ClientHello.
+    /// The client closed the connection before completing its `ClientHello`.
     ClosedBeforeHello,
-    /// It has no SNI.
+    /// The client sent no SNI.
     NoName,
-    /// No cluster has that name.
+    /// No cluster matches the SNI.
     UnknownName,
     /// The cluster has no healthy endpoint.
     NoEndpoint,
     /// No endpoint accepted the connection.
     ConnectFailed,
-    /// The plans close its destination, or an authorizer denies it.
+    /// The plans block the destination, or an authorizer denied the connection.
     Closed,
 }
 
 impl Refusal {
-    /// The description of the TLS alert for it (RFC 8446, section 6.2).
+    /// Returns the TLS alert description to send (RFC 8446, section 6.2).
     pub(crate) fn alert(self) -> u8 {
         const INTERNAL_ERROR: u8 = 80;
         const UNRECOGNIZED_NAME: u8 = 112;
@@ -54,9 +54,9 @@ impl Refusal {
 /// The counters of a class of forwarded TCP connections.
 #[derive(Default, Debug)]
 pub struct TunnelCounters {
-    /// Open now.
+    /// Currently open connections.
     pub active: AtomicU64,
-    /// Opened so far.
+    /// Total connections opened.
     pub opened: AtomicU64,
     /// Bytes from clients.
     pub received: AtomicU64,

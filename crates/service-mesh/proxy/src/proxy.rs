@@ -25,7 +25,7 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Proxy {
     shared: Arc<Shared>,
     sockets: Arc<Sockets>,
-    /// Also serializes updates.
+    /// The JWT key sets. This lock also serializes updates.
     keys: Arc<Mutex<KeyRegistry>>,
 }
 
@@ -64,8 +64,8 @@ impl Proxy {
         }
     }
 
-    /// Applies changes at once. Open connections stay, unless the new rules deny them. Returns the listeners that could not be
-    /// bound; they are tried again every second.
+    /// Applies an update atomically. Open connections are kept unless the new rules deny them. Returns the listeners that could not
+    /// be bound, which are retried every second.
     pub async fn apply(&self, update: Update) -> Vec<BindError> {
         if snapshot::update(&self.shared, update, &mut self.keys.lock()) {
             self.shared.changes.send_modify(|_| {});
@@ -74,7 +74,7 @@ impl Proxy {
         self.sockets.reconcile(&self.shared).await
     }
 
-    /// The plans in force. They include private keys.
+    /// Returns the active plans, including private keys.
     pub fn plans(&self) -> Vec<Resource> {
         let snapshot = self.shared.snapshot.load_full();
         let mut all: Vec<_> = self.shared.common.secrets.all().into_iter().map(Resource::Secret).collect();
@@ -100,7 +100,7 @@ impl Proxy {
         self.sockets.unbound()
     }
 
-    /// Changes after each attempt to bind listeners.
+    /// Returns a receiver that is notified after each attempt to bind listeners.
     pub fn watch_unbound(&self) -> watch::Receiver<usize> {
         self.sockets.unbound.subscribe()
     }
@@ -148,8 +148,8 @@ impl Proxy {
         self.shared.common.connections.unused().await;
     }
 
-    /// Drains for an exit, and returns when no client is left. The application reaches its upstreams until its callers have gone and
-    /// its own earlier connections have ended.
+    /// Drains for shutdown, and returns when no client is left. Upstream listeners stay open until inbound connections and the
+    /// application's pre-existing connections have ended.
     pub async fn finish(&self) {
         let closing = Drain { listeners: Listeners::All, stop_accepting: true, ends_idle_tunnels: true };
         self.drain(Drain { listeners: Listeners::Public, ..closing });

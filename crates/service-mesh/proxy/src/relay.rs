@@ -21,14 +21,14 @@ const BATCH_BYTES_MAX: usize = 254 << 10;
 const OVERHEAD_BYTES: usize = 1 << 10;
 /// Bytes forwarded before the task yields to other connections.
 const YIELD_BYTES: usize = 512 << 10;
-/// Records of a TLS 1.2 key that are left to the handshake and to alerts.
+/// The part of a TLS 1.2 key's record limit that is reserved for the handshake and alerts.
 const RECORDS_RESERVED: u64 = 16;
 
 /// A TCP or Unix socket. It must not buffer writes: it is never flushed.
 pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
-/// Used only within one poll.
+/// Per-thread scratch buffers, used only within one poll.
 #[derive(Default)]
 struct Buffers {
     received: Vec<u8>,
@@ -39,11 +39,11 @@ thread_local! {
     static BUFFERS: RefCell<Buffers> = RefCell::default();
 }
 
-/// Forwards until both directions are closed. EOF in one direction is passed on as a half-close.
+/// Forwards until both directions are closed. EOF in one direction is propagated as a half-close.
 ///
 /// # Errors
-/// A socket or TLS error, or `UnexpectedEof` for a missing `close_notify`. No `close_notify` is sent for it. What the failed side had
-/// sent before is forwarded first, until the future of `stalled` resolves.
+/// A socket or TLS error, or `UnexpectedEof` for a missing `close_notify`. No `close_notify` is sent after an error. Data already
+/// received from the failed side is forwarded first, until the future of `stalled` resolves.
 pub(crate) async fn relay<S: Io, F: Future<Output = ()>>(
     a: &mut Endpoint<S>,
     b: &mut Endpoint<S>,
@@ -113,7 +113,7 @@ impl Direction {
         if *self != Self::Closed {
             let flushed = to.poll_flush(cx);
             if std::mem::take(&mut to.has_written) && flushed.is_pending() {
-                // The reader is slow, but has not stalled.
+                // Report progress: the receiver is slow, but has not stalled.
                 count(0);
             }
             ready!(flushed).inspect_err(|_| *self = Self::Unwritable)?;
@@ -144,7 +144,7 @@ impl Direction {
 pub(crate) struct Endpoint<S> {
     socket: S,
     needs_close_notify: bool,
-    /// Also queues the records that the socket has not accepted yet.
+    /// The TLS state, which also queues the records that the socket has not accepted yet.
     tls: Option<Box<Connection>>,
     /// Without TLS: the bytes that the socket has not accepted yet.
     unsent: io::Cursor<Vec<u8>>,
@@ -174,7 +174,7 @@ impl<S: Io> Endpoint<S> {
             Some(SupportedCipherSuite::Tls12(suite)) => {
                 suite.common.confidentiality_limit.saturating_sub(RECORDS_RESERVED)
             }
-            // TLS 1.3 replaces its keys.
+            // TLS 1.3 rekeys, so it has no record limit.
             _ => u64::MAX,
         };
         Self { tls: Some(tls), needs_close_notify, records_left, ..Self::plain(socket) }
@@ -220,12 +220,12 @@ impl<S: Io> Endpoint<S> {
         Poll::Ready((decrypted, next))
     }
 
-    /// Whether its socket has accepted all that was forwarded to it.
+    /// Whether the socket has accepted all queued data.
     pub(crate) fn is_flushed(&self) -> bool {
         self.unsent.get_ref().is_empty() && self.tls.as_ref().is_none_or(|tls| !tls.wants_write())
     }
 
-    /// Closes an idle endpoint in order, if its socket takes that at once.
+    /// Closes an idle endpoint gracefully, if that is possible without blocking.
     pub(crate) fn close_now(mut self) {
         let cx = &mut Context::from_waker(Waker::noop());
         if let Some(tls) = &mut self.tls {
@@ -254,7 +254,7 @@ impl<S: Io> Endpoint<S> {
             if last {
                 tls.send_close_notify();
             }
-            // What is pending stays queued.
+            // Data that the socket does not accept stays queued.
             let _ = self.poll_flush(cx)?;
         } else if !data.is_empty() {
             if let Poll::Ready(n) = Pin::new(&mut self.socket).poll_write(cx, data)? {
@@ -306,7 +306,7 @@ fn decrypt(tls: &mut Connection, mut records: &[u8], plaintext: &mut Vec<u8>) ->
             Err(_) => {
                 tls.read_tls(&mut records)?;
                 if let Err(e) = tls.process_new_packets() {
-                    // The records before the failure are authentic.
+                    // Deliver the records before the failure, which were authenticated.
                     let _ = tls.reader().read_to_end(plaintext);
                     return Err(io::Error::new(ErrorKind::InvalidData, e));
                 }

@@ -1,4 +1,4 @@
-//! What the connections of one proxy share: its current plans, and whether it drains.
+//! State shared by a proxy's connections: the current plans and the drain state.
 
 use crate::{
     budget::{Budget, Reserved},
@@ -15,12 +15,12 @@ use tokio::sync::watch;
 
 pub(crate) struct Shared {
     pub(crate) snapshot: ArcSwap<Snapshot>,
-    /// The drains so far. It also changes with the listeners and routes.
+    /// The drains started so far. Receivers are also notified when listeners or routes change.
     pub(crate) changes: watch::Sender<Vec<Drain>>,
     pub(crate) common: Arc<Common>,
     /// Counts the connections of clients other than the application.
     pub(crate) public_connections: Arc<Budget>,
-    /// Counts the application's. It is replaced at exit, to tell earlier connections from later ones.
+    /// Counts the application's connections. Replaced at shutdown, to distinguish existing connections from later ones.
     pub(crate) application_connections: ArcSwap<Budget>,
     sources: Arc<Sources>,
 }
@@ -57,7 +57,7 @@ impl Shared {
         Ok(Permit { _budgets: budgets.into(), _source: source })
     }
 
-    /// The cluster of this name, or else the one in an earlier snapshot.
+    /// Looks up a cluster in the current snapshot, falling back to `earlier`.
     pub(crate) fn cluster(&self, name: &str, earlier: Option<&Snapshot>) -> Option<Arc<Cluster>> {
         self.snapshot.load().clusters.get(name).or_else(|| earlier?.clusters.get(name)).cloned()
     }

@@ -1,4 +1,4 @@
-//! The plans in force, each with its state. An update replaces the snapshot as a whole.
+//! The active plans with their runtime state. An update replaces the whole snapshot.
 
 use crate::{
     key_sets::{KeyRegistry, KeySource},
@@ -21,11 +21,11 @@ use std::{
 
 #[derive(Clone, Default)]
 pub(crate) struct Snapshot {
-    /// By name.
+    /// Listeners by name.
     pub(crate) listeners: Arc<BTreeMap<Str, Arc<Listener>>>,
     /// A connection finds its listener by address, because the name changes with the protocol.
     pub(crate) by_address: Arc<AHashMap<Str, Arc<Listener>>>,
-    /// Changes with the listeners.
+    /// Changes whenever the listeners change.
     pub(crate) generation: u64,
     pub(crate) tables: AHashMap<Str, Arc<Table>>,
     pub(crate) clusters: AHashMap<Str, Arc<Cluster>>,
@@ -38,17 +38,17 @@ pub(crate) struct Table {
 
 pub(crate) struct Listener {
     pub(crate) plan: Box<plan::Listener>,
-    /// Its address as text.
+    /// The bind address as text.
     pub(crate) address: Str,
     pub(crate) stats: Arc<ListenerStats>,
     refusals: Throttle,
-    /// For each of [`plan::Listener::all_chains`].
+    /// The state of each chain, in the order of [`plan::Listener::all_chains`].
     chains: Box<[ChainState]>,
 }
 
 pub(crate) struct ChainState {
     pub(crate) stats: ChainStats,
-    /// Its connections, also those from before an update.
+    /// The chain's open connections, including those accepted before an update.
     pub(crate) open: Arc<Gauge>,
     pub(crate) tls: Cached<tls::Server>,
     pub(crate) keys: Box<[Arc<KeySource>]>,
@@ -117,7 +117,7 @@ impl Listener {
         }
     }
 
-    /// The chain of a connection.
+    /// Selects the filter chain for a connection.
     pub(crate) fn select(self: &Arc<Self>, connection: &proxy_core::connection::Connection) -> Option<Chain> {
         connection.select(&self.plan).map(|at| Chain { listener: self.clone(), at })
     }
@@ -140,7 +140,7 @@ impl Chain {
         Arc::ptr_eq(&self.listener, &other.listener) && self.at == other.at
     }
 
-    /// Its routes; `None` if it has none, or if they are missing.
+    /// Returns the chain's routes, or `None` if it has none or its named table is missing.
     pub(crate) fn routes<'a>(&'a self, named: Option<&'a Table>) -> Option<(&'a RouteTable, &'a Router)> {
         match &self.plan().http()?.routes {
             Routes::Inline(table) => {
@@ -150,13 +150,13 @@ impl Chain {
         }
     }
 
-    /// The argument of [`Self::routes`].
+    /// Looks up the chain's named route table, to pass to [`Self::routes`].
     pub(crate) fn table(&self, snapshot: &Snapshot) -> Option<Arc<Table>> {
         let Routes::Named(name) = &self.plan().http()?.routes else { return None };
         snapshot.tables.get(name).cloned()
     }
 
-    /// Where its access log goes, and the format.
+    /// Returns the sink and format of the chain's access log.
     pub(crate) fn log(&self) -> Option<(&plan::LogSink, &LogLine)> {
         let log = match &self.plan().handler {
             Handler::Close => None,
@@ -172,7 +172,7 @@ pub(crate) fn update(shared: &Arc<Shared>, update: Update, keys: &mut KeyRegistr
     let previous = shared.snapshot.load_full();
     let (mut next, mut endpoints, mut routes_changed) = (Snapshot::clone(&previous), Vec::new(), false);
     let removed = || update.removed.iter().filter_map(|key| key.split_once('/'));
-    // Endpoints go only with their cluster: the agent omits them while its query is unanswered.
+    // Endpoints are removed only with their cluster, because the agent omits them while its query is pending.
     for (kind, name) in removed() {
         match kind {
             "listener" => drop(Arc::make_mut(&mut next.listeners).remove(name)),

@@ -13,7 +13,7 @@ use proxy_core::{
 use proxy_plan::Tracing;
 use tokio::sync::Notify;
 
-/// Bytes of spans that the built-in proxy buffers. It drops and counts further ones.
+/// Maximum bytes of buffered spans. Excess spans are dropped and counted.
 const SPAN_BUFFER_BYTES_MAX: usize = 3 << 20;
 const ATTRIBUTES: [(&str, &str); 11] = [
     ("component", "proxy"),

@@ -1,4 +1,4 @@
-//! Metrics, by Envoy's names.
+//! Metrics, with Envoy's names.
 
 use parking_lot::Mutex;
 use proxy_plan::{Address, Str};
@@ -15,7 +15,7 @@ use std::{
 pub const BUCKETS_MS: [f64; 19] =
     [0.5, 1., 5., 10., 25., 50., 100., 250., 500., 1e3, 2.5e3, 5e3, 1e4, 3e4, 6e4, 3e5, 6e5, 1.8e6, 3.6e6];
 
-/// What a metric is about.
+/// The object that a metric describes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Scope<'a> {
     /// A cluster, by name.
@@ -33,13 +33,13 @@ pub enum Scope<'a> {
 /// The value of a metric.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Value<'a> {
-    /// It only grows.
+    /// A monotonic counter.
     Counter(u64),
-    /// It goes up and down.
+    /// A gauge.
     Gauge(u64),
-    /// Times in milliseconds.
+    /// A histogram of durations in milliseconds.
     Histogram {
-        /// For each of [`BUCKETS_MS`] and then for longer times, not cumulative.
+        /// Non-cumulative counts for each of [`BUCKETS_MS`], followed by the overflow bucket.
         counts: &'a [u64],
         /// The sum of all times.
         sum_ms: f64,
@@ -74,14 +74,14 @@ impl Gauge {
     pub(crate) fn raise(&self) {
         self.0.fetch_add(1, Relaxed);
     }
-    /// Raises it, unless it has reached `limit`.
+    /// Increments the gauge unless it has reached `limit`.
     pub(crate) fn raise_below(&self, limit: u64) -> bool {
         self.0.fetch_update(Relaxed, Relaxed, |now| (now < limit).then_some(now + 1)).is_ok()
     }
     pub(crate) fn lower(&self) {
         self.0.fetch_sub(1, Relaxed);
     }
-    /// Raises it until the result is dropped, unless it has reached `limit`.
+    /// Increments the gauge until the returned guard is dropped. Returns `None` if it has reached `limit`.
     pub(crate) fn hold(&self, limit: u64) -> Option<Held<'_>> {
         self.raise_below(limit).then(|| Held(self))
     }
@@ -101,7 +101,7 @@ impl Drop for Held<'_> {
     }
 }
 
-/// Responses by the class of their status, and their times.
+/// Response counts by status class, and response times.
 #[derive(Default)]
 pub(crate) struct Responses {
     classes: [Counter; 5],
@@ -149,7 +149,7 @@ impl Decisions {
     }
 }
 
-/// The results of authorizers, by their prefixes.
+/// Authorizer results, by stat prefix.
 #[derive(Default)]
 pub(crate) struct Verdicts(Mutex<BTreeMap<Str, Arc<AuthorizerStats>>>);
 
@@ -263,7 +263,7 @@ stats! {
     }
 }
 
-/// The metrics that chains share by their prefix, and keep across updates.
+/// Metrics shared by chains with the same stat prefix, and preserved across updates.
 #[derive(Default)]
 pub(crate) struct Registry {
     pub(crate) global: GlobalStats,
@@ -280,7 +280,7 @@ impl Registry {
         self.tcp.lock().entry(prefix.clone()).or_default().clone()
     }
 
-    /// Forgets those that no chain has any more.
+    /// Drops the metrics that no chain uses.
     pub(crate) fn prune(&self) {
         self.http.lock().retain(|_, stats| Arc::strong_count(stats) > 1);
         self.tcp.lock().retain(|_, stats| Arc::strong_count(stats) > 1);

@@ -20,9 +20,9 @@ use tokio::{
 };
 use tokio_rustls::TlsStream;
 
-/// What is read at once for rustls, which asks for only 4 KiB at a time.
+/// The read-ahead size for rustls, which only reads 4 KiB at a time.
 const READ_AHEAD_BYTES: usize = 64 << 10;
-/// How long a client's bytes are discarded after the proxy's last. Closing at once would reset the connection, and the client could
+/// How long to discard client data after the proxy's last write. Closing immediately would reset the connection, and the client could
 /// lose the response.
 const LINGER: Duration = Duration::from_secs(1);
 
@@ -45,13 +45,13 @@ macro_rules! either {
 pub(crate) struct Socket {
     pub(crate) io: Io,
     pub(crate) unread: Bytes,
-    /// The last read was small and filled its buffer.
+    /// Whether the last read filled a small buffer, so more data is likely available.
     has_more: bool,
     /// Set on an upstream connection.
     pub(crate) slot: Option<Slot>,
-    /// Many TLS peers outside the mesh close in order without that alert.
+    /// Whether to accept EOF without `close_notify`, which many TLS peers outside the mesh omit.
     pub(crate) may_omit_close_notify: bool,
-    /// Set by the first failed write: whether the peer had closed in order before.
+    /// Set by the first failed write: whether the peer had already closed gracefully.
     closed_in_order: Option<bool>,
 }
 
@@ -72,7 +72,7 @@ impl Socket {
         stream.local_addr().ok()
     }
 
-    /// Whether closing it, also by the exit of the process, sends a reset. A Unix socket has none.
+    /// Sets whether closing the socket, including by process exit, sends a TCP reset. No effect on a Unix socket.
     pub(crate) fn reset_on_close(&self, resets: bool) {
         if let Io::Tcp(stream) = &self.io
             && let Err(error) = socket2::SockRef::from(&**stream).set_linger(resets.then_some(Duration::ZERO))
@@ -109,7 +109,7 @@ impl Socket {
 }
 
 /// Moves bytes that were read ahead into a buffer.
-fn give(unread: &mut Bytes, buffer: &mut ReadBuf<'_>) {
+fn drain_unread(unread: &mut Bytes, buffer: &mut ReadBuf<'_>) {
     let n = unread.len().min(buffer.remaining());
     buffer.put_slice(&unread[..n]);
     unread.advance(n);
@@ -142,7 +142,7 @@ impl AsyncRead for Socket {
             this.has_more = buffer.remaining() == 0 && room <= 4 << 10;
             return Poll::Ready(Ok(()));
         }
-        give(&mut this.unread, buffer);
+        drain_unread(&mut this.unread, buffer);
         Poll::Ready(Ok(()))
     }
 }
@@ -209,7 +209,7 @@ impl Stream {
         }
     }
 
-    /// Sends the last bytes, and closes in order.
+    /// Writes `last` and closes the connection gracefully.
     pub(crate) async fn close(mut self, last: &[u8]) {
         let close = async {
             self.write_all(last).await?;
@@ -220,7 +220,7 @@ impl Stream {
         let _gone = Box::pin(timeout(LINGER, close)).await;
     }
 
-    /// For the relay. Nothing may be left in `unread`.
+    /// Converts to a relay endpoint. `unread` must be empty.
     pub(crate) fn into_endpoint(self) -> Endpoint<Box<Socket>> {
         let needs_close_notify = !self.socket().may_omit_close_notify;
         match self.transport {
@@ -240,7 +240,7 @@ impl AsyncRead for Stream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if !self.unread.is_empty() {
-            give(&mut self.unread, buffer);
+            drain_unread(&mut self.unread, buffer);
             return Poll::Ready(Ok(()));
         }
         let read = either!(&mut self.transport, Transport::Plain | Transport::Tls, io => Pin::new(io).poll_read(cx, buffer));

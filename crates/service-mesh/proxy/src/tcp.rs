@@ -58,9 +58,9 @@ pub(crate) async fn serve(
     let is_guarded =
         chain.plan().access.is_some() || chain.plan().tls.is_some() || chain.listener.plan.edge.is_some();
     let authorizers = plan.authorizers.clone();
-    // A connection may outlive many plans, and keeps one only for its log.
+    // A connection may outlive many updates, so retain its chain only if the access log needs it.
     let logged = chain.log().is_some().then_some(chain);
-    // The application's own connections outlive their listener, and a change of its protocol.
+    // The application's outbound connections survive the removal of their listener, or a change of its protocol.
     let is_allowed = || {
         let snapshot = shared.snapshot.load();
         let Some(chain) = client.chain(&snapshot) else {
@@ -173,7 +173,7 @@ async fn connect(
     }
     let (shared, name) = (&client.shared, plan.cluster.as_ref().or(client.facts.server_name.as_ref()));
     let cluster = name.and_then(|name| shared.cluster(name, None));
-    // A client must not borrow the proxy's certificate by naming a cluster that presents it.
+    // A client must not gain the proxy's identity by using the SNI to select a cluster that presents the proxy's certificate.
     let Some(cluster) = cluster.filter(|cluster| plan.cluster.is_some() || cluster.passes_through()) else {
         stats.no_route.increment();
         record.flag("NC");
@@ -218,9 +218,9 @@ pub(crate) async fn denied(changes: &mut watch::Receiver<Vec<Drain>>, is_allowed
     pending::<()>().await;
 }
 
-/// Forwards both directions until they are closed, or silent for `idle`. Between plain TCP sockets, the kernel moves the bytes.
+/// Forwards both directions until they close or are idle for `idle`. Plain TCP sockets use `splice`.
 ///
-/// After an error, or if it is dropped, each end whose data is incomplete gets a reset, so that it cannot take a part for the whole.
+/// On an error or drop, each side with incomplete data gets a reset, so that it cannot mistake a truncated stream for a complete one.
 pub(crate) async fn forward(
     shared: &Shared,
     mut client: Stream,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// The earliest time of the next line.
+/// Holds the earliest time at which the next line may be logged.
 #[derive(Default)]
 pub(crate) struct Throttle(Mutex<Duration>);
 

@@ -21,9 +21,9 @@ use std::sync::Arc;
 /// Plaintext in a full record. With its overhead it fits an allocation of 16 KiB. Records of a whole number of pages would also each be copied
 /// to an address five bytes past the source's page offset, which is the slowest case of `rep movsb` on AMD Zen 3.
 pub(crate) const RECORD_BYTES: usize = (16 << 10) - 64;
-/// The same for rustls, which counts the record's header.
+/// `RECORD_BYTES` as a rustls fragment size, which includes the record header.
 const FRAGMENT_SIZE: Option<usize> = Some(RECORD_BYTES + 5);
-/// Sessions that the configuration of one cluster can resume.
+/// The size of each cluster's TLS session cache.
 const CLIENT_SESSIONS: usize = 16;
 
 /// A configuration that is built on first use, and again when a secret has changed. Each has its own session cache, so a session
@@ -54,10 +54,10 @@ impl<T> Cached<T> {
     }
 }
 
-/// The configuration of a chain.
+/// The server TLS configuration of a filter chain.
 pub(crate) struct Server {
     config: Arc<ServerConfig>,
-    /// rustls refuses a client that offers only other protocols, and Envoy does not.
+    /// The fallback for clients with no ALPN protocol in common, which rustls would reject but Envoy accepts.
     without_alpn: Arc<ServerConfig>,
     own_uri: Str,
 }
@@ -96,7 +96,7 @@ impl Server {
             .map_err(|e| e.to_string())?
             .with_client_cert_verifier(clients.map_err(|e| e.to_string())?)
             .with_cert_resolver(Arc::new(ByName(certificates)));
-        // Envoy connects with TLS 1.2 and lists AES-GCM first.
+        // Use our suite order, because Envoy connects with TLS 1.2 and prefers AES-GCM, which has a record limit.
         config.ignore_client_order = true;
         config.max_fragment_size = FRAGMENT_SIZE;
         let without_alpn = Arc::new(config.clone());
@@ -110,7 +110,7 @@ impl Server {
             .clone()
     }
 
-    /// What a completed handshake has established.
+    /// Returns the session details of a completed handshake.
     pub(crate) fn session(&self, plan: &ServerTls, connection: &ServerConnection) -> Session {
         let peer = connection.peer_certificates().and_then(|chain| {
             let leaf = chain.first()?;
@@ -125,7 +125,7 @@ impl Server {
     }
 }
 
-/// Presents the first certificate that has the SNI as a name, else as a wildcard, else the first of all.
+/// Selects a certificate by SNI: the first exact match, else the first wildcard match, else the first certificate.
 #[derive(Debug)]
 struct ByName(Vec<(Vec<String>, Arc<CertifiedKey>)>);
 
@@ -140,7 +140,7 @@ impl ResolvesServerCert for ByName {
     }
 }
 
-/// The configuration of a cluster.
+/// Builds the client TLS configuration of a cluster.
 pub(crate) fn client(plan: &ClientTls, secrets: &Secrets) -> Result<ClientConfig, String> {
     let params = plan.params.clone().unwrap_or_default();
     let provider = Arc::new(params::provider(&params));

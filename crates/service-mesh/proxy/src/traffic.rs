@@ -1,4 +1,4 @@
-//! The progress of a TCP or WebSocket connection, and the waits that depend on it.
+//! Progress tracking and idle timeouts for TCP and WebSocket connections.
 
 use crate::{
     drain::{Drain, Role},
@@ -15,14 +15,14 @@ use std::{
 };
 use tokio::time::sleep;
 
-/// Idle time of a TCP or WebSocket connection while the built-in proxy exits.
+/// Idle timeout of a TCP or WebSocket connection while the built-in proxy shuts down.
 const EXIT_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a reader may stall before the last bytes of an aborted connection are discarded.
 const LAST_BYTES_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum End {
-    /// By both ends, in order.
+    /// Both sides closed gracefully.
     Closed,
     Idle,
 }
@@ -31,7 +31,7 @@ pub(crate) enum End {
 pub(crate) struct Traffic {
     pub(crate) received: Counter,
     pub(crate) sent: Counter,
-    /// Counts each report of progress, also one without new bytes.
+    /// Counts progress reports, including those with no new bytes.
     steps: Counter,
     queues: [Option<SendQueue>; 2],
     awaits_answer: AtomicBool,
@@ -65,7 +65,7 @@ impl Traffic {
         }
     }
 
-    /// Whether the kernel is known to have delivered everything. Only Linux tells.
+    /// Whether the kernel is known to have delivered all data. Only Linux reports this.
     pub(crate) fn is_delivered(&self) -> bool {
         Os::CURRENT == Os::Linux && self.queued() == 0
     }
@@ -79,12 +79,12 @@ impl Traffic {
         silence(limit, || (self.steps.get(), self.queued())).await;
     }
 
-    /// Resolves when the last bytes of an aborted connection have stopped moving.
+    /// Resolves when delivery of an aborted connection's remaining data has stalled.
     pub(crate) async fn stalled(&self) {
         self.silent_for(LAST_BYTES_TIMEOUT).await;
     }
 
-    /// Runs the forwarding until it ends, or is silent for `idle`.
+    /// Drives the forwarding future until it ends or is idle for `idle`.
     pub(crate) async fn supervise(
         &self,
         forwarding: impl Future<Output = io::Result<()>> + Unpin,
@@ -101,7 +101,8 @@ impl Traffic {
         result.map(|()| End::Closed)
     }
 
-    /// Waits until a reset would discard no forwarded bytes, or their reader has stalled. The kernel has no event for that.
+    /// Waits until all forwarded data is delivered or the receiver stalls, so that a reset loses nothing. Polls, as the kernel has no
+    /// event for this.
     async fn delivered(&self) {
         let mut queued = self.queued();
         let mut stalled = Duration::ZERO;
@@ -114,11 +115,11 @@ impl Traffic {
         }
     }
 
-    /// Resolves when the proxy is exiting and the connection is idle, as those in a pool are.
+    /// Resolves when the proxy is shutting down and the connection is idle, as pooled connections typically are.
     pub(crate) async fn idle_at_exit(&self, shared: &Shared, role: Role) {
         let is_exiting =
             |drains: &Vec<Drain>| drains.iter().any(|how| how.ends_idle_tunnels && how.covers(role));
-        // `shared` holds the sender.
+        // The channel never closes, because `shared` holds the sender.
         let _ = shared.changes.subscribe().wait_for(is_exiting).await;
         loop {
             self.silent_for(EXIT_IDLE_TIMEOUT).await;
@@ -133,7 +134,7 @@ pub(crate) async fn after(limit: Duration) {
     if limit == Duration::MAX { pending().await } else { Box::pin(sleep(limit)).await }
 }
 
-/// Resolves when `progress` has not changed for `limit`, at most a quarter late.
+/// Resolves when `progress` has not changed for `limit`. May fire up to `limit / 4` late.
 async fn silence<T: PartialEq>(limit: Duration, progress: impl Fn() -> T) {
     if limit == Duration::MAX {
         return pending().await;

@@ -13,7 +13,7 @@ mod slot;
 
 pub use cluster::HostStatus;
 pub(crate) use {
-    call::{Answer, Call, fetch},
+    call::{UpstreamResponse, Call, fetch},
     cluster::Cluster,
     failure::Failure,
     http1::Wire,

@@ -1,4 +1,5 @@
-//! Keeps rare events off the path of each read. A task polls all its futures whenever one is woken, and a channel takes a lock for that.
+//! Avoids polling rarely ready futures on every read. A task polls all its futures on each wakeup, and polling a channel takes a
+//! lock.
 
 use std::{
     future::poll_fn,

@@ -48,7 +48,7 @@ pub(super) fn attributes(
     };
     let (mut source, mut destination) = (peer(connection.remote), peer(connection.local));
     if let Some(client) = connection.peer() {
-        // Anyone can put a name into an untrusted certificate.
+        // Only a verified certificate identifies the client, since anyone can put a name in an untrusted one.
         if connection.verifies_certificate() {
             source
                 .principal
@@ -94,7 +94,7 @@ fn http_request(head: &Head, body: &[u8], as_bytes: bool) -> HttpRequest {
     }
 }
 
-/// The parts of a service's SPIFFE ID, under the name `consul`.
+/// Returns the components of a service's SPIFFE ID, as metadata under the key `consul`.
 fn caller_metadata(id: &str) -> Option<Metadata> {
     let parts = match Vec::from_iter(id.strip_prefix("spiffe://")?.split('/'))[..] {
         [domain, "ap", partition, "ns", namespace, "dc", datacenter, "svc", service] => {
@@ -159,7 +159,7 @@ fn allowed(request: Option<&Head>, changes: &OkResponse) -> Option<Allowed> {
 
 fn changed_target(head: &Head, changes: &OkResponse) -> Option<Target> {
     let set = changes.query_parameters_to_set.iter().map(|pair| (pair.key.as_str(), pair.value.as_str()));
-    // The application decodes the names, so no other spelling may survive.
+    // Compare decoded parameter names, as the application does, so that no alternative encoding survives.
     let is = |name: &str, other: &str| {
         percent_encoding::percent_decode_str(name).eq(percent_encoding::percent_decode_str(other))
     };

@@ -3,7 +3,7 @@ use crate::testing::{head, keys, mesh_connection, plan, rng, token};
 use serde_json::{Value as Json, json};
 use std::cell::RefCell;
 
-/// A filter chain, one of its connections, and what its filters have counted.
+/// A test filter chain with one connection and the recorded filter events.
 struct Chain {
     http: Http,
     table: RouteTable,
@@ -24,7 +24,7 @@ impl Chain {
         }
     }
 
-    /// With one route for all requests.
+    /// Builds a chain with one catch-all route.
     fn with_route(filters: Json, route: Json) -> Self {
         Self::new(filters, json!({ "hosts": [{ "domains": ["*"], "routes": [route] }] }))
     }
@@ -48,7 +48,7 @@ impl Chain {
         self.rules().decide(&mut request, &mut environment)
     }
 
-    /// 0 if the request is forwarded.
+    /// Returns the status of the local reply, or 0 if the request is forwarded.
     fn status(&self, line: &str, headers: &[(&str, &str)]) -> u16 {
         self.decide(line, headers).reply.map_or(0, |reply| reply.status.as_u16())
     }

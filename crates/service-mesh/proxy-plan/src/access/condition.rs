@@ -11,17 +11,17 @@ use types::Str;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum Condition {
-    /// Known when the plan is built.
+    /// A result that is known when the plan is built.
     Constant(bool),
-    /// Each of these holds.
+    /// All of the conditions hold.
     All(Vec<Self>),
-    /// One of these holds.
+    /// At least one of the conditions holds.
     Any(Vec<Self>),
-    /// This does not hold.
+    /// The condition does not hold.
     Not(Box<Self>),
-    /// The address of the connection's other end.
+    /// The connection's remote address is in this network.
     Address(#[serde(with = "network")] IpNet),
-    /// The client's address according to trusted proxies.
+    /// The client address reported by trusted proxies is in this network.
     ClientAddress(#[serde(with = "network")] IpNet),
     /// The path, without its query.
     Path(Text),
@@ -29,9 +29,9 @@ pub enum Condition {
     Method(Vec<Str>),
     /// A header, as in [`header_matches`].
     Header {
-        /// Its name.
+        /// The header name.
         name: Str,
-        /// `None` only asks whether it is present.
+        /// The value matcher; `None` only tests for presence.
         value: Option<Text>,
         /// Inverts the result, except that a missing header never matches a `value`.
         invert: bool,
@@ -42,18 +42,18 @@ pub enum Condition {
     ValidHost,
     /// A claim of a verified token.
     Claim {
-        /// The provider that verified it.
+        /// The provider that verified the token.
         provider: Str,
-        /// The keys that lead to the claim.
+        /// The path of keys to the claim.
         path: Vec<Str>,
-        /// The string that it must be.
+        /// The required value.
         value: Str,
-        /// The claim is instead a list with that string.
+        /// Whether the claim must be a list that contains `value`, instead of equalling it.
         in_list: bool,
     },
 }
 
-/// A test of a string.
+/// A string matcher.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the flag of each variant means that ASCII case is ignored")]
 pub enum Text {
@@ -69,7 +69,7 @@ pub trait HeaderLookup {
     /// The values of a header, joined by commas. The name ignores case.
     fn header(&self, name: &str) -> Option<Cow<'_, str>>;
 
-    /// Each value of a header that occurs more than once; otherwise nothing.
+    /// Returns the individual values of a repeated header, or an empty list if it is not repeated.
     fn repeated(&self, _name: &str) -> Vec<Cow<'_, str>> {
         Vec::new()
     }
@@ -81,10 +81,10 @@ impl<const N: usize> HeaderLookup for [(&str, &str); N] {
     }
 }
 
-/// Whether a header passes `test`, or without one is present. `None` if the test cannot be evaluated.
+/// Whether a header matches `test`, or is present if there is no test. Returns `None` if the test cannot be evaluated.
 ///
-/// A repeated header passes if one of its values does, or all of them joined, because applications read it either way. `invert`
-/// inverts the result, except that a missing header never matches a test.
+/// A repeated header matches if any single value or the joined value does, because applications may read it either way. `invert`
+/// negates the result, except that a missing header never matches a test.
 pub fn header_matches(
     headers: &dyn HeaderLookup,
     name: &str,
@@ -100,12 +100,12 @@ pub fn header_matches(
     })
 }
 
-/// What is known about an HTTP request.
+/// The properties of an HTTP request that conditions can test.
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
     /// The path, without its query.
     pub path: &'a str,
-    /// Its headers.
+    /// The request headers.
     pub headers: &'a dyn HeaderLookup,
     /// The client's address according to trusted proxies, if they gave one.
     pub client: Option<IpAddr>,
@@ -127,7 +127,7 @@ impl Condition {
     /// A regular expression for the authorities that are [`Self::ValidHost`].
     pub const VALID_HOST: &str = r"(?:[A-Za-z0-9_-]+(?:\.[A-Za-z0-9_-]+)*\.?|\[[0-9A-Fa-f:.]+\])(?::[0-9]*)?";
 
-    /// `None` if it cannot be evaluated, such as a condition on a request without one.
+    /// Evaluates the condition. Returns `None` if that is impossible, as for an HTTP condition without a request.
     pub fn holds(&self, address: Option<IpAddr>, request: Option<&Request<'_>>) -> Option<bool> {
         let count = |all: &[Self]| {
             all.iter().map(|c| c.holds(address, request).map(usize::from)).sum::<Option<usize>>()
@@ -185,7 +185,7 @@ impl Not for Condition {
 }
 
 impl Text {
-    /// `None` if its regular expression is invalid.
+    /// Whether `found` matches. Returns `None` if the matcher's regex is invalid.
     pub fn matches(&self, found: &str) -> Option<bool> {
         let is = |wanted: &str, ignore_case: bool, part: Option<&str>| {
             part.is_some_and(

@@ -1,4 +1,4 @@
-//! When a condition holds.
+//! Evaluation of access conditions.
 
 use proxy_plan::{
     Pattern,

@@ -90,7 +90,7 @@ fn the_first_matching_permission_decides_and_one_that_cannot_be_evaluated_denies
         token: token.map(|condition| ("entry".into(), condition)),
         permissions: steps.into_iter().map(|(when, allow)| Permission { when, allow }).collect(),
     };
-    // The result for a connection under the defaults deny and allow.
+    // Each case has the expected result for a connection under default deny and under default allow.
     for (decision, expected) in [
         (Decision::Always(false), [false, false]),
         (conditional(None, vec![(no(), false), (yes(), true), (yes(), false)]), [true, true]),

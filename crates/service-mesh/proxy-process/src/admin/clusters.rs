@@ -16,7 +16,7 @@ fn by_cluster<'a>(plans: &'a [Resource], hosts: &'a [HostStatus]) -> BTreeMap<&'
     out
 }
 
-/// Names, values and whether each is a gauge.
+/// Returns an endpoint's stats as (name, value, is gauge).
 fn stats(host: &HostStatus) -> [(&'static str, u64, bool); 4] {
     [
         ("cx_connect_fail", host.connect_failures, false),

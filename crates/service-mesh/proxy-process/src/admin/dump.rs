@@ -1,4 +1,4 @@
-//! `/config_dump`: the plans in force, without keys. Each still decodes as a [`Resource`]. Pure.
+//! `/config_dump`: the active plans with key material removed. Each still decodes as a [`Resource`]. Pure.
 
 use crate::plans::State;
 use proxy_plan::Resource;
@@ -33,7 +33,7 @@ fn clean(value: &mut Json) {
     match value {
         Json::Array(items) => items.iter_mut().for_each(clean),
         Json::Object(fields) => {
-            // A capitalized name is a variant, which must stay.
+            // A capitalized key is an enum variant, which must be kept even if its value is null.
             fields.retain(|name, value| !value.is_null() || name.starts_with(char::is_uppercase));
             for (name, field) in fields {
                 let is_literal = field.get("Inline").is_some() || field.get("Base64").is_some();

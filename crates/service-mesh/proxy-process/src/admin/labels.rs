@@ -1,6 +1,6 @@
-//! The labels that Envoy extracts from the names of clusters and listeners with the tags of `mesh::bootstrap`. Pure.
+//! The metric labels that Envoy extracts from cluster and listener names using the tags in `mesh::bootstrap`. Pure.
 //!
-//! The values equal Envoy's, also where those are ambiguous, so that queries add up the series of both kinds of proxy.
+//! The values match Envoy's even in ambiguous cases, so that queries can aggregate over both kinds of proxy.
 
 /// Label names without their common prefix, and values.
 pub(super) type Labels<'a> = Vec<(&'static str, &'a str)>;
@@ -74,7 +74,7 @@ mod tests {
     use pattern::{Dialect, Regex};
     use std::collections::BTreeMap;
 
-    /// What Envoy extracts: the second group of each tag's regular expression.
+    /// Returns the labels that Envoy would extract: the second capture group of each tag's regex.
     fn envoys(family: &str, stat: &str) -> BTreeMap<String, String> {
         let document = document();
         let tags = list(&document, "stats_config.stats_tags").iter().filter_map(|tag| {

@@ -108,7 +108,7 @@ pub(super) fn respond(admin: &Admin, method: &Method, uri: &Uri) -> Reply {
             admin.is_failing.store(path == "/healthcheck/fail", Relaxed);
             text(StatusCode::OK, "OK\n")
         }
-        // Each write opens the access log anew.
+        // `/reopen_logs` is a no-op, because every write reopens the access log.
         (QUIT | "/reopen_logs", _) => text(StatusCode::OK, "OK\n"),
         ("/" | "/help", _) => text(StatusCode::OK, HELP),
         _ => text(StatusCode::NOT_FOUND, HELP),

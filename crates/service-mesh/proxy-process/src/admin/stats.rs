@@ -11,13 +11,13 @@ use std::{collections::BTreeMap, fmt::Write as _};
 pub(super) enum Format {
     /// Counters and gauges, one on each line.
     Text,
-    /// The same as a list.
+    /// Counters and gauges as a JSON list.
     Json,
-    /// Also histograms.
+    /// Counters, gauges and histograms.
     Prometheus,
 }
 
-/// A response that is being collected.
+/// A stats response under construction.
 pub(super) struct Report<'a> {
     format: Format,
     filter: Option<Regex>,
@@ -27,7 +27,7 @@ pub(super) struct Report<'a> {
     values: BTreeMap<String, u64>,
     /// The lines of each Prometheus metric, which must be adjacent.
     families: BTreeMap<String, String>,
-    /// The last scope and its labels. The values of a scope arrive together.
+    /// Caches the labels of the last scope, since a scope's values are visited consecutively.
     scope: Option<(String, String)>,
 }
 
@@ -117,7 +117,7 @@ fn write_series(out: &mut String, family: &str, labels: &str, value: &Value<'_>)
     };
 }
 
-/// Moves a status code, its class or the prefix of a network filter from a name to `labels`.
+/// Moves a status code, status class or network filter prefix from a metric name into `labels`.
 fn extract(kind: &str, name: &str, labels: &mut String) -> String {
     if let Some((stem, code)) = name.rsplit_once("_rq_") {
         match code.as_bytes() {
@@ -149,7 +149,7 @@ fn scope_labels(kind: &str, owner: &str, tags: &Tags) -> String {
     // A repeated label would make Prometheus refuse the whole response.
     let mut all: BTreeMap<String, &str> =
         tags.fixed.iter().map(|(name, value)| (identifier(name), &**value)).collect();
-    // Envoy's own label ends at the first dot. Without derived labels, the rest keeps series apart.
+    // Envoy truncates this label at the first dot. Without derived labels, keep the full name so that series stay distinct.
     all.insert(own.to_owned(), owner.split('.').next().filter(|_| !derived.is_empty()).unwrap_or(owner));
     for (name, value) in derived {
         all.insert(format!("{family}{name}"), value);
@@ -169,7 +169,7 @@ fn push_label(out: &mut String, name: &str, value: &str) {
     let _ = write!(out, "{name}=\"{value}\",");
 }
 
-/// A valid name for Prometheus.
+/// Converts a name to a valid Prometheus identifier.
 fn identifier(name: &str) -> String {
     let start = if name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') { "" } else { "_" };
     start.chars().chain(name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' })).collect()

@@ -8,7 +8,7 @@ use proxy_plan::{
 use serde_json::Value as Json;
 use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
-/// A cluster, and its endpoints if they are known. `assignment` is null while they are not.
+/// Converts a cluster and its endpoints. `assignment` is null if the endpoints are not known yet.
 pub(super) fn convert(
     name: &str,
     value: &Json,

@@ -68,7 +68,7 @@ impl Principal {
         })
     }
 
-    /// Its value for a caller whose smallest set is `caller`.
+    /// Evaluates the principal for a caller, given the smallest service set that contains it.
     fn holds(&self, caller: Option<&Services>) -> bool {
         match self {
             Self::All(all) => all.iter().all(|principal| principal.holds(caller)),
@@ -83,7 +83,7 @@ impl Principal {
     }
 }
 
-/// The services of a generated regular expression.
+/// Parses a generated SPIFFE ID regex back into a service set.
 fn services(regex: &str) -> Option<Services> {
     let (prefix, rest) = regex.strip_prefix("^spiffe://")?.strip_suffix('$')?.split_once("/ns/")?;
     let (namespace, name) = rest.split_once("/dc/[^/]+/svc/")?;
@@ -94,7 +94,7 @@ fn services(regex: &str) -> Option<Services> {
         None => (prefix, "default".into()),
     };
     let (namespace, name) = (component(namespace)?, component(name)?);
-    // One name in every namespace would overlap a namespace without being nested in it.
+    // Reject an exact name in a wildcard namespace: it would overlap a namespace's set without being nested in it.
     (namespace != ANY || name == ANY).then_some(Services {
         peer: Str::default(),
         trust_domain: literal(trust_domain)?.into(),
@@ -104,7 +104,7 @@ fn services(regex: &str) -> Option<Services> {
     })
 }
 
-/// A name in lower case, or `*`.
+/// Parses one component of the regex into a lowercase name or `*`.
 fn component(regex: &str) -> Option<Str> {
     if regex == "[^/]+" {
         return Some(ANY.into());

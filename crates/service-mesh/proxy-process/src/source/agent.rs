@@ -1,4 +1,4 @@
-//! The agent's HTTP API, with a token that follows its file.
+//! A client for the agent's HTTP API that reloads its token file.
 
 use api_client::{Answer, Client, ClientError, Path};
 use http::Method;
@@ -31,7 +31,7 @@ impl Agent {
         self.client.token()
     }
 
-    /// One request in the proxy's namespace and partition.
+    /// Sends a request in the proxy's namespace and partition.
     pub(super) async fn call(
         &self,
         method: Method,

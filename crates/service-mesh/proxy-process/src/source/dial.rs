@@ -35,7 +35,7 @@ pub(super) async fn connect(address: &Address, ca_pem: Option<&str>) -> io::Resu
     };
     let Some(ca_pem) = ca_pem else { return Ok(stream) };
     let connector = TlsConnector::from(Arc::new(config(ca_pem).map_err(io::Error::other)?));
-    // For an address, no SNI is sent.
+    // Passing an IP address as the server name suppresses the SNI.
     Ok(Box::new(connector.connect(ServerName::from(Ipv4Addr::LOCALHOST), stream).await?))
 }
 
@@ -50,7 +50,7 @@ fn config(ca_pem: &str) -> Result<ClientConfig, Error> {
     Ok(config)
 }
 
-/// Verifies the chain and no name, as Envoy does with this bootstrap: it has only the server's IP address or socket.
+/// Verifies the certificate chain but not the name, like Envoy, since the bootstrap has only the server's IP address or socket.
 #[derive(Debug)]
 struct ChainOnly {
     roots: Arc<RootCertStore>,

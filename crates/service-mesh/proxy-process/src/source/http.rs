@@ -1,4 +1,4 @@
-//! Plans from blocking queries of the HTTP API. Each response has all of them.
+//! Fetches plans with blocking queries on the HTTP API. Each response contains all plans.
 
 use super::{Retry, agent::Agent};
 use crate::{ProxyIdentity, RunError, Startup, legacy, plans::Plans, store::Encoded};
@@ -19,12 +19,12 @@ use tokio::time::Instant;
 const WAIT: Duration = Duration::from_secs(60);
 const TIMEOUT: Duration = WAIT.saturating_add(Duration::from_secs(20));
 const RETRY_MAX: Duration = Duration::from_secs(10);
-/// How long a proxy that fails fast waits for its registration, which may be made at the same time.
+/// How long a fail-fast proxy waits for its registration, which may be created concurrently.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Deserialize)]
 struct Response {
-    /// An older agent sends Envoy's resources instead.
+    /// `None` from an older agent, which sends Envoy resources instead of plans.
     plan_format: Option<u32>,
     #[serde(default)]
     resources: BTreeMap<String, Versioned>,
@@ -37,7 +37,7 @@ struct Versioned {
     plan: Box<RawValue>,
 }
 
-/// Runs until the proxy cannot start.
+/// Watches and applies plans. Returns only on a fatal startup error.
 pub(super) async fn follow(plans: &Plans, agent: &Agent, identity: &ProxyIdentity) -> RunError {
     let (mut hash, mut retry, versions) = (None, Retry::new(RETRY_MAX), RandomState::new());
     tracing::info!(address = agent.client.shown(), "configuration source: HTTP API");
@@ -71,11 +71,11 @@ pub(super) async fn follow(plans: &Plans, agent: &Agent, identity: &ProxyIdentit
 
 /// One response of the agent, for a caller that changes the plans before it applies them.
 pub struct Fetched {
-    /// For the next query.
+    /// The hash to block on in the next query.
     pub hash: Option<String>,
     /// Empty if the agent is too old to send plans.
     pub resources: Vec<Resource>,
-    /// What is left out, and why.
+    /// The omitted resources, with the reasons.
     pub omitted: BTreeSet<String>,
 }
 
@@ -103,7 +103,7 @@ pub async fn fetch(
     Ok(fetched)
 }
 
-/// The error's own text may quote a private key.
+/// Describes a JSON error without its message, which may quote a private key.
 fn describe(error: &serde_json::Error) -> String {
     format!("invalid response at column {}", error.column())
 }
@@ -131,7 +131,7 @@ async fn query(
     Ok((answer.hash.clone(), answer.ok()?))
 }
 
-/// Plans that are converted from an older agent's response get their hash as a version.
+/// Decodes a response. Plans converted from an older agent's resources use their hash as the version.
 fn decode(body: &[u8], versions: &RandomState) -> serde_json::Result<Response> {
     let mut response: Response = serde_json::from_slice(body)?;
     if response.plan_format.is_none() {

@@ -37,7 +37,7 @@ impl Registration<'_> {
         }
     }
 
-    /// Passes the proxy's check, and registers it again if the agent has lost it.
+    /// Keeps the proxy's TTL check passing, and re-registers the proxy if the agent has lost it.
     pub(crate) async fn heartbeat(&self) -> std::convert::Infallible {
         loop {
             let check = Path::of("/v1/agent/check/pass/", &format!("service:{}", self.id()));

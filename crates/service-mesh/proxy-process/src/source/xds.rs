@@ -17,7 +17,7 @@ use types::SecretToken;
 
 const METHOD: &str =
     "local_agent/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
-/// Only an agent without plans answers a subscription to this type.
+/// Used to detect older agents: only an agent without plan support responds to this type.
 const ENVOY_CLUSTER: &str = "type.googleapis.com/envoy.config.cluster.v3.Cluster";
 /// The resource that lists what the agent left out.
 const REPORT: &str = "report/refused";
@@ -25,9 +25,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEPALIVE: Keepalive =
     Keepalive { interval: Duration::from_secs(30), timeout: Duration::from_secs(20) };
 const RETRY_MAX: Duration = Duration::from_secs(3);
-/// How often a NACK is checked, since a listener may be bound later, and the token file while a stream has had no response.
+/// Interval for rechecking a NACK (a listener may bind later), and for rereading the token file until the first response.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The first response has all plans.
+/// Maximum response size. It is large because the first response contains all plans.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// Why a stream ended.
@@ -74,7 +74,8 @@ pub(super) async fn follow(plans: &Plans, source: &XdsSource, agent: Option<&Age
     }
 }
 
-/// Returns `Ok` if a new stream is needed: for a new token, or to withdraw a NACK, since a response can be answered only once.
+/// Runs one stream. Returns `Ok` if it must be reopened: to use a new token, or to retract a NACK, since a response can be answered
+/// only once.
 async fn stream(
     plans: &Plans,
     source: &XdsSource,
@@ -105,7 +106,7 @@ async fn stream(
         is_nacked = error_detail.is_some();
         let reply =
             DeltaDiscoveryRequest { response_nonce: response.nonce, error_detail, ..request(TYPE_URL) };
-        // If this fails, the next read has the reason.
+        // If the send fails, the next read returns the error.
         let _ended = requests.send(reply).await;
     }
 }
@@ -168,7 +169,8 @@ fn node(source: &XdsSource) -> Node {
     Node { id: source.id.clone(), metadata: Some(Struct { fields }), ..Node::default() }
 }
 
-/// The proxy states no version of the report or of a rejected plan, so the first response of a stream has all that remain.
+/// Applies a response. The proxy sends no initial version for the report or for rejected plans, so a stream's first response includes
+/// all that still exist.
 async fn apply(plans: &Plans, response: &DeltaDiscoveryResponse, is_first: bool) -> Result<(), RunError> {
     let encoded = response.resources.iter().map(|resource| Encoded {
         key: &resource.name,

@@ -1,4 +1,4 @@
-//! Asks an external authorizer about a request.
+//! Checks a request with an external authorizer.
 
 use super::{
     exchange::Exchange,

@@ -14,9 +14,9 @@ use std::{
 };
 
 pub(super) enum Content {
-    /// Empty once it was sent.
+    /// A buffered body, which is empty once sent.
     Whole(Bytes),
-    /// With the bytes that its `Content-Length` still promises.
+    /// A streamed upstream body, with the bytes remaining according to `Content-Length`.
     Upstream(Source, Lease, Option<u64>),
 }
 
@@ -94,7 +94,7 @@ impl Body for ResponseBody {
 
 impl Drop for ResponseBody {
     fn drop(&mut self) {
-        // An HTTP/1 client has all that it was promised before an HTTP/2 upstream ends its stream.
+        // The response is complete once `Content-Length` bytes are sent, which can be before an HTTP/2 upstream ends its stream.
         if matches!(self.content, Content::Upstream(_, _, Some(0))) {
             self.exchange.end("");
         }

@@ -1,7 +1,7 @@
 //! Batches the writes of an HTTP/2 connection.
 //!
-//! h2 writes and flushes each DATA frame by itself. Here a flush only wakes the connection's task again, and the frames leave when that
-//! next reads. By then the other ready tasks have added theirs, and all go out in one TLS record and one system call.
+//! h2 writes and flushes each DATA frame separately. Here a flush only reschedules the connection's task, and the frames are written
+//! on its next read. By then other ready tasks have queued their frames, so all share one TLS record and one system call.
 
 use crate::stream::Stream;
 use bytes::{Buf as _, BytesMut};
@@ -17,18 +17,18 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// A batch of this size is written at once.
+/// A batch that reaches this size is written immediately.
 const BATCH_BYTES: usize = 48 << 10;
-/// A frame of this size is not copied into a batch.
+/// Frames of at least this size are written directly instead of being copied into a batch.
 const DIRECT_BYTES: usize = 32 << 10;
 
-/// h2 decodes all that it can read before any stream runs, so the task yields after this much.
+/// The task yields after reading this much, because h2 decodes all available input before any stream runs.
 const TURN_BYTES: usize = 128 << 10;
 
-/// Follows the frames of a client.
+/// Scans a client's frames.
 pub(crate) struct Inspector {
     pub(super) frames: Frames,
-    /// The requests that h2 has accepted or refused.
+    /// The number of requests that h2 has accepted or rejected.
     pub(super) decoded: Arc<AtomicU64>,
 }
 
@@ -38,9 +38,9 @@ pub(crate) struct Corked {
     batch: BytesMut,
     /// The stream has bytes that were not flushed.
     is_dirty: bool,
-    /// The task will read again, or the stream will wake it.
+    /// Whether a send is already scheduled: the task will read again, or the stream will wake it.
     is_scheduled: bool,
-    /// Read since the task last waited.
+    /// Bytes read since the task last yielded.
     turn: usize,
 }
 
@@ -72,7 +72,7 @@ impl AsyncRead for Corked {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // What the peer sent before it closed may still be read, and the read then reports the end.
+        // Ignore write errors: data that the peer sent before closing is still readable, and the read then reports the close.
         if let Poll::Ready(Err(_)) = self.poll_send(cx) {
             (self.batch, self.is_dirty, self.is_scheduled) = (BytesMut::new(), false, false);
         }

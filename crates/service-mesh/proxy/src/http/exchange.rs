@@ -26,7 +26,7 @@ use std::{
     time::Duration,
 };
 
-/// A timeout that has passed.
+/// The kind of timeout that expired.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Timeout {
     Request,
@@ -49,7 +49,7 @@ impl Timeout {
 pub(super) struct Exchange {
     pub(super) peer: Arc<Peer>,
     pub(super) chain: Option<Chain>,
-    /// The named routes of that chain, from the same snapshot.
+    /// The filter chain's named route table, from the same snapshot as the chain.
     pub(super) table: Option<Arc<Table>>,
     pub(super) start: Duration,
     is_observed: bool,
@@ -70,7 +70,7 @@ pub(super) struct State {
     /// Kept only for a log or a span.
     pub(super) details: Option<Box<Details>>,
     pub(super) reserved: [Option<Reserved>; 2],
-    /// The plans that its route is from, until it is forwarded.
+    /// The snapshot that the route came from, held until the request is forwarded.
     pub(super) snapshot: Option<Arc<Snapshot>>,
     recording: Weak<Mutex<Recording>>,
 }
@@ -129,7 +129,7 @@ impl Exchange {
         exchange.end(flag);
     }
 
-    /// Keeps the current form of the request, if there is a log or a span for it.
+    /// Saves the current request head, if an access log or span needs it.
     pub(super) fn note_request(&self, head: impl FnOnce() -> Head) {
         if self.is_observed
             && let Some(details) = &mut self.state.lock().details
@@ -142,7 +142,7 @@ impl Exchange {
         self.peer.shared()
     }
 
-    /// Starts the timeouts of a route, and returns the time.
+    /// Starts the route's timeouts, and returns the current time.
     pub(super) fn forward(&self, plan: &Forward) -> Duration {
         let (now, mut state) = (self.shared().common.now(), self.state.lock());
         state.timeout = unless_zero(plan.timeout.unwrap_or(defaults::REQUEST_TIMEOUT));
@@ -174,7 +174,7 @@ impl Exchange {
         state.progress = now;
     }
 
-    /// Notes the head of the response. After an upgrade, or a local reply, only the idle timeout is left.
+    /// Records the response head. After an upgrade or a local reply, only the idle timeout still applies.
     pub(super) fn respond(&self, status: StatusCode, headers: &HeaderMap) {
         self.peer.stats.responses.count(status);
         let (now, mut state) = (self.shared().common.now(), self.state.lock());
@@ -189,7 +189,7 @@ impl Exchange {
         }
     }
 
-    /// Notes that the response has ended, or why it has not.
+    /// Records the end of the response. A non-empty `flag` gives the reason why it is incomplete.
     pub(super) fn end(&self, flag: &'static str) {
         let mut state = self.state.lock();
         if !std::mem::replace(&mut state.is_complete, true) {
@@ -198,13 +198,13 @@ impl Exchange {
         }
     }
 
-    /// Ends a request whose response is over. Nothing else would time it out.
+    /// Stops reading a request whose response has ended, since no timeout would cover it.
     pub(super) fn abandon_request(&self) {
         let recording = self.state.lock().recording.upgrade();
         recording.iter().for_each(|recording| recording.lock().abandon());
     }
 
-    /// The next timeout. While the request is incomplete, that is the earliest time at which it could pass.
+    /// Returns the next deadline and its kind. While the request is incomplete, this is a lower bound.
     fn deadline(&self, now: Duration, per_try: Option<(Duration, Duration)>) -> (Duration, Timeout) {
         let state = self.state.lock();
         let received = state.received.unwrap_or(now);
@@ -218,7 +218,7 @@ impl Exchange {
         all.into_iter().min_by_key(|(at, _)| *at).unwrap_or(all[0])
     }
 
-    /// When a response that has begun is cut off. One that is past it is marked so.
+    /// Returns the deadline of a response in progress, and marks the response as aborted if it has passed.
     pub(super) fn response_deadline(&self, now: Duration) -> Duration {
         if self.state.lock().status.is_none() {
             return Duration::MAX;
@@ -242,7 +242,7 @@ impl Exchange {
         self.end(reply.flag);
     }
 
-    /// Resolves at the first timeout. `per_try` is the start of a try and its limit.
+    /// Resolves at the first timeout. `per_try` is the current attempt's start time and timeout.
     pub(super) async fn expired(&self, per_try: Option<(Duration, Duration)>) -> Timeout {
         loop {
             let now = self.shared().common.now();

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     shared::Shared,
-    upstream::{Answer, Call, Failure},
+    upstream::{UpstreamResponse, Call, Failure},
 };
 use bytes::Bytes;
 use http::{HeaderName, StatusCode, header, response::Parts};
@@ -28,7 +28,7 @@ const BRIDGED_BYTES_MAX: usize = 4 << 20;
 const EXPECTED_TIMEOUT: HeaderName = HeaderName::from_static("x-envoy-expected-rq-timeout-ms");
 const SERVICE_TIME: HeaderName = HeaderName::from_static("x-envoy-upstream-service-time");
 
-/// Where a request goes.
+/// The destination and forwarding settings of a request.
 pub(super) struct Forwarded<'a> {
     pub(super) plan: &'a Forward,
     pub(super) cluster: Option<&'a Str>,
@@ -36,8 +36,8 @@ pub(super) struct Forwarded<'a> {
     pub(super) rng: SmallRng,
 }
 
-/// How a try ended without a response.
-enum Unanswered {
+/// An attempt that ended without a response.
+enum AttemptError {
     Failed(Failure),
     TimedOut(Timeout),
 }
@@ -51,9 +51,9 @@ pub(super) async fn forward(
     to: Forwarded<'_>,
     head: &mut Head,
     body: Source,
-) -> Result<Answer, Reply> {
+) -> Result<UpstreamResponse, Reply> {
     let (shared, Forwarded { plan, cluster, hash, mut rng }) = (exchange.shared(), to);
-    // An update since the route was chosen may have removed its cluster.
+    // Fall back to the route's snapshot, because a later update may have removed its cluster.
     let snapshot = exchange.state.lock().snapshot.take();
     let Some(cluster) = cluster.and_then(|name| shared.cluster(name, snapshot.as_deref())) else {
         let status = if plan.missing_cluster_is_500 {
@@ -88,14 +88,14 @@ pub(super) async fn forward(
     let result = loop {
         let result = tokio::select! {
             biased;
-            answer = call.send(head, &body) => answer.map_err(Unanswered::Failed),
-            timeout = exchange.expired(per_try.map(|limit| (try_start, limit))) => Err(Unanswered::TimedOut(timeout)),
+            response = call.send(head, &body) => response.map_err(AttemptError::Failed),
+            timeout = exchange.expired(per_try.map(|limit| (try_start, limit))) => Err(AttemptError::TimedOut(timeout)),
         };
         let outcome = match &result {
-            Ok(answer) => Some(Outcome::Response(answer.head.status, &answer.head.headers)),
-            Err(Unanswered::Failed(failure)) => failure.outcome(),
-            Err(Unanswered::TimedOut(Timeout::Idle)) => None,
-            Err(Unanswered::TimedOut(timeout)) => {
+            Ok(response) => Some(Outcome::Response(response.head.status, &response.head.headers)),
+            Err(AttemptError::Failed(failure)) => failure.outcome(),
+            Err(AttemptError::TimedOut(Timeout::Idle)) => None,
+            Err(AttemptError::TimedOut(timeout)) => {
                 call.timed_out();
                 if *timeout == Timeout::Try { &stats.per_try_timeouts } else { &stats.timeouts }.increment();
                 (*timeout == Timeout::Try).then_some(Outcome::Reset)
@@ -110,13 +110,13 @@ pub(super) async fn forward(
             }
             break result;
         };
-        let room = retry::concurrent_max(&call.cluster.breakers(), stats.active.get() + stats.pending.get());
+        let retry_limit = retry::concurrent_max(&call.cluster.breakers(), stats.active.get() + stats.pending.get());
         if retries >= policy.retries.unwrap_or(defaults::RETRIES) {
             stats.retries_exhausted.increment();
             exchange.state.lock().record.flag("URX");
             break result;
         }
-        retrying = stats.retrying.hold(room);
+        retrying = stats.retrying.hold(retry_limit);
         if retrying.is_none() {
             stats.retry_overflows.increment();
             exchange.state.lock().record.flag("UO");
@@ -128,7 +128,7 @@ pub(super) async fn forward(
         drop(result);
         stats.retries.increment();
         if let Some(timeout) = Box::pin(back_off(exchange, policy, &mut call, retries)).await {
-            break Err(Unanswered::TimedOut(timeout));
+            break Err(AttemptError::TimedOut(timeout));
         }
         (retries, try_start) = (retries + 1, shared.common.now());
     };
@@ -136,15 +136,15 @@ pub(super) async fn forward(
     let mut state = exchange.state.lock();
     (state.record.attempts, state.record.host) = (retries + 1, call.host().map(|host| host.name.clone()));
     let reply = match result {
-        Ok(mut answer) => {
-            stats.responses.count(answer.head.status);
-            answer.head.headers.insert(SERVICE_TIME, milliseconds(shared.common.now() - start).into());
+        Ok(mut response) => {
+            stats.responses.count(response.head.status);
+            response.head.headers.insert(SERVICE_TIME, milliseconds(shared.common.now() - start).into());
             (state.record.details, state.record.local, state.cluster) =
-                ("via_upstream", answer.local, Some(stats.clone()));
-            return Ok(answer);
+                ("via_upstream", response.local, Some(stats.clone()));
+            return Ok(response);
         }
-        Err(Unanswered::TimedOut(timeout)) => timeout.reply(is_received),
-        Err(Unanswered::Failed(failure)) => {
+        Err(AttemptError::TimedOut(timeout)) => timeout.reply(is_received),
+        Err(AttemptError::Failed(failure)) => {
             tracing::debug!(cluster = %call.cluster.plan.name, "a request failed: {failure}");
             state.record.failure = matches!(failure, Failure::Connect(_)).then(|| failure.to_string());
             failure.reply()
@@ -154,7 +154,7 @@ pub(super) async fn forward(
     Err(reply)
 }
 
-/// Pauses before a retry, unless a timeout comes first.
+/// Waits for the retry backoff. Returns the timeout if one expires first.
 async fn back_off(exchange: &Exchange, policy: &Retry, call: &mut Call<'_>, retries: u32) -> Option<Timeout> {
     if policy.other_hosts {
         call.avoid_last_host();
@@ -165,7 +165,8 @@ async fn back_off(exchange: &Exchange, policy: &Retry, call: &mut Call<'_>, retr
     }
 }
 
-/// What sends a request to the mirrors that were drawn, once its body is complete. Their circuit breakers bound these tasks.
+/// Samples the mirrors, and returns a callback that sends them the request once its body is complete. The mirror clusters' circuit
+/// breakers bound the spawned tasks.
 fn mirrors(
     shared: &Arc<Shared>,
     plan: &Forward,
@@ -173,8 +174,8 @@ fn mirrors(
     limit: Duration,
     rng: &mut SmallRng,
 ) -> Option<OnEnd> {
-    let drawn = plan.mirrors.iter().filter(|(_, share)| !head.websocket && happens(*share, rng));
-    let clusters: Vec<_> = drawn.filter_map(|(name, _)| shared.cluster(name, None)).collect();
+    let sampled = plan.mirrors.iter().filter(|(_, share)| !head.websocket && happens(*share, rng));
+    let clusters: Vec<_> = sampled.filter_map(|(name, _)| shared.cluster(name, None)).collect();
     clusters.first()?;
     let (shared, mut head, limit) = (shared.clone(), head.clone(), limit.min(defaults::STREAM_IDLE_TIMEOUT));
     rewrite::shadow(&mut head);
@@ -184,16 +185,16 @@ fn mirrors(
             let (owner, request) = (shared.clone(), request.clone());
             let mirror = async move {
                 let stats = cluster.stats.clone();
-                let mut answer =
+                let mut response =
                     Call::new(&owner, cluster, owner.common.rng()).send(&request.0, &request.1).await.ok()?;
-                stats.responses.count(answer.head.status);
-                while poll_fn(|cx| answer.body.poll(cx))
+                stats.responses.count(response.head.status);
+                while poll_fn(|cx| response.body.poll(cx))
                     .await
                     .transpose()
                     .ok()?
                     .is_some_and(|frame| frame.is_data())
                 {}
-                answer.lease.release(&owner.common);
+                response.lease.release(&owner.common);
                 Some(())
             };
             shared.common.spawn("mirror", async move {
@@ -204,17 +205,17 @@ fn mirrors(
 }
 
 /// Buffers a gRPC response for an HTTP/1 client, and moves its status from the trailers to the head.
-pub(super) async fn bridge(exchange: &Exchange, mut answer: Answer) -> Result<(Parts, Bytes), Reply> {
+pub(super) async fn bridge(exchange: &Exchange, mut response: UpstreamResponse) -> Result<(Parts, Bytes), Reply> {
     let mut reserved = exchange.shared().common.bodies.account();
     let (body, mut trailers) = tokio::select! {
-        read = answer.body.collect(&mut reserved, BRIDGED_BYTES_MAX) => read.ok_or_else(|| {
+        read = response.body.collect(&mut reserved, BRIDGED_BYTES_MAX) => read.ok_or_else(|| {
             Reply::new(StatusCode::INTERNAL_SERVER_ERROR, "the response is incomplete or too large", "UC", "response_payload_too_large")
         })?,
         timeout = exchange.expired(None) => return Err(timeout.reply(exchange.is_received())),
     };
-    answer.lease.release(&exchange.shared().common);
+    response.lease.release(&exchange.shared().common);
     exchange.state.lock().reserved[1] = Some(reserved);
-    let mut head = answer.head;
+    let mut head = response.head;
     if trailers.contains_key(GRPC_STATUS) && grpc_status(&trailers) != Some(0) {
         head.status = StatusCode::SERVICE_UNAVAILABLE;
     }

@@ -7,10 +7,10 @@ use hyper::body::Body;
 use std::{future::poll_fn, pin::Pin, sync::Arc, task::Poll};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// What a small chunk counts, because it may keep a whole read buffer alive.
+/// The minimum size charged per chunk, because a small chunk may keep a whole read buffer alive.
 const CHUNK_BYTES_MIN: usize = 4 << 10;
 
-/// Data in the queue of a connection, with its share of what the connection may queue.
+/// Queued data, with its permit from the connection's queue limit.
 pub(crate) struct Chunk {
     data: Bytes,
     _queued: Option<OwnedSemaphorePermit>,
@@ -35,14 +35,14 @@ pub(crate) enum SendError {
     Stream,
 }
 
-/// Queues only what the peer's window and `queue` have room for, so a peer that does not read holds up the body and not memory.
-/// A body that breaks off resets the stream.
+/// Sends a body within the limits of the flow control window and `queue`, so a slow peer causes backpressure instead of buffering. A
+/// body error resets the stream.
 pub(crate) async fn send_body(
     body: &mut (dyn Body<Data = Bytes, Error = Broken> + Send + Unpin),
     stream: &mut SendStream<Chunk>,
     queue: Option<&Arc<Semaphore>>,
 ) -> Result<(), SendError> {
-    let gone = |_: h2::Error| SendError::Stream;
+    let stream_error = |_: h2::Error| SendError::Stream;
     loop {
         let next = poll_fn(|cx| match Pin::new(&mut *body).poll_frame(cx) {
             Poll::Pending => stream.poll_reset(cx).map(|_| Err(SendError::Stream)),
@@ -52,7 +52,7 @@ pub(crate) async fn send_body(
             None => (Bytes::new(), true),
             Some(Ok(Ok(data))) => (data, body.is_end_stream()),
             Some(Ok(Err(frame))) => {
-                return stream.send_trailers(frame.into_trailers().unwrap_or_default()).map_err(gone);
+                return stream.send_trailers(frame.into_trailers().unwrap_or_default()).map_err(stream_error);
             }
             Some(Err(Broken(reason))) => {
                 stream.send_reset(reason);
@@ -60,16 +60,16 @@ pub(crate) async fn send_body(
             }
         };
         if data.is_empty() && is_last {
-            return stream.send_data(Chunk { data, _queued: None }, true).map_err(gone);
+            return stream.send_data(Chunk { data, _queued: None }, true).map_err(stream_error);
         }
         while !data.is_empty() {
             stream.reserve_capacity(data.len());
-            let mut room = stream.capacity();
-            while room == 0 {
-                room =
-                    poll_fn(|cx| stream.poll_capacity(cx)).await.ok_or(SendError::Stream)?.map_err(gone)?;
+            let mut available = stream.capacity();
+            while available == 0 {
+                available =
+                    poll_fn(|cx| stream.poll_capacity(cx)).await.ok_or(SendError::Stream)?.map_err(stream_error)?;
             }
-            let part = if room < data.len() { data.split_to(room) } else { std::mem::take(&mut data) };
+            let part = if available < data.len() { data.split_to(available) } else { std::mem::take(&mut data) };
             let queued = match queue {
                 Some(queue) => {
                     queue.clone().acquire_many_owned(part.len().max(CHUNK_BYTES_MIN) as u32).await.ok()
@@ -78,7 +78,7 @@ pub(crate) async fn send_body(
             };
             stream
                 .send_data(Chunk { data: part, _queued: queued }, is_last && data.is_empty())
-                .map_err(gone)?;
+                .map_err(stream_error)?;
         }
         if is_last {
             return Ok(());

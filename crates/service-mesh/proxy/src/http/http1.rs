@@ -36,13 +36,13 @@ use std::{
 };
 use tokio::time::{Sleep, sleep};
 
-/// A client that returns within this time keeps hyper's buffers for as long. Others are parked after each response.
+/// A connection that is reused within this time keeps hyper's buffers for this long. Others are parked after each response.
 const BUSY: Duration = Duration::from_millis(500);
 /// hyper cannot respond to a request whose head is incomplete.
 const HEAD_TIMED_OUT: &[u8] =
     b"HTTP/1.1 408 Request Timeout\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
 
-/// Why hyper no longer serves a connection.
+/// The reason why hyper stopped serving a connection.
 enum End {
     Idle,
     Expired,
@@ -50,7 +50,7 @@ enum End {
     Failed(hyper::Error),
 }
 
-/// What the requests of a connection share.
+/// State shared by a connection's requests.
 struct Session<'a> {
     peer: &'a Arc<Peer>,
     line: Arc<Line>,
@@ -117,7 +117,7 @@ impl Session<'_> {
             poll_closing(peer, cx, closing.as_mut());
             let mut polled = poll_hyper(cx);
             if polled.is_pending() && self.poll_idle(cx, idle_timer.as_mut().as_pin_mut()).is_ready() {
-                // hyper does not tell whether it is idle. It is, if it now only asks for input.
+                // hyper does not expose whether it is idle. Poll it again: it is idle if it only tries to read.
                 peer.awaits_input.store(false, Relaxed);
                 polled = poll_hyper(cx);
                 if polled.is_pending() && peer.awaits_input.load(Relaxed) && self.idle_since().is_some() {
@@ -136,7 +136,7 @@ impl Session<'_> {
         Some((parts.io.into_inner(), if has_lost_input { End::Closed } else { end }))
     }
 
-    /// The end of the last exchange, if all its bytes have passed and no other has begun.
+    /// Returns when the last exchange ended, if all its bytes were transferred and no new one has started.
     fn idle_since(&self) -> Option<Duration> {
         let activity = self.peer.activity.lock();
         let is_idle =
@@ -144,7 +144,7 @@ impl Session<'_> {
         is_idle.then_some(activity.idle_since)
     }
 
-    /// Ready when the connection is idle, and with a timer once it has been so for [`BUSY`].
+    /// Ready when the connection is idle. With a `timer`, it must have been idle for [`BUSY`].
     fn poll_idle(&self, cx: &mut Context<'_>, timer: Option<Pin<&mut Sleep>>) -> Poll<()> {
         let Some(since) = self.idle_since() else { return Poll::Pending };
         let Some(mut timer) = timer else { return Poll::Ready(()) };
@@ -156,7 +156,7 @@ impl Session<'_> {
         timer.poll(cx)
     }
 
-    /// Its first part must run before hyper reads on.
+    /// Handles a request. Not an `async fn`, because the setup must run before hyper reads further.
     fn respond(
         &self,
         mut request: Request<Incoming>,
@@ -177,7 +177,7 @@ impl Session<'_> {
         let exchange = Exchange::new(self.peer.clone(), !request.body().is_end_stream());
         self.peer.activity.lock().current = Arc::downgrade(&exchange);
         async move {
-            // Without a response, the client tries a new connection.
+            // The plans no longer serve this connection. Close it without a response, so that the client reconnects.
             exchange.chain.as_ref().ok_or(io::Error::from(io::ErrorKind::ConnectionAborted))?;
             let mut response = request::handle(&exchange, request.map(Source::Http1)).await;
             let ends_by_closing = is_http10
@@ -187,7 +187,7 @@ impl Session<'_> {
             if is_last && !response.status().is_informational() {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
                 if is_http10 {
-                    // Otherwise hyper replaces the header with `keep-alive`.
+                    // Otherwise hyper replaces the `Connection` header with `keep-alive`.
                     *response.version_mut() = Version::HTTP_10;
                 }
             }
@@ -224,7 +224,7 @@ impl Session<'_> {
             }
             End::Expired if !is_responding => &[],
             End::Idle | End::Closed => &[],
-            // For HTTP/1.0, an orderly close would mark the end of the body.
+            // Reset the connection, because an HTTP/1.0 client would take a clean close as the end of the body.
             End::Expired | End::Failed(_) => {
                 return connection.stream.socket().reset_on_close(self.is_http10.load(Relaxed));
             }

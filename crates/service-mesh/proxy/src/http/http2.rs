@@ -27,21 +27,22 @@ use std::{
 };
 use tokio::{sync::Semaphore, task::JoinSet};
 
-/// What a client may send ahead.
+/// Receive window sizes for flow control.
 struct Windows {
     stream: u32,
     connection: u32,
-    /// h2 charges small DATA frames for their bookkeeping, and closes the connection beyond this.
+    /// h2's budget for the overhead of small DATA frames. Exceeding it closes the connection.
     small_frames: usize,
 }
 
-/// A proxy shares its connection among many clients, so stalled streams must leave room for the others. Circuit breakers bound their number.
+/// A downstream proxy multiplexes many clients, so stalled streams must not exhaust the connection window. Circuit breakers bound
+/// their number.
 const MESH: Windows =
     Windows { stream: STREAM_WINDOW, connection: STREAMS_MAX * STREAM_WINDOW, small_frames: 64 << 20 };
 const EDGE: Windows = Windows { stream: 256 << 10, connection: 4 << 20, small_frames: 4 << 20 };
 /// Response data that the built-in proxy queues for one HTTP/2 client.
 const QUEUE_BYTES_MAX: usize = 512 << 10;
-/// Clients assume a limit of so many streams until they have the settings.
+/// Minimum allowance for stream resets: clients may open this many streams before they receive our SETTINGS.
 const RESETS_MIN: u32 = 100;
 
 fn settings(is_edge: bool, streams: u32) -> Builder {
@@ -100,7 +101,7 @@ pub(super) async fn serve(
                 }
                 _ => return Poll::Ready(()),
             };
-            // A stream that the client has reset no longer counts for h2, but its task may not have ended yet.
+            // h2 no longer counts a stream that the client has reset, but its task may still be running.
             if streams.len() > 2 * limit as usize {
                 respond.send_reset(Reason::REFUSED_STREAM);
                 continue;
@@ -152,7 +153,7 @@ async fn answer(
         let timeout = tokio::select! {
             biased;
             _ = send_body(&mut body, &mut stream, Some(queue)) => return,
-            // Also while the client keeps its window shut.
+            // The timeout also applies while the client's flow control window is closed.
             timeout = exchange.expired(None) => timeout,
         };
         exchange.abort(timeout);

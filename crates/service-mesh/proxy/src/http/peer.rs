@@ -25,13 +25,13 @@ use std::{
 };
 use tokio::{sync::watch, time::Sleep};
 
-/// Idle time of a client's connection.
+/// Idle timeout of a downstream connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
-/// The same while draining. A client that is in use sends another request first, and learns from its response to close.
+/// Idle timeout while draining. An active client sends another request within it, and the response tells it to close.
 const DRAIN_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Time for a request's head at a sidecar.
+/// Timeout for receiving a request head at a sidecar.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often a busy connection looks again for its deadline, which other tasks can move.
+/// How often a busy connection rechecks its deadline, which other tasks can change.
 const RECHECK: Duration = Duration::from_secs(60);
 
 pub(super) struct Peer {
@@ -40,16 +40,16 @@ pub(super) struct Peer {
     pub(super) edge: Option<Edge>,
     pub(super) direction: Option<Direction>,
     pub(super) activity: Mutex<Activity>,
-    /// The chain in the snapshot of this generation.
+    /// The cached filter chain, with the generation of the snapshot that it came from.
     chain: Mutex<(u64, Option<Chain>)>,
-    /// Its element of `x-forwarded-client-cert`, short and full.
+    /// The cached `x-forwarded-client-cert` element, in its short and full forms.
     certificates: [OnceLock<Option<HeaderValue>>; 2],
     rng: Mutex<SmallRng>,
-    /// When it was asked to close.
+    /// When the connection started closing.
     closing_since: OnceLock<Duration>,
-    /// A response may still be unsent although its request has ended.
+    /// Whether response data may still be unsent after its exchange has ended.
     pub(super) is_blocked: AtomicBool,
-    /// The last operation on an HTTP/1 connection was a read that found nothing.
+    /// Whether the last operation on an HTTP/1 connection was a read that would block.
     pub(super) awaits_input: AtomicBool,
     /// Set by a request that was upgraded.
     pub(super) tunnel: Mutex<Option<Box<Tunnel>>>,
@@ -58,9 +58,9 @@ pub(super) struct Peer {
 pub(super) struct Activity {
     /// Requests in progress.
     pub(super) open: usize,
-    /// The end of the last one.
+    /// When the last request ended.
     pub(super) idle_since: Duration,
-    /// When an HTTP/1 head began that is still incomplete.
+    /// The start time of an incomplete HTTP/1 request head.
     pub(super) head_since: Option<Duration>,
     /// The last HTTP/1 request.
     pub(super) current: Weak<Exchange>,
@@ -69,7 +69,7 @@ pub(super) struct Activity {
 impl Peer {
     pub(super) fn new(client: Client, chain: Chain, stats: Arc<HttpStats>) -> Self {
         let (now, plan) = (client.shared.common.now(), &chain.listener.plan);
-        // The application may open a connection long before it uses it.
+        // Only gateways start the head timeout on accept, since an application may connect long before its first request.
         let head_since = plan.edge.map(|_| now);
         Self {
             stats,
@@ -95,7 +95,7 @@ impl Peer {
         SmallRng::from_rng(&mut *self.rng.lock())
     }
 
-    /// The chain for its next request; `None` if the plans no longer serve this connection.
+    /// Returns the filter chain for the next request, or `None` if the plans no longer serve this connection.
     pub(super) fn chain(&self, snapshot: &Snapshot) -> Option<Chain> {
         let mut known = self.chain.lock();
         if known.0 != snapshot.generation {
@@ -138,7 +138,7 @@ impl Peer {
         }
     }
 
-    /// When the connection is to be closed, if nothing happens until then.
+    /// Returns when to close the connection if there is no further activity.
     fn deadline(&self, now: Duration) -> Duration {
         let activity = self.activity.lock();
         let closing = self.closing_since.get().filter(|_| !self.is_blocked.load(Relaxed));
@@ -154,7 +154,7 @@ impl Peer {
             (0, None) => idle_end,
             _ => {
                 let current = activity.current.clone();
-                // The exchange takes the lock when it is dropped.
+                // Release the lock first, because dropping the exchange acquires it.
                 drop(activity);
                 current
                     .upgrade()
@@ -164,7 +164,7 @@ impl Peer {
         }
     }
 
-    /// Whether the deadline has passed. The timer moves only when it would be late, so most requests do not touch it.
+    /// Polls for the deadline. The timer is reset only if it would fire too late, so most requests do not touch it.
     pub(super) fn poll_expired(&self, cx: &mut Context<'_>, mut timer: Pin<&mut Sleep>) -> Poll<()> {
         let (shared, now) = (self.shared(), self.shared().common.now());
         let deadline = self.deadline(now);

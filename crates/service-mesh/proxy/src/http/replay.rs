@@ -15,21 +15,21 @@ use std::{
 
 /// Largest request body that the built-in proxy retries or mirrors.
 pub(super) const REPLAY_BYTES_MAX: usize = 1 << 20;
-/// The same on other routes, for a request that an upstream refuses unprocessed.
+/// Recording limit on routes without retries or mirrors, for resending a request that the upstream refused without processing.
 pub(super) const RESEND_BYTES: usize = 64 << 10;
-/// What each recorded chunk counts in addition, so that tiny ones cannot add up.
+/// The overhead charged per recorded chunk, which bounds the number of tiny chunks.
 const CHUNK_OVERHEAD: usize = 64;
 
-/// Receives the complete body, with its part of the budget.
+/// A callback that receives the complete body and its budget reservation.
 pub(super) type OnEnd = Box<dyn FnOnce(Bytes, Option<Reserved>) + Send>;
 
 /// The request that a body belongs to.
 pub(super) trait Owner: Send + Sync {
-    /// Gives it the means to abandon the body. Returns the budget of the recording.
+    /// Gives the request a handle for abandoning the body. Returns the recording's budget reservation.
     fn adopt(&self, recording: Weak<Mutex<Recording>>) -> Reserved;
     /// Counts bytes from the client.
     fn arrived(&self, bytes: usize, is_last: bool);
-    /// The trailers that may be forwarded.
+    /// Returns the trailers that may be forwarded.
     fn clean(&self, trailers: HeaderMap) -> Option<HeaderMap>;
 }
 
@@ -41,12 +41,13 @@ pub(crate) struct Recording {
     reserved: Reserved,
     /// Bytes of data that may still be recorded.
     room: usize,
-    /// Bytes that `Content-Length` still promises. An HTTP/1 upstream asks for nothing after them, not even the end.
+    /// Bytes remaining according to `Content-Length`. An HTTP/1 upstream stops polling after them, without waiting for the end of the
+    /// body.
     promised: Option<u64>,
-    /// A chunk has passed that was not recorded.
+    /// Whether a chunk was forwarded without being recorded.
     has_gap: bool,
     is_broken: bool,
-    /// The number of the only reader that may continue, and its waker.
+    /// The ID and waker of the current reader. Earlier readers are invalid.
     reader: (u32, Option<Waker>),
     on_end: Option<OnEnd>,
 }
@@ -92,14 +93,14 @@ impl Replayable {
         matches!(self, Self::Whole(bytes) if bytes.is_empty())
     }
 
-    /// Whether everything that has arrived can be sent again.
+    /// Whether all data received so far can be replayed.
     pub(crate) fn is_complete_so_far(&self) -> bool {
         let Self::Streamed(recording) = self else { return true };
         let recording = recording.lock();
         !recording.has_gap && !recording.is_broken
     }
 
-    /// Breaks off the current reader, so that nothing more is taken from the client. Returns [`Self::is_complete_so_far`].
+    /// Invalidates the current reader, so that nothing more is read from the client. Returns [`Self::is_complete_so_far`].
     pub(super) fn rewind(&self) -> bool {
         let Self::Streamed(recording) = self else { return true };
         let mut recording = recording.lock();
@@ -111,7 +112,7 @@ impl Replayable {
         can_replay
     }
 
-    /// The body from its start; `None` if a part is lost. Earlier readers break off.
+    /// Returns a reader from the start of the body, or `None` if part of it was not recorded. Invalidates earlier readers.
     pub(crate) fn reader(&self) -> Option<RequestBody> {
         match self {
             Self::Whole(bytes) => Some(RequestBody::Whole(bytes.clone())),
@@ -126,7 +127,7 @@ impl Replayable {
 
 impl Drop for Replayable {
     fn drop(&mut self) {
-        // No try follows, so only a mirror needs the rest.
+        // There will be no more attempts, so only a mirror needs the rest to be recorded.
         if let Self::Streamed(recording) = self {
             let mut recording = recording.lock();
             recording.room = if recording.on_end.is_some() { recording.room } else { 0 };
@@ -135,7 +136,7 @@ impl Drop for Replayable {
 }
 
 impl Recording {
-    /// Stops reading from the client. The upstream's request breaks off, unless it has all its data.
+    /// Stops reading from the client. The upstream request is aborted unless its body is complete.
     pub(super) fn abandon(&mut self) {
         if self.source.take().is_some() {
             self.is_broken |= self.promised != Some(0);
@@ -182,7 +183,7 @@ impl Recording {
     }
 }
 
-/// The body of one try.
+/// The request body of one attempt.
 pub(crate) enum RequestBody {
     Whole(Bytes),
     Reader { recording: Arc<Mutex<Recording>>, id: u32, at: usize },

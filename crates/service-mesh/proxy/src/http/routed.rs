@@ -7,7 +7,7 @@ use super::{
     source::Source,
     tunnel::Tunnel,
 };
-use crate::upstream::{Answer, Failure};
+use crate::upstream::{UpstreamResponse, Failure};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode, Version, header, response::Parts};
 use hyper::upgrade::OnUpgrade;
@@ -28,7 +28,7 @@ use std::sync::Arc;
 
 pub(super) type Prepared = (Parts, Content);
 
-/// A response of the proxy's own.
+/// Prepares a local reply.
 pub(super) fn local(exchange: &Exchange, reply: Reply, request: Option<&Head>) -> Prepared {
     let record = &mut exchange.state.lock().record;
     record.flag(reply.flag);
@@ -36,7 +36,7 @@ pub(super) fn local(exchange: &Exchange, reply: Reply, request: Option<&Head>) -
     let is_malformed = reply.flag == "DPE";
     let (mut head, body) = reply.into_response(request).into_parts();
     if is_malformed && exchange.peer.activity.lock().current.strong_count() > 0 {
-        // It is not clear where the next HTTP/1 request would begin.
+        // Close the connection, because the start of the next HTTP/1 request is ambiguous.
         head.headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     (head, Content::Whole(body))
@@ -48,7 +48,7 @@ pub(super) struct Routed<'a> {
     request: &'a mut Admitted,
     decision: Decision,
     found: Option<(&'a VirtualHost, &'a Route)>,
-    /// The weighted cluster that was drawn.
+    /// The selected weighted cluster.
     share: Option<&'a Share>,
     /// The affinity cookies that the request lacked.
     cookies: Vec<HeaderValue>,
@@ -72,8 +72,8 @@ impl<'a> Routed<'a> {
         Self { exchange, rules, request, decision, found, share: None, cookies: Vec::new(), upgrade }
     }
 
-    /// Gets the upstream's response, unless a filter or the route answers.
-    pub(super) async fn run_action(&mut self, body: Source, mut rng: SmallRng) -> Result<Answer, Reply> {
+    /// Runs the route's action. Returns the upstream's response, or a local reply from a filter or the route.
+    pub(super) async fn run_action(&mut self, body: Source, mut rng: SmallRng) -> Result<UpstreamResponse, Reply> {
         if let Some(reply) = self.decision.reply.take() {
             return Err(*reply);
         }
@@ -141,7 +141,7 @@ impl<'a> Routed<'a> {
     }
 
     /// Bridges, upgrades or streams an upstream's response.
-    pub(super) async fn prepare_response(&mut self, answer: Result<Answer, Reply>) -> Prepared {
+    pub(super) async fn prepare_response(&mut self, answer: Result<UpstreamResponse, Reply>) -> Prepared {
         let head = &self.request.head;
         let bridges_grpc =
             self.rules.http.protocol == Protocol::Grpc && head.version != Version::HTTP_2 && head.is_grpc();
@@ -154,7 +154,7 @@ impl<'a> Routed<'a> {
             Ok(answer) if answer.head.status.is_informational() => {
                 self.open_tunnel(answer).ok_or_else(|| Failure::Protocol.reply())
             }
-            Ok(Answer { head: response, body, lease, .. }) => {
+            Ok(UpstreamResponse { head: response, body, lease, .. }) => {
                 let promised = text(response.headers.get(header::CONTENT_LENGTH)).parse().ok();
                 Ok((response, Content::Upstream(body, lease, promised)))
             }
@@ -162,8 +162,8 @@ impl<'a> Routed<'a> {
         prepared.unwrap_or_else(|reply| local(self.exchange, reply, Some(&self.request.head)))
     }
 
-    /// Leaves a tunnel for the connection to run once the response is sent.
-    fn open_tunnel(&mut self, mut answer: Answer) -> Option<Prepared> {
+    /// Stores a tunnel that the connection runs after sending the response.
+    fn open_tunnel(&mut self, mut answer: UpstreamResponse) -> Option<Prepared> {
         let (client, request) = *self.upgrade.take()?;
         let mut stages = std::mem::take(&mut self.decision.stages);
         stages.push(request);

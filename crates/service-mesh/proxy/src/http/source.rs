@@ -1,4 +1,4 @@
-//! Bodies as they arrive.
+//! Incoming HTTP/1 and HTTP/2 bodies.
 
 use crate::budget::Reserved;
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-/// A body broke off. It holds the reason with which to reset an HTTP/2 stream.
+/// A body ended prematurely. Holds the reason with which to reset an HTTP/2 stream.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Broken(pub(crate) Reason);
 
@@ -26,7 +26,7 @@ impl std::error::Error for Broken {}
 
 impl From<h2::Error> for Broken {
     fn from(error: h2::Error) -> Self {
-        // Other reasons could pass for success, or invite a retry.
+        // Propagate only these reset reasons. Others could be mistaken for success, or trigger a retry.
         let is_passed_on = |reason: &Reason| [Reason::CANCEL, Reason::ENHANCE_YOUR_CALM].contains(reason);
         Self(
             error
@@ -43,7 +43,7 @@ pub(super) type Next = Poll<Option<Result<Frame<Bytes>, Broken>>>;
 /// An incoming body.
 pub(crate) enum Source {
     Http1(Incoming),
-    /// With whether its data has ended.
+    /// An HTTP/2 body, and whether its data has ended.
     Http2(RecvStream, bool),
     Buffered(Box<Buffered>),
 }
@@ -52,7 +52,7 @@ pub(crate) enum Source {
 pub(crate) struct Buffered {
     data: Bytes,
     trailers: Option<HeaderMap>,
-    /// `None` if it has ended.
+    /// The unread remainder; `None` if the body has ended.
     rest: Option<Source>,
     _reserved: Reserved,
 }
@@ -105,7 +105,8 @@ impl Source {
         })
     }
 
-    /// Returns all its data, or more than `limit` bytes. They remain to be read, unless it fails or is cancelled.
+    /// Buffers and returns the whole body, or more than `limit` bytes of it. The data stays readable unless this fails or is
+    /// cancelled.
     pub(super) async fn peek(
         &mut self,
         limit: usize,
@@ -135,7 +136,7 @@ impl Source {
         Ok(data)
     }
 
-    /// Reads all of it; `None` if it breaks off, or does not fit the limit or the budget.
+    /// Reads the whole body. Returns `None` if it fails, or exceeds the limit or the budget.
     pub(crate) async fn collect(
         &mut self,
         reserved: &mut Reserved,

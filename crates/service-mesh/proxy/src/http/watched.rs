@@ -10,10 +10,10 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// What hyper reads from.
+/// The transport that hyper reads from.
 pub(super) type Transport = http_heads::Heads<Watched>;
 
-/// Notes when a request's head begins, and charges a large one to the budget while it arrives.
+/// Records when a request head starts, and charges a large head to the budget as it arrives.
 pub(super) struct Watched {
     pub(super) stream: Stream,
     peer: Arc<Peer>,

@@ -277,7 +277,7 @@ async fn a_stalled_direction_holds_one_batch_and_an_idle_one_nothing() {
         tokio::try_join!(client_out.write_all(&data), app_out.write_all(&data)).unwrap();
         client_out.flush().await.unwrap();
     });
-    // Nobody reads.
+    // Neither end reads, so the writes stall.
     let stalled = timeout(STALL, async {
         tokio::join!(relay(&mut mesh, &mut local, [&drop, &drop], || tokio::time::sleep(STALL)), &mut writers)
     })

@@ -11,7 +11,8 @@ use tokio::time::timeout;
 const BATCH_DELAY: Duration = Duration::from_millis(250);
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The collector that `cluster` leads to now. A cluster keeps its name when the collector changes, so a batch's own may be outdated.
+/// Returns the current collector of `cluster`. The cluster name is stable across collector changes, so a batch's copy may be
+/// outdated.
 fn current_collector(shared: &Shared, cluster: &str) -> Option<Collector> {
     let snapshot = shared.snapshot.load_full();
     let chains = snapshot.listeners.values().flat_map(|listener| listener.plan.all_chains());
@@ -19,7 +20,7 @@ fn current_collector(shared: &Shared, cluster: &str) -> Option<Collector> {
     plans.find(|plan| plan.cluster == cluster).map(|plan| plan.collector.clone())
 }
 
-/// Sends the buffered spans. Returns why some were lost.
+/// Sends the buffered spans. Returns the error if any were lost.
 pub(crate) async fn flush(shared: &Arc<Shared>) -> Option<String> {
     let (batches, mut error) = (std::mem::take(&mut *shared.common.spans.batches.lock()), None);
     for Batch { plan, spans, .. } in batches {

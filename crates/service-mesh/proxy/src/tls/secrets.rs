@@ -22,9 +22,10 @@ const FILE_BYTES_MAX: u64 = 16 << 20;
 
 pub(crate) struct Secrets {
     named: Mutex<BTreeMap<Str, SecretValue>>,
-    /// Each file that was needed, with its last content.
+    /// The last contents of each referenced file.
     files: Mutex<BTreeMap<Str, Result<Str, String>>>,
-    /// The last usable certificate of each secret or file. It stays in use while a certificate and its key are replaced one by one.
+    /// The last valid certificate of each secret or file. It stays in use while a certificate and its key are replaced
+    /// non-atomically.
     usable: Mutex<HashMap<Str, Arc<CertifiedKey>>>,
     generation: AtomicU64,
     environment: Arc<Environment>,
@@ -46,7 +47,7 @@ impl Secrets {
         Self { named, files, usable, generation: AtomicU64::new(0), environment }
     }
 
-    /// Changes with any secret or file.
+    /// Returns a number that changes whenever any secret or file changes.
     pub(crate) fn generation(&self) -> u64 {
         self.generation.load(SeqCst)
     }
@@ -72,7 +73,7 @@ impl Secrets {
             .collect()
     }
 
-    /// Reads the files again. One that has become unreadable keeps its content.
+    /// Rereads the files. A file that has become unreadable keeps its previous contents.
     pub(crate) fn reload(&self) {
         let paths: Vec<Str> = self.files.lock().keys().cloned().collect();
         for (content, path) in paths.into_iter().filter_map(|path| Some((read_file(&path).ok()?, path))) {
@@ -129,7 +130,7 @@ impl Secrets {
         }
     }
 
-    /// Fails only if none is usable, so that one host's certificate cannot close the port for the others.
+    /// Loads the valid certificates. Fails only if there are none, so that one host's bad certificate cannot break the others.
     pub(super) fn usable_certificates(
         &self,
         wanted: &[Certificate],
@@ -152,7 +153,7 @@ impl Secrets {
 
     fn parse(&self, pair: &KeyPair) -> Result<Arc<CertifiedKey>, String> {
         let chain = certificates(&self.read(&pair.chain)?)?;
-        // The parser's error could quote the key.
+        // Discard the parser's error, which could quote the key.
         let key = PrivateKeyDer::from_pem_slice(self.read(&pair.key)?.as_bytes())
             .ok()
             .ok_or("the key is not in PEM")?;

@@ -31,7 +31,7 @@ pub(super) fn store(pem: &str) -> Result<Arc<RootCertStore>, String> {
 #[derive(Debug)]
 pub(super) struct Upstream {
     roots: Arc<RootCertStore>,
-    /// An external server may present one of its trusted certificates itself.
+    /// Trusted certificates that an external server may present directly as its leaf.
     pinned: Vec<CertificateDer<'static>>,
     trust: Trust,
     algorithms: WebPkiSupportedAlgorithms,
@@ -92,7 +92,8 @@ impl ServerCertVerifier for Upstream {
     tls::signature_methods!();
 }
 
-/// Whether a certificate is itself trusted. Path validation refuses a self-signed one that is marked as a CA, which is OpenSSL's default.
+/// Whether the leaf is itself a trusted certificate. Path validation rejects a self-signed leaf marked as a CA, which OpenSSL creates
+/// by default.
 fn is_pinned(pinned: &[CertificateDer<'_>], leaf: &CertificateDer<'_>, now: UnixTime) -> bool {
     let is_current = |facts: CertFacts| {
         (facts.not_before..=facts.not_after).contains(&now.as_secs().try_into().unwrap_or(i64::MAX))

@@ -25,19 +25,19 @@ use std::{
     sync::{Arc, Weak},
 };
 
-/// Endpoints of a cluster that are tried while connections fail. Nothing was sent, so these are not retries.
+/// Maximum endpoints to try per cluster on connection failures. Nothing was sent, so these do not count as retries.
 const CONNECT_ATTEMPTS: usize = 3;
-/// How often a request that no upstream has processed is sent again.
+/// Maximum resends of a request that no upstream has processed.
 const RESENDS: usize = 3;
-/// Largest key set or collector's response that the built-in proxy reads.
+/// Maximum size of a response from a JWKS server or trace collector.
 const FETCHED_BYTES_MAX: usize = 1 << 20;
 
-/// A response whose body is still to come.
-pub(crate) struct Answer {
+/// An upstream response whose body has not been read yet.
+pub(crate) struct UpstreamResponse {
     pub(crate) head: Parts,
     pub(crate) body: Source,
     pub(crate) lease: Lease,
-    /// The proxy's end of the connection.
+    /// The local address of the upstream connection.
     pub(crate) local: Option<SocketAddr>,
 }
 
@@ -45,28 +45,28 @@ pub(crate) struct Call<'a> {
     shared: &'a Arc<Shared>,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) rng: SmallRng,
-    /// For a hash balancer.
+    /// The request's hash, for hash-based load balancing.
     pub(crate) hash: Option<u64>,
     /// The address that the client dialed.
     pub(crate) destination: Option<SocketAddr>,
-    /// The authority becomes the endpoint's host name.
+    /// Whether to rewrite the authority to the endpoint's host name.
     pub(crate) rewrites_host: bool,
-    /// The plans that the route is from.
+    /// The snapshot that the route came from.
     pub(crate) earlier: Option<Arc<Snapshot>>,
     /// Endpoints that are chosen only if there is no other.
     avoided: Vec<u64>,
-    /// The last endpoint, and the member of a failover cluster that it belongs to.
+    /// The last selected endpoint and its cluster, which may be a member of a failover cluster.
     chosen: Option<(Arc<Cluster>, Arc<Host>)>,
     /// The HTTP/2 connection on which a response is awaited.
     awaited: Weak<Http2>,
 }
 
-/// The endpoints of one try that accepted no connection, and their clusters.
+/// The endpoints that failed to connect during one attempt, with their clusters.
 #[derive(Default)]
 struct Unreachable(Vec<(u64, u64)>);
 
 impl Unreachable {
-    /// `None` once the cluster has had all its attempts.
+    /// Returns the cluster's failed endpoints, or `None` once its connection attempts are exhausted.
     fn hosts_of(&self, cluster: &Cluster) -> Option<Vec<u64>> {
         let own = self.0.iter().filter(|(serial, _)| *serial == cluster.serial);
         Some(Vec::from_iter(own.map(|(_, host)| *host))).filter(|hosts| hosts.len() < CONNECT_ATTEMPTS)
@@ -97,12 +97,12 @@ impl<'a> Call<'a> {
         self.chosen.as_ref().map(|(_, host)| &**host)
     }
 
-    /// Makes later tries prefer other endpoints than the last.
+    /// Makes later attempts avoid the last endpoint if possible.
     pub(crate) fn avoid_last_host(&mut self) {
         self.avoided.extend(self.chosen.as_ref().map(|(_, host)| host.key));
     }
 
-    /// Counts a try that was abandoned against its endpoint.
+    /// Records a timed-out attempt as a failure of its endpoint.
     pub(crate) fn timed_out(&mut self) {
         if let Some(connection) = self.awaited.upgrade() {
             connection.request_ping();
@@ -116,7 +116,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Whether a connection there would come back to this proxy.
+    /// Whether connecting to `at` would loop back to this proxy.
     fn is_own(&self, at: SocketAddr) -> bool {
         let snapshot = self.shared.snapshot.load();
         let mut hosts = snapshot.listeners.values().filter_map(|listener| match &listener.plan.address {
@@ -140,7 +140,8 @@ impl<'a> Call<'a> {
                     shared.common.now(),
                 );
                 let healthy = members.clone().filter(|member| member.has_available(now));
-                // Below its panic threshold, a member uses unhealthy endpoints too.
+                // Try members with healthy endpoints first, then the rest: below its panic threshold, a member also uses unhealthy
+                // endpoints.
                 let chosen =
                     healthy.chain(members.clone()).find_map(|member| self.choose_in(&member, failed));
                 Some(chosen.or_else(|| members.into_iter().find_map(|member| failed.last_resort(&member)))?)
@@ -199,8 +200,8 @@ impl<'a> Call<'a> {
         Err(self.no_host(last))
     }
 
-    /// Makes one try of a request. What no upstream can have processed is sent again within it.
-    pub(crate) async fn send(&mut self, head: &Head, body: &Replayable) -> Result<Answer, Failure> {
+    /// Makes one attempt. A request that no upstream can have processed is resent within the same attempt.
+    pub(crate) async fn send(&mut self, head: &Head, body: &Replayable) -> Result<UpstreamResponse, Failure> {
         let (mut failed, mut last, mut resends) = (Unreachable::default(), None, 0);
         while let Some((cluster, host)) = self.choose(&failed).await {
             let failure = match self.send_to(&cluster, &host, head, body, last == Some(Failure::Stale)).await
@@ -214,7 +215,8 @@ impl<'a> Call<'a> {
                 }
                 Err(failure) => failure,
             };
-            // The upstream may have closed the connection just as the request was sent, so only a request without effects is safe.
+            // The upstream may have closed the connection just as the request was sent, so only a request without side effects can
+            // be resent.
             let is_safe =
                 matches!(head.method, Method::GET | Method::HEAD | Method::OPTIONS) && body.is_empty();
             match failure {
@@ -248,7 +250,7 @@ impl<'a> Call<'a> {
         head: &Head,
         body: &Replayable,
         fresh: bool,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<UpstreamResponse, Failure> {
         let http2 = !head.websocket
             && match cluster.plan.protocol {
                 UpstreamProtocol::Http1 => false,
@@ -276,17 +278,17 @@ impl<'a> Call<'a> {
         };
         let (mut response, body) = response.into_parts();
         if head.websocket {
-            // A server that refused the upgrade may be in any state.
+            // Do not reuse the connection: its state is unknown after a refused upgrade.
             lease.link = None;
         }
         match accept_response(&mut response, head.websocket) {
-            true => Ok(Answer { head: response, body, lease, local }),
+            true => Ok(UpstreamResponse { head: response, body, lease, local }),
             false => Err(Failure::Protocol),
         }
     }
 }
 
-/// Makes a request of the proxy's own. Returns the body of a successful response.
+/// Sends a request that originates in the proxy, and returns the body of a successful response.
 pub(crate) async fn fetch(
     shared: &Arc<Shared>,
     cluster: &str,

@@ -1,4 +1,4 @@
-//! A cluster's plan with its endpoints and metrics. These stay when the plan changes.
+//! A cluster's plan and runtime state. Endpoints and metrics are preserved across plan updates.
 
 use super::{Failure, dns, host::Host};
 use crate::{
@@ -26,27 +26,27 @@ use tokio::sync::SetOnce;
 /// An endpoint, for the admin API.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HostStatus {
-    /// Its cluster.
+    /// The cluster name.
     pub cluster: Str,
-    /// Its address and port, or the path of its socket.
+    /// The address and port, or the socket path.
     pub address: String,
-    /// The name that was resolved to it.
+    /// The host name that resolved to this address.
     pub hostname: Option<Str>,
-    /// By its health checks.
+    /// Whether health checks consider the endpoint healthy.
     pub healthy: bool,
-    /// By outlier detection.
+    /// Whether outlier detection has ejected the endpoint.
     pub ejected: bool,
-    /// Its weight.
+    /// The load balancing weight.
     pub weight: u32,
-    /// Its priority.
+    /// The priority level.
     pub priority: u32,
     /// Requests and TCP connections in flight.
     pub active: u32,
-    /// All of those so far.
+    /// Total requests and TCP connections.
     pub requests: u64,
-    /// Those that failed, or were answered with 5xx.
+    /// Requests and connections that failed, including 5xx responses.
     pub errors: u64,
-    /// Connections that could not be made.
+    /// Failed connection attempts.
     pub connect_failures: u64,
 }
 
@@ -57,12 +57,12 @@ pub(crate) struct Cluster {
     pub(super) tls: Cached<rustls::ClientConfig>,
     /// Changes with the TLS settings. Pooled connections of another epoch are not used again.
     epoch: u64,
-    /// Later plans have higher numbers.
+    /// A serial number that increases with each plan update.
     pub(super) serial: u64,
-    /// Set once a lookup has given it an endpoint, or all have ended.
+    /// Set once a DNS lookup has produced an endpoint, or all lookups have finished.
     pub(super) resolved: Option<Box<SetOnce<()>>>,
     warnings: Throttle,
-    /// For TCP connections that got no endpoint.
+    /// Throttles the log lines for TCP connections that got no endpoint.
     pub(crate) failures: Throttle,
 }
 
@@ -73,7 +73,7 @@ pub(super) struct Members {
     owner: u64,
     /// The keys of the endpoints that are being probed.
     pub(super) probed: BTreeSet<u64>,
-    /// What the agent sent.
+    /// The endpoint groups received from the agent.
     groups: Option<Vec<Group>>,
     /// The original destinations in use.
     dialed: BTreeMap<SocketAddr, Arc<Host>>,
@@ -82,7 +82,7 @@ pub(super) struct Members {
 impl Cluster {
     pub(crate) fn new(common: &Arc<Common>, plan: Box<plan::Cluster>, previous: Option<&Self>) -> Arc<Self> {
         let kind = |plan: &plan::Cluster| std::mem::discriminant(&plan.discovery);
-        // While the agent lacks the endpoints of a cluster, it cannot know that they are host names.
+        // The agent reports a DNS cluster as `Catalog` until it has loaded the endpoints, so keep the resolved ones meanwhile.
         let awaits_names = |old: &Self| old.resolved.is_some() && plan.discovery == Discovery::Catalog;
         let alike = previous.filter(|old| kind(&old.plan) == kind(&plan) || awaits_names(old));
         let is_resolved = alike.and_then(|old| old.resolved.as_ref()).is_some_and(|done| done.initialized());
@@ -111,9 +111,9 @@ impl Cluster {
                     .replace([(Host::new(address.clone(), None), placement)], common.now());
             }
             Discovery::Dns { groups, .. } => {
-                // Health must not wait for a lookup.
+                // Reuse the known addresses, so that health changes apply without waiting for DNS.
                 let known = cluster.addresses_by_name();
-                cluster.place(groups, common.now(), |endpoint| dns::addresses(endpoint, &known));
+                cluster.replace_endpoints(groups, common.now(), |endpoint| dns::addresses(endpoint, &known));
                 common.spawn("dns", dns::follow(common.clone(), Arc::downgrade(&cluster), known));
             }
             _ => {}
@@ -121,7 +121,7 @@ impl Cluster {
         cluster
     }
 
-    /// Whether a later plan shares its endpoints, which it must then not overwrite.
+    /// Whether a newer plan has taken over the shared endpoints, which this one must then not overwrite.
     pub(super) fn is_replaced(&self) -> bool {
         self.members.lock().owner != self.serial
     }
@@ -145,13 +145,13 @@ impl Cluster {
 
     pub(crate) fn set_endpoints(&self, groups: Vec<Group>, now: Duration) {
         if self.plan.discovery == Discovery::Catalog {
-            self.place(&groups, now, |endpoint| vec![endpoint.host.clone()]);
+            self.replace_endpoints(&groups, now, |endpoint| vec![endpoint.host.clone()]);
             self.members.lock().groups = Some(groups);
         }
     }
 
-    /// Replaces the endpoints by the `addresses` of each in `groups`.
-    pub(super) fn place(&self, groups: &[Group], now: Duration, addresses: impl Fn(&Endpoint) -> Vec<Str>) {
+    /// Replaces the endpoints with those in `groups`, each expanded by `addresses`.
+    pub(super) fn replace_endpoints(&self, groups: &[Group], now: Duration, addresses: impl Fn(&Endpoint) -> Vec<Str>) {
         let mut hosts = Vec::new();
         for (number, group) in (0..).zip(groups) {
             let share = group.share.as_ref().map(|(_, weight)| (number, *weight));
@@ -175,8 +175,8 @@ impl Cluster {
         self.plan.breakers.unwrap_or_default()
     }
 
-    /// Whether it forwards bytes as they are, to its own endpoints. The proxy's own clusters, such as that of a trace collector, have no
-    /// dot in their names.
+    /// Whether the cluster is a plain passthrough to its own endpoints. This excludes internal clusters such as the trace
+    /// collector's, whose names have no dot.
     pub(crate) fn passes_through(&self) -> bool {
         self.plan.name.contains('.')
             && self.plan.tls.is_none()

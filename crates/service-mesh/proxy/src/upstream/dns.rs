@@ -37,7 +37,7 @@ pub(super) async fn follow(common: Arc<Common>, cluster: Weak<Cluster>, mut know
         let hosts = groups.iter().flat_map(|group| &group.endpoints).map(|endpoint| &endpoint.host);
         let names: BTreeSet<Str> = hosts.filter(|host| host.parse::<IpAddr>().is_err()).cloned().collect();
         let mut lookups = stream::iter(names).map(|name| lookup(&common, name)).buffer_unordered(LOOKUPS_MAX);
-        // When the addresses found so far take effect, so that a slow name delays no other.
+        // The deadline for publishing partial results, so that one slow lookup does not delay the others.
         let mut due = None;
         loop {
             let next = match due {
@@ -60,7 +60,7 @@ pub(super) async fn follow(common: Arc<Common>, cluster: Weak<Cluster>, mut know
                 }
                 Err(_elapsed) if !cluster.is_replaced() => {
                     due = None;
-                    cluster.place(groups, common.now(), |endpoint| addresses(endpoint, &known));
+                    cluster.replace_endpoints(groups, common.now(), |endpoint| addresses(endpoint, &known));
                     if cluster.has_available(common.now()) {
                         cluster.set_resolved();
                     }
@@ -71,7 +71,7 @@ pub(super) async fn follow(common: Arc<Common>, cluster: Weak<Cluster>, mut know
         }
         let is_replaced = cluster.is_replaced();
         if !is_replaced {
-            cluster.place(groups, common.now(), |endpoint| addresses(endpoint, &known));
+            cluster.replace_endpoints(groups, common.now(), |endpoint| addresses(endpoint, &known));
         }
         cluster.set_resolved();
         if is_replaced {
@@ -87,7 +87,8 @@ async fn lookup(common: &Common, name: Str) -> (Str, io::Result<Vec<IpAddr>>) {
     (name, found)
 }
 
-/// The IPv4 addresses if there are any. Unless `all` are wanted, one of them: the previous one while it is listed.
+/// Selects resolved addresses, preferring IPv4. Unless `all` is set, picks one, keeping the previous address while it is still
+/// listed.
 fn choose(mut found: Vec<IpAddr>, all: bool, previous: Option<&BTreeSet<Str>>) -> BTreeSet<Str> {
     if found.iter().any(IpAddr::is_ipv4) {
         found.retain(IpAddr::is_ipv4);

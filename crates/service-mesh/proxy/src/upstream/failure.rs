@@ -19,12 +19,12 @@ pub(crate) enum Failure {
     Reset,
     /// The response is malformed.
     Protocol,
-    /// The client's request broke off, or cannot be sent.
+    /// The client's request was aborted, or cannot be sent.
     Client,
 }
 
 impl Failure {
-    /// `None` if it is never retried.
+    /// Returns the outcome for the retry policy, or `None` if this failure is never retried.
     pub(crate) fn outcome(&self) -> Option<Outcome<'static>> {
         match self {
             Self::NoHealthyHost | Self::Overflow | Self::Client => None,
@@ -34,7 +34,7 @@ impl Failure {
         }
     }
 
-    /// Envoy's answer.
+    /// Returns the local reply that Envoy would send.
     pub(crate) fn reply(&self) -> Reply {
         macro_rules! reset {
             ($reason:literal, $flag:literal, $details:literal) => {

@@ -21,9 +21,9 @@ use tokio_rustls::TlsConnector;
 
 pub(crate) struct Host {
     pub(super) address: Address,
-    /// Its address as text.
+    /// The address as text.
     pub(crate) name: Str,
-    /// The name that was resolved to it.
+    /// The host name that resolved to this address.
     pub(super) hostname: Option<Str>,
     pub(super) key: u64,
     pub(super) load: Arc<Load>,
@@ -58,7 +58,7 @@ impl Host {
         })
     }
 
-    /// Room for a connection within the cluster's limit. For HTTP, every endpoint may have one.
+    /// Reserves a connection within the cluster's limit. For HTTP, an endpoint's first connection is always allowed.
     pub(super) fn slot(&self, cluster: &Cluster, is_tcp: bool) -> Option<Slot> {
         let limit = match cluster.breakers().connections {
             _ if !is_tcp && self.load.connections.get() == 0 => u64::MAX,
@@ -97,7 +97,7 @@ impl Host {
         }
         let why = match opened {
             Ok(Ok(stream)) => return Ok(stream),
-            // That is no reason to eject the endpoint.
+            // Running out of file descriptors is a local problem, so it must not eject the endpoint.
             Ok(Err(error)) if platform::process::is_out_of_descriptors(&error) => {
                 cluster.stats.connection_overflows.increment();
                 cluster.log_connect_failure(common, &error);
@@ -131,7 +131,7 @@ impl Host {
         let config = cluster.tls.get(&common.secrets, || tls::client(plan, &common.secrets));
         let config = config.map_err(|why| io::Error::other(why.to_string()))?;
         let name = sni::alias(&plan.sni).unwrap_or_else(|| plan.sni.to_string());
-        // No SNI is sent for an address.
+        // Falling back to an IP address suppresses the SNI.
         let name = ServerName::try_from(name).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
         TlsConnector::from(config).connect(name, socket).await.map(Stream::tls)
     }

@@ -41,7 +41,7 @@ impl Http1 {
         let age = Age::new(cluster, common);
         let stream = host.connect(common, cluster, slot).await?;
         let local = stream.socket().local_address();
-        // hyper's own limit is the same, and setting it would cost an allocation for each response.
+        // This equals hyper's default limit. Setting it explicitly would cost an allocation per response.
         const { assert!(HEADER_FIELDS_MAX == 100) };
         let request_line = Arc::<Mutex<RequestLine>>::default();
         let handshake = Builder::new()
@@ -50,7 +50,7 @@ impl Http1 {
             .allow_obsolete_multiline_headers_in_responses(true)
             .handshake(TokioIo::new(Wire { stream, request_line: request_line.clone() }));
         let (sender, connection) = handshake.await.map_err(|e| Failure::Connect(e.to_string().into()))?;
-        // Requests report the connection's error.
+        // Connection errors surface through the requests.
         common.spawn("upstream connection", async move { drop(connection.with_upgrades().await) });
         Ok(Self { sender, request_line, age, local })
     }
@@ -63,7 +63,7 @@ impl Http1 {
         self.sender.is_closed()
     }
 
-    /// Waits until it takes another request; false if it never will.
+    /// Waits until the connection can send another request. Returns false if it is closed.
     pub(super) async fn ready(&mut self) -> bool {
         self.sender.ready().await.is_ok()
     }
@@ -93,7 +93,7 @@ impl Http1 {
     }
 }
 
-/// The unsent part of a request line whose target hyper cannot hold. Both forms have the same length.
+/// The unsent part of a request line whose target hyper cannot represent. The masked and original forms have the same length.
 #[derive(Default)]
 struct RequestLine {
     masked: Bytes,
@@ -122,8 +122,8 @@ impl Wire {
     }
 }
 
-/// Leaves it to the reader to report a closed connection. A server may respond and close before it has the whole request, and hyper
-/// would drop that response at the first failed write.
+/// Ignores write errors on a closed connection, leaving the read side to report them. A server may respond and close before reading
+/// the whole request, and hyper would drop that response at the first failed write.
 fn unless_closed<T>(result: Poll<io::Result<T>>, discarded: impl FnOnce() -> T) -> Poll<io::Result<T>> {
     match result {
         Poll::Ready(Err(e)) if matches!(e.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset) => {

@@ -29,15 +29,15 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// Requests that may wait for a connection's first settings.
+/// The assumed stream limit: how many requests may wait for the peer's first SETTINGS frame.
 const ASSUMED_STREAMS: usize = 100;
-/// Requests that are sent before those settings. Some servers send them only after the first request.
+/// Requests to send before the peer's SETTINGS frame, which some servers send only after the first request.
 const EARLY_STREAMS: usize = 1;
 /// Large enough that stalled clients, each of which holds one stream's window, leave room for the others.
 const CONNECTION_WINDOW: u32 = STREAMS_MAX * STREAM_WINDOW;
 /// gRPC servers close a connection that pings more often than every five minutes without traffic.
 const PING_INTERVAL: Duration = Duration::from_secs(310);
-/// Time for the answer to a ping, and the least time between two.
+/// The ping timeout, which is also the minimum interval between pings.
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Established {
@@ -52,14 +52,15 @@ pub(super) struct Http2 {
     settled: Arc<SetOnce<()>>,
     pub(super) streams: Gauge,
     responses: AtomicU64,
-    /// One more than the number of responses when a cancelled request last asked for a ping.
+    /// The response count plus one at the time a cancelled request last triggered a ping.
     ping_requested_at: AtomicU64,
     closed: AtomicBool,
     /// Wakes the task that sends pings.
     ping_requested: Arc<Notify>,
 }
 
-/// A request without a response so far. Clients with short deadlines cancel before any timeout of the proxy reveals a silent peer.
+/// Triggers a ping if a request is cancelled before its response. Clients with short deadlines cancel before any proxy timeout could
+/// detect a dead peer.
 struct Awaited<'a> {
     connection: &'a Http2,
     responses: u64,
@@ -68,7 +69,7 @@ struct Awaited<'a> {
 impl Drop for Awaited<'_> {
     fn drop(&mut self) {
         let Self { connection, responses } = *self;
-        // Once for each silence, because gRPC servers count pings between their responses.
+        // Ping at most once between responses, because gRPC servers limit such pings.
         if connection.responses.load(Relaxed) == responses
             && connection.ping_requested_at.swap(responses + 1, Relaxed) <= responses
         {
@@ -102,7 +103,7 @@ impl Http2 {
         self.settled.initialized()
     }
 
-    /// Waits for the peer's limit. If too many streams are reserved, gives one up and returns false.
+    /// Waits for the peer's stream limit. If too many streams are reserved, releases this one and returns false.
     pub(super) async fn keep_stream(&self) -> bool {
         self.settled.wait().await;
         self.streams.lower();
@@ -117,7 +118,7 @@ impl Http2 {
         self.state.get()?.as_ref().ok()?.local
     }
 
-    /// Takes a stream, if the peer and the plan allow another.
+    /// Reserves a stream, if the peer's and the plan's limits allow it.
     pub(super) fn reserve(&self, limit: Option<u32>) -> bool {
         let of_peer = match self.state.get() {
             Some(Ok(established)) if self.is_settled() => established.sender.current_max_send_streams(),
@@ -141,7 +142,7 @@ impl Http2 {
         let is_empty = body.is_end_stream();
         let (mut response, mut stream) =
             sender.clone().send_request(Request::from_parts(head, ()), is_empty).map_err(|error| {
-                // Also when its stream IDs are used up.
+                // Any error here retires the connection, including stream ID exhaustion.
                 let is_over = error.is_io() || error.is_go_away() || error.reason().is_some();
                 self.closed.store(true, Relaxed);
                 if is_over { Failure::Refused } else { Failure::Reset }
@@ -166,7 +167,8 @@ impl Http2 {
         }
         let response = response?;
         if let Some(sending) = sending {
-            // It ends with either stream, and must not wait for the client to read the response.
+            // Send the rest of the body in its own task, so that it does not wait for the client to read the response. It ends with
+            // either stream.
             common.spawn("request body", async move {
                 let _ = sending.await;
             });
@@ -242,19 +244,19 @@ async fn run(
     };
     let watch = async {
         unanswered(pings, &ping_requested).await;
-        // A busy server may still answer the open streams. TCP ends the connection if its host is gone.
+        // Only stop new requests: a busy server may still complete open streams, and TCP detects a dead host.
         retire();
         std::future::pending::<()>().await;
     };
     tokio::select! {
         biased;
-        // Streams report the connection's error.
+        // Connection errors surface through the streams.
         _ = driven => retire(),
         () = watch => {}
     }
 }
 
-/// Resolves when a ping gets no answer.
+/// Resolves when a ping times out.
 async fn unanswered(pings: Option<PingPong>, ping_requested: &Notify) {
     let Some(mut pings) = pings else { return std::future::pending().await };
     loop {

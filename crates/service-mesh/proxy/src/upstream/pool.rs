@@ -6,12 +6,13 @@ use proxy_plan::{Discovery, defaults};
 use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 
-/// Idle time of a connection to the application. Common servers close theirs after 2 s or more, and a request sent just then would fail.
+/// Idle timeout of connections to the application. Common servers close idle connections after 2 s or more, which could race with a
+/// request.
 const APPLICATION_IDLE: Duration = Duration::from_secs(1);
-/// Idle time of other connections, unless the plan sets one. It is shorter than that of the proxy at the other end.
+/// Default idle timeout of other upstream connections. It is shorter than the remote proxy's.
 const IDLE: Duration = Duration::from_secs(300);
 
-/// What decides whether a connection takes another request.
+/// The state that determines whether a connection may be reused.
 pub(super) struct Age {
     epoch: (u64, u64),
     opened: Duration,
@@ -45,7 +46,7 @@ impl Age {
 
 #[derive(Default)]
 pub(super) struct Pool {
-    /// The newest is last.
+    /// Idle HTTP/1 connections, most recently used last.
     idle: Vec<Http1>,
     multiplexed: Vec<(Arc<Http2>, Age)>,
 }
@@ -101,7 +102,7 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
-    /// Takes a pooled connection, opens one, or waits for one. `fresh` asks for an HTTP/1 connection that was not idle.
+    /// Takes a pooled connection, opens one, or waits for one. `fresh` bypasses idle HTTP/1 connections.
     pub(super) async fn new(
         common: &Arc<Common>,
         cluster: &Arc<Cluster>,
@@ -113,7 +114,7 @@ impl Lease {
         let link = {
             let mut pool = host.pool.lock();
             if fresh {
-                // The others were idle for longer.
+                // The remaining connections have been idle even longer than the stale one.
                 pool.idle.clear();
             }
             pool.take(cluster, common, http2, common.now())
@@ -169,7 +170,7 @@ impl Lease {
                         pool.multiplexed
                             .push((connection.clone(), Age { requests: 1, ..Age::new(cluster, common) }));
                         (*link, is_first) = (Some(Link::Http2(connection)), true);
-                        // Others may use it too.
+                        // Waiting requests can share the new HTTP/2 connection.
                         host.load.freed.notify_waiters();
                         None
                     }

@@ -17,9 +17,9 @@ use std::{
 };
 use tokio::time::{sleep, timeout};
 
-/// A connection that takes this long starts a probe.
+/// A connection attempt that takes this long triggers a probe.
 pub(super) const SLOW_CONNECT: Duration = Duration::from_secs(1);
-/// At least three SYNs are sent within it.
+/// The probe timeout, long enough for at least three SYNs.
 const TIMEOUT: Duration = Duration::from_millis(3500);
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -85,7 +85,7 @@ impl Probe {
         }
     }
 
-    /// A refusal is an answer, and a local error says nothing about the endpoint.
+    /// Whether the host fails to respond. A refused connection counts as a response, and local errors are ignored.
     async fn is_silent(&self) -> bool {
         match timeout(self.timeout, network::connect(&self.common, &self.address, None)).await {
             Ok(Ok(_)) => false,

@@ -4,11 +4,11 @@ use crate::stats::{ClusterStats, Counter, Gauge};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// The part of an endpoint that its connections hold. They do not hold the pool, which closes them when the endpoint is removed.
+/// Endpoint state shared with its connections. It excludes the pool, so that removing the endpoint drops the pool and closes them.
 #[derive(Default)]
 pub(super) struct Load {
     pub(super) connections: Gauge,
-    /// Requests and TCP connections.
+    /// Requests and TCP connections in flight.
     pub(super) active: Gauge,
     pub(super) total: Counter,
     /// Wakes a request that waits for a connection.

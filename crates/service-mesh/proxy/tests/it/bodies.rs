@@ -1,6 +1,6 @@
 //! Bodies between HTTP versions, in retries, and to clients that do not read.
 
-use crate::rig::{PATIENCE, Rig, forwarding};
+use crate::rig::{TIMEOUT, Rig, forwarding};
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full};
@@ -22,7 +22,7 @@ use tokio::{
     time::timeout,
 };
 
-/// Serves `app`. It returns each request's body, at `/flaky` with 503 for every second one. Returns its count of requests.
+/// Runs an echo server at `app`, and returns its request counter. At `/flaky`, every second response is a 503.
 fn echo(rig: &Rig) -> Arc<AtomicUsize> {
     let (listener, count) = (rig.listen("app"), Arc::new(AtomicUsize::new(0)));
     let counted = count.clone();
@@ -61,7 +61,7 @@ async fn post(rig: &Rig, http2: bool, path: &str, body: &Bytes) -> (u16, Bytes) 
     };
     (
         response.status().as_u16(),
-        timeout(PATIENCE, response.into_body().collect()).await.unwrap().unwrap().to_bytes(),
+        timeout(TIMEOUT, response.into_body().collect()).await.unwrap().unwrap().to_bytes(),
     )
 }
 
@@ -113,7 +113,7 @@ async fn a_stream_whose_window_stays_shut_times_out_and_delays_no_other() {
     stream.send_data(random(2 << 20), true).unwrap();
     let mut stalled = response.await.unwrap().into_body();
     assert_eq!(post(&rig, true, "/", &random(1 << 20)).await.1.len(), 1 << 20);
-    assert!(timeout(PATIENCE, stalled.data()).await.unwrap().unwrap().unwrap_err().is_reset());
+    assert!(timeout(TIMEOUT, stalled.data()).await.unwrap().unwrap().unwrap_err().is_reset());
     assert_eq!((rig.stat("upstream_cx_total"), rig.stat("upstream_rq_active")), (1, 0));
 }
 
@@ -132,7 +132,7 @@ async fn requests_share_the_allowed_connections_and_streams() {
     }
 }
 
-/// A listener with one route, an HTTP/2 client of it, and the socket of an application that the test plays itself.
+/// Sets up a listener with one route. Returns an HTTP/2 client and the application's socket, which the test serves.
 async fn scripted(
     rig: &Rig,
     mut forward: serde_json::Value,
@@ -151,7 +151,7 @@ async fn the_timeout_starts_with_the_last_declared_byte() {
     let request = Request::post("http://a/").header("content-length", 1).body(()).unwrap();
     let (response, mut stream) = sender.send_request(request, false).unwrap();
     stream.send_data(random(1), false).unwrap();
-    assert_eq!(timeout(PATIENCE, response).await.unwrap().unwrap().status(), 504);
+    assert_eq!(timeout(TIMEOUT, response).await.unwrap().unwrap().status(), 504);
 }
 
 #[tokio::test]
@@ -165,7 +165,7 @@ async fn a_stalled_request_ends_with_its_response_and_looks_incomplete() {
     served.read_buf(&mut seen).await.unwrap();
     served.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
     assert_eq!(response.await.unwrap().status(), 204);
-    timeout(PATIENCE, served.read_to_end(&mut seen)).await.unwrap().unwrap();
+    timeout(TIMEOUT, served.read_to_end(&mut seen)).await.unwrap().unwrap();
     assert!(seen.ends_with(b"part\r\n"), "{}", seen.escape_ascii());
 }
 
@@ -186,7 +186,7 @@ async fn a_drain_waits_for_a_slow_download() {
         .unwrap();
     rig.proxy.drain(proxy::Drain { stop_accepting: true, ..Default::default() });
     tokio::time::pause();
-    // The end of the body waits in the proxy, unless the sockets hold more than they do by default.
+    // With default socket buffer sizes, the end of the body is still buffered in the proxy.
     let _ = timeout(std::time::Duration::from_secs(10), rig.proxy.idle()).await;
     tokio::time::resume();
     let mut received = Vec::new();

@@ -1,6 +1,6 @@
 //! Which endpoint gets a connection while others are slow to resolve, or ejected.
 
-use crate::rig::{PATIENCE, Rig};
+use crate::rig::{TIMEOUT, Rig};
 use proxy::{HostNetwork, Network};
 use runtime::BoxFuture;
 use serde_json::{Value as Json, json};
@@ -70,7 +70,7 @@ async fn a_failover_target_comes_before_an_ejected_endpoint() {
     for count in [1, 1, 1, 2, 2] {
         rig.apply(with(&endpoints[..count])).await;
         let _client = rig.connect("in").await;
-        timeout(PATIENCE, target.accept()).await.unwrap().unwrap();
+        timeout(TIMEOUT, target.accept()).await.unwrap().unwrap();
     }
     let hosts = rig.proxy.hosts().into_iter().filter(|host| host.cluster == "primary");
     assert_eq!(

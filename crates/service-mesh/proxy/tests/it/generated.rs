@@ -1,7 +1,7 @@
 //! Generated and damaged HTTP/1 byte streams. Whatever a client sends, the application must get plainly framed requests that the
 //! rules allow. `PRAETOR_PROXY_STREAMS` sets their number, and `PRAETOR_SIM_FIRST_SEED` the seed.
 
-use crate::rig::{PATIENCE, Rig, forwarding};
+use crate::rig::{TIMEOUT, Rig, forwarding};
 use parking_lot::Mutex;
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
 use serde_json::json;
@@ -150,10 +150,10 @@ async fn no_byte_stream_gets_a_request_past_the_rules() {
     let (mut rng, mut forwarded) = (SmallRng::seed_from_u64(seed), 0);
     for _ in 0..streams {
         let (bytes, mut client) = (generate(&mut rng), rig.connect("in").await);
-        // While a further request is buffered, the proxy does not take the end of the stream for a cancellation.
+        // With another request buffered, the proxy does not treat EOF as a cancellation.
         client.write_all(&[&bytes[..], HIDDEN.as_bytes()].concat()).await.unwrap();
         client.shutdown().await.unwrap();
-        let _ = timeout(PATIENCE, client.read_to_end(&mut Vec::new())).await.unwrap();
+        let _ = timeout(TIMEOUT, client.read_to_end(&mut Vec::new())).await.unwrap();
         for request in seen.lock().drain(..) {
             assert_eq!(request, Ok(()), "seed {seed}: {}", bytes.escape_ascii());
             forwarded += 1;
@@ -161,6 +161,6 @@ async fn no_byte_stream_gets_a_request_past_the_rules() {
     }
     // Depending on the seed, about one request is forwarded for every two streams.
     assert!(forwarded > streams / 3 && rig.stat("rbac.denied") > streams / 20, "{forwarded}");
-    timeout(PATIENCE, rig.proxy.idle()).await.unwrap();
+    timeout(TIMEOUT, rig.proxy.idle()).await.unwrap();
     assert!(!rig.tasks.shutdown().is_triggered(), "a task panicked");
 }

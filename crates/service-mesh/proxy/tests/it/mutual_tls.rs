@@ -1,6 +1,6 @@
 //! Connections between proxies of the trust domains `local`, `west` and `north`.
 
-use crate::rig::{PATIENCE, Rig};
+use crate::rig::{TIMEOUT, Rig};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
 use rustls::CipherSuite;
 use serde_json::{Value as Json, json};
@@ -34,7 +34,7 @@ impl Ca {
     }
 }
 
-/// The sidecar of `db`, and a caller's in the same proxy.
+/// The sidecars of `db` and of a caller, in one proxy.
 struct Pair {
     rig: Rig,
     application: UnixListener,
@@ -85,7 +85,7 @@ impl Pair {
         self.rig.apply(json!([listener])).await;
     }
 
-    /// Both ends of a connection, if it reaches the application.
+    /// Connects, and returns both ends if the connection reaches the application.
     async fn call(
         &self,
         ca: usize,
@@ -103,14 +103,14 @@ impl Pair {
         let mut client = self.rig.connect("out").await;
         let served = tokio::select! {
             accepted = self.application.accept() => accepted.unwrap().0,
-            closed = timeout(PATIENCE, client.read_u8()) => return closed.unwrap().ok().map(|_| panic!("nothing was sent")),
+            closed = timeout(TIMEOUT, client.read_u8()) => return closed.unwrap().ok().map(|_| panic!("nothing was sent")),
         };
         Some((client, served))
     }
 }
 
 async fn is_closed(stream: &mut UnixStream) -> bool {
-    timeout(PATIENCE, stream.read_u8()).await.unwrap().is_err()
+    timeout(TIMEOUT, stream.read_u8()).await.unwrap().is_err()
 }
 
 const DB: (&str, &str) = ("local", "db");
@@ -121,7 +121,7 @@ async fn each_ca_vouches_only_for_its_own_trust_domain() {
     for (ca, ca_domain) in DOMAINS.into_iter().enumerate() {
         for domain in DOMAINS {
             for chain in ["local", "west", "north", "broken"] {
-                // As without peers, the local CA is trusted with whatever it signs.
+                // The local CA is trusted for any identity that it signs, as it is without peers.
                 let expected = chain == ca_domain && (domain == ca_domain || ca_domain == "local");
                 let admitted =
                     pair.call(ca, &[id(domain, "web")], &format!("db.{chain}.external"), DB).await.is_some();
@@ -132,7 +132,7 @@ async fn each_ca_vouches_only_for_its_own_trust_domain() {
     for (uris, trust, expected) in [
         (vec![id("west", "cron")], DB, true),
         (vec![id("west", "web"), id("local", "web")], DB, false),
-        // The client's own CA does not vouch for the peer's server, and the right CA not for another service.
+        // The server is rejected if verified against the client's own CA, or against the right CA but as another service.
         (vec![id("west", "web")], ("west", "db"), false),
         (vec![id("west", "web")], ("local", "other"), false),
     ] {
@@ -189,7 +189,7 @@ async fn tls_1_2_uses_chacha20_although_the_client_prefers_aes() {
     bytes = Vec::with_capacity(16 << 10);
     socket.read_buf(&mut bytes).await.unwrap();
     client.read_tls(&mut &bytes[..]).unwrap();
-    // It does not trust the certificate, which follows the choice of the suite.
+    // The client rejects the certificate, but the suite has been negotiated by then.
     assert!(client.process_new_packets().is_err());
     assert_eq!(
         client.negotiated_cipher_suite().unwrap().suite(),

@@ -7,8 +7,8 @@ use serde_json::{Value as Json, json};
 use std::{sync::Arc, time::Duration};
 use tokio::net::{UnixListener, UnixStream};
 
-/// For what must happen, so that a failure does not hang.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+/// A generous timeout, so that a failing test does not hang.
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Rig {
     pub proxy: Proxy,
@@ -55,13 +55,13 @@ impl Rig {
         UnixStream::connect(self.directory.path().join(name)).await.unwrap()
     }
 
-    /// A cluster that leads to the socket of its name.
+    /// Builds a cluster that connects to the socket `name`.
     pub fn cluster(&self, name: &str, mut more: Json) -> Json {
         (more["name"], more["discovery"]) = (name.into(), json!({ "Static": self.address(name) }));
         json!({ "Cluster": more })
     }
 
-    /// A listener on the socket of its name.
+    /// Builds a listener on the socket `name`.
     pub fn listener(&self, name: &str, chains: Json) -> Json {
         json!({ "Listener": { "name": name, "address": self.address(name), "chains": chains } })
     }

@@ -1,6 +1,6 @@
 //! Peers that are slow, or stop in the middle.
 
-use crate::rig::{PATIENCE, Rig, forwarding};
+use crate::rig::{TIMEOUT, Rig, forwarding};
 use serde_json::json;
 use std::time::Duration;
 use tokio::{
@@ -20,7 +20,7 @@ async fn a_partial_head_times_out_behind_any_number_of_requests() {
         let requests = "GET / HTTP/1.1\r\nHost: a\r\n\r\n".repeat(complete) + "GET / HTTP/1.1\r\nHo";
         client.write_all(requests.as_bytes()).await.unwrap();
         let mut responses = String::new();
-        timeout(PATIENCE, client.read_to_string(&mut responses)).await.unwrap().unwrap();
+        timeout(TIMEOUT, client.read_to_string(&mut responses)).await.unwrap().unwrap();
         assert!(responses.split("HTTP/1.1 ").nth(complete + 1).unwrap().starts_with("408"), "{responses}");
     }
 }
@@ -64,6 +64,6 @@ async fn an_upload_that_times_out_at_a_unix_socket_ends_with_a_reset() {
 
     let mut client = TcpStream::connect(address).await.unwrap();
     let error = tokio::io::copy(&mut tokio::io::repeat(0), &mut client).await.unwrap_err();
-    // After an orderly close, it would be a broken pipe.
+    // A graceful close would have produced `BrokenPipe` instead.
     assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
 }

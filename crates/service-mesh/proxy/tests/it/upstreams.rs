@@ -1,6 +1,6 @@
-//! Upstreams that are silent, close early, or take few streams.
+//! Upstreams that are unresponsive, close early, or have a low stream limit.
 
-use crate::rig::{PATIENCE, Rig, forwarding};
+use crate::rig::{TIMEOUT, Rig, forwarding};
 use bytes::Bytes;
 use h2::client::{ResponseFuture, SendRequest};
 use http::{Request, Response};
@@ -60,10 +60,10 @@ async fn a_busy_server_loses_no_stream_to_an_unanswered_ping() {
     tokio::time::resume();
 
     let _next = get(&mut client);
-    timeout(PATIENCE, upstream.accept()).await.expect("it takes a new connection").unwrap();
+    timeout(TIMEOUT, upstream.accept()).await.expect("it takes a new connection").unwrap();
     respond.send_response(Response::new(()), true).unwrap();
     rig.tasks.spawn("application", async move { drop(busy.accept().await) });
-    assert_eq!(timeout(PATIENCE, response).await.unwrap().unwrap().status(), 200);
+    assert_eq!(timeout(TIMEOUT, response).await.unwrap().unwrap().status(), 200);
 }
 
 #[tokio::test]
@@ -85,7 +85,7 @@ async fn a_burst_stays_within_the_stream_limit_of_a_new_connection() {
     });
     let (responses, mut open) = (Vec::from_iter((0..20).map(|_| get(&mut client))), Vec::new());
     for response in responses {
-        open.push(timeout(PATIENCE, response).await.unwrap().unwrap());
+        open.push(timeout(TIMEOUT, response).await.unwrap().unwrap());
     }
     assert!(open.iter().all(|response| response.status() == 200));
     assert_eq!((rig.stat("upstream_cx_total"), rig.stat("upstream_rq_total")), (10, 20));
@@ -100,10 +100,10 @@ async fn a_response_arrives_although_the_upstream_has_stopped_reading() {
     let mut served = upstream.accept().await.unwrap().0;
     served.read_u8().await.unwrap();
     socket2::SockRef::from(&served).shutdown(std::net::Shutdown::Read).unwrap();
-    // More than the stream's window, so the proxy has tried to write when there is capacity again.
+    // Send more than the stream window, so that regained capacity proves the proxy has attempted a write.
     body.send_data(vec![0; 2 << 20].into(), false).unwrap();
     body.reserve_capacity(1);
-    timeout(PATIENCE, std::future::poll_fn(|cx| body.poll_capacity(cx))).await.unwrap();
+    timeout(TIMEOUT, std::future::poll_fn(|cx| body.poll_capacity(cx))).await.unwrap();
     served.write_all(b"HTTP/1.1 413 Too Large\r\nContent-Length: 0\r\n\r\n").await.unwrap();
-    assert_eq!(timeout(PATIENCE, response).await.unwrap().unwrap().status(), 413);
+    assert_eq!(timeout(TIMEOUT, response).await.unwrap().unwrap().status(), 413);
 }
