@@ -194,7 +194,7 @@ fn a_read_is_followed_by_events_and_resumed() -> Result<()> {
     ensure!(nothing == "null", "{nothing}");
     // What is executed has no index to wait by.
     let bad = server.call("GET", "/v1/query/a/execute?watch=sse", "");
-    ensure!(bad.status == 400 && bad.body.contains("cannot follow what is executed"), "{}", bad.body);
+    ensure!(bad.status == 400 && bad.body.contains("does not support executing prepared queries"), "{}", bad.body);
     Ok(())
 }
 

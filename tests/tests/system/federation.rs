@@ -521,7 +521,7 @@ fn mistakes(world: &mut World) -> Result<()> {
     let said = || {
         let log = world.of("dc3-lost").ok()?.log();
         let line = log.lines().find(|l| l.contains("Failed to join *.dc9"))?.to_owned();
-        let all = line.contains("knows no way to that name")
+        let all = line.contains("has no route for that server name")
             && line.contains("127.0.0.1:1 (configured): connection refused");
         all.then_some(())
     };

@@ -539,7 +539,7 @@ fn mistakes_say_what_to_do() -> Result<()> {
     refused(&agent, &["-mesh", "-expose-servers"], &["'-expose-servers' requires '-register'"])?;
     refused(&agent, &[], &["-mesh is required"])?;
     refused(&agent, &["-mesh"], &["No mesh-gateway services registered with this agent", "-register"])?;
-    refused(&agent, &with(&["-address", "gw.example"]), &["there is no port; write host:port"])?;
+    refused(&agent, &with(&["-address", "gw.example"]), &["missing port; write host:port"])?;
     refused(
         &agent,
         &with(&["-address", "{{ GetInterfaceIP \"nope0\" }}:1"]),

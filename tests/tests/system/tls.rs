@@ -160,8 +160,8 @@ fn https(cluster: &Cluster, certificates: &Certificates, port: u16) -> Result<()
     let got = certificates.run(&certificates.dir, &args, &[("CONSUL_HTTP_SSL", "true")])?;
     ensure!(got.status.success() && shown(&got).contains('v'), "{}", shown(&got));
     for (ca, who, why) in [
-        ("trusted.pem", None, "we show none, and it demands one"),
-        ("trusted.pem", Some("stranger"), "not signed by an authority"),
+        ("trusted.pem", None, "a client certificate is required, and we presented none"),
+        ("trusted.pem", Some("stranger"), "not signed by a CA"),
         ("other/consul-agent-ca.pem", Some("cli"), "tls"),
     ] {
         let refused = certificates.https(port, &["members"], ca, who)?;
@@ -202,9 +202,9 @@ fn a_datacenter_over_tls_refuses_others_and_takes_new_certificates() -> Result<(
     // Who does not belong.
     refused(&mut cluster, "", "Non-TLS connection attempted with VerifyIncoming set")?;
     let outgoing = "tls { defaults { ca_file = \"trusted.pem\" verify_outgoing = true } }";
-    refused(&mut cluster, outgoing, "it shows no certificate, and verify_incoming demands one")?;
+    refused(&mut cluster, outgoing, "it presented no certificate, and verify_incoming requires one")?;
     certificates.give("client2", "other", &["-client"])?;
-    refused(&mut cluster, &strict("client2", ""), "not signed by an authority")?;
+    refused(&mut cluster, &strict("client2", ""), "not signed by a CA")?;
     certificates.give("client2", "ca", &["-client", "-days=0"])?;
     let made = now();
     wait_for("the second after its end", || (made.elapsed() > Duration::from_secs(1)).then_some(()))?;

@@ -34,7 +34,7 @@ pub struct Client {
 
 /// A buffered response with any status.
 #[derive(Debug)]
-pub struct Answer {
+pub struct ApiResponse {
     /// HTTP status.
     pub status: u16,
     /// `X-Consul-Index`, 0 if there is none.
@@ -47,7 +47,7 @@ pub struct Answer {
     pub body: Bytes,
 }
 
-impl Answer {
+impl ApiResponse {
     /// Returns the body if the status is 200.
     ///
     /// # Errors
@@ -119,7 +119,7 @@ impl Client {
         query: &[(&'static str, String)],
         body: impl Into<Bytes>,
         limit: Duration,
-    ) -> Result<Answer, ClientError> {
+    ) -> Result<ApiResponse, ClientError> {
         let mut target = self.target(path, query);
         let body = body.into();
         let exchange = async {
@@ -150,7 +150,7 @@ impl Client {
         method: &Method,
         ask: &Ask,
         body: Bytes,
-    ) -> Result<(Option<Ask>, Answer), ClientError> {
+    ) -> Result<(Option<Ask>, ApiResponse), ClientError> {
         if let Some(pooled) = self.pooled(&ask.place).await
             && let Ok(answer) = self.send_buffered(pooled, method, ask, body.clone()).await
         {
@@ -284,7 +284,7 @@ impl Client {
         method: &Method,
         ask: &Ask,
         body: Bytes,
-    ) -> Result<(Option<Ask>, Answer), ClientError> {
+    ) -> Result<(Option<Ask>, ApiResponse), ClientError> {
         let response = self.send(&mut sender, method, ask, body).await?;
         let next = sent_on(&self.dialer.settings, method, ask, &response);
         let status = response.status().as_u16();
@@ -298,7 +298,7 @@ impl Client {
         {
             idle.push((ask.place.clone(), sender));
         }
-        Ok((next?, Answer { status, index: index.unwrap_or(0), hash, headers: head.headers, body }))
+        Ok((next?, ApiResponse { status, index: index.unwrap_or(0), hash, headers: head.headers, body }))
     }
 }
 

@@ -24,7 +24,7 @@ mod tls;
 mod token;
 
 pub use address::AddressError;
-pub use client::{Answer, Client};
+pub use client::{ApiResponse, Client};
 pub use error::{ClientError, StreamError};
 pub use path::Path;
 pub use rejection::Rejection;

@@ -1,7 +1,7 @@
 //! The `kubernetes` auth method, which verifies service account tokens with the `TokenReview` API.
 
 use crate::{Identity, jwt::Parts, method::Kubernetes};
-use cloud_credentials::{Answer, Fetch, Request, quoted};
+use cloud_credentials::{FetchResponse, Fetch, Request, quoted};
 use serde_json::{Value, json};
 use types::Str;
 
@@ -71,7 +71,7 @@ async fn call_api(
     ];
     let url = format!("{}{path}", method.host.trim_end_matches('/'));
     let request = Request { method: verb, url, headers, body, authorities: method.authorities.clone() };
-    let Answer { status, body, .. } = fetch.fetch(request).await.map_err(|e| e.to_string())?;
+    let FetchResponse { status, body, .. } = fetch.fetch(request).await.map_err(|e| e.to_string())?;
     let read = serde_json::from_str::<Value>(&body);
     if !(200..300).contains(&status) {
         let message = read.ok().and_then(|v| v["message"].as_str().map(quoted)).unwrap_or_default();

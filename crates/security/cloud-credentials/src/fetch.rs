@@ -20,7 +20,7 @@ pub struct Request {
 
 /// The complete response to a [`Request`].
 #[derive(Clone, Default, Debug)]
-pub struct Answer {
+pub struct FetchResponse {
     /// Status code.
     pub status: u16,
     /// `Content-Type`.
@@ -48,7 +48,7 @@ pub trait Fetch: Send + Sync + 'static {
     ///
     /// # Errors
     /// No complete response was received.
-    fn fetch(&self, request: Request) -> BoxFuture<'_, Result<Answer, FetchError>>;
+    fn fetch(&self, request: Request) -> BoxFuture<'_, Result<FetchResponse, FetchError>>;
 }
 
 /// Truncates a response body to one short line for error messages.

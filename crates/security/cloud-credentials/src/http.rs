@@ -1,6 +1,6 @@
 //! HTTP requests to identity providers and cloud APIs.
 
-use crate::fetch::{Answer, Fetch, FetchError, Request};
+use crate::fetch::{FetchResponse, Fetch, FetchError, Request};
 use outbound::{Client, Environment};
 use runtime::BoxFuture;
 use std::time::Duration;
@@ -44,7 +44,7 @@ impl HttpFetch {
 }
 
 impl Fetch for HttpFetch {
-    fn fetch(&self, request: Request) -> BoxFuture<'_, Result<Answer, FetchError>> {
+    fn fetch(&self, request: Request) -> BoxFuture<'_, Result<FetchResponse, FetchError>> {
         Box::pin(async move {
             let client = match request.authorities.as_str() {
                 "" => self.client.clone(),
@@ -60,7 +60,7 @@ impl Fetch for HttpFetch {
             .with_headers(request.headers);
             let outbound::Response { status, content_type, location, body } =
                 client.fetch(&request, self.bytes_max).await.map_err(FetchError::Transport)?;
-            Ok(Answer { status, content_type, location, body })
+            Ok(FetchResponse { status, content_type, location, body })
         })
     }
 }

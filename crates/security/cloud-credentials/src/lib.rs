@@ -9,5 +9,5 @@ pub mod causes;
 mod fetch;
 mod http;
 
-pub use fetch::{Answer, Fetch, FetchError, Request, quoted};
+pub use fetch::{FetchResponse, Fetch, FetchError, Request, quoted};
 pub use http::HttpFetch;

@@ -64,7 +64,7 @@ pub fn has_valid_regexes(source: &IntentionSource) -> bool {
 }
 
 /// Returns warnings about values that are stored but have no effect.
-pub fn doubts(entry: &ConfigEntry) -> Vec<String> {
+pub fn warnings(entry: &ConfigEntry) -> Vec<String> {
     rules::warnings(entry)
 }
 

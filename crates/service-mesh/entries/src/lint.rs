@@ -143,7 +143,7 @@ pub fn check_selected(entries: &[Arc<ConfigEntry>], is_selected: impl Fn(&Config
                 if entry.kind() == EntryKind::ApiGateway { entries } else { std::slice::from_ref(entry) };
             linter.status(&Bindings::new(&index, view.clone(), routes.iter().map(Arc::as_ref)));
         }
-        for warning in crate::doubts(entry) {
+        for warning in crate::warnings(entry) {
             linter.add(Problem::NoEffect, "", warning);
         }
     }

@@ -6,7 +6,7 @@ use crate::{
     keeper,
     plan::Plan,
 };
-use api_client::{Answer, Client, ClientError, Path};
+use api_client::{ApiResponse, Client, ClientError, Path};
 use http::Method;
 use runtime::BoxFuture;
 use serde_json::Value;
@@ -104,7 +104,7 @@ impl Agent {
     }
 }
 
-fn require_ok(response: Answer) -> Result<Answer, ClientError> {
+fn require_ok(response: ApiResponse) -> Result<ApiResponse, ClientError> {
     match response.status {
         200 => Ok(response),
         status => {
@@ -118,7 +118,7 @@ pub(crate) async fn read(
     client: &Client,
     path: &str,
     query: &[(&'static str, String)],
-) -> Result<Answer, Failure> {
+) -> Result<ApiResponse, Failure> {
     let response = client.call(Method::GET, path, query, "", REQUEST_TIMEOUT).await.and_then(require_ok);
     response.map_err(Failure::request("Error connecting to Consul agent"))
 }

@@ -111,7 +111,7 @@ pub struct ExposedChecks {
 
 /// The value of an [`Input`].
 #[derive(Clone, Debug)]
-pub enum Answer {
+pub enum InputValue {
     /// A query result.
     Read(Arc<QueryResult>),
     /// A certificate with its key.
@@ -123,7 +123,7 @@ pub enum Answer {
 /// Provides the current values of inputs.
 pub trait InputSource {
     /// The latest value; `None` until the first one arrives.
-    fn get(&self, input: &Input) -> Option<Answer>;
+    fn get(&self, input: &Input) -> Option<InputValue>;
 }
 
 /// Reads inputs and records which were requested.
@@ -173,7 +173,7 @@ impl<'a> Inputs<'a> {
         self.dependencies.into_inner()
     }
 
-    fn input(&self, input: Input) -> Option<Answer> {
+    fn input(&self, input: Input) -> Option<InputValue> {
         let answer = self.source.get(&input);
         self.dependencies.borrow_mut().insert(input);
         answer
@@ -193,8 +193,8 @@ impl<'a> Inputs<'a> {
     ) -> Option<Arc<QueryResult>> {
         let datacenter = datacenter.map(|name| DatacenterName::from(name.clone()));
         match self.input(Input::Read { datacenter, query, filter: filter.clone() })? {
-            Answer::Read(result) => Some(result),
-            Answer::Leaf(_) | Answer::Checks(_) => None,
+            InputValue::Read(result) => Some(result),
+            InputValue::Leaf(_) | InputValue::Checks(_) => None,
         }
     }
 
@@ -248,8 +248,8 @@ impl<'a> Inputs<'a> {
         hosts: Vec<Str>,
     ) -> Option<Arc<ServiceLeaf>> {
         match self.input(Input::Leaf { tenancy: tenancy.clone(), service: Str::new(service), hosts })? {
-            Answer::Leaf(leaf) => Some(leaf),
-            Answer::Read(_) | Answer::Checks(_) => None,
+            InputValue::Leaf(leaf) => Some(leaf),
+            InputValue::Read(_) | InputValue::Checks(_) => None,
         }
     }
 
@@ -265,8 +265,8 @@ impl<'a> Inputs<'a> {
             node: node.clone(),
             service: service.clone(),
         })? {
-            Answer::Checks(checks) => Some(checks),
-            Answer::Read(_) | Answer::Leaf(_) => None,
+            InputValue::Checks(checks) => Some(checks),
+            InputValue::Read(_) | InputValue::Leaf(_) => None,
         }
     }
 }

@@ -50,7 +50,7 @@ use service_config::settings;
 pub use bootstrap::admin_log;
 pub use built_in::IGNORED_SETTING;
 pub use configure::{Configured, configure};
-pub use input::{AgentContext, Answer, ExposedChecks, Input, InputSource, Proxy, ProxyKind, Version};
+pub use input::{AgentContext, InputValue, ExposedChecks, Input, InputSource, Proxy, ProxyKind, Version};
 pub use kind::Kind;
 pub use plan::precedence::Precedence;
 pub use plan_session::{PlanResponse, PlanSession, REPORT};

@@ -33,7 +33,7 @@ const NO_TIME: &str = "0001-01-01T00:00:00Z";
 /// Kinds of entries that have a status.
 pub const WITH_STATUS: [EntryKind; 3] = [EntryKind::ApiGateway, EntryKind::HttpRoute, EntryKind::TcpRoute];
 /// The entry kinds that bindings and statuses depend on.
-pub const DECIDING: [EntryKind; 10] = [
+pub const STATUS_INPUTS: [EntryKind; 10] = [
     EntryKind::ApiGateway,
     EntryKind::HttpRoute,
     EntryKind::TcpRoute,

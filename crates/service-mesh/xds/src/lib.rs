@@ -57,7 +57,7 @@ pub trait Agent: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<bool, RequestError>>;
 
     /// Fails unless the token has `service:write` on the service.
-    fn may_speak_for<'a>(
+    fn authorize_service<'a>(
         &'a self,
         token: &'a SecretToken,
         tenancy: &'a Tenancy,

@@ -5,7 +5,7 @@ use crate::{
     status::Refused,
     watches::{Subscriber, Subscription},
 };
-use mesh::{Answer, Input, InputSource, Proxy, Resources, configure};
+use mesh::{InputValue, Input, InputSource, Proxy, Resources, configure};
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
 use types::{RequestError, SecretToken, Str};
@@ -24,13 +24,13 @@ const BATCH_DELAY: Duration = Duration::from_millis(50);
 struct Subscriptions(HashMap<Arc<Input>, (Subscription, Option<Instant>)>);
 
 impl InputSource for Subscriptions {
-    fn get(&self, input: &Input) -> Option<Answer> {
+    fn get(&self, input: &Input) -> Option<InputValue> {
         self.answer(input).or_else(|| self.answer(self.previous_leaf(input)?))
     }
 }
 
 impl Subscriptions {
-    fn answer(&self, input: &Input) -> Option<Answer> {
+    fn answer(&self, input: &Input) -> Option<InputValue> {
         self.0.get(input)?.0.answer()
     }
 
@@ -194,7 +194,7 @@ impl ProxySnapshot {
     /// Checks that the token still has `service:write` on the proxy's service.
     pub(crate) async fn authorize(&self) -> Result<(), RequestError> {
         let Some(service) = &self.service else { return Ok(()) };
-        match self.shared.agent.may_speak_for(&self.token, &self.proxy.tenancy, service).await {
+        match self.shared.agent.authorize_service(&self.token, &self.proxy.tenancy, service).await {
             Err(error @ RequestError::PermissionDenied(_)) => Err(error),
             // Proxies stay connected while the servers are unreachable.
             Err(error) => {
@@ -229,7 +229,7 @@ impl ProxySnapshot {
                 }
                 (Some(error), None) => format!("not issued: {error}"),
                 // Renewal starts before 90% of the lifetime, so a certificate past 95% is overdue.
-                (None, Some(Answer::Leaf(leaf)))
+                (None, Some(InputValue::Leaf(leaf)))
                     if leaf.cert.valid_before - now
                         < (leaf.cert.valid_before - leaf.cert.valid_after) / 20 =>
                 {
@@ -248,8 +248,8 @@ impl ProxySnapshot {
     pub(crate) fn certificate_end(&self) -> i64 {
         let certificates =
             self.inputs.0.values().filter_map(|(subscription, _)| match subscription.answer()? {
-                Answer::Leaf(leaf) => Some(leaf.cert.valid_before),
-                Answer::Read(_) | Answer::Checks(_) => None,
+                InputValue::Leaf(leaf) => Some(leaf.cert.valid_before),
+                InputValue::Read(_) | InputValue::Checks(_) => None,
             });
         certificates.min().unwrap_or(0)
     }

@@ -1,7 +1,7 @@
 //! Watches on the inputs of proxy configurations, shared by all proxies with the same token and input.
 
 use crate::{Agent, watch_tasks::WatchTasks};
-use mesh::{Answer, Input};
+use mesh::{InputValue, Input};
 use parking_lot::Mutex;
 use rpc::{Pace, Poller, Reader, Replica};
 use runtime::Tasks;
@@ -81,7 +81,7 @@ pub(crate) struct WatchSet {
 
 struct Entry {
     input: Arc<Input>,
-    answer: Mutex<Option<Answer>>,
+    answer: Mutex<Option<InputValue>>,
     /// The token lacks permission to read the input.
     denied: AtomicBool,
     /// Why the last request for a leaf certificate failed, until one succeeds.
@@ -121,7 +121,7 @@ impl Subscription {
         self.0.input.clone()
     }
     /// Returns the latest value.
-    pub(crate) fn answer(&self) -> Option<Answer> {
+    pub(crate) fn answer(&self) -> Option<InputValue> {
         self.0.answer.lock().clone()
     }
     /// Whether the watch has a value, or is not expected to get one.
@@ -251,7 +251,7 @@ impl Watch {
                 Ok(response) => {
                     (is_failing, consistent_until) = (false, None);
                     // Publish even if the index is unchanged, because the token's permissions may have changed.
-                    publish(&self.entry, Answer::Read(Arc::new(ordered(response.result))));
+                    publish(&self.entry, InputValue::Read(Arc::new(ordered(response.result))));
                     let pause = poller.answered(response.meta.index, started.elapsed()).pause;
                     if matches!(query, Query::Execute(_)) {
                         // A prepared query's index tracks its definition, not its instances, so it cannot block.
@@ -286,14 +286,14 @@ impl Watch {
         if !std::mem::replace(is_failing, true) && matches!(error, RequestError::PermissionDenied(_)) {
             tracing::warn!(%error, ?query, "a proxy is configured without peers");
         }
-        publish(&self.entry, Answer::Read(Arc::new(none)));
+        publish(&self.entry, InputValue::Read(Arc::new(none)));
     }
 
     async fn checks(&self) {
         let Input::Checks { tenancy, node, service } = &*self.key.1 else { return };
         if node.as_str() != self.set.node.as_str() {
             // The exposed checks of other agents are unknown.
-            publish(&self.entry, Answer::Checks(Arc::default()));
+            publish(&self.entry, InputValue::Checks(Arc::default()));
             return std::future::pending().await;
         }
         let (mut changes, mut latest) = (self.set.agent.registrations(), None);
@@ -301,7 +301,7 @@ impl Watch {
             changes.mark_unchanged();
             let now = self.set.agent.exposed_checks(tenancy, service);
             if latest.as_ref() != Some(&now) {
-                publish(&self.entry, Answer::Checks(Arc::new(now.clone())));
+                publish(&self.entry, InputValue::Checks(Arc::new(now.clone())));
                 latest = Some(now);
             }
             if changes.changed().await.is_err() {
@@ -322,7 +322,7 @@ impl Watch {
                         (is_failing, pause) = (false, PACE.pause);
                         if leaf.cert.index != index {
                             index = leaf.cert.index;
-                            publish(&self.entry, Answer::Leaf(leaf));
+                            publish(&self.entry, InputValue::Leaf(leaf));
                         }
                         set_leaf_error(&self.entry, service, None);
                         continue;
@@ -374,10 +374,10 @@ fn ordered(mut result: QueryResult) -> QueryResult {
 }
 
 /// Stores a value, and wakes the proxies that the change affects.
-fn publish(entry: &Weak<Entry>, answer: Answer) {
+fn publish(entry: &Weak<Entry>, answer: InputValue) {
     let Some(entry) = entry.upgrade() else { return };
     let previous = entry.answer.lock().replace(answer.clone());
-    let (Some(Answer::Read(old)), Answer::Read(new)) = (&previous, &answer) else {
+    let (Some(InputValue::Read(old)), InputValue::Read(new)) = (&previous, &answer) else {
         return wake(&entry, |_| true);
     };
     match (&**old, &**new) {

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use catalog::{ApplyCtx, ChangeSet, Store, run_query};
 use harness::tools::envoy;
 use mesh::{
-    AgentContext, Answer, ExposedChecks, Input, InputSource, Kind, Proxy, ProxyKind, Resources, configure,
+    AgentContext, InputValue, ExposedChecks, Input, InputSource, Kind, Proxy, ProxyKind, Resources, configure,
 };
 use proptest::{collection::vec, prelude::*, test_runner::TestRunner};
 use serde_json::{Map, Value, json};
@@ -144,7 +144,7 @@ impl World {
 }
 
 impl InputSource for World {
-    fn get(&self, ask: &Input) -> Option<Answer> {
+    fn get(&self, ask: &Input) -> Option<InputValue> {
         Some(match ask {
             Input::Read { query: Query::Chain { service, .. }, .. }
                 if self.pending == Some(service.as_str()) =>
@@ -157,9 +157,9 @@ impl InputSource for World {
                 if !filter.is_empty() {
                     filter::apply_to(&mut result, filter).ok()?;
                 }
-                Answer::Read(Arc::new(result))
+                InputValue::Read(Arc::new(result))
             }
-            Input::Leaf { service, hosts, .. } => Answer::Leaf(Arc::new(ServiceLeaf {
+            Input::Leaf { service, hosts, .. } => InputValue::Leaf(Arc::new(ServiceLeaf {
                 service: service.clone(),
                 cert: SignedLeaf {
                     cert_pem: format!("LEAF of {service} {hosts:?}").into(),
@@ -177,7 +177,7 @@ impl InputSource for World {
                     ..Default::default()
                 };
                 let callers = vec![IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1))];
-                Answer::Checks(Arc::new(ExposedChecks { paths: vec![path], callers }))
+                InputValue::Checks(Arc::new(ExposedChecks { paths: vec![path], callers }))
             }
         })
     }

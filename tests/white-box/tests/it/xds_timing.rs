@@ -1,7 +1,7 @@
 //! The first configuration of a proxy does not depend on when its inputs arrive.
 
 use crate::mesh_resources::{World, world_of};
-use mesh::{AgentContext, Answer, ExposedChecks, Input, InputSource, Proxy, ProxyKind};
+use mesh::{AgentContext, InputValue, ExposedChecks, Input, InputSource, Proxy, ProxyKind};
 use proptest::prelude::*;
 use runtime::{BoxFuture, Shutdown, Tasks, TestClock};
 use serde_json::{Value, json};
@@ -35,7 +35,7 @@ impl SlowAgent {
     }
 
     /// Answers the first read of an input; a blocking one never ends.
-    async fn read(&self, input: Input, min_index: u64) -> Option<Answer> {
+    async fn read(&self, input: Input, min_index: u64) -> Option<InputValue> {
         if min_index > 0 {
             pending::<()>().await;
         }
@@ -53,7 +53,7 @@ impl rpc::Reader for SlowAgent {
         let filter = options.filter.unwrap_or_default();
         let input = Input::Read { datacenter: options.datacenter, query, filter };
         Box::pin(async move {
-            let Some(Answer::Read(result)) = self.read(input, options.min_index).await else {
+            let Some(InputValue::Read(result)) = self.read(input, options.min_index).await else {
                 return Err(RequestError::Refused("no result".into()));
             };
             Ok(QueryResponse {
@@ -84,7 +84,7 @@ impl xds::Agent for SlowAgent {
     ) -> BoxFuture<'a, Result<Arc<ServiceLeaf>, RequestError>> {
         let input = Input::Leaf { tenancy: tenancy.clone(), service: service.into(), hosts: hosts.to_vec() };
         Box::pin(async move {
-            let Some(Answer::Leaf(mut leaf)) = self.read(input, min_index).await else {
+            let Some(InputValue::Leaf(mut leaf)) = self.read(input, min_index).await else {
                 return Err(RequestError::Refused("no certificate".into()));
             };
             Arc::make_mut(&mut leaf).cert.index = 1;
@@ -112,7 +112,7 @@ impl xds::Agent for SlowAgent {
         Box::pin(async { Ok(true) })
     }
 
-    fn may_speak_for<'a>(
+    fn authorize_service<'a>(
         &'a self,
         _: &'a SecretToken,
         _: &'a Tenancy,

@@ -91,7 +91,7 @@ pub(crate) fn put<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Rep
 async fn set(ctx: &Ctx<'_>, mut entry: ConfigEntry, cas: Option<u64>) -> Result<bool, HttpError> {
     // Validate locally, so that a client agent rejects an invalid entry without an RPC.
     entries::prepare(&mut entry)?;
-    for warning in entries::doubts(&entry) {
+    for warning in entries::warnings(&entry) {
         tracing::warn!(kind = entry.kind().as_str(), name = %entry.name, "a configuration entry has a value without effect: {warning}");
     }
     write(ctx, Command::ConfigEntrySet { entry: Box::new(entry), cas }).await

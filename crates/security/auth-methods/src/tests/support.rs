@@ -2,7 +2,7 @@
 
 use crate::{Deps, Logins, State};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use cloud_credentials::{Answer, Fetch, FetchError, Request};
+use cloud_credentials::{FetchResponse, Fetch, FetchError, Request};
 use jwks::BASE64;
 use parking_lot::Mutex;
 use ring::{
@@ -59,18 +59,18 @@ pub fn pem(head: &str, key: &[u8]) -> String {
 /// A mock HTTP client that stands in for the identity providers.
 #[derive(Default)]
 pub struct MockHttp {
-    answers: Mutex<BTreeMap<String, Answer>>,
+    answers: Mutex<BTreeMap<String, FetchResponse>>,
     asked: Mutex<Vec<Request>>,
 }
 
 impl MockHttp {
     pub fn on(&self, what: &str, answer: (u16, &str, String)) {
         let (status, content_type, body) = answer;
-        let answer = Answer { status, content_type: content_type.to_owned(), body, ..Answer::default() };
+        let answer = FetchResponse { status, content_type: content_type.to_owned(), body, ..FetchResponse::default() };
         self.answers.lock().insert(what.to_owned(), answer);
     }
     pub fn redirect(&self, from: &str, to: &str) {
-        let answer = Answer { status: 302, location: to.to_owned(), ..Answer::default() };
+        let answer = FetchResponse { status: 302, location: to.to_owned(), ..FetchResponse::default() };
         self.answers.lock().insert(format!("GET {from}"), answer);
     }
     pub fn on_json(&self, what: &str, body: &Value) {
@@ -83,7 +83,7 @@ impl MockHttp {
 }
 
 impl Fetch for MockHttp {
-    fn fetch(&self, request: Request) -> BoxFuture<'_, Result<Answer, FetchError>> {
+    fn fetch(&self, request: Request) -> BoxFuture<'_, Result<FetchResponse, FetchError>> {
         let what = format!("{} {}", request.method, request.url);
         self.asked.lock().push(request);
         let answer = self.answers.lock().get(&what).cloned();

@@ -7,7 +7,7 @@ use super::{
     machine::Machine,
     sign::{Keys, Scope, signed_form},
 };
-use crate::fetch::Answer;
+use crate::fetch::FetchResponse;
 use url::Url;
 
 /// A regional service and the credentials for it.
@@ -48,7 +48,7 @@ impl<'a> AwsService<'a> {
     ///
     /// # Errors
     /// The request cannot be signed, or gets no complete response.
-    pub async fn post(&self, headers: Vec<(String, String)>, body: &str) -> Result<Answer, AwsError> {
+    pub async fn post(&self, headers: Vec<(String, String)>, body: &str) -> Result<FetchResponse, AwsError> {
         let scope = Scope { region: self.region, service: self.name, unix_ms: self.machine.now_ms };
         Ok(self.machine.fetch.fetch(signed_form(&self.keys, scope, &self.url, headers, body)?).await?)
     }

@@ -44,5 +44,5 @@ fn it_is_permissive_by_default_and_needs_format_3() {
     let EntryBody::RequestLimit(b) = &entry.body else { panic!("another kind") };
     assert_eq!((b.mode.as_str(), b.rates.read_rate, entry.format()), ("permissive", Decimal(5000), 3));
     assert_eq!(b.connect_ca.as_ref().unwrap().write_rate, Decimal(-10_000));
-    assert_eq!(crate::doubts(&entry), ["no request is counted in Subscribe"]);
+    assert_eq!(crate::warnings(&entry), ["no request is counted in Subscribe"]);
 }

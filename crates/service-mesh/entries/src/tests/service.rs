@@ -119,13 +119,13 @@ fn unknown_modes_are_kept_with_a_warning() {
         };
         let odd = read(json!({"Mode": "bogus", "MeshGateway": {"Mode": "x"}}));
         assert_eq!(
-            crate::doubts(&odd),
+            crate::warnings(&odd),
             ["Invalid Proxy Mode: \"bogus\"", "Invalid Mesh Gateway Mode: \"x\""]
         );
         let mut shown = Vec::new();
         api::entry::encode(&mut shown, &odd);
         assert!(String::from_utf8(shown).unwrap().contains(r#""Mode":"bogus""#));
-        assert!(crate::doubts(&read(json!({"Mode": "transparent"}))).is_empty());
+        assert!(crate::warnings(&read(json!({"Mode": "transparent"}))).is_empty());
     }
 }
 
@@ -236,5 +236,5 @@ fn inbound_settings_are_refused_with_their_path() {
     }
     let mut tcp = route(json!({"PathRegex": "/a.*"}));
     tcp["Protocol"] = "tcp".into();
-    assert_eq!(crate::doubts(&read(tcp).unwrap()), ["RateLimits apply only to HTTP protocols"]);
+    assert_eq!(crate::warnings(&read(tcp).unwrap()), ["RateLimits apply only to HTTP protocols"]);
 }

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a failing test panics")]
 
 use crate::{
-    AgentContext, Answer, Configured, Input, InputSource, Kind, Proxy, ProxyKind, Resources, configure,
+    AgentContext, InputValue, Configured, Input, InputSource, Kind, Proxy, ProxyKind, Resources, configure,
 };
 use serde_json::{Value as Json, json};
 use std::sync::Arc;
@@ -207,10 +207,10 @@ impl Resources {
 }
 
 impl InputSource for World {
-    fn get(&self, input: &Input) -> Option<Answer> {
+    fn get(&self, input: &Input) -> Option<InputValue> {
         match input {
-            Input::Read { query, .. } => self.answer(query).map(|result| Answer::Read(Arc::new(result))),
-            Input::Leaf { service, .. } => Some(Answer::Leaf(Arc::new(ServiceLeaf {
+            Input::Read { query, .. } => self.answer(query).map(|result| InputValue::Read(Arc::new(result))),
+            Input::Leaf { service, .. } => Some(InputValue::Leaf(Arc::new(ServiceLeaf {
                 service: service.clone(),
                 ..ServiceLeaf::default()
             }))),

@@ -93,17 +93,17 @@ impl<'a> Intentions<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::input::{Answer, Input, InputSource};
+    use crate::input::{InputValue, Input, InputSource};
     use types::query::{ChainParts, VirtualAddresses};
 
     /// A fake input source with `web` in the catalog and four routers. All routers except `plain` have a cluster IP.
     struct Servers;
 
     impl InputSource for Servers {
-        fn get(&self, input: &Input) -> Option<Answer> {
+        fn get(&self, input: &Input) -> Option<InputValue> {
             let Input::Read { query, .. } = input else { return None };
             let router = |name: &str| Arc::new(ConfigEntry::new(EntryKind::ServiceRouter, name));
-            Some(Answer::Read(Arc::new(match query {
+            Some(InputValue::Read(Arc::new(match query {
                 Query::Services { .. } => QueryResult::Services([("web".into(), Vec::new())].into()),
                 Query::ConfigEntries { .. } => {
                     QueryResult::ConfigEntries(["WEB", "all", "denied", "plain"].map(router).into())

@@ -1,6 +1,6 @@
 //! A client for the agent's HTTP API that reloads its token file.
 
-use api_client::{Answer, Client, ClientError, Path};
+use api_client::{ApiResponse, Client, ClientError, Path};
 use http::Method;
 use parking_lot::Mutex;
 use std::time::Duration;
@@ -39,7 +39,7 @@ impl Agent {
         mut query: Vec<(&'static str, String)>,
         body: String,
         timeout: Duration,
-    ) -> Result<Answer, ClientError> {
+    ) -> Result<ApiResponse, ClientError> {
         self.reload_token();
         query.extend(self.client.tenancy());
         self.client.call(method, path, &query, body, timeout).await

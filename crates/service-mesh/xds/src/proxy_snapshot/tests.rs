@@ -49,7 +49,7 @@ impl Agent for NoHosts {
     ) -> BoxFuture<'a, Result<bool, RequestError>> {
         Box::pin(async { Ok(true) })
     }
-    fn may_speak_for<'a>(
+    fn authorize_service<'a>(
         &'a self,
         _: &'a SecretToken,
         _: &'a Tenancy,
@@ -143,7 +143,7 @@ async fn a_peering_query_that_cannot_succeed_has_no_rows() {
         let (following, changed) = follow(&Arc::new(script), &read(query.clone()));
         wakes(&changed).await;
         let expected = bundles(vec![Arc::default(); left]);
-        assert!(matches!(following.answer(), Some(Answer::Read(rows)) if *rows == expected));
+        assert!(matches!(following.answer(), Some(InputValue::Read(rows)) if *rows == expected));
     }
 }
 
