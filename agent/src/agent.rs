@@ -1,4 +1,4 @@
-//! A running agent as a whole. [`crate::start`] puts it together, [`crate::ports`] shows it to the HTTP API.
+//! A running agent. [`crate::start`] assembles it, and [`crate::ports`] exposes it to the HTTP API.
 
 use crate::{
     base::Base,
@@ -24,46 +24,46 @@ use std::{
 use tokio::sync::watch;
 use xds::Xds;
 
-/// How long tasks may take to end.
-const END_LIMIT: Duration = Duration::from_secs(5);
+/// Timeout for tasks to stop at shutdown.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A running agent.
 pub struct Agent {
     pub(crate) base: Arc<Base>,
     pub(crate) gossip: GossipPools,
-    /// On a server.
+    /// `None` on a client agent.
     pub(crate) server: Option<Server>,
-    /// On a server.
+    /// `None` on a client agent.
     pub(crate) peerings: Option<Arc<peering_driver::Peerings>>,
     pub(crate) service: Arc<Service>,
     pub(crate) local: LocalState,
     /// Leaf certificates of services.
     pub(crate) leaves: Arc<Leaves>,
-    /// Whether a server denies what no intention is about. Then this agent does, whatever its own files say.
+    /// Whether any server denies connections that match no intention. This overrides the agent's own configuration.
     pub(crate) strict: watch::Receiver<bool>,
     pub(crate) events: Arc<Events>,
     pub(crate) gauges: Arc<Gauges>,
     pub(crate) api_meter: ApiMeter,
     pub(crate) dns: DnsSettings,
-    /// Asks others over HTTP.
+    /// Client for outbound HTTP requests.
     pub(crate) http_client: outbound::Client,
-    /// Set once, when the agent is whole: HTTP asks it.
+    /// Set after the agent is built, because the HTTP server holds a reference to it.
     pub(crate) http: OnceLock<Http>,
-    /// Serves proxies; set once, as HTTP is.
+    /// The xDS service, set after the agent is built.
     pub(crate) xds: OnceLock<Xds>,
-    /// Files of Unix sockets, which go with the agent.
+    /// Unix socket files to remove at shutdown.
     pub(crate) unix: Vec<PathBuf>,
     pub(crate) reloading: Reloading,
     pub(crate) milestones: Milestones,
-    /// Source of the ids of new things.
+    /// Random source for generated IDs.
     pub(crate) ids: parking_lot::Mutex<rand_chacha::ChaCha8Rng>,
 }
 
-/// How far an agent is; each is triggered once.
+/// One-shot lifecycle signals.
 pub(crate) struct Milestones {
-    /// Others were joined, or nobody is to be joined.
+    /// The agent has joined a cluster, or has no join addresses.
     pub(crate) joined: Shutdown,
-    /// It was asked to leave over the API, and has left.
+    /// The agent has left the cluster after a leave request to the API.
     pub(crate) left: Shutdown,
 }
 
@@ -73,7 +73,7 @@ impl Agent {
         &self.service
     }
 
-    /// Its own services and checks.
+    /// The agent's local services and checks.
     pub fn local(&self) -> &LocalState {
         &self.local
     }
@@ -83,12 +83,12 @@ impl Agent {
         &self.leaves
     }
 
-    /// Its own LAN gossip pool.
+    /// The agent's LAN gossip pool.
     pub fn gossip(&self) -> GossipHandle {
         self.gossip.members.pool()
     }
 
-    /// Consensus, on a server.
+    /// The Raft handle, or `None` on a client agent.
     pub fn raft(&self) -> Option<&RaftHandle> {
         self.server.as_ref().map(|s| s.consensus.raft())
     }
@@ -107,8 +107,7 @@ impl Agent {
         outcome.is_ok()
     }
 
-    /// Tells the others that this agent leaves for good: leadership is handed over, the server gives up its vote, gossip hears
-    /// of it.
+    /// Leaves the cluster: transfers leadership, gives up the server's vote, and broadcasts the leave over gossip.
     pub async fn leave_gracefully(&self) {
         if self.base.tasks.shutdown().is_triggered() {
             return;
@@ -127,17 +126,17 @@ impl Agent {
         self.gossip.leave().await;
     }
 
-    /// Ends the agent: everything stops within a bound. Call after [`Self::leave_gracefully`] for a graceful end.
+    /// Stops the agent within a bounded time. Call [`Self::leave_gracefully`] first for a graceful shutdown.
     pub async fn stop(&self) {
         self.base.tasks.shutdown().trigger();
         if let Some(raft) = self.raft() {
             raft.shutdown().await;
         }
-        if !self.base.tasks.join(END_LIMIT).await {
+        if !self.base.tasks.join(SHUTDOWN_TIMEOUT).await {
             tracing::warn!("some tasks did not end in time");
         }
         for socket in &self.unix {
-            // It may be gone already.
+            // The file may already have been removed.
             let _ = std::fs::remove_file(socket);
         }
     }

@@ -1,4 +1,4 @@
-//! What autopilot of this server tells while it leads.
+//! The leader's autopilot report.
 
 use crate::{base::Base, server::Server};
 use leader::{Membership, MembershipView, ServerFacts, report};

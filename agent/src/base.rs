@@ -1,4 +1,4 @@
-//! What every part of an agent is built on: configuration, identity, world, tasks, metrics, certificates, data directory.
+//! State shared by all components: configuration, identity, `World`, tasks, metrics, certificates and the data directory.
 
 use crate::{
     convert,
@@ -16,24 +16,24 @@ use std::{net::IpAddr, sync::Arc};
 use telemetry::Metrics;
 use types::Str;
 
-/// What every part of an agent is built on.
+/// State shared by all components of an agent.
 pub(crate) struct Base {
-    /// Configuration in force; a reload swaps it.
+    /// The current configuration, replaced on reload.
     pub(crate) config: ArcSwap<RuntimeConfig>,
     pub(crate) node_id: Str,
-    /// The same, as Raft has it.
+    /// The node ID as a Raft server ID.
     pub(crate) server_id: ServerId,
     pub(crate) world: World,
     pub(crate) tasks: Tasks,
     pub(crate) metrics: Metrics,
     pub(crate) tls: Arc<tls::Tls>,
     pub(crate) data: Option<DataDir>,
-    /// What this agent shows for its own work.
+    /// The ACL tokens for the agent's own requests.
     pub(crate) tokens: Tokens,
 }
 
 impl Base {
-    /// Takes the data directory, then reads certificates and starts metrics.
+    /// Locks the data directory, loads certificates and starts metrics.
     ///
     /// # Errors
     /// [`StartError`]
@@ -59,7 +59,7 @@ impl Base {
         Ok(Arc::new(Self { config, node_id, server_id, world, tasks, metrics, tls, data, tokens }))
     }
 
-    /// The address that connections of this agent come from, if one was chosen.
+    /// The source address for outbound connections, if a specific bind address is configured.
     pub(crate) fn source(&self) -> Option<IpAddr> {
         Some(self.config.load().net.bind).filter(|ip| !ip.is_unspecified())
     }

@@ -1,4 +1,4 @@
-//! The agent's own certificates while it runs: taken over when their files change, and watched for their end.
+//! Reloads the agent's certificates when their files change, and monitors their expiry.
 
 use crate::{base::Base, server::Server};
 use rpc::Consensus as _;
@@ -6,47 +6,47 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use tls::{OwnCertificate, Tls};
 use tokio::time::MissedTickBehavior;
 
-/// How often files and times are looked at.
+/// Interval between checks of the files and expiry times.
 const PERIOD: Duration = Duration::from_secs(2);
 const DAY_S: i64 = 86_400;
-/// Time before the end of a certificate that is called near, seconds.
-const NEAR_S: i64 = 7 * DAY_S;
-/// For a certificate that lives shorter: this part of its life.
-const NEAR_PART: i64 = 5;
-/// A warning is repeated after this time, seconds.
-const AGAIN_S: i64 = DAY_S;
+/// Seconds before expiry at which warnings start.
+const WARN_BEFORE_S: i64 = 7 * DAY_S;
+/// For short-lived certificates, warnings start when the lifetime divided by this value remains.
+const WARN_LIFETIME_DIVISOR: i64 = 5;
+/// Seconds between repeated warnings.
+const WARN_INTERVAL_S: i64 = DAY_S;
 
-/// How near the end of a certificate is.
+/// How close a certificate is to expiry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum End {
+enum Expiry {
     Far,
     Near,
     Past,
 }
 
-fn end(cert: &OwnCertificate, now: i64) -> End {
+fn end(cert: &OwnCertificate, now: i64) -> Expiry {
     let left = cert.not_after - now;
-    let near = NEAR_S.min((cert.not_after - cert.not_before) / NEAR_PART);
+    let near = WARN_BEFORE_S.min((cert.not_after - cert.not_before) / WARN_LIFETIME_DIVISOR);
     match left {
-        ..=0 => End::Past,
-        _ if left < near => End::Near,
-        _ => End::Far,
+        ..=0 => Expiry::Past,
+        _ if left < near => Expiry::Near,
+        _ => Expiry::Far,
     }
 }
 
-/// Which warnings are due.
+/// Tracks logged expiry warnings, to rate-limit them.
 #[derive(Default)]
-struct Warnings(Vec<(PathBuf, i64, End, i64)>);
+struct Warnings(Vec<(PathBuf, i64, Expiry, i64)>);
 
 impl Warnings {
-    /// Whether to warn of `cert` at `now`; each state of each certificate is told once a day.
-    fn due(&mut self, cert: &OwnCertificate, now: i64) -> Option<End> {
+    /// Returns the warning due for `cert` at `now`. Each state of a certificate is logged once a day.
+    fn due(&mut self, cert: &OwnCertificate, now: i64) -> Option<Expiry> {
         let state = end(cert, now);
-        if state == End::Far {
+        if state == Expiry::Far {
             return None;
         }
-        let same = |w: &&(PathBuf, i64, End, i64)| {
-            w.0 == cert.file && w.1 == cert.not_after && w.2 == state && now - w.3 < AGAIN_S
+        let same = |w: &&(PathBuf, i64, Expiry, i64)| {
+            w.0 == cert.file && w.1 == cert.not_after && w.2 == state && now - w.3 < WARN_INTERVAL_S
         };
         if self.0.iter().any(|w| same(&w)) {
             return None;
@@ -57,14 +57,14 @@ impl Warnings {
     }
 }
 
-/// Follows files and times until the agent ends. Without files there is nothing to follow, but a reload may bring some.
+/// Watches certificate files and expiry until shutdown. Runs even without files, because a reload may add some.
 pub(crate) fn start(base: &Arc<Base>, server: Option<&Server>) {
     let (shutdown, server) = (base.tasks.shutdown().clone(), server.cloned());
-    let (here, mut taken) = (base.clone(), base.tls.fingerprint());
+    let (here, mut loaded) = (base.clone(), base.tls.fingerprint());
     base.tasks.spawn("certificates", async move {
         let mut ticks = tokio::time::interval(PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let (mut seen, mut warnings) = (taken.clone(), Warnings::default());
+        let (mut seen, mut warnings) = (loaded.clone(), Warnings::default());
         let mut failure = None;
         loop {
             tokio::select! {
@@ -72,30 +72,30 @@ pub(crate) fn start(base: &Arc<Base>, server: Option<&Server>) {
                 _ = ticks.tick() => {}
             }
             let now = here.tls.fingerprint();
-            // Taken once nothing moves: certificate and key are two files, and writing takes time.
-            if now != taken && now == seen && take_over(&here.tls, &mut failure) {
-                taken = now.clone();
+            // Reload only once the files stop changing, because the certificate and key are not written atomically.
+            if now != loaded && now == seen && reload_files(&here.tls, &mut failure) {
+                loaded = now.clone();
             }
             seen = now;
-            watch_ends(&here, &mut warnings);
+            report_expiry(&here, &mut warnings);
             if let Some(server) = &server {
-                watch_authority(&here, server);
+                report_ca_expiry(&here, server);
             }
         }
     });
 }
 
-/// Loads the files. A failure may pass, as a lack of descriptors does, so it is logged only if it differs from the last.
-fn take_over(tls: &Tls, last_failure: &mut Option<String>) -> bool {
+/// Reloads the files. A failure may be transient, such as descriptor exhaustion, and is logged only if it differs from the last.
+fn reload_files(tls: &Tls, last_failure: &mut Option<String>) -> bool {
     let failure = tls.reload().err().map(|error| error.to_string());
     match &failure {
         None => {
             let own = tls.own();
             let names: Vec<_> = own.iter().map(|c| format!("{}: {}", c.part, c.names)).collect();
-            tracing::info!(certificates = names.join("; "), "TLS files changed, taken over");
+            tracing::info!(certificates = names.join("; "), "TLS files changed, reloaded them");
         }
         Some(error) if failure != *last_failure => {
-            tracing::warn!(%error, "TLS files changed, but are not usable: the old ones stay in force");
+            tracing::warn!(%error, "TLS files changed, but are not usable: keeping the old ones");
         }
         Some(_) => {}
     }
@@ -103,8 +103,8 @@ fn take_over(tls: &Tls, last_failure: &mut Option<String>) -> bool {
     last_failure.is_none()
 }
 
-/// Seconds to the end of the first of the agent's certificates to end (`agent.tls.cert.expiry`), and warnings.
-fn watch_ends(base: &Base, warnings: &mut Warnings) {
+/// Sets `agent.tls.cert.expiry` to the seconds until the earliest certificate expires, and logs expiry warnings.
+fn report_expiry(base: &Base, warnings: &mut Warnings) {
     let now = i64::try_from(base.world.clock.unix_ms() / 1000).unwrap_or(i64::MAX);
     let own = base.tls.own();
     let Some(first) = own.iter().map(|c| c.not_after).min() else { return };
@@ -112,25 +112,24 @@ fn watch_ends(base: &Base, warnings: &mut Warnings) {
     for cert in &own {
         let (file, part) = (cert.file.display(), cert.part);
         match warnings.due(cert, now) {
-            Some(End::Near) => tracing::warn!(
+            Some(Expiry::Near) => tracing::warn!(
                 part,
                 %file,
                 hours = (cert.not_after - now) / 3600,
                 "certificate will expire soon, replace it"
             ),
-            Some(End::Past) => tracing::warn!(
+            Some(Expiry::Past) => tracing::warn!(
                 part,
                 %file,
                 "certificate has expired: others refuse this agent until it is replaced"
             ),
-            Some(End::Far) | None => {}
+            Some(Expiry::Far) | None => {}
         }
     }
 }
 
-/// On the leader: seconds to the end of the mesh's root, and of the authority that signs (`mesh.active-root-ca.expiry`,
-/// `mesh.active-signing-ca.expiry`).
-fn watch_authority(base: &Base, server: &Server) {
+/// On the leader, sets `mesh.active-root-ca.expiry` and `mesh.active-signing-ca.expiry` to the seconds until those CAs expire.
+fn report_ca_expiry(base: &Base, server: &Server) {
     if !server.consensus.leadership().is_leader {
         return;
     }
@@ -161,24 +160,24 @@ mod tests {
     }
 
     #[test]
-    fn near_is_a_week_or_a_fifth_of_a_short_life() {
-        assert_eq!(end(&cert(365), 300 * DAY_S), End::Far);
-        assert_eq!(end(&cert(365), 359 * DAY_S), End::Near);
-        assert_eq!(end(&cert(365), 365 * DAY_S), End::Past);
-        assert_eq!(end(&cert(3), 2 * DAY_S), End::Far);
-        assert_eq!(end(&cert(3), 3 * DAY_S - 3600), End::Near);
+    fn warns_a_week_or_a_fifth_of_the_lifetime_before_expiry() {
+        assert_eq!(end(&cert(365), 300 * DAY_S), Expiry::Far);
+        assert_eq!(end(&cert(365), 359 * DAY_S), Expiry::Near);
+        assert_eq!(end(&cert(365), 365 * DAY_S), Expiry::Past);
+        assert_eq!(end(&cert(3), 2 * DAY_S), Expiry::Far);
+        assert_eq!(end(&cert(3), 3 * DAY_S - 3600), Expiry::Near);
     }
 
     #[test]
-    fn each_state_is_told_once_a_day_and_again_for_a_new_file() {
+    fn warns_once_a_day_per_state_and_again_for_a_new_file() {
         let mut warnings = Warnings::default();
         let at = 359 * DAY_S;
-        assert_eq!(warnings.due(&cert(365), at), Some(End::Near));
+        assert_eq!(warnings.due(&cert(365), at), Some(Expiry::Near));
         assert_eq!(warnings.due(&cert(365), at + 60), None);
-        assert_eq!(warnings.due(&cert(365), at + DAY_S), Some(End::Near));
-        assert_eq!(warnings.due(&cert(365), 366 * DAY_S), Some(End::Past));
+        assert_eq!(warnings.due(&cert(365), at + DAY_S), Some(Expiry::Near));
+        assert_eq!(warnings.due(&cert(365), 366 * DAY_S), Some(Expiry::Past));
         assert_eq!(warnings.due(&cert(800), 366 * DAY_S), None);
-        assert_eq!(warnings.due(&cert(369), 366 * DAY_S), Some(End::Near));
+        assert_eq!(warnings.due(&cert(369), 366 * DAY_S), Some(Expiry::Near));
         assert_eq!(warnings.0.len(), 1);
     }
 }

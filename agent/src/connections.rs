@@ -1,4 +1,4 @@
-//! Ways from this agent to servers: connections, who can be asked, and mesh gateways to other datacenters.
+//! Connectivity to servers: the connection pool, server lists, and mesh gateway tunnels to other datacenters.
 
 use crate::{
     base::Base,
@@ -9,22 +9,22 @@ use membership::Addresses;
 use rpc::{Datacenters, Pool, ServerList};
 use std::sync::Arc;
 
-/// Ways from this agent to servers. Gossip fills them.
+/// The connection pool and the server lists, which gossip populates.
 pub(crate) struct Connections {
     pub(crate) pool: Pool,
-    /// Servers of this datacenter, in the order in which they are asked.
+    /// Servers of this datacenter, in the order in which they are tried.
     pub(crate) servers: Arc<ServerList>,
-    /// Where the servers of the Raft configuration are now.
+    /// Current addresses of the Raft peers.
     pub(crate) addresses: Arc<Addresses>,
     pub(crate) datacenters: Arc<Datacenters>,
     pub(crate) tunnels: Option<Tunnels>,
 }
 
 impl Connections {
-    /// Opens none yet.
+    /// Builds the pool without opening a connection.
     ///
     /// # Errors
-    /// Settings of mesh gateways that do not fit.
+    /// The mesh gateway federation settings are invalid.
     pub(crate) fn new(base: &Base) -> Result<Self, StartError> {
         let (config, world) = (base.config.load(), &base.world);
         let tunnels = tunnels::federate(&config, world, &base.tls, base.source())?;

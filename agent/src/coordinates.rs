@@ -1,4 +1,4 @@
-//! Coordinates on their way: this agent tells servers where it is, and servers write down what they were told in batches.
+//! Network coordinate updates: each agent sends its coordinate to the servers, which write the updates in batches.
 
 use crate::base::Base;
 use membership::{GossipPools, Members};
@@ -12,27 +12,27 @@ use types::{
     member::{Member, MemberStatus},
 };
 
-/// Updates a second that all agents of a datacenter aim at together.
+/// Target rate of updates per second, across all agents of a datacenter.
 const RATE_TARGET: f64 = 64.0;
 /// Shortest time between two updates of one agent.
 const INTERVAL_MIN: Duration = Duration::from_secs(15);
-/// How long a server gathers updates.
-const GATHER: Duration = Duration::from_secs(2);
-/// Rows of one command.
+/// How long a server buffers updates before writing them.
+const FLUSH_INTERVAL: Duration = Duration::from_secs(2);
+/// Maximum rows per Raft command.
 const BATCH: usize = 128;
-/// Rows that are gathered; what comes beyond is dropped, and comes again.
-const GATHERED_MAX: usize = 5 * BATCH;
+/// Maximum buffered rows. Excess updates are dropped, since agents resend them periodically.
+const PENDING_MAX: usize = 5 * BATCH;
 
 /// Updates that wait to be written.
 #[derive(Default)]
 pub struct Gathered(Mutex<BTreeMap<(Str, Str, Str), CoordinateRow>>);
 
 impl Gathered {
-    /// Adds a row; a later one of the same node takes its place.
+    /// Buffers a row, replacing any earlier row of the same node.
     pub(crate) fn add(&self, row: CoordinateRow) {
         let key = (Str::new(row.tenancy.partition()), row.node.folded(), row.segment.clone());
         let mut rows = self.0.lock();
-        if rows.len() < GATHERED_MAX || rows.contains_key(&key) {
+        if rows.len() < PENDING_MAX || rows.contains_key(&key) {
             rows.insert(key, row);
         } else {
             tracing::debug!(node = %row.node, "too many coordinate updates, one is dropped");
@@ -71,31 +71,31 @@ pub(crate) fn wan(gossip: &GossipPools, datacenters: &Datacenters) -> Vec<Datace
         .collect()
 }
 
-/// How often an agent of a datacenter with `members` tells where it is.
+/// Returns the update interval for a datacenter with `members` agents.
 fn interval(members: usize) -> Duration {
     INTERVAL_MIN.max(Duration::from_secs_f64(members as f64 / RATE_TARGET))
 }
 
-/// Starts to tell and, on a server, to gather.
+/// Starts sending coordinate updates and, on a server, batching them.
 pub(crate) fn start(base: &Arc<Base>, gossip: &GossipPools, gathered: Arc<Gathered>, service: &Arc<Service>) {
     let members = gossip.members.clone();
     if members.pool().coordinate().is_none() {
         return;
     }
     let mut jitter = base.world.seed.fork("coordinate updates");
-    let (here, asked, stop) = (base.clone(), service.clone(), base.tasks.shutdown().clone());
+    let (task_base, task_service, stop) = (base.clone(), service.clone(), base.tasks.shutdown().clone());
     base.tasks.spawn("coordinate updates", async move {
         let mut first = true;
         loop {
             let every = interval(members.all().len());
             let random = every.mul_f64(rand::Rng::random_range(&mut jitter, 0.0..1.0));
-            // The first comes soon, but not from all at once.
+            // Send the first update early, with jitter.
             let wait = if std::mem::take(&mut first) { random / 2 } else { every + random };
             tokio::select! {
                 () = stop.wait() => return,
                 () = tokio::time::sleep(wait) => {}
             }
-            send(&here, &members, &asked).await;
+            send(&task_base, &members, &task_service).await;
         }
     });
     if base.config.load().server {
@@ -104,7 +104,7 @@ pub(crate) fn start(base: &Arc<Base>, gossip: &GossipPools, gathered: Arc<Gather
             loop {
                 tokio::select! {
                     () = stop.wait() => return,
-                    () = tokio::time::sleep(GATHER) => {}
+                    () = tokio::time::sleep(FLUSH_INTERVAL) => {}
                 }
                 write(&gathered, &service).await;
             }
@@ -126,8 +126,7 @@ async fn write(gathered: &Gathered, service: &Arc<Service>) {
     for batch in gathered.take().chunks(BATCH) {
         let command = Command::CoordinateUpdates(batch.to_vec());
         if let Err(error) = service.as_server().submit(None, &SecretToken::default(), command).await {
-            // They come again.
-            tracing::debug!(%error, rows = batch.len(), "failed to write coordinate updates, they come again");
+            tracing::debug!(%error, rows = batch.len(), "failed to write coordinate updates; agents will resend them");
             return;
         }
     }
@@ -138,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rate_is_shared_and_what_waits_is_bounded() {
+    fn the_rate_is_shared_and_the_buffer_is_bounded() {
         assert_eq!(interval(3), Duration::from_secs(15));
         assert_eq!(interval(6400), Duration::from_secs(100));
         let gathered = Gathered::default();
@@ -147,7 +146,7 @@ mod tests {
             gathered.add(row(&format!("n{i}")));
             gathered.add(row("N0"));
         }
-        assert_eq!(gathered.take().len(), GATHERED_MAX);
+        assert_eq!(gathered.take().len(), PENDING_MAX);
         assert!(gathered.take().is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! What a server does for its datacenter while it leads: duties of the leader, the certificate authority, federation.
+//! Leader-only tasks: the `leader` crate's duties, the CA and federation.
 
 use crate::{base::Base, connections::Connections, convert, requests::Requests, server::Server};
 use authority::CaRotation;
@@ -7,7 +7,7 @@ use membership::Members;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// Starts the duties; they rest while another server leads.
+/// Starts the leader tasks. They are idle while this server is not the leader.
 pub(crate) fn start(
     base: &Base,
     connections: &Connections,

@@ -1,4 +1,4 @@
-//! `auto_encrypt`: a client agent gets its certificate from the servers, and servers trust the authority that signed it.
+//! `auto_encrypt`: a client agent gets its certificate from the servers, which trust the CA that signed it.
 
 use crate::{base::Base, connections::Connections, tls_refusals::TlsRefusals};
 use config::settings::NodeSettings;
@@ -17,43 +17,41 @@ use types::{
     query::{Consistency, Query, QueryOptions, QueryResponse, QueryResult},
 };
 
-/// The trust domain is not known before the first certificate, and the servers write in the right one.
+/// Placeholder trust domain for the CSR. The client does not know the real one yet, so the servers substitute it.
 const ANY_TRUST_DOMAIN: &str = "unknown.consul";
-/// How long a server may take for a certificate.
-const LIMIT: Duration = Duration::from_secs(15);
-/// Pause after a failure, doubled up to the second value.
+/// Timeout of a signing request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// Initial and maximum backoff after a failure.
 pub(crate) const RETRY: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(30));
-/// How an agent follows the roots of the CA.
+/// Timing of the CA roots watch.
 pub(crate) const ROOTS: Pace =
     Pace { wait: Duration::from_secs(300), pause: RETRY.0, pause_max: RETRY.1, gap: Duration::from_secs(1) };
-/// How often the wall clock is looked at while nothing is due.
-const LOOK: Duration = Duration::from_secs(600);
+/// Longest sleep before the wall clock is checked again.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(600);
 
-/// What a client agent asks with.
-struct Applicant {
-    /// Own name, datacenter and partition.
+/// Requests and renews a client agent's certificate.
+struct CertRequester {
+    /// The agent's name, datacenter and partition.
     node: NodeSettings,
     /// `auto_encrypt.dns_san`
     dns_names: Vec<Str>,
     /// `auto_encrypt.ip_san`
     addresses: Vec<IpAddr>,
-    /// Servers that gossip knows.
+    /// Servers discovered through gossip.
     servers: Arc<ServerList>,
-    /// Connections.
     pool: Pool,
-    /// Where the certificate goes.
+    /// The TLS configuration in which the certificate is installed.
     tls: Arc<Tls>,
-    /// Its times.
     clock: Arc<dyn WallClock>,
     /// Source of the agent token, which can change between attempts.
     base: Arc<Base>,
 }
 
-/// Starts what `auto_encrypt` asks of this agent.
+/// Starts the `auto_encrypt` tasks that are enabled for this agent.
 pub(crate) fn start(base: &Arc<Base>, connections: &Connections, service: &Arc<Service>) {
     let config = base.config.load();
     if config.auto_encrypt.tls {
-        let applicant = Applicant {
+        let applicant = CertRequester {
             node: config.node.clone(),
             dns_names: config.auto_encrypt.dns_san.clone(),
             addresses: config.auto_encrypt.ip_san.clone(),
@@ -70,7 +68,7 @@ pub(crate) fn start(base: &Arc<Base>, connections: &Connections, service: &Arc<S
     }
 }
 
-impl Applicant {
+impl CertRequester {
     /// Gets a certificate as soon as a server is known, and a new one before it expires or when servers refuse it.
     fn start(self, seed: RngSeed, tasks: &Tasks) {
         let stop = tasks.shutdown().clone();
@@ -84,18 +82,18 @@ impl Applicant {
 
     async fn run(self, seed: RngSeed) {
         let mut rng = seed.fork("auto_encrypt");
-        let (mut pause, mut told) = (RETRY.0, String::new());
+        let (mut pause, mut last_error) = (RETRY.0, String::new());
         let mut refusals = TlsRefusals::new(self.pool.tls_failures());
         loop {
             let Some(server) = self.servers.pick() else {
-                // Gossip finds them.
+                // Wait for gossip to discover a server.
                 tokio::time::sleep(RETRY.0).await;
                 continue;
             };
             match self.apply(server).await {
                 Ok((after, before)) => {
                     tracing::info!(valid_before = before, "auto_encrypt: received a certificate");
-                    (pause, told) = (RETRY.0, String::new());
+                    (pause, last_error) = (RETRY.0, String::new());
                     refusals.renewed();
                     tokio::select! {
                         () = await_renewal(&*self.clock, after, authority::renew_at(after, before, rng.random())) => {}
@@ -103,9 +101,9 @@ impl Applicant {
                     }
                 }
                 Err(why) => {
-                    if told != why {
+                    if last_error != why {
                         tracing::warn!(error = %why, "auto_encrypt: no certificate from the servers yet, trying again");
-                        told = why;
+                        last_error = why;
                     }
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(RETRY.1);
@@ -126,11 +124,11 @@ impl Applicant {
         self.pool.enroll(server, &self.base.tokens.agent(), csr).await
     }
 
-    /// Validity of the certificate that is now in use.
+    /// Requests and installs a certificate, and returns its validity period.
     async fn apply(&self, server: SocketAddr) -> Result<(i64, i64), String> {
         let (key, csr) = signing_request(&self.node, &self.dns_names, &self.addresses)?;
-        let asked = tokio::time::timeout(LIMIT, self.request(server, csr)).await;
-        let enrolled = match asked {
+        let attempt = tokio::time::timeout(REQUEST_TIMEOUT, self.request(server, csr)).await;
+        let enrolled = match attempt {
             Ok(Ok(enrolled)) => enrolled,
             Ok(Err(e)) => {
                 self.servers.failed(server);
@@ -138,7 +136,7 @@ impl Applicant {
             }
             Err(_elapsed) => {
                 self.servers.failed(server);
-                return Err(format!("no answer from {server} in time"));
+                return Err(format!("the request to {server} timed out"));
             }
         };
         let (after, before) = (enrolled.cert.valid_after, enrolled.cert.valid_before);
@@ -169,7 +167,7 @@ pub(crate) fn signing_request(
     let loopback = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
     let addresses: Vec<IpAddr> = loopback.into_iter().chain(addresses.iter().copied()).collect();
     let csr = leaf_csr(&key, &id, &names, &addresses).map_err(|e| e.to_string())?;
-    Ok((SecretToken::new(key_pem(&key).ok_or("the key has no text form")?), csr.into()))
+    Ok((SecretToken::new(key_pem(&key).ok_or("cannot encode the key as PEM")?), csr.into()))
 }
 
 /// The SPIFFE identity of a client agent.
@@ -182,35 +180,35 @@ pub(crate) fn unix_s(clock: &dyn WallClock) -> i64 {
     i64::try_from(clock.unix_ms() / 1000).unwrap_or(i64::MAX)
 }
 
-/// Sleeps until a certificate that has just been issued is to be renewed.
+/// Sleeps until a newly issued certificate is due for renewal.
 async fn await_renewal(clock: &dyn WallClock, valid_after: i64, renew_at: i64) {
     let received = tokio::time::Instant::now();
     let left = || authority::renewal_wait(valid_after, renew_at, unix_s(clock), received.elapsed());
     while !left().is_zero() {
-        tokio::time::sleep(left().min(LOOK)).await;
+        tokio::time::sleep(left().min(CLOCK_CHECK_INTERVAL)).await;
     }
 }
 
 /// Sleeps until the wall clock, which may jump, reaches `at`.
 pub(crate) async fn sleep_until(clock: &dyn WallClock, at: i64) {
     while let left @ 1.. = at.saturating_sub(unix_s(clock)) {
-        tokio::time::sleep(Duration::from_secs(left.unsigned_abs()).min(LOOK)).await;
+        tokio::time::sleep(Duration::from_secs(left.unsigned_abs()).min(CLOCK_CHECK_INTERVAL)).await;
     }
 }
 
-/// Has a server take certificates of the mesh's authority as those of clients, and follow its roots, until the agent ends.
+/// Watches the mesh CA's roots until shutdown, so that this server accepts client certificates signed by them.
 fn trust(query: Arc<dyn Reader>, tls: Arc<Tls>, tasks: &Tasks) {
     let stop = tasks.shutdown().clone();
     tasks.spawn_critical("auto_encrypt", async move {
         let options = QueryOptions { consistency: Consistency::Stale, ..QueryOptions::default() };
-        // What is asked is the state of this server, so there are no others to be out of step with.
+        // The watch reads this server's own state, so it needs no jitter.
         let mut roots = Follower::new(Query::CaRoots, options, ROOTS, 0);
         loop {
-            let told = tokio::select! {
+            let update = tokio::select! {
                 () = stop.wait() => return,
-                told = roots.next(&*query) => told,
+                update = roots.next(&*query) => update,
             };
-            let why = match told {
+            let why = match update {
                 Ok(Update {
                     changed: true,
                     response: QueryResponse { result: QueryResult::CaRoots(found), .. },
@@ -225,7 +223,7 @@ fn trust(query: Arc<dyn Reader>, tls: Arc<Tls>, tasks: &Tasks) {
                 Ok(_) => continue,
                 Err(e) => e.to_string(),
             };
-            tracing::debug!(error = %why, "auto_encrypt: cannot follow the roots of the certificate authority");
+            tracing::debug!(error = %why, "auto_encrypt: cannot watch the CA roots");
         }
     });
 }
@@ -245,6 +243,6 @@ mod tests {
         trust(script.clone(), Arc::new(Tls::off(Arc::new(TestClock::at(0)))), &tasks);
         assert_eq!(script.played().await, [0, 9, 0, 9, 4, 5]);
         tasks.shutdown().trigger();
-        assert!(tasks.join(LIMIT).await);
+        assert!(tasks.join(REQUEST_TIMEOUT).await);
     }
 }

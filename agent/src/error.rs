@@ -1,39 +1,39 @@
-//! Why an agent does not start.
+//! Agent startup errors.
 
 use crate::data_dir::DataDirError;
 use std::io;
 
-/// Why the agent did not start. Nothing is left running.
+/// A startup failure. Nothing is left running.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The data directory.
+    /// The data directory is unusable.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
-    /// A listener.
+    /// A listener could not be bound.
     #[error("Failed to start {what} listener on {addr}: {source}{}", hint(.source))]
     Listen {
-        /// Which.
+        /// The listener's protocol.
         what: &'static str,
-        /// Where.
+        /// The bind address.
         addr: String,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
-    /// Consensus.
+    /// Raft failed to start.
     #[error("Failed to start Raft: {0}")]
     Raft(#[from] raft::StartError),
-    /// Gossip.
+    /// A gossip pool failed to start.
     #[error("Failed to start {pool} Serf: {source}")]
     Gossip {
-        /// Which pool.
+        /// The pool's name.
         pool: &'static str,
-        /// Why.
+        /// The cause.
         source: gossip_driver::StartError,
     },
-    /// Certificates, keys and authorities.
+    /// A certificate, key or CA could not be loaded.
     #[error(transparent)]
     Tls(#[from] tls::LoadError),
-    /// A definition of a file, or a setting that only shows now.
+    /// An invalid definition in a configuration file, or an invalid setting that is detected only at startup.
     #[error("{0}")]
     Setting(String),
 }

@@ -1,4 +1,4 @@
-//! User events of this agent: which it fires, which of those that gossip brings are meant for it, and the latest of them.
+//! User events: firing them, filtering those received over gossip, and buffering the most recent.
 
 use crate::{base::Base, remote_exec::RemoteExec};
 use checks::LocalState;
@@ -11,14 +11,14 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 use tokio::sync::{Notify, futures::OwnedNotified, watch};
 use types::{Str, codec, event::UserEvent, record::NodeService};
 
-/// Events that are kept.
+/// Number of recent events to retain.
 const KEPT: usize = 256;
-/// Events of this name carry commands to run, and are no matter of the list.
+/// The name of remote execution events, which are excluded from the event list.
 const REMOTE_EXEC: &str = "_rexec";
 /// How long an agent waits for its own event, which gossip drops when its queue is full.
 const OWN_EVENT_WAIT: Duration = Duration::from_secs(2);
 
-/// The latest events that were meant for this agent.
+/// The most recent events whose filters matched this agent.
 #[derive(Default)]
 pub struct Events {
     kept: Mutex<VecDeque<Arc<UserEvent>>>,
@@ -28,12 +28,12 @@ pub struct Events {
 }
 
 impl Events {
-    /// Oldest first.
+    /// Returns the retained events, oldest first.
     pub fn all(&self) -> Vec<Arc<UserEvent>> {
         self.kept.lock().iter().cloned().collect()
     }
 
-    /// Resolves when an event is kept after this call.
+    /// Resolves when the next event is added to the list.
     pub fn arrival(&self) -> OwnedNotified {
         self.arrived.clone().notified_owned()
     }
@@ -56,7 +56,7 @@ impl Events {
     }
 }
 
-/// What is wrong with an event, as its sender is told.
+/// Validates an event. The error is returned to its sender.
 pub(crate) fn check(event: &UserEvent) -> Result<(), String> {
     for (what, filter) in
         [("node", &event.node_filter), ("service", &event.service_filter), ("tag", &event.tag_filter)]
@@ -75,7 +75,7 @@ pub(crate) fn check(event: &UserEvent) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether an event is meant for the node `name` with these services. A filter that does not compile excludes everybody.
+/// Whether an event's filters match the node `name` with these services. An invalid filter matches nothing.
 fn is_for<'a>(event: &UserEvent, name: &str, mut services: impl Iterator<Item = &'a NodeService>) -> bool {
     let fits = |pattern: &str, text: &str| Regex::new(pattern).is_ok_and(|re| re.is_match(text));
     if event.version > types::event::VERSION {
@@ -96,13 +96,13 @@ fn is_for<'a>(event: &UserEvent, name: &str, mut services: impl Iterator<Item = 
     })
 }
 
-/// Sends the event to all members of `pool`.
+/// Broadcasts the event to all members of `pool`.
 ///
 /// # Errors
-/// The text for the sender; nothing was sent then.
+/// A message for the sender. Nothing was sent.
 pub(crate) fn fire(pool: &GossipHandle, event: &UserEvent) -> Result<(), String> {
     check(event)?;
-    // The name travels outside, the time is gossip's.
+    // The gossip envelope carries the name and the Lamport time, so the payload omits them.
     let inner = UserEvent { name: Str::default(), ltime: 0, ..event.clone() };
     let bytes = codec::encode(&inner).map_err(|e| format!("error broadcasting event: {e}"))?;
     pool.fire(event.name.clone(), bytes.into())
@@ -110,20 +110,20 @@ pub(crate) fn fire(pool: &GossipHandle, event: &UserEvent) -> Result<(), String>
         .map_err(|e| format!("error broadcasting event: {e}"))
 }
 
-/// Where events that gossip brings go.
-struct Arrivals {
+/// Handles events received over gossip.
+struct EventHandler {
     base: Arc<Base>,
     local: LocalState,
     events: Arc<Events>,
     remote_exec: RemoteExec,
 }
 
-impl Arrivals {
-    fn take(&self, told: gossip_driver::UserEvent) {
-        let event = match codec::decode::<UserEvent>(&told.payload) {
-            Ok(event) => UserEvent { name: told.name, ltime: told.ltime, ..event },
+impl EventHandler {
+    fn take(&self, received: gossip_driver::UserEvent) {
+        let event = match codec::decode::<UserEvent>(&received.payload) {
+            Ok(event) => UserEvent { name: received.name, ltime: received.ltime, ..event },
             Err(error) => {
-                tracing::debug!(name = %told.name, %error, "user event cannot be read");
+                tracing::debug!(name = %received.name, %error, "user event cannot be read");
                 return;
             }
         };
@@ -147,7 +147,7 @@ impl Arrivals {
         }
         if event.name == REMOTE_EXEC {
             if config.process.disable_remote_exec {
-                tracing::info!(id = %event.id, "ignoring a remote execution, as disable_remote_exec says");
+                tracing::info!(id = %event.id, "ignoring a remote execution because disable_remote_exec is set");
             } else {
                 self.remote_exec.begin(&event);
             }
@@ -158,7 +158,7 @@ impl Arrivals {
     }
 }
 
-/// Keeps what gossip brings, until the agent ends.
+/// Processes incoming events until shutdown.
 pub(crate) fn start(
     base: &Arc<Base>,
     members: &Members,
@@ -167,7 +167,7 @@ pub(crate) fn start(
     service: &Arc<Service>,
 ) {
     let Some(mut arriving) = members.user_events() else { return };
-    let arrivals = Arrivals {
+    let arrivals = EventHandler {
         base: base.clone(),
         local: local.clone(),
         events: events.clone(),
@@ -176,11 +176,11 @@ pub(crate) fn start(
     let shutdown = base.tasks.shutdown().clone();
     base.tasks.spawn("user events", async move {
         loop {
-            let told = tokio::select! {
+            let received = tokio::select! {
                 () = shutdown.wait() => return,
-                told = arriving.recv() => match told { Some(told) => told, None => return },
+                received = arriving.recv() => match received { Some(received) => received, None => return },
             };
-            arrivals.take(told);
+            arrivals.take(received);
         }
     });
 }
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_sent_is_refused_in_words() {
+    fn invalid_events_are_rejected_with_a_message() {
         assert!(check(&event("(", "", "")).unwrap_err().starts_with("Invalid node filter: "));
         assert!(check(&event("", "(", "")).unwrap_err().starts_with("Invalid service filter: "));
         assert!(check(&event("", "a", "(")).unwrap_err().starts_with("Invalid tag filter: "));

@@ -1,4 +1,4 @@
-//! The program with one mistake, which `PRAETOR_FAULT` names: for tests of the tests, never to be deployed.
+//! The binary with one injected fault, selected by `PRAETOR_FAULT`. It checks that the tests detect faults. Never deploy it.
 
 use faults::Fault;
 use std::process::ExitCode;
@@ -6,12 +6,12 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-#[expect(clippy::print_stderr, reason = "a tool of developers; there is no log yet")]
+#[expect(clippy::print_stderr, reason = "a developer tool, and logging is not set up yet")]
 fn main() -> ExitCode {
     if let Some(name) = std::env::var_os("PRAETOR_FAULT") {
         let Some(fault) = Fault::of(&name.to_string_lossy()) else {
             let known = Fault::ALL.map(Fault::name).join(", ");
-            eprintln!("PRAETOR_FAULT: there is no fault {name:?}; there are {known}");
+            eprintln!("PRAETOR_FAULT: unknown fault {name:?}; expected one of {known}");
             return ExitCode::FAILURE;
         };
         faults::arm(fault);

@@ -29,7 +29,7 @@ pub(crate) fn view(
                 .or_insert_with(|| DatacenterView { name, ..DatacenterView::default() });
         })
     };
-    // The primary is listed also before anything is known of it: that is when somebody looks.
+    // List the primary even if none of its servers is known, since that is when operators need this view.
     of(config.node.primary_datacenter.folded());
     for remote in datacenters.remotes() {
         of(remote.name.folded());
@@ -53,7 +53,7 @@ pub(crate) fn view(
             one.answered_ago = reach.answered.map(|at| at.elapsed());
             one.last_error = reach.last_error;
         } else {
-            one.last_error = Str::new_static("no server of it has been heard of");
+            one.last_error = Str::new_static("none of its servers is known");
         }
         for gateway in server.dialer.iter().flat_map(|dialer| dialer.view(&one.name)) {
             one.gateways.push(GatewayView {

@@ -1,4 +1,4 @@
-//! Gauges that are read rather than counted.
+//! Metrics that are polled periodically.
 
 use crate::{base::Base, metering::PoolMeter, server::Server};
 use catalog::Usage;
@@ -21,14 +21,14 @@ use telemetry::{Counter, Gauge, Metrics, Sample, metrics::HostMetrics};
 use tokio::time::{Instant, MissedTickBehavior};
 use types::member::{Member, MemberStatus};
 
-/// Least time between two counts of the catalog.
-const COUNT_EVERY: Duration = Duration::from_secs(5);
-/// How often gauges are read.
+/// Minimum interval between catalog usage counts.
+const USAGE_INTERVAL: Duration = Duration::from_secs(5);
+/// Sampling interval of the gauges.
 const PERIOD: Duration = Duration::from_secs(1);
-/// The same for those of the machine.
+/// Sampling interval of host metrics.
 const HOST_PERIOD: Duration = Duration::from_secs(10);
 
-/// Handles of the gauges, made once, and the parts that they are read from.
+/// Cached gauge handles and the components that they sample.
 pub(crate) struct Gauges {
     base: Arc<Base>,
     gossip: GossipPools,
@@ -42,7 +42,7 @@ struct ServerGauges {
     datacenters: Arc<Datacenters>,
     metrics: Metrics,
     datacenter: String,
-    /// Under their name and their former one.
+    /// Each is reported under its current and its legacy metric name.
     servers: [Gauge; 2],
     clients: [Gauge; 2],
     applied: Gauge,
@@ -57,18 +57,18 @@ struct ServerGauges {
     tolerance: Gauge,
     upgrading: Gauge,
     ttl_sessions: Gauge,
-    /// Requests for other datacenters, and how many there were before.
+    /// Cross-datacenter request counter, and the total at the previous sample.
     cross_dc: (Counter, AtomicU64),
-    /// Refusals of other clusters, and how many there were before.
+    /// Counter of cluster ID mismatches, and the total at the previous sample.
     refused: (Counter, AtomicU64),
     contact: Sample,
     usage: Mutex<(Usage, Option<Instant>)>,
-    /// How far each follower was, and what it took since.
+    /// Each follower's match index at the previous sample, and its counter of replicated entries.
     followers: Mutex<HashMap<ServerId, (u64, Counter)>>,
 }
 
-fn yes(yes: bool) -> f64 {
-    f64::from(u8::from(yes))
+fn bool_value(value: bool) -> f64 {
+    f64::from(u8::from(value))
 }
 
 impl Gauges {
@@ -118,7 +118,7 @@ impl Gauges {
         }
     }
 
-    /// Sets what can be read at once.
+    /// Updates the gauges that can be read without waiting.
     pub(crate) fn sample(&self) {
         let members = self.gossip.members.all();
         self.members.set(members.len() as f64);
@@ -135,21 +135,21 @@ impl Gauges {
         gauges.commit.set(status.commit as f64);
         gauges.last.set(status.last_log as f64);
         gauges.voters.set(status.membership.voters().count() as f64);
-        gauges.leads.set(yes(status.is_leader()));
+        gauges.leads.set(bool_value(status.is_leader()));
         let disk = *server.consensus.raft().disk().borrow();
         gauges
             .disk_problems
             .iter()
-            .for_each(|(problem, gauge)| gauge.set(yes(disk.problem == Some(*problem))));
+            .for_each(|(problem, gauge)| gauge.set(bool_value(disk.problem == Some(*problem))));
         gauges.disk_sync.set(disk.sync.as_secs_f64() * 1000.0);
         if let Some(space) = disk.space {
             gauges.metrics.gauge("raft.disk.free", &[]).set(space.free as f64);
             gauges.metrics.gauge("raft.disk.reserved", &[]).set(disk.reserved as f64);
         }
         gauges.blocking.set(server.hub.watchers() as f64);
-        let asked = gauges.datacenters.asked();
-        let before = gauges.cross_dc.1.swap(asked, Ordering::Relaxed);
-        (before..asked).for_each(|_| gauges.cross_dc.0.incr());
+        let requests = gauges.datacenters.asked();
+        let before = gauges.cross_dc.1.swap(requests, Ordering::Relaxed);
+        (before..requests).for_each(|_| gauges.cross_dc.0.incr());
         let refused = server.consensus.raft().cluster_refusals();
         (gauges.refused.1.fetch_max(refused, Ordering::Relaxed)..refused)
             .for_each(|_| gauges.refused.0.incr());
@@ -157,7 +157,7 @@ impl Gauges {
         gauges.count(status.is_leader());
     }
 
-    /// What moves with time alone, to be looked at each second.
+    /// Updates the leader's replication and autopilot metrics. Called every second.
     async fn sample_leader(&self) {
         let Some(gauges) = &self.server else { return };
         let status = gauges.parts.consensus.raft().status_now();
@@ -168,15 +168,15 @@ impl Gauges {
             gauges.upgrading.set(f64::NAN);
             return;
         }
-        gauges.follow(&status);
-        // Answered here, as this server leads.
+        gauges.sample_followers(&status);
+        // This server is the leader, so the request is served locally.
         if let Ok(report) = self.service.autopilot(None, self.service.server_token()).await {
-            gauges.healthy.set(yes(report.healthy));
+            gauges.healthy.set(bool_value(report.healthy));
             gauges.tolerance.set(report.failure_tolerance as f64);
             let status = report.upgrade.map(|upgrade| upgrade.status);
             gauges
                 .upgrading
-                .set(yes(!matches!(status, None | Some(UpgradeStatus::Idle | UpgradeStatus::Disabled))));
+                .set(bool_value(!matches!(status, None | Some(UpgradeStatus::Idle | UpgradeStatus::Disabled))));
         }
     }
 }
@@ -185,14 +185,14 @@ impl ServerGauges {
     fn replication(&self) {
         for (kind, replication) in self.parts.replication.all() {
             let own = [kind.as_str()];
-            // Consul counts apart what comes here in one step.
+            // Consul reports policies, roles and tokens separately, whereas Praetor replicates them together.
             let names = if own == ["acl"] { &["acl-policies", "acl-roles", "acl-tokens"][..] } else { &own };
             for name in names {
                 let gauge =
                     |what: &str| self.metrics.gauge(&format!("leader.replication.{name}.{what}"), &[]);
-                gauge("status").set(yes(replication.is_healthy()));
+                gauge("status").set(bool_value(replication.is_healthy()));
                 gauge("index").set(replication.index as f64);
-                // Seconds since the primary datacenter last said what is new, or that nothing is.
+                // Seconds since the last successful response from the primary datacenter.
                 if let Some(at) = replication.succeeded {
                     gauge("lag").set(at.elapsed().as_secs_f64());
                 }
@@ -200,30 +200,30 @@ impl ServerGauges {
         }
     }
 
-    /// How long ago each follower answered this leader, and what it took of its log.
-    fn follow(&self, status: &RaftStatus) {
+    /// Records each follower's last contact time and the number of entries replicated to it.
+    fn sample_followers(&self, status: &RaftStatus) {
         let mut followers = self.followers.lock();
         followers.retain(|id, _| status.progress.iter().any(|p| p.id == *id));
         for p in status.progress.iter() {
             if let Some(at) = p.last_contact {
                 self.contact.record_duration(at.elapsed());
             }
-            let (before, taken) = followers.entry(p.id).or_insert_with(|| {
+            let (before, replicated) = followers.entry(p.id).or_insert_with(|| {
                 let id = p.id.to_string();
                 let labels = [("peer_id", id.as_str())];
                 (p.matched, self.metrics.counter("raft.replication.appendEntries.logs", &labels))
             });
             if p.matched > *before {
-                taken.add((p.matched - *before) as f64);
+                replicated.add((p.matched - *before) as f64);
                 *before = p.matched;
             }
         }
     }
 
-    /// How much there is of everything.
+    /// Updates the state usage gauges.
     fn count(&self, leads: bool) {
         let mut usage = self.usage.lock();
-        if usage.1.is_none_or(|at| at.elapsed() >= COUNT_EVERY) {
+        if usage.1.is_none_or(|at| at.elapsed() >= USAGE_INTERVAL) {
             let new = self.parts.hub.load().usage(&usage.0);
             let known = &usage.0.restricted_entries;
             for (kind, tenancy, name) in new.restricted_entries.iter().filter(|e| !known.contains(e)) {
@@ -234,12 +234,12 @@ impl ServerGauges {
                 .gauge("state.config_entries_restricted", &labels)
                 .set(new.restricted_entries.len() as f64);
             *usage = (new, Some(Instant::now()));
-            self.show(&usage.0);
+            self.report_usage(&usage.0);
         }
         self.ttl_sessions.set(if leads { usage.0.ttl_sessions as f64 } else { 0.0 });
     }
 
-    fn show(&self, usage: &Usage) {
+    fn report_usage(&self, usage: &Usage) {
         let labels = [("datacenter", self.datacenter.as_str())];
         for (names, value) in [
             (["state.nodes", "consul.state.nodes"], usage.nodes),
@@ -262,7 +262,7 @@ impl ServerGauges {
     }
 }
 
-/// Reads gauges and pools every second and counts changes of this server's role, until the agent ends.
+/// Samples gauges and gossip pools every second, and counts Raft role changes, until shutdown.
 pub(crate) fn start(gauges: &Arc<Gauges>) {
     let Base { metrics, tasks, config, .. } = &*gauges.base;
     if let Some(server) = &gauges.server {
@@ -320,10 +320,10 @@ pub(crate) fn start(gauges: &Arc<Gauges>) {
     });
 }
 
-/// Writes the metrics to stderr whenever the process gets the signal USR1, until the agent ends.
+/// Dumps the metrics to stderr on each SIGUSR1, until shutdown.
 ///
 /// # Errors
-/// When the signal cannot be listened for.
+/// The signal handler cannot be installed.
 pub(crate) fn dump_on_signal(gauges: &Arc<Gauges>) -> std::io::Result<()> {
     let mut signals = Signals::new(&[Signal::User1])?;
     let (gauges, shutdown) = (gauges.clone(), gauges.base.tasks.shutdown().clone());
@@ -335,7 +335,7 @@ pub(crate) fn dump_on_signal(gauges: &Arc<Gauges>) -> std::io::Result<()> {
                 _ = signals.next() => {}
             }
             gauges.sample();
-            // Nobody may be reading any more; then there is nobody to tell.
+            // If stderr is closed, there is nowhere to report the error.
             let _ = std::io::stderr().write_all(gauges.base.metrics.dump().as_bytes());
         }
     });

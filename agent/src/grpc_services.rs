@@ -14,13 +14,13 @@ use std::{net::IpAddr, sync::Arc};
 use tokio::sync::watch;
 use types::member::{Member, MemberStatus};
 
-/// The parts of the agent that answer the public services.
+/// The agent components that back the public services.
 pub(crate) struct Backends<'a> {
     pub(crate) service: &'a Arc<Service>,
     pub(crate) members: &'a Members,
-    /// On a server.
+    /// `None` on a client agent.
     pub(crate) server: Option<&'a Server>,
-    /// On a server.
+    /// `None` on a client agent.
     pub(crate) peerings: Option<&'a Arc<Peerings>>,
     pub(crate) dns: DnsServer,
 }
@@ -80,8 +80,8 @@ pub(crate) fn watch_servers<T: PartialEq + Send + Sync + 'static>(
     receiver
 }
 
-/// Whether it is a Raft peer that gossip considers alive. The catalog is not used: a registration there must not attract clients and
-/// their tokens.
+/// Whether `member` is a Raft peer that gossip considers alive. The catalog is not used, because a registration there must not
+/// attract clients and their tokens.
 fn is_live_server(peers: &[ServerId], member: &Member) -> bool {
     member.status == MemberStatus::Alive
         && member.server().is_some_and(|server| server.id.parse().is_ok_and(|id| peers.contains(&id)))

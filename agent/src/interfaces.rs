@@ -1,4 +1,4 @@
-//! What others ask this agent by: DNS, HTTP, and the watches of the configuration, which ask over HTTP as well.
+//! Starts the client interfaces (DNS, HTTP and gRPC) and the configured watches, which use the HTTP API.
 
 use crate::{
     base::Base, convert, error::StartError, grpc_services, metering, requests::Requests, watches::Watches,
@@ -13,19 +13,19 @@ use rand::RngCore as _;
 use std::sync::Arc;
 use xds::Xds;
 
-/// Settings of the DNS interface in force; a reload swaps them.
+/// The current DNS settings, replaced on reload.
 pub(crate) type DnsSettings = Arc<ArcSwap<DnsConfig>>;
 
-/// HTTP and what uses it.
+/// The HTTP server and the watches that use it.
 pub(crate) struct Http {
     pub(crate) server: HttpServer,
     pub(crate) watches: Watches,
 }
 
-/// Answers DNS on `sockets` from now on.
+/// Starts serving DNS on `sockets`.
 ///
 /// # Errors
-/// Settings that only show now.
+/// A DNS setting is invalid.
 pub(crate) async fn start_dns(
     base: &Base,
     requests: &Requests,
@@ -70,7 +70,7 @@ pub(crate) fn start_grpc(
     let (query, clock) = (backends.service.clone(), base.world.clock.clone());
     let [file, directories] = ["SSL_CERT_FILE", "SSL_CERT_DIR"].map(|name| std::env::var(name).ok());
     let host = tls::HostAuthorities::at(file.as_deref(), directories.as_deref());
-    // Only Envoy needs them, and it connects over gRPC.
+    // Only Envoy needs the host's root CAs, and it connects over gRPC.
     let roots = if listeners.is_empty() { String::new() } else { host.pem() };
     let xds = Xds::new(convert::xds(&config, roots.into()), query, agent, clock, &base.tasks, seed);
     let router = Router::default().with(grpc::health()).with(xds.service());
@@ -91,10 +91,10 @@ pub(crate) fn start_grpc(
     xds
 }
 
-/// Answers HTTP on `listeners` from now on, and runs the watches of the configuration.
+/// Starts serving HTTP on `listeners`, and runs the configured watches.
 ///
 /// # Errors
-/// A watch is refused.
+/// A watch definition is invalid.
 pub(crate) fn start_http(
     base: &Base,
     requests: Requests,

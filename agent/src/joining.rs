@@ -1,4 +1,4 @@
-//! How this agent finds the others.
+//! Joining and rejoining the gossip pools.
 
 use crate::{
     base::Base,
@@ -18,10 +18,10 @@ use std::time::Duration;
 use tokio::{sync::watch, time::timeout};
 use types::{Str, member::MemberStatus};
 
-/// The wait between tries of known addresses while a slow lookup keeps an attempt open.
+/// Retry interval for known addresses while a slow lookup is still running.
 const RETRY_DURING_LOOKUP: Duration = Duration::from_secs(1);
 
-/// Forms the first cluster and joins the others. Triggers `joined` when others were joined, or nobody is to be joined.
+/// Starts the Raft bootstrap and the joins. Triggers `joined` once a join succeeds, or if there are no join addresses.
 pub(crate) async fn start(
     base: &Base,
     gossip: &GossipPools,
@@ -73,7 +73,7 @@ pub(crate) async fn start(
         && node.datacenter != node.primary_datacenter
     {
         tunnels::discover_gateways(base, dialer);
-        // Any server there will do; its name stands for whatever address it has.
+        // Any server of the primary will do, so use a name that stands for all of them.
         let any = members::any_server(&node.primary_datacenter);
         keep_joining(base, gossip, wan, &[Str::from(any)], Signals::default());
     }
@@ -93,16 +93,16 @@ struct Plan {
     max: u32,
 }
 
-/// How far joining is.
+/// Signals for join progress.
 #[derive(Default)]
 struct Signals {
-    /// An agent was joined.
+    /// A join has succeeded.
     joined: Shutdown,
     /// All entries were tried once.
     tried: Shutdown,
 }
 
-/// Joins, and does so again whenever a client has lost all servers, or a server a datacenter.
+/// Joins the pool, and rejoins whenever a client has lost all servers or a server has lost a datacenter.
 fn keep_joining(base: &Base, gossip: &GossipPools, plan: Plan, entries: &[Str], signals: Signals) {
     let Plan { pool, interval, max } = plan;
     let retry = RetryJoin { targets: entries.iter().map(|entry| redact(entry)).collect(), interval, max };
@@ -157,7 +157,7 @@ struct Joiner {
 }
 
 impl Joiner {
-    /// Joins again each `interval` while this client has no live server. Their replacements may have other addresses.
+    /// Rejoins every `interval` while this client has no live server. Replacement servers may have different addresses.
     async fn keep_servers(&self, datacenter: &str, mut outage: Outage, interval: Duration) {
         let is_lost = || has_lost_servers(&self.gossip.members, datacenter);
         loop {
@@ -186,7 +186,8 @@ impl Joiner {
         loop {
             let lost = move || {
                 let mut members = wan.members().to_vec();
-                // A primary that refuses this cluster, because the one it replaces is not dead yet, still answers probes.
+                // The primary still answers probes when it rejects this cluster because the cluster's predecessor is not yet marked
+                // dead.
                 if wan.counters().clusters_refused > refusals {
                     members.retain(|member| !member.tag("dc").eq_ignore_ascii_case(&node.primary_datacenter));
                 }
@@ -244,7 +245,7 @@ impl Joiner {
         if joined > 0 { Ok(joined) } else { Err(JoinError { failures }) }
     }
 
-    /// Joins, and retries for as long as `lookups` counts any that are still running.
+    /// Joins, and retries while `lookups` reports running lookups.
     async fn join_during(
         &self,
         lookups: &watch::Sender<usize>,

@@ -1,4 +1,4 @@
-//! The ports that this agent answers on, opened before anything runs, so that one in use fails before there is anything to end.
+//! Binds the agent's listeners before any task starts, so that a port conflict needs no cleanup.
 
 use crate::{base::Base, error::StartError};
 use config::{
@@ -17,19 +17,19 @@ use std::{
     sync::Arc,
 };
 
-/// Every port that this agent answers on, but for those of gossip.
+/// All listeners except the gossip sockets.
 pub(crate) struct Listeners {
     pub(crate) http: Vec<HttpListener>,
-    /// Files of the Unix sockets among them.
+    /// Paths of the Unix socket listeners.
     pub(crate) unix: Vec<PathBuf>,
     pub(crate) grpc: Vec<GrpcListener>,
     pub(crate) dns: dns_server::Sockets,
-    /// The server port.
+    /// The server RPC listener.
     pub(crate) rpc: Option<Box<dyn Listener>>,
 }
 
 impl Listeners {
-    /// Opens all of them.
+    /// Binds all listeners.
     ///
     /// # Errors
     /// [`StartError::Listen`]
@@ -99,7 +99,7 @@ fn bind_grpc(
     Ok(out)
 }
 
-/// A listener before it is known what is spoken on it.
+/// A bound listener, independent of its protocol.
 enum Bound {
     Tcp(tokio::net::TcpListener),
     Unix(UnixListener),
@@ -108,16 +108,16 @@ enum Bound {
 /// Listeners of one API; a wildcard address gets one for each address family.
 fn bind_all(
     what: &'static str,
-    places: &[ListenAddr],
+    listen_addrs: &[ListenAddr],
     config: &RuntimeConfig,
     sockets: &mut Vec<PathBuf>,
 ) -> Result<Vec<Bound>, StartError> {
     let (mut addrs, mut out) = (Vec::new(), Vec::new());
-    for place in places {
-        match place {
+    for listen_addr in listen_addrs {
+        match listen_addr {
             ListenAddr::Tcp(addr) => addrs.push(*addr),
             ListenAddr::Unix(path) => {
-                let fail = |source| StartError::Listen { what, addr: place.to_string(), source };
+                let fail = |source| StartError::Listen { what, addr: listen_addr.to_string(), source };
                 out.push(Bound::Unix(bind_unix(path, config).map_err(fail)?));
                 sockets.push(path.clone());
             }
@@ -138,16 +138,16 @@ fn bind_all(
 }
 
 fn bind_unix(path: &Path, config: &RuntimeConfig) -> io::Result<UnixListener> {
-    // A socket file that nobody answers on is left over from a crash.
+    // A socket file that refuses connections is left over from a crash.
     if platform::socket::unix::probe(path).is_err() {
         let _ = std::fs::remove_file(path);
     }
     let listener = UnixListener::bind(path)?;
-    own_socket(path, &config.net.unix_sockets)?;
+    set_socket_permissions(path, &config.net.unix_sockets)?;
     Ok(listener)
 }
 
-fn own_socket(path: &Path, settings: &UnixSocketSettings) -> io::Result<()> {
+fn set_socket_permissions(path: &Path, settings: &UnixSocketSettings) -> io::Result<()> {
     if let Some(mode) = socket_mode(settings)? {
         platform::fs::set_mode(path, mode)?;
     }

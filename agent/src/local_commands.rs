@@ -1,4 +1,4 @@
-//! What the program does on the command line without an agent.
+//! CLI commands that run without an agent.
 
 use cli::{AwsLogin, Local, Loss, RecoveryPlan, ServerRecord, StateRecord};
 use config::RuntimeConfig;
@@ -7,7 +7,7 @@ use std::{
     path::Path,
 };
 
-/// This program.
+/// This binary's implementation of `cli::Local`.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Program;
 

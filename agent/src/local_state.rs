@@ -1,4 +1,4 @@
-//! The start of this agent's own services and checks.
+//! Starts the agent's local services and checks.
 
 use crate::{
     base::Base, convert, error::StartError, preflight::definitions, requests::Requests, tokens::Tokens,
@@ -33,10 +33,10 @@ fn checker_settings(base: &Arc<Base>) -> checks::external::Settings {
     }
 }
 
-/// Loads them and keeps the catalog in step with them from now on.
+/// Loads the local services and checks, and starts anti-entropy.
 ///
 /// # Errors
-/// A definition is refused, or the data directory cannot be used.
+/// A definition is invalid, or the data directory is unusable.
 pub(crate) async fn start(
     base: &Arc<Base>,
     requests: &Requests,

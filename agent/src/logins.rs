@@ -1,4 +1,4 @@
-//! Auth methods on this server: what they need of the replicated state, and of the network.
+//! Connects auth methods to this server's replicated state and to the network.
 
 use crate::{base::Base, convert};
 use auth_methods::{Deps, Logins, State};
@@ -17,18 +17,18 @@ use types::{
 /// Builds the login handler of a server.
 pub(crate) fn build(base: &Base, environment: &Environment) -> Logins {
     let config = base.config.load();
-    let places = convert::service(&config);
+    let service_config = convert::service(&config);
     let deps = Deps {
         fetch: Arc::new(HttpFetch::new(environment)),
         clock: base.world.clock.clone(),
         seed: base.world.seed,
-        primary: places.datacenter == places.primary,
-        datacenter: places.datacenter.0,
+        primary: service_config.datacenter == service_config.primary,
+        datacenter: service_config.datacenter.0,
     };
     Logins::new(deps)
 }
 
-/// The replicated state, as this server reads it for itself.
+/// Access to the replicated state with the server's own token.
 pub(crate) struct ServerState<'a>(pub(crate) &'a Service);
 
 impl ServerState<'_> {
@@ -39,7 +39,7 @@ impl ServerState<'_> {
 }
 
 fn unexpected() -> RequestError {
-    RequestError::Malformed("another answer expected".into())
+    RequestError::Malformed("unexpected answer".into())
 }
 
 impl State for ServerState<'_> {
@@ -73,22 +73,22 @@ impl State for ServerState<'_> {
     }
 }
 
-/// What somebody logs in with whose keys are from AWS, on this machine.
-pub(crate) fn aws_bearer_token(asked: &cli::AwsLogin) -> Result<String, String> {
-    let asked = auth_methods::AwsLogin {
-        access_key_id: asked.access_key_id.clone(),
-        secret_access_key: asked.secret_access_key.clone(),
-        session_token: asked.session_token.clone(),
-        region: asked.region.clone(),
-        sts_endpoint: asked.sts_endpoint.clone(),
-        server_id: asked.server_id.clone(),
-        include_entity: asked.include_entity,
+/// Builds the bearer token for an AWS IAM login from this machine.
+pub(crate) fn aws_bearer_token(login: &cli::AwsLogin) -> Result<String, String> {
+    let login = auth_methods::AwsLogin {
+        access_key_id: login.access_key_id.clone(),
+        secret_access_key: login.secret_access_key.clone(),
+        session_token: login.session_token.clone(),
+        region: login.region.clone(),
+        sts_endpoint: login.sts_endpoint.clone(),
+        server_id: login.server_id.clone(),
+        include_entity: login.include_entity,
     };
     let environment = Environment::read(|name| std::env::var(name).ok());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|e| e.to_string())?;
     let web = HttpFetch::new(&environment);
-    let near = HttpFetch::for_metadata();
-    let machine = Machine::of_process(&web, &near, runtime::WallClock::unix_ms(&runtime::SystemClock));
-    runtime.block_on(asked.bearer_token(&machine)).map_err(|e| e.to_string())
+    let metadata = HttpFetch::for_metadata();
+    let machine = Machine::of_process(&web, &metadata, runtime::WallClock::unix_ms(&runtime::SystemClock));
+    runtime.block_on(login.bearer_token(&machine)).map_err(|e| e.to_string())
 }

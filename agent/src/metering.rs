@@ -1,4 +1,5 @@
-//! Meters that parts of the agent are given, under the names that dashboards know; `gauges` has what is read instead. All of them are listed in [`telemetry::metrics::TABLE`].
+//! Meters for the agent's components, under the metric names that dashboards expect. Polled metrics are in `gauges`.
+//! [`telemetry::metrics::TABLE`] lists all of them.
 
 mod api;
 mod applied;
@@ -20,7 +21,7 @@ use dns_server::{DnsServer, DnsTimes};
 use rpc::server::ServerMeter;
 use telemetry::Metrics;
 
-/// What the server port counts.
+/// Builds the RPC server's meter.
 pub fn server_port(metrics: &Metrics) -> ServerMeter {
     let counter = |name: &str| metrics.counter(name, &[]);
     ServerMeter {
@@ -33,7 +34,7 @@ pub fn server_port(metrics: &Metrics) -> ServerMeter {
     }
 }
 
-/// What access control measures on a server.
+/// Builds the meter for ACL token resolution on a server.
 pub fn access(metrics: &Metrics) -> rpc::AccessMeter {
     rpc::AccessMeter {
         hits: metrics.counter("acl.token.cache_hit", &[]),
@@ -42,7 +43,7 @@ pub fn access(metrics: &Metrics) -> rpc::AccessMeter {
     }
 }
 
-/// Times the answers of the DNS interface.
+/// Enables DNS query latency metrics.
 pub fn time_dns(dns: &DnsServer, metrics: &Metrics, node: &str) {
     let labels = [("node", node)];
     dns.counters().measure(DnsTimes {

@@ -1,4 +1,4 @@
-//! When an agent searches for servers that it has lost.
+//! Schedules rejoin attempts after an agent loses its servers.
 
 use membership::Members;
 use rand::Rng;
@@ -13,7 +13,7 @@ use types::{
     names::fold,
 };
 
-/// How long servers are lost before the first search. Up to as much again is added at random.
+/// Delay from losing the servers to the first search, plus jitter of up to the same amount.
 const GRACE: Duration = Duration::from_secs(5);
 /// Shortest time between two searches.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -58,8 +58,8 @@ pub(crate) fn has_lost_servers(members: &Members, datacenter: &str) -> bool {
         && members.servers(datacenter).iter().all(|server| server.status != MemberStatus::Alive)
 }
 
-/// The other datacenters without a live server that belong to the federation: the primary, and those with a failed server. One whose
-/// servers have all left stays out.
+/// Returns the federated datacenters without a live server: the primary, and any with a failed server. A secondary whose servers have
+/// all left is excluded.
 pub(crate) fn lost_datacenters(wan: &[Member], own: &str, primary: &str) -> Vec<Str> {
     let mut is_live = BTreeMap::from([(fold(primary), false)]);
     for member in wan.iter().filter(|m| matches!(m.status, MemberStatus::Alive | MemberStatus::Failed)) {

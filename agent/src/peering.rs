@@ -63,7 +63,7 @@ pub(crate) fn start(
     )
 }
 
-/// Where peers dial a server.
+/// The address at which peers dial a server.
 fn peering_address(member: &Member) -> Option<Str> {
     let port = member.tag("grpc_tls_port").parse().ok()?;
     Some(SocketAddr::new(grpc_services::wan_address(member), port).to_string().into())

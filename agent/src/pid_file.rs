@@ -9,17 +9,17 @@ use std::{
 /// Removes the file when it is dropped.
 pub(crate) struct PidFile {
     path: PathBuf,
-    /// Why it is not written yet.
+    /// The write error, if the file is not written yet.
     failure: Option<io::Error>,
 }
 
-/// In place, because an agent may be allowed to write the file but not its directory.
+/// Writes in place, because the agent may be allowed to write the file but not its directory.
 fn write(path: &Path) -> io::Result<()> {
     std::fs::write(path, std::process::id().to_string())
 }
 
 impl PidFile {
-    /// Writes the file. A full or read-only disk is no error: see [`Self::keep_trying`].
+    /// Writes the file. A full or read-only disk is not an error: see [`Self::keep_trying`].
     pub(crate) fn create(path: PathBuf) -> Result<Self, String> {
         match write(&path) {
             Err(e) if !disk::is_unwritable(&e) => {
@@ -48,7 +48,7 @@ impl PidFile {
 
 impl Drop for PidFile {
     fn drop(&mut self) {
-        // It may be gone already.
+        // The file may already have been removed.
         let _ = std::fs::remove_file(&self.path);
     }
 }

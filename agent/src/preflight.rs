@@ -1,7 +1,7 @@
-//! Why an agent would not start, found without starting one. The agent and `validate` share these checks.
+//! Detects startup failures without starting an agent. The agent and `validate` share these checks.
 //!
-//! A new way for startup to fail belongs in [`settings`], or in [`host`] if it depends on the host.
-//! `tests/differential/startup.py` compares both with what an agent does.
+//! A new startup failure belongs in [`settings`], or in [`host`] if it depends on the host.
+//! `tests/differential/startup.py` compares both with a real agent's behavior.
 
 pub(crate) mod definitions;
 pub(crate) mod features;
@@ -14,7 +14,7 @@ use gossip_driver::Pool;
 use rand::SeedableRng as _;
 use std::{fmt::Display, sync::Arc, time::Duration};
 
-/// What `validate` fails for. After [`settings`], it tries the two steps of startup that take their input from the disk.
+/// Runs all checks that fail `validate`: [`settings`], then the two startup steps that read files.
 pub(crate) fn everything(config: &RuntimeConfig) -> Result<(), StartError> {
     settings(config)?;
     let tls = convert::tls(config);
@@ -24,7 +24,7 @@ pub(crate) fn everything(config: &RuntimeConfig) -> Result<(), StartError> {
     definitions::check(config)
 }
 
-/// Checks the settings that fail on every host. The agent does so before it touches its data directory.
+/// Checks for settings that are invalid on any host. The agent runs this before it touches its data directory.
 pub(crate) fn settings(config: &RuntimeConfig) -> Result<(), StartError> {
     logging(config)?;
     config::startup::check(config).map_err(StartError::Setting)?;
@@ -39,7 +39,7 @@ pub(crate) fn settings(config: &RuntimeConfig) -> Result<(), StartError> {
     convert::zone(config).map(drop).map_err(|e| StartError::Setting(e.to_string()))
 }
 
-/// The part of [`settings`] without which nothing can be logged.
+/// The subset of [`settings`] that must pass before logging can start.
 pub(crate) fn logging(config: &RuntimeConfig) -> Result<(), StartError> {
     features::check(config, platform::Os::CURRENT)?;
     config::startup::log_level(config).map_err(StartError::Setting)?;

@@ -11,13 +11,13 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 use types::query::{Query, QueryResult};
 
-/// After this long with a leader, it is reported even if the initialization is incomplete.
+/// Once a leader has been known for this long, it is reported even if initialization is incomplete.
 const INITIALIZATION_WAIT: Duration = Duration::from_secs(15);
-/// How long a new secondary datacenter waits for the primary to sign its CA, and a new primary for Vault.
+/// How long a new datacenter waits for its CA: a secondary for the primary's signature, a primary for Vault.
 const PRIMARY_WAIT: Duration = Duration::from_secs(3);
-/// Timeout of one question to the leader.
-const ATTEMPT_LIMIT: Duration = Duration::from_secs(2);
-/// Pause between two questions to the leader.
+/// Timeout of one request to the leader.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// Interval between requests to the leader.
 const POLL: Duration = Duration::from_millis(10);
 
 /// Starts the task, which ends when the server is ready.
@@ -61,12 +61,12 @@ impl Startup {
         }
     }
 
-    /// Also bounds the wait of a leader.
+    /// Waits for readiness as a follower. Its timeout also applies if this server is the leader.
     async fn as_follower(&self) {
         // An error means that the agent is shutting down.
         let _ = self.server.consensus.leadership_changes().wait_for(|l| l.leader.is_some()).await;
         let caught_up = async {
-            while timeout(ATTEMPT_LIMIT, self.follows_ready_leader()).await != Ok(true) {
+            while timeout(REQUEST_TIMEOUT, self.follows_ready_leader()).await != Ok(true) {
                 sleep(POLL).await;
             }
         };
@@ -77,7 +77,7 @@ impl Startup {
         }
     }
 
-    /// Whether another server leads and is ready, and this one has applied what that one wrote.
+    /// Whether another server is a ready leader, and this server has applied that leader's writes.
     async fn follows_ready_leader(&self) -> bool {
         let consensus = &self.server.consensus;
         let leadership = consensus.leadership();

@@ -1,4 +1,4 @@
-//! A new configuration while the agent runs.
+//! Configuration reload.
 
 use crate::{agent::Agent, convert, local_state, metering, preflight::definitions};
 use config::RuntimeConfig;
@@ -6,23 +6,23 @@ use dns::DnsConfig;
 use membership::tags;
 use std::sync::Arc;
 
-/// Reads the configuration anew: its value and warnings, or the text for the operator.
+/// Rereads the configuration, and returns it with its warnings, or an error message.
 pub type Reloader = Box<dyn Fn() -> Result<(RuntimeConfig, Vec<String>), String> + Send + Sync>;
 
-/// Where a new configuration comes from, and whose turn it is to take it.
+/// The configuration loader, and a lock that serializes reloads.
 pub(crate) struct Reloading {
     read: Reloader,
-    turn: tokio::sync::Mutex<()>,
+    mutex: tokio::sync::Mutex<()>,
 }
 
 impl Reloading {
     pub(crate) fn new(read: Reloader) -> Self {
-        Self { read, turn: tokio::sync::Mutex::default() }
+        Self { read, mutex: tokio::sync::Mutex::default() }
     }
 }
 
 impl Agent {
-    /// Has every part use the tokens that are in force.
+    /// Propagates the current tokens to all components.
     pub(crate) fn use_tokens(&self) {
         let tokens = &self.base.tokens;
         self.local.set_tokens(tokens.default(), tokens.agent());
@@ -30,13 +30,13 @@ impl Agent {
         self.dns.store(Arc::new(DnsConfig { token: tokens.dns(), ..DnsConfig::clone(&self.dns.load()) }));
     }
 
-    /// Reads the configuration again and applies what can change while running.
+    /// Rereads the configuration and applies the reloadable settings.
     ///
     /// # Errors
-    /// The text for the operator. When reading or checking fails nothing was changed.
+    /// A message for the operator. If reading or validation fails, nothing has changed.
     pub async fn reload_config(&self) -> Result<(), String> {
-        // One at a time: two reloads at once would mix.
-        let _turn = self.reloading.turn.lock().await;
+        // Concurrent reloads would interleave their changes.
+        let _guard = self.reloading.mutex.lock().await;
         // First, so that log rotation also works while the configuration is invalid.
         self.base.world.logs.reopen();
         if let Some(audit) = &self.base.world.audit {
@@ -70,7 +70,7 @@ impl Agent {
         self.dns.store(Arc::new(DnsConfig { token: self.dns.load().token.clone(), ..dns }));
         self.base.tls.install(material);
         self.service.limits().set(convert::rates(&new));
-        // What happens to names without a rule stays as it was at start.
+        // `filter_default` is not reloadable.
         self.base.metrics.set_filter(metering::filter(&new.telemetry, old.telemetry.filter_default));
         if let Some(http) = self.http.get() {
             http.watches.set(watches);

@@ -1,8 +1,8 @@
-//! Commands that an operator runs on many nodes (`exec`), where `disable_remote_exec = false` permits it.
+//! Remote execution (`exec`), enabled by `disable_remote_exec = false`.
 //!
-//! A `_rexec` event names a session. What to run stands in the key-value store under `<prefix>/<session>/job`; this node answers
-//! below `<prefix>/<session>/<node>/`: `ack`, `out/<number>` as output comes, and `exit` with the exit code. Every key is held by
-//! that session, so all goes when it ends.
+//! A `_rexec` event names a session. The job is in the KV store at `<prefix>/<session>/job`. This node writes its results under
+//! `<prefix>/<session>/<node>/`: `ack`, `out/<number>` for each chunk of output, and `exit` with the exit code. The session holds
+//! every key, so all are deleted when it ends.
 
 use crate::base::Base;
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -22,27 +22,27 @@ use types::{
     query::{Query, QueryOptions, QueryResult},
 };
 
-/// Commands that run at one time; further ones are not begun.
+/// Maximum concurrent commands. Further ones are not started.
 const RUNNING_MAX: usize = 8;
-/// Bytes of output in one key.
+/// Maximum bytes of output per key.
 const PART_BYTES: usize = 4096;
-/// Output is told after this time at the latest.
-const TOLD_AFTER: Duration = Duration::from_millis(500);
-/// Keys of output of one command; what it prints beyond that is not kept.
+/// Maximum time that output is buffered before it is written.
+const FLUSH_INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum output keys per command. Further output is discarded.
 const PARTS_MAX: u32 = 1 << 16;
-/// How long output may come after the program has ended, from what it left behind.
-const LATE: Duration = Duration::from_secs(1);
+/// How long to keep reading after the program exits, for output from its background processes.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs what operators ask for.
+/// Runs remote execution jobs.
 #[derive(Clone)]
 pub(crate) struct RemoteExec {
     base: Arc<Base>,
     service: Arc<Service>,
-    /// How many more commands may run.
-    places: Arc<Semaphore>,
+    /// Limits concurrent commands.
+    permits: Arc<Semaphore>,
 }
 
-/// What the event says.
+/// The payload of a `_rexec` event.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Call {
@@ -50,76 +50,76 @@ struct Call {
     session: String,
 }
 
-/// What to run: one of the three.
+/// A job specification: a shell command, an argument list or a script.
 #[derive(Default, Deserialize, PartialEq, Eq, Debug)]
 #[serde(rename_all = "PascalCase", default)]
 struct Job {
-    /// For a shell.
+    /// A shell command.
     command: String,
     /// Program and arguments.
     args: Vec<String>,
-    /// A file to run, base64.
+    /// A base64-encoded script.
     script: Option<String>,
 }
 
 impl RemoteExec {
     pub(crate) fn new(base: Arc<Base>, service: Arc<Service>) -> Self {
-        Self { base, service, places: Arc::new(Semaphore::new(RUNNING_MAX)) }
+        Self { base, service, permits: Arc::new(Semaphore::new(RUNNING_MAX)) }
     }
 
-    /// Begins what an event asks for.
+    /// Starts the job that the event names.
     pub(crate) fn begin(&self, event: &UserEvent) {
         let call: Call = match serde_json::from_slice(&event.payload) {
             Ok(call) => call,
             Err(error) => {
-                tracing::warn!(id = %event.id, %error, "a remote execution cannot be read");
+                tracing::warn!(id = %event.id, %error, "failed to decode a remote execution event");
                 return;
             }
         };
-        let Ok(place) = self.places.clone().try_acquire_owned() else {
+        let Ok(permit) = self.permits.clone().try_acquire_owned() else {
             tracing::warn!(
                 session = call.session,
-                "a remote execution is not begun: {RUNNING_MAX} run already"
+                "skipping a remote execution: {RUNNING_MAX} are already running"
             );
             return;
         };
-        tracing::info!(session = call.session, "remote execution begins");
+        tracing::info!(session = call.session, "remote execution started");
         let (this, stop) = (self.clone(), self.base.tasks.shutdown().clone());
         self.base.tasks.spawn("remote execution", async move {
             tokio::select! {
                 () = stop.wait() => {}
                 done = run(&this, &call) => match done {
-                    Ok(code) => tracing::info!(session = call.session, code, "remote execution is over"),
+                    Ok(code) => tracing::info!(session = call.session, code, "remote execution finished"),
                     Err(error) => tracing::warn!(session = call.session, error, "remote execution failed"),
                 },
             }
-            drop(place);
+            drop(permit);
         });
     }
 }
 
-async fn run(here: &RemoteExec, call: &Call) -> Result<i32, String> {
+async fn run(exec: &RemoteExec, call: &Call) -> Result<i32, String> {
     let base = format!("{}/{}/", call.prefix.trim_matches('/'), call.session);
-    let own = here.base.config.load().node.clone();
-    let job = job(&here.service, here.base.tokens.agent(), &own.tenancy, &format!("{base}job")).await?;
+    let own = exec.base.config.load().node.clone();
+    let job = job(&exec.service, exec.base.tokens.agent(), &own.tenancy, &format!("{base}job")).await?;
     let node = own.name;
-    let answers = Answers {
-        service: &here.service,
-        token: here.base.tokens.agent(),
+    let results = ResultWriter {
+        service: &exec.service,
+        token: exec.base.tokens.agent(),
         tenancy: own.tenancy,
         base: format!("{base}{node}/"),
         session: &call.session,
     };
-    answers.put("ack", Bytes::new()).await?;
-    let code = match execute(&answers, job).await {
+    results.put("ack", Bytes::new()).await?;
+    let code = match execute(&results, job).await {
         Ok(code) => code,
-        Err(why) => {
-            // Whoever waits should know why there is no output.
-            answers.put("out/00000", Bytes::from(why)).await?;
+        Err(message) => {
+            // Report the error as output, so that the operator sees it.
+            results.put("out/00000", Bytes::from(message)).await?;
             255
         }
     };
-    answers.put("exit", Bytes::from(code.to_string())).await?;
+    results.put("exit", Bytes::from(code.to_string())).await?;
     Ok(code)
 }
 
@@ -127,44 +127,44 @@ async fn job(service: &Service, token: SecretToken, tenancy: &Tenancy, key: &str
     let options = QueryOptions { token, ..QueryOptions::default() };
     let query = Query::KvGet { tenancy: tenancy.clone(), key: Str::new(key) };
     let found = service.query(query, options).await.map_err(|e| e.to_string())?;
-    let QueryResult::Kv(Some(entry)) = found.result else { return Err(format!("there is no key {key}")) };
+    let QueryResult::Kv(Some(entry)) = found.result else { return Err(format!("key {key} not found")) };
     serde_json::from_slice(&entry.value).map_err(|e| format!("{key}: {e}"))
 }
 
-/// Where this node answers.
-struct Answers<'a> {
+/// Writes this node's results to the KV store.
+struct ResultWriter<'a> {
     service: &'a Service,
     token: SecretToken,
-    /// The partition of this node: commands reach the nodes of one.
+    /// This node's partition. A job is scoped to one partition.
     tenancy: Tenancy,
     base: String,
     session: &'a str,
 }
 
-impl Answers<'_> {
+impl ResultWriter<'_> {
     async fn put(&self, name: &str, value: Bytes) -> Result<(), String> {
         let key = Str::from(format!("{}{name}", self.base));
         let op = KvOp::Lock { key: key.clone(), value, flags: 0, session: Str::new(self.session) };
         let command = Command::Kv { tenancy: self.tenancy.clone(), op };
         match self.service.submit(None, &self.token, command).await {
             Ok((_, CommandResponse::Bool(true))) => Ok(()),
-            Ok(_) => Err(format!("the session does not get {key}")),
+            Ok(_) => Err(format!("the session could not acquire {key}")),
             Err(e) => Err(format!("{key}: {e}")),
         }
     }
 }
 
-/// Runs the job; its exit code, 128 and the signal's number if one ended it.
+/// Runs the job and returns its exit code, or 128 plus the number of the signal that killed it.
 ///
 /// # Errors
-/// It could not be started.
-async fn execute(answers: &Answers<'_>, job: Job) -> Result<i32, String> {
+/// The job could not be started.
+async fn execute(results: &ResultWriter<'_>, job: Job) -> Result<i32, String> {
     let (mut command, _script) = prepare(job)?;
     let program = command.as_std().get_program().to_string_lossy().into_owned();
     command.stdin(Stdio::null());
     let (mut group, mut output) =
         Group::spawn_captured(command).await.map_err(|e| format!("cannot start {program}: {e}"))?;
-    store_output(answers, &mut output, &mut group).await;
+    store_output(results, &mut output, &mut group).await;
     // Output that was not stored is discarded, so that the program does not block.
     let mut sink = tokio::io::sink();
     let status = tokio::select! {
@@ -175,12 +175,12 @@ async fn execute(answers: &Answers<'_>, job: Job) -> Result<i32, String> {
     Ok(status.code().unwrap_or_else(|| 128 + fatal_signal(status).unwrap_or(0)))
 }
 
-/// The program of a job, and the file that it is read from.
+/// Builds the job's command, and the temporary file for its script, if any.
 fn prepare(job: Job) -> Result<(Process, Option<tempfile::TempPath>), String> {
     let shell = std::env::var_os("SHELL");
     match (job.script.filter(|s| !s.is_empty()), job.args.split_first()) {
         (Some(script), _) => {
-            let script = STANDARD.decode(script).map_err(|e| format!("the script is no base64: {e}"))?;
+            let script = STANDARD.decode(script).map_err(|e| format!("the script is not valid base64: {e}"))?;
             let write = || -> std::io::Result<tempfile::TempPath> {
                 let mut file = tempfile::Builder::new()
                     .prefix("rexec")
@@ -188,7 +188,7 @@ fn prepare(job: Job) -> Result<(Process, Option<tempfile::TempPath>), String> {
                     .make(|path| platform::fs::create(path, Existing::Refuse, 0o700))?;
                 file.write_all(&script)?;
                 platform::fs::override_umask(file.as_file(), 0o700)?;
-                // Closed, as a file that is written to cannot be run.
+                // Close the file, because it cannot be executed while open for writing.
                 Ok(file.into_temp_path())
             };
             let path = write().map_err(|e| format!("the script cannot be written: {e}"))?;
@@ -205,8 +205,8 @@ fn prepare(job: Job) -> Result<(Process, Option<tempfile::TempPath>), String> {
     }
 }
 
-/// Stores output as it comes, until it ends, the program exits or a write fails.
-async fn store_output(answers: &Answers<'_>, output: &mut Output, program: &mut Group) {
+/// Streams output to the KV store until EOF, the program's exit or a failed write.
+async fn store_output(results: &ResultWriter<'_>, output: &mut Output, program: &mut Group) {
     /// The most that a program can leave in a pipe (the default of `fs.pipe-max-size`).
     const PIPE_BYTES_MAX: u64 = 1 << 20;
     let (mut part, mut number) = (Vec::with_capacity(PART_BYTES), 0);
@@ -221,17 +221,17 @@ async fn store_output(answers: &Answers<'_>, output: &mut Output, program: &mut 
             }
             false
         };
-        let ended = tokio::time::timeout(TOLD_AFTER, full).await.unwrap_or(false);
+        let ended = tokio::time::timeout(FLUSH_INTERVAL, full).await.unwrap_or(false);
         let exited = !matches!(program.try_wait(), Ok(None));
         if exited {
             // A background process may hold the pipe open. Only reading has a timeout: slow writes must not lose output.
             let _ =
-                tokio::time::timeout(LATE, (&mut *output).take(PIPE_BYTES_MAX).read_to_end(&mut part)).await;
+                tokio::time::timeout(DRAIN_TIMEOUT, (&mut *output).take(PIPE_BYTES_MAX).read_to_end(&mut part)).await;
         }
         for chunk in part.chunks(PART_BYTES) {
-            let told = answers.put(&format!("out/{number:05x}"), Bytes::copy_from_slice(chunk)).await;
+            let written = results.put(&format!("out/{number:05x}"), Bytes::copy_from_slice(chunk)).await;
             number += 1;
-            if told.is_err() || number == PARTS_MAX {
+            if written.is_err() || number == PARTS_MAX {
                 return;
             }
         }
@@ -259,6 +259,6 @@ mod tests {
             command.as_std().get_args().last().unwrap().to_str().unwrap().contains(path.to_str().unwrap())
         );
         assert!(prepare(Job::default()).unwrap_err().contains("no command"));
-        assert!(prepare(job(r#"{"Script":"%"}"#)).unwrap_err().contains("no base64"));
+        assert!(prepare(job(r#"{"Script":"%"}"#)).unwrap_err().contains("not valid base64"));
     }
 }

@@ -1,4 +1,4 @@
-//! `Reader` and `Writer` of this agent, and the port on which a server answers the others.
+//! The agent's `Reader` and `Writer`, and a server's RPC listener.
 
 use crate::{base::Base, connections::Connections, convert, metering, server::Server};
 use authority::CertificateAuthority;
@@ -7,10 +7,10 @@ use runtime::Listener;
 use std::sync::Arc;
 use tls::Lane;
 
-/// Requests to the replicated state, wherever it is.
+/// Access to the replicated state, whether local or on a remote server.
 pub(crate) struct Requests {
     pub(crate) service: Arc<Service>,
-    /// The service as the interfaces of this agent use it: with a count of what a client agent asks.
+    /// The reader for the agent's interfaces. On a client agent it also records RPC metrics.
     pub(crate) query: Arc<dyn Reader>,
     pub(crate) submit: Arc<dyn Writer>,
     /// The certificate authority, on a server.
@@ -20,7 +20,7 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    /// Answers on `listener` from now on, if there is one.
+    /// Builds the RPC service, and serves it on `listener` if one is given.
     pub(crate) fn start(
         base: &Base,
         connections: &Connections,

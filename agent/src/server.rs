@@ -1,4 +1,4 @@
-//! What a server has besides what every agent has, and the start of its consensus.
+//! Server-only components, and Raft startup.
 
 use crate::{
     base::Base,
@@ -15,22 +15,22 @@ use raft::{RaftHandle, ServerId};
 use rpc::ViewHub;
 use std::sync::Arc;
 
-/// The parts of a server.
+/// The server-only components of an agent.
 #[derive(Clone)]
 pub(crate) struct Server {
     pub(crate) consensus: Arc<RaftConsensus>,
-    /// The replicated state as of now.
+    /// Publishes the current replicated state.
     pub(crate) hub: Arc<ViewHub>,
-    /// What autopilot remembers of the servers.
+    /// Autopilot's per-server state.
     pub(crate) pilot: Arc<leader::Memory>,
-    /// How replication from the primary datacenter goes.
+    /// Status of replication from the primary datacenter.
     pub(crate) replication: federation::Status,
-    /// Ways through mesh gateways.
+    /// Dials other datacenters through mesh gateways.
     pub(crate) dialer: Option<Arc<Dialer>>,
 }
 
 impl Server {
-    /// Opens log and snapshots and takes part in Raft; nothing on a client agent.
+    /// Opens the log and snapshots, and starts Raft. Returns `None` on a client agent.
     ///
     /// # Errors
     /// [`StartError`]
@@ -70,7 +70,7 @@ impl Server {
     }
 }
 
-/// Logs who leads, on every server; the leader itself says that it acquired leadership.
+/// Logs leader changes. The leader logs its own election elsewhere.
 fn log_leaders(base: &Base, raft: &RaftHandle) {
     let (own, mut status, shutdown) = (base.server_id, raft.status(), base.tasks.shutdown().clone());
     base.tasks.spawn("log of leaders", async move {

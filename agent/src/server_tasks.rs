@@ -37,7 +37,7 @@ pub(crate) struct AgentServerTasks {
     pub(crate) coordinate_updates: Arc<Gathered>,
     /// `None` on a client agent.
     pub(crate) server: Option<Server>,
-    /// Weak, because it holds the service that holds these tasks.
+    /// Weak to avoid a cycle: `Peerings` holds the RPC service, which holds this struct.
     pub(crate) peerings: Weak<Peerings>,
     /// `None` on a client agent.
     pub(crate) logins: Option<Logins>,

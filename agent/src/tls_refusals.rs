@@ -1,4 +1,4 @@
-//! When a client agent replaces its certificate because servers refuse it, as they do after they were rebuilt with another CA.
+//! Triggers renewal of a client certificate that servers reject, for example after they were rebuilt with another CA.
 
 use std::time::Duration;
 use tokio::{
@@ -6,7 +6,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-/// How long refusals are ignored after a renewal, at first and at most. It doubles while renewals do not end them.
+/// Initial and maximum time for which rejections are ignored after a renewal. It doubles while they persist.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(300));
 
 /// The failed TLS handshakes with servers, rate-limited.
@@ -22,7 +22,7 @@ impl TlsRefusals {
         Self { failures, pause: PAUSE.0, ignored_until: None, renewed_at: Instant::now() }
     }
 
-    /// Waits for a refusal that a new certificate may end. Cancel safe.
+    /// Waits for a rejection that a new certificate might fix. Cancel safe.
     pub(crate) async fn next(&mut self) {
         if let Some(until) = self.ignored_until {
             sleep_until(until).await;
@@ -34,7 +34,7 @@ impl TlsRefusals {
         }
     }
 
-    /// A new certificate is in use.
+    /// Records that a new certificate was installed.
     pub(crate) fn renewed(&mut self) {
         let now = Instant::now();
         if now - std::mem::replace(&mut self.renewed_at, now) > 2 * PAUSE.1 {

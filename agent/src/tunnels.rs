@@ -1,4 +1,4 @@
-//! What a server needs to reach other datacenters through mesh gateways.
+//! Sets up WAN federation through mesh gateways.
 
 use crate::{base::Base, convert, error::StartError, world::World};
 use auto_join::{Host, Source, Targets};
@@ -7,15 +7,15 @@ use federation::{Dialer, Endpoint, Inbound, gateways::Tier};
 use futures_util::future::join_all;
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
-/// The port of a discovered gateway, unless its provider gives one: the default of mesh gateways.
+/// The default mesh gateway port, used when an auto-join provider returns none.
 const GATEWAY_PORT: u16 = 8443;
 /// Shortest `primary_gateways_interval`.
 const DISCOVERY_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-/// Ways out to other datacenters, and what comes in on them.
+/// The dialer for outbound tunnels to other datacenters, and the receiver of inbound ones.
 pub(crate) type Tunnels = (Arc<Dialer>, Arc<Inbound>);
 
-/// What connects servers of other datacenters through mesh gateways, where that is configured.
+/// Builds the tunnel endpoints, if federation through mesh gateways is enabled.
 pub(crate) fn federate(
     config: &RuntimeConfig,
     world: &World,
@@ -25,11 +25,11 @@ pub(crate) fn federate(
     let Some(configured) = configured_gateways(config)? else { return Ok(None) };
     let node = &config.node;
     let name = format!("{}.{}", node.name.as_str(), tls::server_name(&node.datacenter, &config.dns.domain));
-    if let Some(why) = tls.missing_tunnel_name(&name) {
-        tracing::warn!("other datacenters cannot reach this server through mesh gateways: {why}");
+    if let Some(reason) = tls.missing_tunnel_name(&name) {
+        tracing::warn!("other datacenters cannot reach this server through mesh gateways: {reason}");
     }
     if config.join.primary_gateways.is_empty() && node.datacenter != node.primary_datacenter {
-        tracing::warn!(primary = %node.primary_datacenter, "this secondary datacenter has no primary_gateways: it cannot find its primary until it knows a gateway there");
+        tracing::warn!(primary = %node.primary_datacenter, "this secondary datacenter has no primary_gateways: it cannot reach the primary without the address of one of its mesh gateways");
     }
     let gateways = federation::Gateways::new(&node.datacenter, &node.primary_datacenter, configured);
     let settings = federation::DialerConfig { domain: config.dns.domain.clone(), source };
@@ -42,18 +42,18 @@ pub(crate) fn configured_gateways(config: &RuntimeConfig) -> Result<Option<Vec<E
     if !config.server || !config.connect.mesh_gateway_wan_federation {
         return Ok(None);
     }
-    let setting = |why: String| {
-        StartError::Setting(format!("'connect.enable_mesh_gateway_wan_federation = true': {why}"))
+    let invalid = |reason: String| {
+        StartError::Setting(format!("'connect.enable_mesh_gateway_wan_federation = true': {reason}"))
     };
-    convert::tls(config).can_tunnel().map_err(|why| setting(why.to_owned()))?;
+    convert::tls(config).can_tunnel().map_err(|reason| invalid(reason.to_owned()))?;
     if config.net.serf_wan_bind.is_none() {
-        return Err(setting("it needs the WAN pool, which ports.serf_wan = -1 turns off".to_owned()));
+        return Err(invalid("requires the WAN pool, which ports.serf_wan = -1 disables".to_owned()));
     }
     if let Some(part) =
         [config.node.name.as_str(), &config.node.datacenter].into_iter().find(|n| n.contains('.'))
     {
-        return Err(setting(format!(
-            "gateways go by names, and {part:?} has a dot in it; rename the node or the datacenter"
+        return Err(invalid(format!(
+            "gateways route by SNI, so {part:?} must not contain a dot; rename the node or the datacenter"
         )));
     }
     fixed_gateways(&Targets::new(&config.join.primary_gateways)).map(Some)
@@ -61,7 +61,7 @@ pub(crate) fn configured_gateways(config: &RuntimeConfig) -> Result<Option<Vec<E
 
 fn fixed_gateways(targets: &Targets) -> Result<Vec<Endpoint>, StartError> {
     let parsed: Result<_, _> = targets.fixed.iter().map(|text| Endpoint::parse(text)).collect();
-    parsed.map_err(|why| StartError::Setting(format!("primary_gateways: {why}")))
+    parsed.map_err(|reason| StartError::Setting(format!("primary_gateways: {reason}")))
 }
 
 /// Repeats the auto-join queries of `primary_gateways` whenever no gateway from the catalog carries a tunnel to the primary.
@@ -71,7 +71,7 @@ pub(crate) fn discover_gateways(base: &Base, dialer: Arc<Dialer>) {
     if targets.sources.is_empty() {
         return;
     }
-    // `federate` has refused invalid ones.
+    // `federate` has already rejected invalid addresses.
     let fixed = fixed_gateways(&targets).unwrap_or_default();
     let host = Host::new(base.world.clock.clone()).with_metrics(&base.metrics);
     let shutdown = base.tasks.shutdown().clone();

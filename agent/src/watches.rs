@@ -1,4 +1,4 @@
-//! Watches of the configuration: each runs as a task, asks the agent's own API and calls its handler on a change.
+//! Configured watches. Each is a task that long-polls the agent's own API and calls its handler on a change.
 
 mod handler;
 
@@ -10,10 +10,10 @@ use runtime::{Shutdown, Tasks};
 use std::time::Duration;
 use watch::{Progress, Step};
 
-/// Longest a blocked request may take: the API's own wait is at most eleven minutes.
-const ANSWER_LIMIT: Duration = Duration::from_secs(15 * 60);
+/// Timeout of a blocking query. The API itself waits at most eleven minutes.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// The watches that run.
+/// The running watches.
 pub struct Watches {
     running: Mutex<Vec<(Watch, Shutdown)>>,
     api: Loopback,
@@ -22,12 +22,12 @@ pub struct Watches {
 }
 
 impl Watches {
-    /// None yet. `client` calls the HTTP handlers.
+    /// Creates an empty set. `client` calls the HTTP handlers.
     pub fn new(api: Loopback, client: Client, tasks: Tasks) -> Self {
         Self { running: Mutex::default(), api, client, tasks }
     }
 
-    /// Makes `wanted` the watches: those that run already go on, others end, new ones start.
+    /// Reconciles the running watches with `wanted`. Unchanged watches keep running.
     pub fn set(&self, wanted: Vec<Watch>) {
         let mut running = self.running.lock();
         let (mut kept, mut ended) = (Vec::new(), std::mem::take(&mut *running));
@@ -50,7 +50,7 @@ impl Watches {
 
 async fn run(api: Loopback, client: Client, watch: Watch, stop: Shutdown) {
     let mut progress = Progress::new(watch.plan.clone());
-    let follow = async {
+    let poll_loop = async {
         loop {
             match step(&api, &mut progress).await {
                 Ok(Step::Quiet) => {}
@@ -68,7 +68,7 @@ async fn run(api: Loopback, client: Client, watch: Watch, stop: Shutdown) {
         }
     };
     tokio::select! {
-        () = follow => {}
+        () = poll_loop => {}
         () = stop.wait() => {}
     }
 }
@@ -76,14 +76,14 @@ async fn run(api: Loopback, client: Client, watch: Watch, stop: Shutdown) {
 async fn step(api: &Loopback, progress: &mut Progress) -> Result<Step, String> {
     let request = progress.request();
     let token = progress.plan().token.clone();
-    let answer = api
-        .call(http::Method::GET, &request.path, &request.query, &token, bytes::Bytes::new(), ANSWER_LIMIT)
+    let response = api
+        .call(http::Method::GET, &request.path, &request.query, &token, bytes::Bytes::new(), REQUEST_TIMEOUT)
         .await?;
-    let text = String::from_utf8_lossy(&answer.body);
-    let body = match answer.status {
+    let text = String::from_utf8_lossy(&response.body);
+    let body = match response.status {
         200 => Some(text.as_ref()),
         status if request.absent.contains(&status) => None,
         status => return Err(format!("Unexpected response code: {status} ({})", text.trim())),
     };
-    progress.answered(answer.index, answer.hash.as_deref(), body)
+    progress.answered(response.index, response.hash.as_deref(), body)
 }

@@ -1,13 +1,13 @@
-//! What an agent takes from the world around it; a simulation brings its own.
+//! The agent's external dependencies, which a simulation can replace.
 
 use runtime::{Net, RngSeed, WallClock};
 use std::sync::Arc;
 use telemetry::{Audit, Logs};
 
-/// What the agent takes from the world around it.
+/// The agent's injectable dependencies: network, clock, randomness, logs and storage.
 #[derive(Clone)]
 pub struct World {
-    /// Sockets of gossip and of the server port.
+    /// The network for gossip and server RPC.
     pub net: Arc<dyn Net>,
     /// Wall time.
     pub clock: Arc<dyn WallClock>,
@@ -17,15 +17,15 @@ pub struct World {
     pub logs: Logs,
     /// The audit log, if there is one.
     pub audit: Option<Audit>,
-    /// Where a server keeps Raft's log and snapshots, if not in its data directory.
+    /// Overrides the data directory as the storage for Raft's log and snapshots.
     pub raft_storage: Option<RaftStorage>,
 }
 
-/// Storage of Raft that a simulation can take the power from.
+/// Raft storage on which a simulation can inject power failures.
 #[derive(Clone)]
 pub struct RaftStorage {
-    /// Files and who writes them.
+    /// The file system and the log writer's mode.
     pub storage: raft::storage::Storage,
-    /// Size of a log segment, bytes.
+    /// Size of a log segment, in bytes.
     pub segment_bytes: u64,
 }

@@ -1,12 +1,11 @@
-//! One or two datacenters on simulated time, network and disks. Each host runs the real agent but for its sockets, its clock and
-//! the files of its log.
+//! One or two datacenters on simulated time, network and disks. Each host runs the real agent, with simulated sockets, clock and Raft
+//! storage.
 //!
-//! A seed chooses the datacenters and the kinds of faults (`shape.rs`), and then the faults (`nemesis.rs`) and the load (`load.rs`).
-//! `check.rs` has what must always hold, and `healing.rs` what must happen in the end. `history.rs` runs them.
+//! A seed selects the datacenters and fault kinds (`shape.rs`), then the faults (`nemesis.rs`) and the workload (`load.rs`).
+//! `check.rs` has the safety properties, and `healing.rs` the liveness properties. `history.rs` drives one run, called a history.
 //!
-//! `PRAETOR_SIM_SEEDS` says how many histories are run (10), from `PRAETOR_SIM_FIRST_SEED` (1).
-//! `PRAETOR_SIM_SEED` runs a single one again, and
-//! `PRAETOR_SIM_LOG=1` shows what happened, with simulated time.
+//! `PRAETOR_SIM_SEEDS` sets the number of runs (10), starting at `PRAETOR_SIM_FIRST_SEED` (1). `PRAETOR_SIM_SEED` reruns a single
+//! seed, and `PRAETOR_SIM_LOG=1` prints the log with simulated timestamps.
 
 #![allow(missing_docs, clippy::print_stdout, clippy::panic, reason = "a test")]
 
@@ -44,7 +43,7 @@ use history::History;
 use parking_lot::Mutex;
 use shape::{Kind, Shape};
 
-/// From this many seeds on, a sweep must reach every mark.
+/// A sweep with at least this many seeds must hit every coverage mark.
 const SWEEP_SEEDS: u64 = 200;
 
 fn env(name: &str) -> Option<u64> {
@@ -66,7 +65,7 @@ fn history(script: Script, seed: u64) -> History {
     runtime.block_on(script(seed))
 }
 
-/// Runs the seeds that the environment names, and returns how many they were and what they reached.
+/// Runs the seeds selected by the environment, and returns their count and the coverage marks that they hit.
 fn sweep(script: Script) -> (u64, Marks) {
     let first = env("PRAETOR_SIM_SEED").or(env("PRAETOR_SIM_FIRST_SEED")).unwrap_or(1);
     let count = env("PRAETOR_SIM_SEED").map_or(env("PRAETOR_SIM_SEEDS").unwrap_or(10), |_| 1);
@@ -105,14 +104,14 @@ fn a_datacenter_keeps_its_promises() {
     assert!(seeds < SWEEP_SEEDS || missed.is_empty(), "{seeds} seeds never reached {missed:?}");
 }
 
-/// Finds the first seed that notices the deliberate bug in `PRAETOR_FAULT`. It arms the whole process, so run this test alone.
+/// Finds the first seed that detects the bug injected by `PRAETOR_FAULT`. The bug is process-wide, so run this test alone.
 #[cfg(feature = "faults")]
 #[test]
 fn a_deliberate_bug_is_caught() {
     use faults::Fault;
     let fault = Fault::of(&std::env::var("PRAETOR_FAULT").expect("PRAETOR_FAULT")).expect("a known fault");
     faults::arm(fault);
-    // The other seeds never run the faulty code.
+    // Skip seeds that never run the faulty code.
     let can_trigger = |shape: Shape| match fault {
         Fault::SnapshotErrorIsFatal => shape.has(Kind::FullDisks) || shape.has(Kind::NoDescriptors),
         Fault::FixedRaftTimeouts => shape.has(Kind::SlowDisks) && shape.servers > 1,
@@ -139,7 +138,7 @@ fn servers_return_at_new_addresses() {
 
 #[test]
 fn a_seed_decides_everything() {
-    // Signatures have random lengths, which can change a history in which bytes take time or space.
+    // Signatures have random lengths, which makes runs with bandwidth or disk space limits nondeterministic.
     let is_wide = |shape: Shape| {
         shape.secondary_servers > 0
             && shape.has_acls

@@ -51,13 +51,13 @@ impl Loader {
         config::load::load_over(&settings, &self.flags).map_err(|e| e.to_string())
     }
 
-    /// Later loads use these settings.
+    /// Sets the received settings that later loads build on.
     pub(super) fn set(&self, received: &Received) {
         self.received.store(Some(Arc::new(received.clone())));
     }
 }
 
-/// A configured client.
+/// A client agent that has obtained its settings.
 pub(crate) struct Client {
     pub(super) saved: Saved,
     pub(super) file: PathBuf,
@@ -70,7 +70,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Puts the certificate and the CAs to use.
+    /// Installs the certificate and the CAs.
     pub(crate) fn install(&self, tls: &Tls) -> Result<(), tls::LoadError> {
         tls.learn(self.saved.learned())
     }
@@ -126,7 +126,7 @@ pub(crate) async fn prepare(
             built,
         ))
     };
-    // Fails early if the local files are at fault.
+    // Fail early if the local TLS files are invalid.
     load_tls()?;
     let optional = ran_without(local, &data);
     let (mut client, built) = match Saved::read(&file).and_then(|saved| saved.map(apply).transpose()) {

@@ -19,7 +19,7 @@ pub(crate) struct Issuer {
     config: Arc<RuntimeConfig>,
     tls: Arc<tls::Tls>,
     members: Members,
-    /// `None` if its settings are invalid.
+    /// `None` if the authorization settings are invalid.
     authorizer: Option<AutoConfigAuthorizer>,
 }
 
@@ -39,7 +39,7 @@ impl Issuer {
         Some(Self { config, tls: base.tls.clone(), members: members.clone(), authorizer })
     }
 
-    /// Answers the unauthenticated request of a new client.
+    /// Handles the unauthenticated request of a new client.
     pub(crate) async fn configure(
         &self,
         service: &Service,

@@ -21,7 +21,8 @@ const ROTATION_SPREAD_S: i64 = 30;
 const INTERVAL_MIN_S: i64 = 30;
 
 impl Client {
-    /// Renews the certificate before it expires, after a root rotation, and at once if it lacks a configured SAN or servers refuse it.
+    /// Renews the certificate before it expires, after a root rotation, and immediately if it lacks a configured SAN or servers
+    /// reject it.
     pub(crate) fn start_renewals(self, agent: &Arc<Agent>, pool: &Pool) {
         let (tasks, agent, pool) = (&agent.base.tasks, agent.clone(), pool.clone());
         tasks.spawn_critical("auto_config", async move {
@@ -72,7 +73,7 @@ impl Client {
                 }
             };
             if let Some(update) = update {
-                // The follower pauses after an error.
+                // Errors need no handling here: the watch backs off and retries.
                 if let Ok(QueryResult::CaRoots(found)) = update.map(|update| update.response.result)
                     && let Some(root) = found.roots.iter().find(|root| root.active && root.id != active_root)
                 {
@@ -96,7 +97,8 @@ impl Client {
         }
     }
 
-    /// Uses the agent token, or the intro token once the certificate has expired or is refused, or the agent token is denied.
+    /// Renews with the agent token. Falls back to the intro token if the certificate is expired or rejected, or the agent token is
+    /// denied.
     async fn renew(&mut self, agent: &Agent, pool: &Pool, is_refused: bool) -> Result<(), String> {
         let (base, config) = (&agent.base, agent.base.config.load_full());
         let (key, csr) =
@@ -131,7 +133,7 @@ impl Client {
         agent.gossip.join_lan(&servers).await.map(drop).map_err(|e| e.to_string())
     }
 
-    /// Presents the intro token, and puts the new agent token to use.
+    /// Presents the intro token, and installs the new agent token.
     async fn introduce(&self, agent: &Agent, pool: &Pool) -> Result<Saved, String> {
         let fresh = request(&agent.base.config.load_full(), pool, &agent.base.world).await?;
         self.loader.set(&fresh.config);

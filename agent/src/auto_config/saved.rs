@@ -1,4 +1,4 @@
-//! What a client has received. The JSON is a subset of Consul's `auto-config.json`, so a file that Consul wrote is also read.
+//! The data that a client has received. The JSON is a subset of Consul's `auto-config.json`, so Consul's file can also be read.
 
 use crate::data_dir::read_text;
 use config::{RuntimeConfig, merge::Value, settings::NodeSettings};
@@ -89,7 +89,7 @@ struct Tls {
     min_version: Str,
 }
 
-/// What a server has determined for one client.
+/// The per-client values that a server issues.
 pub(super) struct Grant {
     pub(super) node: Str,
     pub(super) tenancy: Tenancy,
@@ -147,11 +147,11 @@ impl Received {
         self.gossip.encryption.as_ref().map(|encryption| &encryption.key)
     }
 
-    /// The same by configuration key.
+    /// Returns the received settings by configuration key.
     pub(super) fn settings(&self) -> Vec<(&'static str, Value)> {
         let (acl, tls) = (&self.acl, &self.tls);
         let text = |text: &str| Value::Text(Str::new(text));
-        // Anything but an address could run a program: a query, or a template that expands to one.
+        // Accept only plain addresses: an auto-join query, or a template that expands to one, could run a program.
         let servers =
             self.gossip.servers.iter().filter(|server| server.parse::<std::net::SocketAddr>().is_ok());
         let mut all = vec![
@@ -203,7 +203,7 @@ impl Saved {
         }
     }
 
-    /// Start and end of the certificate's validity, in Unix seconds. An unreadable one has expired.
+    /// The certificate's validity period, in Unix seconds. An unparsable certificate counts as expired.
     pub(super) fn validity(&self) -> (i64, i64) {
         CertFacts::read_pem(&self.certificate.chain).map_or((0, 0), |cert| (cert.not_before, cert.not_after))
     }
@@ -215,7 +215,7 @@ impl Saved {
             && wanted.ip_sans.iter().all(|ip| cert.addresses.contains(ip))
     }
 
-    /// Refuses what was issued to another node, or has expired.
+    /// Rejects saved data that was issued to another node or has expired.
     pub(super) fn check(&self, node: &NodeSettings, now: i64) -> Result<(), String> {
         let Received { datacenter, node_name, partition, .. } = &self.config;
         let tenancy = Tenancy::new(partition, "");

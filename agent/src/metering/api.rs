@@ -1,4 +1,4 @@
-//! How long answers of the HTTP API take, and what it refuses.
+//! Latency and rate limit metrics of the HTTP API.
 
 use arc_swap::ArcSwap;
 use http_api::port::Load;
@@ -8,7 +8,7 @@ use telemetry::{Counter, Metrics, Sample};
 /// Methods that get a series; others are not counted, since a client can make up any number of them.
 const METHODS: [&str; 7] = ["GET", "PUT", "POST", "DELETE", "OPTIONS", "HEAD", "PATCH"];
 
-/// An endpoint by the place of its pattern in memory, which costs nothing to compare, and the number of a method.
+/// Identifies an endpoint by the memory address of its route pattern, which is cheap to compare, and its method index.
 type Endpoint = (usize, usize);
 
 #[derive(Clone)]
@@ -20,20 +20,20 @@ struct Series {
     renewals: Sample,
 }
 
-/// `api.http`, a series for each route and method. Taking one in neither locks nor allocates once its series is there.
+/// Records `api.http` with one series per route and method. Recording neither locks nor allocates once the series exists.
 pub struct ApiMeter {
     metrics: Metrics,
     server: bool,
-    /// In order.
+    /// Sorted by endpoint.
     series: ArcSwap<Vec<(Endpoint, Series)>>,
-    /// Requests of clients that came too fast.
+    /// Rate-limited requests.
     refused: Counter,
     pub(crate) client_limit_exceeded: Counter,
     pub(crate) http2_requests: Counter,
 }
 
 impl ApiMeter {
-    /// `server` tells whether reads are answered by this agent itself.
+    /// Creates the meter. `server` is whether this agent serves reads itself.
     pub fn new(metrics: &Metrics, server: bool) -> Self {
         let refused = if server { "rpc.rate_limit.exceeded" } else { "client.rpc.exceeded" };
         Self {
@@ -46,12 +46,12 @@ impl ApiMeter {
         }
     }
 
-    /// One request that came too fast.
+    /// Records a rate-limited request.
     pub fn refused(&self) {
         self.refused.incr();
     }
 
-    /// One answer.
+    /// Records a completed request.
     pub fn record(&self, route: &'static str, load: Load, method: &str, took: Duration) {
         let Some(number) = METHODS.iter().position(|m| *m == method) else { return };
         let endpoint = (route.as_ptr() as usize, number);

@@ -1,4 +1,4 @@
-//! What the state machine of this server applies, and how long that takes.
+//! State machine apply metrics.
 
 use catalog::{ChangeSet, Store};
 use std::{
@@ -11,7 +11,7 @@ use std::{
 use telemetry::{Gauge, Metrics, Sample};
 use types::command::{Command, KvOp};
 
-/// Timers by what a command does, each with the value of its label `op`.
+/// Timer name and `op` label for each kind of command.
 const TIMERS: [(&str, &str); 18] = [
     ("fsm.register", ""),
     ("fsm.deregister", ""),
@@ -33,7 +33,7 @@ const TIMERS: [(&str, &str); 18] = [
     ("fsm.ca", ""),
 ];
 
-fn of_key(op: &KvOp) -> usize {
+fn kv_timer(op: &KvOp) -> usize {
     match op {
         KvOp::Set { .. } => 3,
         KvOp::Cas { .. } => 4,
@@ -42,7 +42,7 @@ fn of_key(op: &KvOp) -> usize {
         KvOp::DeleteTree { .. } => 7,
         KvOp::Lock { .. } => 8,
         KvOp::Unlock { .. } => 9,
-        KvOp::WithTtl { write, .. } => of_key(write),
+        KvOp::WithTtl { write, .. } => kv_timer(write),
     }
 }
 
@@ -51,7 +51,7 @@ fn timer_of(command: &Command) -> Option<usize> {
         Command::Register(_) => 0,
         Command::Deregister(_) => 1,
         Command::Txn { .. } => 2,
-        Command::Kv { op, .. } => of_key(op),
+        Command::Kv { op, .. } => kv_timer(op),
         Command::SessionCreate(_) => 10,
         Command::SessionDestroy { .. } => 11,
         Command::ReapTombstones { .. } => 12,
@@ -64,9 +64,9 @@ fn timer_of(command: &Command) -> Option<usize> {
     })
 }
 
-/// Measures what is applied on its way to those who read.
+/// An observer that records apply metrics and forwards updates to the inner observer.
 pub struct Applied<O> {
-    to: O,
+    inner: O,
     last: AtomicU64,
     entries: Gauge,
     all: Sample,
@@ -74,13 +74,13 @@ pub struct Applied<O> {
 }
 
 impl<O> Applied<O> {
-    pub fn new(to: O, metrics: &Metrics) -> Self {
+    pub fn new(inner: O, metrics: &Metrics) -> Self {
         let timer = |(name, op): (&str, &str)| match op {
             "" => metrics.sample(name, &[]),
             op => metrics.sample(name, &[("op", op)]),
         };
         Self {
-            to,
+            inner,
             last: AtomicU64::new(0),
             entries: metrics.gauge("raft.commitNumLogs", &[]),
             all: metrics.sample("raft.fsm.apply", &[]),
@@ -94,11 +94,11 @@ impl<O: raft::Observer> raft::Observer for Applied<O> {
         let now = store.index();
         let before = self.last.swap(now, Ordering::Relaxed);
         self.entries.set(now.saturating_sub(before) as f64);
-        self.to.published(store, changes);
+        self.inner.published(store, changes);
     }
     fn replaced(&self, store: Arc<Store>) {
         self.last.store(store.index(), Ordering::Relaxed);
-        self.to.replaced(store);
+        self.inner.replaced(store);
     }
     fn applied(&self, command: &Command, took: Duration) {
         self.all.record_duration(took);

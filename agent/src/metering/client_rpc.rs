@@ -1,4 +1,4 @@
-//! What a client agent asks of servers.
+//! Metrics for a client agent's RPCs to servers.
 
 use rpc::{Reader, Service, Version, Writer};
 use runtime::BoxFuture;
@@ -10,7 +10,7 @@ use types::{
     query::{Query, QueryOptions, QueryResponse},
 };
 
-/// Reads and writes of an agent.
+/// An agent's `Reader` and `Writer`.
 pub type Ports = (Arc<dyn Reader>, Arc<dyn Writer>);
 
 /// The service of a client agent, whose requests all go to servers.
@@ -20,28 +20,28 @@ struct MeteredRpc {
     failed: Counter,
 }
 
-/// The service as others use it: on a client agent with a count of what it asks, on a server as it is.
+/// Returns the service as a `Reader` and `Writer`, wrapped with RPC counters on a client agent.
 pub fn ports(service: &Arc<Service>, server: bool, metrics: &Metrics) -> Ports {
     if server {
         return (service.clone(), service.clone());
     }
-    let asked = Arc::new(MeteredRpc {
+    let metered = Arc::new(MeteredRpc {
         service: service.clone(),
         requests: metrics.counter("client.rpc", &[]),
         failed: metrics.counter("client.rpc.failed", &[]),
     });
-    (asked.clone(), asked)
+    (metered.clone(), metered)
 }
 
 impl MeteredRpc {
-    fn answered<T>(&self, answer: Result<T, RequestError>) -> Result<T, RequestError> {
+    fn record_result<T>(&self, response: Result<T, RequestError>) -> Result<T, RequestError> {
         if matches!(
-            answer,
+            response,
             Err(RequestError::Transport { .. } | RequestError::NoServers | RequestError::Unknown)
         ) {
             self.failed.incr();
         }
-        answer
+        response
     }
 }
 
@@ -53,8 +53,8 @@ impl Writer for MeteredRpc {
         command: Command,
     ) -> BoxFuture<'_, Result<(u64, CommandResponse), RequestError>> {
         self.requests.incr();
-        let answer = self.service.submit(datacenter, token, command);
-        Box::pin(async move { self.answered(answer.await) })
+        let response = self.service.submit(datacenter, token, command);
+        Box::pin(async move { self.record_result(response.await) })
     }
 }
 
@@ -65,8 +65,8 @@ impl Reader for MeteredRpc {
         options: QueryOptions,
     ) -> BoxFuture<'_, Result<QueryResponse, RequestError>> {
         self.requests.incr();
-        let answer = self.service.query(query, options);
-        Box::pin(async move { self.answered(answer.await) })
+        let response = self.service.query(query, options);
+        Box::pin(async move { self.record_result(response.await) })
     }
     fn forwards(&self, options: &QueryOptions) -> bool {
         self.service.forwards(options)

@@ -1,17 +1,17 @@
-//! What a gossip pool reports.
+//! Gossip pool metrics.
 
 use gossip_driver::GossipHandle;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 use telemetry::{Counter, Gauge, Metrics, Sample};
 
-/// Readings of the counters for one of the queues.
+/// Queue depths are sampled once per this many counter readings.
 const QUEUES_EVERY: u32 = 10;
 
-/// One of the counts.
+/// Reads one counter.
 type Reading = fn(&gossip::Counters) -> u64;
 
-/// Counts that a pool reports since its start, as counters of each interval.
+/// Converts a pool's cumulative counters into metric increments.
 pub struct PoolMeter {
     counters: [(Counter, Reading); 9],
     seen: Mutex<[u64; 9]>,

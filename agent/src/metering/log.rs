@@ -1,10 +1,10 @@
-//! What the log of this server is asked to take.
+//! Metrics for Raft proposals and leadership confirmations.
 
 use std::time::Duration;
 use telemetry::{Counter, Metrics, Sample};
 use types::{acl::AclCommand, command::Command};
 
-/// Timers of commands, by what they do.
+/// Timer name for each kind of command.
 const TIMERS: [&str; 22] = [
     "kvs.apply",
     "catalog.register",
@@ -30,7 +30,7 @@ const TIMERS: [&str; 22] = [
     "acl.bindingrule.delete",
 ];
 
-fn of_access(command: &AclCommand) -> Option<usize> {
+fn acl_timer(command: &AclCommand) -> Option<usize> {
     Some(match command {
         AclCommand::TokenSet(set) if !set.token.auth_method.is_empty() => 10,
         AclCommand::Logout { .. } => 11,
@@ -72,12 +72,12 @@ impl Kinds {
             | Command::Export(_) => 7,
             Command::FederationStateSet { .. } | Command::FederationStateDelete { .. } => 8,
             Command::ReapTombstones { .. } => 9,
-            Command::Acl(command) => match of_access(command) {
+            Command::Acl(command) => match acl_timer(command) {
                 Some(timer) => timer,
                 None => return,
             },
             Command::Batch(commands) => {
-                // Only the leader ends several sessions at once: those whose time is over.
+                // A batch of session destroys comes only from the leader's TTL expiry.
                 match commands.first() {
                     Some(Command::SessionDestroy { .. }) => self.0[5] += 1,
                     _ => commands.iter().for_each(|c| self.count(c)),
@@ -90,7 +90,7 @@ impl Kinds {
     }
 }
 
-/// What proposing and confirming take.
+/// Records the latency of proposals and leadership confirmations.
 pub struct LogMeter {
     apply: Counter,
     commit_time: Sample,
@@ -110,14 +110,14 @@ impl LogMeter {
         }
     }
 
-    /// What `command` does.
+    /// Classifies `command` by timer.
     pub fn kinds(&self, command: &Command) -> Kinds {
         let mut kinds = Kinds::default();
         kinds.count(command);
         kinds
     }
 
-    /// A command was committed after `took`.
+    /// Records a commit and its latency.
     pub fn committed(&self, kinds: Kinds, took: Duration) {
         self.apply.incr();
         self.commit_time.record_duration(took);
@@ -126,7 +126,7 @@ impl LogMeter {
         }
     }
 
-    /// It was confirmed, after `took`, who leads.
+    /// Records a leadership confirmation and its latency.
     pub fn confirmed(&self, took: Duration) {
         self.confirmations.incr();
         self.confirm_time.record_duration(took);
@@ -140,7 +140,7 @@ mod tests {
     use types::Tenancy;
 
     #[test]
-    fn a_command_is_timed_as_a_write_and_as_what_it_does() {
+    fn a_command_is_timed_as_a_write_and_by_kind() {
         let metrics = metrics();
         let meter = LogMeter::new(&metrics);
         let register = || Command::Register(Box::default());

@@ -1,4 +1,4 @@
-//! How long other servers take for the log of this leader.
+//! Raft replication latency per follower.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -7,11 +7,11 @@ use runtime::BoxFuture;
 use std::{collections::HashMap, time::Duration};
 use telemetry::{Metrics, Sample};
 
-/// A transport that times what others append.
+/// A transport that times `AppendEntries` requests.
 pub struct TimedTransport<T> {
     inner: T,
     metrics: Metrics,
-    /// Appending entries, and heartbeats.
+    /// Per-peer timers for appends and for heartbeats.
     peers: Mutex<HashMap<ServerId, [Sample; 2]>>,
 }
 

@@ -1,11 +1,11 @@
-//! All metrics of an agent, and where they are sent.
+//! The agent's metrics registry and sinks.
 
 use crate::{error::StartError, world::World};
 use config::{RuntimeConfig, settings::TelemetrySettings};
 use runtime::Tasks;
 use telemetry::{Metrics, metrics::PrefixFilter};
 
-/// Which metrics are shown, by the names in `prefix_filter`.
+/// Builds the metric filter from `prefix_filter`.
 pub fn filter(settings: &TelemetrySettings, default: bool) -> PrefixFilter {
     let allowed = settings.allowed_prefixes.iter().map(|p| format!("+{p}"));
     let rules: Vec<String> =
@@ -13,10 +13,10 @@ pub fn filter(settings: &TelemetrySettings, default: bool) -> PrefixFilter {
     PrefixFilter::parse(&settings.metrics_prefix, &rules, default).0
 }
 
-/// The metrics of an agent, and the tasks that send them to where the configuration says.
+/// Creates the registry and starts the configured sinks.
 ///
 /// # Errors
-/// An address that cannot be used.
+/// A sink address is invalid.
 pub async fn start(config: &RuntimeConfig, world: &World, tasks: &Tasks) -> Result<Metrics, StartError> {
     let t = &config.telemetry;
     let sinks = telemetry::sinks::SinkConfig {

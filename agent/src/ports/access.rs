@@ -1,4 +1,4 @@
-//! Who may ask this agent for what.
+//! Token resolution, login and ACL replication status for the HTTP API.
 
 use crate::agent::Agent;
 use acl::{Authorizer, Caller, Defaults, rules};
@@ -9,7 +9,7 @@ use types::{
     login::{LoginAnswer, LoginRequest},
 };
 
-/// What the recovery token permits: to see this agent and to change it.
+/// The caller for the agent recovery token, with `agent:write` on this node and `node:read` on all nodes.
 fn recovery(node: &str) -> Caller {
     let text = format!("agent {node:?} {{ policy = \"write\" }}\nnode_prefix \"\" {{ policy = \"read\" }}");
     let rules = rules::read(&text, &Tenancy::default()).unwrap_or_default();
@@ -42,7 +42,7 @@ impl AccessPort for Agent {
         token: SecretToken,
     ) -> PortFuture<'_, rpc::message::FederationView> {
         let datacenter = datacenter.map(Str::new);
-        // A server asks for itself, since its leader tells operators alone.
+        // A server uses its own token, because the leader requires operator permissions for this request.
         let token = if self.server.is_some() { self.service.server_token().clone() } else { token };
         Box::pin(async move { Ok(self.service.federation(datacenter.as_deref(), false, &token).await?) })
     }

@@ -28,14 +28,14 @@ impl xds::Agent for Agent {
         wait: Duration,
     ) -> BoxFuture<'a, Result<Arc<ServiceLeaf>, RequestError>> {
         Box::pin(async move {
-            // The agent may have the certificate already, with its key, and would give it to anybody.
+            // Authorize here, because the agent's leaf cache returns a certificate and its key without checking the token.
             let (leaf, _known) = if service.is_empty() {
                 let mesh =
                     Permission { tenancy: tenancy.clone(), ..Permission::of(Resource::Mesh, Level::Write) };
                 self.service.identify(token).await?.require(&mesh)?;
                 self.leaves.mesh_gateway(tenancy, token, min_index, wait).await?
             } else {
-                xds::Agent::may_speak_for(self, token, tenancy, service).await?;
+                xds::Agent::authorize_service(self, token, tenancy, service).await?;
                 self.leaves.get_for(tenancy, service, hosts, token, min_index, wait).await?
             };
             Ok(leaf)
@@ -81,7 +81,7 @@ impl xds::Agent for Agent {
         })
     }
 
-    fn may_speak_for<'a>(
+    fn authorize_service<'a>(
         &'a self,
         token: &'a SecretToken,
         tenancy: &'a Tenancy,
@@ -115,7 +115,7 @@ impl MeshPort for Agent {
                 ProxySource::Node(node) => (node.into(), None),
                 ProxySource::Given(given) => (own(), Some(Arc::from(given))),
             };
-            // Only a proxy without a registration has no bootstrap.
+            // A registered proxy has a bootstrap. One that is defined only by the request does not.
             let kind =
                 plan_format.map_or(ProxyKind::TcpOnly, |format| ProxyKind::planned(format, given.is_none()));
             let proxy = mesh::Proxy { node, id, tenancy, version: None, tracer: Str::default(), given, kind };

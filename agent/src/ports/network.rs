@@ -1,4 +1,4 @@
-//! User events, and places in the network.
+//! User events and network coordinates.
 
 use crate::{agent::Agent, events};
 use http_api::port::{IdPort, NetworkPort, PortError, PortFuture};
@@ -13,7 +13,7 @@ use types::{
 };
 
 impl Agent {
-    /// Has a server send an event to the agents of `partition`.
+    /// Asks a server to broadcast an event to the agents of `partition`.
     async fn fire_on_server(
         &self,
         datacenter: Option<&str>,

@@ -1,4 +1,4 @@
-//! Sessions, and the ids of new ones.
+//! Sessions and session ID generation.
 
 use crate::agent::Agent;
 use http_api::port::{IdPort, PortFuture, SessionPort};

@@ -1,4 +1,4 @@
-//! Archives of the replicated state.
+//! Snapshot save and restore.
 
 use crate::agent::Agent;
 use http_api::port::{ArchivePieces, PortFuture, SnapshotPort};
@@ -7,8 +7,8 @@ use std::io;
 use tokio::sync::mpsc;
 use types::{SecretToken, Str};
 
-/// Pieces that wait for a slow client.
-const AHEAD: usize = 2;
+/// Number of chunks buffered for a slow client.
+const BUFFERED_CHUNKS: usize = 2;
 
 impl SnapshotPort for Agent {
     fn snapshot(
@@ -20,17 +20,17 @@ impl SnapshotPort for Agent {
         let datacenter = datacenter.map(Str::new);
         Box::pin(async move {
             let head = self.service.open_snapshot(datacenter, stale, token).await?;
-            let (pieces, to_client) = mpsc::channel(AHEAD);
+            let (chunks, to_client) = mpsc::channel(BUFFERED_CHUNKS);
             let (service, id) = (self.service.clone(), head.id);
             self.base.tasks.spawn("snapshot for a client", async move {
                 loop {
-                    let piece = match service.snapshot_piece(id).await {
-                        Ok(Some(piece)) => Ok(piece),
+                    let chunk = match service.snapshot_piece(id).await {
+                        Ok(Some(chunk)) => Ok(chunk),
                         Ok(None) => return,
                         Err(e) => Err(io::Error::other(e.to_string())),
                     };
-                    let broken = piece.is_err();
-                    if pieces.send(piece).await.is_err() || broken {
+                    let broken = chunk.is_err();
+                    if chunks.send(chunk).await.is_err() || broken {
                         return;
                     }
                 }

@@ -1,4 +1,4 @@
-//! Registers the services and checks of files in an empty registry, to find the one that is refused.
+//! Registers the configured services and checks in an empty registry, to find the definition that is rejected.
 
 use crate::{convert, error::StartError};
 use checks::FileDefinitions;
@@ -31,7 +31,7 @@ pub(crate) fn explain(config: &RuntimeConfig, error: &LocalError) -> String {
     located(format!("{error}{hint}"), block.and_then(|block| block.start()))
 }
 
-/// The registry refuses such a check in Consul's words, which give no reason.
+/// Explains why an `os_service` check was rejected. The registry uses Consul's error text, which gives no reason.
 fn os_service_hint(service: Option<&ServiceDefinition>, check: Option<&CheckDefinition>) -> Option<String> {
     let of_sidecar = service.iter().flat_map(|service| &service.sidecar).flat_map(|sidecar| &sidecar.checks);
     service
@@ -43,7 +43,7 @@ fn os_service_hint(service: Option<&ServiceDefinition>, check: Option<&CheckDefi
     Some(format!("; {}", platform::Feature::OsServiceChecks.require().err()?))
 }
 
-/// Suggests the ID that a check's `service_id` was meant to be.
+/// Suggests a correction for a check's unknown `service_id`.
 fn service_hint(config: &RuntimeConfig, written: &str) -> Option<String> {
     let ids =
         || config.services.iter().map(|s| if s.id.is_empty() { s.name.as_str() } else { s.id.as_str() });

@@ -1,4 +1,4 @@
-//! Settings that an operating system lacks.
+//! Checks for settings that the operating system does not support.
 
 use super::{refused, sockets};
 use crate::error::StartError;
@@ -31,7 +31,7 @@ pub(super) fn check(config: &RuntimeConfig, os: Os) -> Result<(), StartError> {
     definitions(&config.written, os)
 }
 
-/// Windows has no names with control characters. They come from single backslashes, as in `"C:\temp\new"`.
+/// Rejects control characters in Windows paths. They come from unescaped backslashes, as in `"C:\temp\new"`.
 fn paths(block: &Settings) -> Result<(), StartError> {
     let is_mangled = |value: &Value| matches!(value, Value::Text(text) if text.contains(|c| c < ' '));
     for (key, value) in &block.0 {
@@ -46,7 +46,7 @@ fn paths(block: &Settings) -> Result<(), StartError> {
             );
             return Err(StartError::Setting(located(text, block.origin(key))));
         }
-        // The keys of metadata are the user's own.
+        // Skip metadata, whose keys are user-defined.
         if !key.ends_with("meta") {
             block.blocks(key).try_for_each(paths)?;
         }
@@ -54,7 +54,7 @@ fn paths(block: &Settings) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Checks a block, and the services and upstreams in it. The registry refuses `os_service`.
+/// Checks a block and its nested services and upstreams. `os_service` is left for the registry to reject.
 fn definitions(block: &Settings, os: Os) -> Result<(), StartError> {
     for (key, only, feature) in [
         ("proxy.mode", Some("transparent"), Feature::TransparentProxy),
@@ -72,7 +72,7 @@ fn definitions(block: &Settings, os: Os) -> Result<(), StartError> {
     inner.iter().flat_map(|path| block.blocks(path)).try_for_each(|block| definitions(block, os))
 }
 
-/// For a server that stores data on a system where that is untested.
+/// Returns a warning if a server stores data on an operating system where that is untested.
 pub(crate) fn warning(config: &RuntimeConfig, os: Os) -> Option<String> {
     (config.server && !config.dev_mode && os != Os::Linux).then(|| {
         format!("servers on {os} are not for production, because their durability is untested; run servers on Linux")

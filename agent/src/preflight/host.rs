@@ -1,4 +1,4 @@
-//! What an agent needs of its host. `validate` may run elsewhere or as another user, so these are warnings.
+//! Checks the agent's host requirements. `validate` may run on another host or as another user, so these are warnings.
 //!
 //! Nothing is written, locked, bound or sent, because the agent that is about to be replaced may be running.
 
@@ -18,7 +18,7 @@ use std::{
 };
 use telemetry::logs::SYSLOG_SOCKETS;
 
-/// Each problem once.
+/// Returns the host's problems, without duplicates.
 pub(crate) fn problems(config: &RuntimeConfig) -> Vec<String> {
     let stages = [input_files, output_files, stored_identity, listeners, host_names];
     let problems: BTreeSet<_> = stages.iter().flat_map(|stage| stage(config)).collect();
@@ -72,7 +72,7 @@ fn creatable(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The same for a file whose directory must exist once the data directory does.
+/// Like `creatable`, but the file's directory must exist once the data directory has been created.
 fn creatable_in_place(config: &RuntimeConfig, file: &Path) -> io::Result<()> {
     let data_dir = config.data_dir.as_deref().map(std::path::absolute).transpose()?;
     let will_be_dir =

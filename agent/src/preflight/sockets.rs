@@ -1,4 +1,4 @@
-//! The sockets that an agent listens on, and which of them cannot be opened on any host.
+//! Lists the agent's listen addresses, and detects those that cannot be bound on any host.
 
 use crate::listeners::socket_mode;
 use config::settings::{ListenAddr, NetSettings};

@@ -4,13 +4,13 @@ use raft::{Peer, Server, ServerId};
 use serde_json::{Map, Value};
 use std::net::SocketAddr;
 
-/// Reads the file. The old form has addresses alone, whose servers must be among those the log knows.
+/// Parses the file. The legacy format has only addresses, which must belong to `known` servers.
 ///
 /// # Errors
-/// What is wrong, and where in the list.
+/// The problem and its position in the list.
 pub(super) fn parse(text: &[u8], known: &[Server]) -> Result<Vec<Server>, String> {
     let list: Vec<Value> = serde_json::from_slice(text)
-        .map_err(|e| format!("it is not a list in JSON: {e}; raft/peers.info shows the form"))?;
+        .map_err(|e| format!("not a JSON list: {e}; see raft/peers.info for the format"))?;
     let mut servers: Vec<Server> = Vec::new();
     for (i, item) in list.iter().enumerate() {
         let server = match item {
@@ -49,11 +49,11 @@ fn by_address(text: &str, known: &[Server]) -> Result<Server, String> {
 
 fn object(members: &Map<String, Value>, known: &[Server]) -> Result<Server, String> {
     if let Some(other) = members.keys().find(|k| !["id", "address", "non_voter"].contains(&k.as_str())) {
-        return Err(format!("unknown key {other:?}; there are id, address and non_voter"));
+        return Err(format!("unknown key {other:?}; expected id, address or non_voter"));
     }
     let text = |key: &str| match members.get(key) {
         Some(Value::String(text)) if !text.is_empty() => Ok(text.as_str()),
-        Some(_) => Err(format!("{key} must be a text that is not empty")),
+        Some(_) => Err(format!("{key} must be a non-empty string")),
         None => Err(format!("{key} is missing")),
     };
     let id: ServerId = text("id")?.to_ascii_lowercase().parse().map_err(|e| format!("id: {e}"))?;
@@ -78,7 +78,7 @@ mod tests {
         vec![Server { id: A.parse().unwrap(), peer, voter: false }]
     }
 
-    fn says(text: &str) -> String {
+    fn error_of(text: &str) -> String {
         parse(text.as_bytes(), &known()).unwrap_err()
     }
 
@@ -99,22 +99,22 @@ mod tests {
     #[test]
     fn mistakes_are_named() {
         for (text, expected) in [
-            ("", "it is not a list in JSON"),
-            ("{}", "it is not a list in JSON"),
+            ("", "not a JSON list"),
+            ("{}", "not a JSON list"),
             ("[]", "it names no servers"),
             ("[1]", "entry 1: neither an object"),
             (r#"["10.0.0.7:8300"]"#, "entry 1: the log knows no server at 10.0.0.7:8300"),
             (r#"["host:8300"]"#, "address \"host:8300\" is not of the form"),
             (r#"[{"address":"10.0.0.1:1"}]"#, "id is missing"),
             (r#"[{"id":"x","address":"10.0.0.1:1"}]"#, "id: a server id is a UUID"),
-            (r#"[{"id":5}]"#, "id must be a text"),
+            (r#"[{"id":5}]"#, "id must be a non-empty string"),
             (r#"[{"ID":"x"}]"#, "unknown key \"ID\""),
             (r#"["10.0.0.1:8300","10.0.0.1:8300"]"#, "entry 2: its id or address is that of entry 1, too"),
         ] {
-            assert!(says(text).contains(expected), "{text}: {}", says(text));
+            assert!(error_of(text).contains(expected), "{text}: {}", error_of(text));
         }
         let silent = format!(r#"[{{"id":"{A}","address":"10.0.0.1:1","non_voter":true}}]"#);
-        assert!(says(&silent).contains("none of its servers votes"));
-        assert!(says(&silent.replace("true", "1")).contains("non_voter must be true or false"));
+        assert!(error_of(&silent).contains("none of its servers votes"));
+        assert!(error_of(&silent.replace("true", "1")).contains("non_voter must be true or false"));
     }
 }

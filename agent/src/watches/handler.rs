@@ -1,4 +1,4 @@
-//! Calling a handler: a program or a web server.
+//! Invokes script and HTTP watch handlers.
 
 use config::watch::Handler;
 use outbound::{Client, Request, ResponseTail, TlsOptions};
@@ -10,13 +10,13 @@ use tokio::{
 };
 use types::Str;
 
-/// Most bytes of a handler's output that are kept for the log.
+/// Maximum bytes of a handler's output to log.
 const OUTPUT_BYTES: usize = 4096;
 
-/// Calls `handler` and waits for its end; dropping this ends a program that runs.
+/// Runs `handler` to completion. Dropping the future kills a running script.
 ///
 /// # Errors
-/// It could not be started, or failed.
+/// The handler could not be started, or failed.
 pub(super) async fn call(client: &Client, handler: &Handler, index: &str, json: &str) -> Result<(), String> {
     match handler {
         Handler::Args(words) => {
@@ -62,7 +62,7 @@ async fn script(mut command: Command, index: &str, json: &str) -> Result<(), Str
     let input = group.stdin();
     let feed = async {
         if let Some(mut input) = input {
-            // A handler that does not read its input is free to do so.
+            // A handler need not read its stdin.
             let _ = input.write_all(format!("{json}\n").as_bytes()).await;
         }
     };
@@ -70,7 +70,7 @@ async fn script(mut command: Command, index: &str, json: &str) -> Result<(), Str
     let drain = async {
         let _ = (&mut output).take(OUTPUT_BYTES as u64).read_to_end(&mut kept).await;
         let _ = tokio::io::copy(&mut output, &mut tokio::io::sink()).await;
-        // What it left behind may hold the pipe open: its own end counts.
+        // Completion depends on the handler's exit, not on EOF, because its children may hold the pipe open.
         std::future::pending::<()>().await;
     };
     let status = tokio::select! {

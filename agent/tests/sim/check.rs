@@ -1,4 +1,4 @@
-//! What must hold, noted while a history runs and checked after it.
+//! Safety properties: observations are recorded during a run and verified after it.
 
 use ahash::RandomState;
 use catalog::{Store, run_query};
@@ -15,12 +15,12 @@ use types::{
     query::{Query, QueryResult},
 };
 
-/// The key that every write sets besides its own.
+/// The shared key that every write sets in addition to its own key.
 pub const REGISTER: &str = "register";
 
 macro_rules! marks {
     ($($name:ident)*) => {
-        /// A rare state. A sweep that never reaches one proves nothing about it.
+        /// A coverage mark for a rare state, which shows that a sweep has exercised it.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         pub enum Mark { $($name,)* }
         pub const MARKS: &[Mark] = &[$(Mark::$name,)*];
@@ -38,11 +38,11 @@ pub type Marks = BTreeMap<Mark, u64>;
 pub enum Done {
     /// A write, acknowledged with its index, or with unknown outcome.
     Write { name: String, index: Option<u64> },
-    /// A write that was answered with "not applied".
+    /// A write that was rejected as "not applied".
     Refused { name: String },
-    /// The lock was given to a session.
+    /// A session acquired the lock.
     Locked { session: Str, index: u64 },
-    /// A session begins to give the lock back: from here on another may have it.
+    /// A session started to release the lock, so another may acquire it from this point.
     Released { session: Str },
     /// A linearizable read of the register: its modify index and value.
     Read { index: u64, value: String },
@@ -61,10 +61,10 @@ pub struct Journal(Mutex<Inner>);
 #[derive(Default)]
 struct Inner {
     failures: Vec<String>,
-    /// By datacenter and term.
+    /// The leader of each datacenter and term.
     leaders: BTreeMap<(&'static str, u64), String>,
     clusters: BTreeMap<&'static str, ClusterId>,
-    /// By datacenter and index.
+    /// The reporting server and its state digest, by datacenter and index.
     digests: BTreeMap<(&'static str, u64), (String, u64)>,
     /// The tokens that a datacenter has had, and whether it has deleted each.
     tokens: BTreeMap<(&'static str, Str), bool>,
@@ -105,24 +105,24 @@ impl Journal {
         self.0.lock().failures.clone()
     }
 
-    /// One line of the history.
+    /// Appends a line to the trace.
     pub fn note(&self, text: &str) {
         self.0.lock().trace.push(text.to_owned());
     }
 
-    /// What happened to the machines, a line each.
+    /// The trace of host events, one per line.
     pub fn trace(&self) -> Vec<String> {
         self.0.lock().trace.clone()
     }
 
-    /// What the applications did, and what came of it.
+    /// The applications' operations and their outcomes.
     pub fn operations(&self, since: Instant) -> Vec<String> {
         let at = |instant: Instant| (instant - since).as_micros();
         let line = |e: &Event| format!("{}..{} us {:?}", at(e.start), at(e.end), e.done);
         self.0.lock().events.iter().map(line).collect()
     }
 
-    /// One operation of an application.
+    /// Records an application's operation.
     pub fn event(&self, event: Event) {
         self.0.lock().events.push(event);
     }
@@ -173,7 +173,7 @@ impl Journal {
         }
     }
 
-    /// A datacenter is one cluster, with one leader a term.
+    /// Checks that a datacenter has a single cluster, with at most one leader per term.
     pub fn status(
         &self,
         datacenter: &'static str,
@@ -199,8 +199,8 @@ impl Journal {
         }
     }
 
-    /// The index of one run of a server only grows, and no two servers have different snapshots at one index.
-    pub fn look(&self, datacenter: &'static str, name: &str, last: &mut u64, store: &Store) {
+    /// Checks that a server's index never decreases between restarts, and that all servers have the same state at an index.
+    pub fn check_state(&self, datacenter: &'static str, name: &str, last: &mut u64, store: &Store) {
         let index = store.index();
         if index < *last {
             self.fail(format!("{name} went back from index {last} to {index}"));
@@ -214,10 +214,10 @@ impl Journal {
         }
     }
 
-    /// Reads and writes took effect in one order, the log's, that agrees with real time; nothing acknowledged is missing.
+    /// Checks that reads and writes are linearizable in log order, and that no acknowledged write is lost.
     pub fn verify(&self, store: &Store, has_restores: bool) {
         let mut events = self.0.lock().events.clone();
-        // A restore shifts the indexes of later rows against those of the log, with which writes are acknowledged.
+        // After a restore, row indexes are offset from the log indexes that acknowledge writes.
         for event in events.iter_mut().filter(|_| has_restores) {
             if let Done::Write { name, index: Some(index) } = &mut event.done {
                 *index = get(store, name).map_or(*index, |(create, ..)| create.max(*index));
@@ -243,7 +243,7 @@ impl Journal {
                 _ => {}
             }
         }
-        // Nobody has the lock before the one who had it began to give it back.
+        // Mutual exclusion: no session acquires the lock before the previous holder starts to release it.
         let mut held: Vec<(u64, &Str, Instant)> = Vec::new();
         for e in &events {
             if let Done::Locked { session, index } = &e.done {

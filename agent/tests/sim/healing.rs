@@ -22,11 +22,11 @@ use types::{
     query::{Query, QueryResult},
 };
 
-/// How long healing may take, simulated. Gossip retries a failed member about every 30 s, and an agent compares all its services
-/// with the catalog every one to two minutes.
+/// Recovery timeout in simulated time. Gossip retries a failed member about every 30 s, and a full anti-entropy sync runs every one
+/// to two minutes.
 const HEALING: Duration = Duration::from_secs(150);
 
-/// Whether every server of `datacenter` runs, has all its data and votes.
+/// Whether every server of `datacenter` is running, has all its data and is a voter.
 pub fn all_vote(world: &World, datacenter: &str) -> bool {
     let (rafts, servers) = (world.rafts(datacenter), world.servers(datacenter).len());
     rafts.len() == servers
@@ -40,7 +40,7 @@ pub fn all_vote(world: &World, datacenter: &str) -> bool {
         })
 }
 
-/// Polls `missing` until it finds nothing, or fails the history.
+/// Polls `missing` until it returns `None`, or fails the run on timeout.
 pub async fn await_that(world: &World, what: &str, missing: impl AsyncFn() -> Option<String>) {
     let mut last = None;
     let polling = async {
@@ -98,7 +98,7 @@ async fn unapplied(world: &World, datacenter: &str, index: u64, limit: Duration)
     None
 }
 
-/// Ends all faults. Then everything must work again.
+/// Clears all faults, and checks that the cluster fully recovers.
 pub async fn heal(world: &Arc<World>) {
     world.note("all faults end");
     world.net.heal();
@@ -113,7 +113,7 @@ pub async fn heal(world: &Arc<World>) {
     world.note("healed");
 }
 
-/// What does not work yet in `datacenter`, seen from outside.
+/// Describes an externally visible problem that remains in `datacenter`.
 async fn missing(world: &World, datacenter: &str) -> Option<String> {
     let hosts = world.find(|host| host.datacenter == datacenter);
     let agents =
@@ -139,11 +139,11 @@ async fn missing(world: &World, datacenter: &str) -> Option<String> {
         }
     }
     let Some(leader) = world.leader(datacenter) else { return Some("no leader".into()) };
-    agents.iter().find_map(|(name, agent)| unlike(&leader.state(), name, agent))
+    agents.iter().find_map(|(name, agent)| catalog_mismatch(&leader.state(), name, agent))
 }
 
-/// How the catalog's rows of a host differ from what its agent has.
-fn unlike(state: &Store, name: &str, agent: &Agent) -> Option<String> {
+/// Describes a difference between a host's catalog rows and its agent's local state.
+fn catalog_mismatch(state: &Store, name: &str, agent: &Agent) -> Option<String> {
     let query = Query::NodeState { tenancy: Tenancy::default(), node: Str::new(name).into() };
     let QueryResult::NodeState(rows) = run_query(state, &query, &[]).0 else { return Some("no rows".into()) };
     if rows.node.is_none() {
@@ -175,7 +175,7 @@ pub fn health(state: &Store, name: &str) -> Option<String> {
     }
 }
 
-/// What a secondary datacenter replicates: config entries, the load's tokens, the active CA root and one prefix.
+/// The data that a secondary replicates: config entries, the workload's tokens, the active CA root and one KV prefix.
 fn global_data(world: &World, state: &Store) -> BTreeSet<String> {
     let none = Str::default;
     let tokens = AclQuery::Tokens { policy: none(), role: none(), auth_method: none(), service: none() };
@@ -186,7 +186,7 @@ fn global_data(world: &World, state: &Store) -> BTreeSet<String> {
         QueryResult::Acl(AclAnswer::Tokens(tokens)) => {
             tokens.iter().map(|t| t.accessor.to_string()).collect()
         }
-        // A root that a wrong clock has dated into the future is not valid before then.
+        // Skip roots under clock skew, because a root dated in the future is not valid yet.
         QueryResult::CaRoots(_) if world.shape.has_wrong_clocks => Vec::new(),
         QueryResult::CaRoots(roots) => vec![roots.active_root_id.to_string()],
         QueryResult::KvList(entries) => entries.iter().map(|e| format!("{} {:?}", e.key, e.value)).collect(),
@@ -196,7 +196,7 @@ fn global_data(world: &World, state: &Store) -> BTreeSet<String> {
     [Query::AllConfigEntries, Query::Acl(tokens), Query::CaRoots, keys].into_iter().flat_map(rows).collect()
 }
 
-/// Without load, the secondary datacenter gets the primary's global data.
+/// Checks that the secondary converges on the primary's global data once the workload stops.
 pub async fn converge(world: &World) {
     if world.shape.secondary_servers == 0 {
         return;
@@ -205,7 +205,7 @@ pub async fn converge(world: &World) {
         let [Some(primary), Some(secondary)] = [PRIMARY, SECONDARY].map(|name| world.leader(name)) else {
             return Some("no leader".into());
         };
-        // In case the load never got to it. It changes nothing otherwise.
+        // Enable prefix replication in case the workload never did. The command is idempotent.
         let _ = secondary.propose(replicate_shared()).await;
         let (primary, secondary) =
             (global_data(world, &primary.state()), global_data(world, &secondary.state()));

@@ -1,4 +1,4 @@
-//! The course of one history.
+//! Drives one simulation run.
 
 use crate::{
     check::{Mark, Marks},
@@ -23,22 +23,22 @@ use types::{
     record::Session,
 };
 
-/// For how long new faults begin, simulated.
+/// Simulated time during which new faults are injected.
 const BUSY: Duration = Duration::from_secs(25);
-/// How long the applications go on after the faults.
+/// How long the workload continues after the faults end.
 const CALM: Duration = Duration::from_secs(5);
 const APPLICATIONS: usize = 5;
 
-/// What one seed leads to.
+/// The outcome of one seed.
 #[derive(PartialEq, Debug)]
 pub struct History {
-    /// What went wrong.
+    /// Violated properties.
     pub failures: Vec<String>,
-    /// What happened to the machines.
+    /// Host events.
     pub trace: Vec<String>,
-    /// What the applications did.
+    /// The applications' operations.
     pub operations: Vec<String>,
-    /// The rare states that it reached.
+    /// The coverage marks that the run hit.
     pub marks: Marks,
 }
 
@@ -87,13 +87,13 @@ pub async fn of_faults(seed: u64) -> History {
     }))
     .await;
 
-    // After a failure, waiting for the cluster would only take time.
+    // Skip waiting for the cluster once the run has failed.
     let is_sound = || world.journal.failures().is_empty();
     if is_sound() {
         healing::progress_while_slow(&world).await;
     }
     if is_sound() {
-        // The load rests meanwhile, because healing can take minutes.
+        // Pause the workload, because healing can take minutes.
         drop(tokio::join!(world.load.write(), heal(&world)));
         sleep(CALM).await;
     }
@@ -107,7 +107,7 @@ pub async fn of_faults(seed: u64) -> History {
         deadlines_pass(&world).await;
         load::external::results_expire(&world).await;
     }
-    // The situations take the hosts after the first three for clients, which added servers are not.
+    // The scenarios assume that all hosts after the first three are clients, so skip them if servers were added.
     if is_sound() && world.servers(PRIMARY) == [0, 1, 2] && world.shape.secondary_servers == 0 {
         match seed % 5 {
             1 => situations::silent_server(&world, &mut rng).await,
@@ -131,7 +131,7 @@ pub async fn of_faults(seed: u64) -> History {
     end(&world).await
 }
 
-/// Whatever the clocks did, the short TTLs of keys and sessions end, and so do the lock delays.
+/// Checks that short key and session TTLs and lock delays expire, regardless of clock faults.
 async fn deadlines_pass(world: &World) {
     let session = Str::new("last");
     await_that(world, "a deadline does not pass", async || {

@@ -28,8 +28,8 @@ pub const SECRET: &str = "e0000000-0000-4000-8000-00000000000e";
 /// An RSA key, because its signatures have a fixed length. Otherwise the size of the root certificate would differ between runs.
 const ROOT_KEY: &str = include_str!("root-key.pem");
 
-pub fn ip(place: usize) -> IpAddr {
-    Ipv4Addr::new(127, 0, 0, place as u8 + 1).into()
+pub fn ip(address_index: usize) -> IpAddr {
+    Ipv4Addr::new(127, 0, 0, address_index as u8 + 1).into()
 }
 
 /// A wall clock that follows tokio's, with an offset and a drift.
@@ -64,27 +64,27 @@ pub struct Host {
     pub datacenter: &'static str,
     pub is_server: bool,
     pub expect: usize,
-    /// Its version in automated upgrades.
+    /// The host's version for automated upgrades.
     pub version: u32,
-    /// The argument of [`ip`] for its current address.
-    pub place: usize,
+    /// The index that [`ip`] maps to the host's current address.
+    pub address_index: usize,
     pub clock: Arc<HostClock>,
     pub files: MemFiles,
-    /// Its files were damaged, so it may refuse to start.
+    /// The host's files were corrupted, so it may refuse to start.
     pub is_damaged: bool,
-    /// A recovery left it out, and it still has its data.
+    /// The host was excluded by a quorum recovery, but still has its data.
     pub is_left_out: bool,
-    /// `None` while it is down.
+    /// `None` while the host is down.
     pub agent: Option<Arc<Agent>>,
-    /// What watches this run of its agent.
+    /// Tasks that monitor the running agent.
     pub watchers: Tasks,
-    /// Held by whoever stops and starts it.
+    /// Serializes stopping and starting the host.
     pub operator: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Host {
     pub fn new(
-        place: usize,
+        address_index: usize,
         name: String,
         datacenter: &'static str,
         expect: Option<usize>,
@@ -92,12 +92,12 @@ impl Host {
     ) -> Self {
         Self {
             name,
-            id: ServerId(place as u128 + 1),
+            id: ServerId(address_index as u128 + 1),
             datacenter,
             is_server: expect.is_some(),
             expect: expect.unwrap_or(0),
             version: 1,
-            place,
+            address_index,
             clock: HostClock::new(since),
             files: MemFiles::new(),
             is_damaged: false,
@@ -108,7 +108,7 @@ impl Host {
         }
     }
 
-    /// The settings of this host alone. `lan` and `wan` are the addresses to join.
+    /// The host-specific settings. `lan` and `wan` are the addresses to join.
     pub fn settings(&self, shape: &Shape, lan: &[String], wan: &[String]) -> String {
         let Self { name, id, datacenter, expect, version, .. } = self;
         let mut text = format!(
@@ -152,8 +152,8 @@ pub fn storage(files: &MemFiles, delay: Duration) -> Storage {
     Storage { files: Arc::new(files.clone()), dir: "/raft".into(), driver: Driver::Simulated { delay } }
 }
 
-/// The configuration of the agent at `place`: what all hosts share, and then `own`.
-pub fn configuration(place: usize, shape: &Shape, own: &str) -> config::RuntimeConfig {
+/// Builds the configuration for the address index `address_index`: the shared settings, overridden by `own`.
+pub fn configuration(address_index: usize, shape: &Shape, own: &str) -> config::RuntimeConfig {
     let tokens =
         ["initial_management", "agent", "default", "replication"].map(|name| format!("{name} = {SECRET:?}"));
     let shared = format!(
@@ -167,7 +167,7 @@ pub fn configuration(place: usize, shape: &Shape, own: &str) -> config::RuntimeC
         performance {{ raft_multiplier = {} }}
         acl {{ enabled = {}  default_policy = "{}"  enable_token_replication = true  tokens {{ {} }} }}
         "#,
-        ip(place),
+        ip(address_index),
         shape.multiplier,
         shape.has_acls,
         if shape.has_acls { "deny" } else { "allow" },

@@ -1,10 +1,10 @@
-//! Damage to the files of a running server, which it must repair by itself. No other fault is active meanwhile, except slowness.
+//! Corrupts the files of a running server, which must repair them automatically. Only slowness faults are active meanwhile.
 
 use crate::{
     check::Mark,
     healing::{all_vote, await_that},
     host::{self, PRIMARY, files_named},
-    net::Life,
+    net::HostState,
     world::World,
 };
 use raft::storage::{Files, MemFiles};
@@ -52,7 +52,7 @@ async fn corrupt_snapshot(world: &Arc<World>, rng: &mut ChaCha8Rng) {
     let Some(leader) = world.leader(PRIMARY) else { return };
     let leading = leader.id().0 as usize - 1;
     let follower = world.servers(PRIMARY).into_iter().filter(|at| *at != leading).choose(rng).expect("three");
-    world.crash(follower, Life::Gone, rng);
+    world.crash(follower, HostState::Gone, rng);
     sleep(Duration::from_secs(5)).await;
     let _paused = world.load.write().await;
     let disk = world.disk(leading);
@@ -71,7 +71,7 @@ async fn corrupt_snapshot(world: &Arc<World>, rng: &mut ChaCha8Rng) {
     })
     .await;
     match damage {
-        // Nobody has read it, and the next restart would fail.
+        // Undo corruption that was never detected, or the next restart would fail.
         Some((bytes, path, at)) if disk.bytes(&path) == bytes => disk.flip(&path, at),
         Some(_) if needs_snapshot => world.journal.mark(Mark::DamagedSnapshotReplaced),
         _ => {}

@@ -1,4 +1,4 @@
-//! The applications: they send commands of many kinds through every agent, and check the responses.
+//! The workload: simulated applications send many kinds of commands through every agent, and check the responses.
 
 #[path = "load/changes.rs"]
 mod changes;
@@ -35,13 +35,13 @@ use types::{
     txn::{KvVerb, TxnOp},
 };
 
-/// The TTL of keys that outlive a history.
+/// A TTL that outlasts the run.
 const LONG_TTL: Duration = Duration::from_secs(1800);
-/// Takes longer than 2 s on the slower half of the slow links.
+/// A value size that takes over 2 s to transmit on the slower half of the slow links.
 const LARGE_BYTES: usize = 500_000;
 /// The `max_stale` of stale reads.
 const MAX_STALE: Duration = Duration::from_secs(1);
-/// A stale read sees each write of this age: [`MAX_STALE`], the 5 s by which a follower may lag, and a second for messages.
+/// A stale read must see all writes older than this: [`MAX_STALE`], plus 5 s of follower lag, plus 1 s of message delay.
 const STALE_BOUND: Duration = Duration::from_secs(7);
 
 pub fn set(key: &str, value: &str) -> Command {
@@ -68,7 +68,7 @@ pub fn lock(key: &str, session: &Str) -> Command {
     kv(KvOp::Lock { key: key.into(), value: session.to_string().into(), flags: 0, session: session.clone() })
 }
 
-/// Creates `session` on a node that nobody takes away.
+/// Creates `session` on a node that is never deregistered.
 pub fn create(session: Session) -> Command {
     let node = Register { node: "locks".into(), address: "10.9.9.9".into(), ..Register::default() };
     let session = Session { node: "locks".into(), ..session };
@@ -94,19 +94,19 @@ pub struct Application {
     sequence: u64,
     /// The highest index that a read of the register has returned.
     seen: u64,
-    /// The keys of its acknowledged writes, and when each was acknowledged.
+    /// Keys of acknowledged writes, with the time of acknowledgement.
     written: Vec<(String, Instant)>,
     /// The session that may hold the lock.
     session: Option<Str>,
-    /// Its tokens, and whether each is known to be deleted.
+    /// Tokens created by this application, and whether each is known to be deleted.
     tokens: Vec<(Str, bool)>,
-    /// Its keys with a TTL, and until when each must exist.
+    /// Keys with a TTL, and the time until which each must exist.
     leases: Vec<(String, Instant)>,
     leaf: Option<(String, i64)>,
     has_rotated: bool,
     last_large: Instant,
     replicas: [changes::Replica; 2],
-    /// The versions of the register that it has read.
+    /// The versions of the register that this application has read.
     versions: Vec<Arc<KvEntry>>,
 }
 
@@ -131,7 +131,7 @@ impl Application {
         }
     }
 
-    /// Talks to agents, mostly to its own.
+    /// Sends requests until `end`, mostly to the application's local agent.
     pub async fn run(mut self, end: Shutdown) {
         let world = self.world.clone();
         while !end.is_triggered() {
@@ -254,7 +254,7 @@ impl Application {
     }
 
     async fn read_stale(&self, agent: &Agent) {
-        // A paused host receives old heartbeats afterwards, and cannot tell.
+        // A resumed host receives delayed heartbeats that look current, so allow for the pause.
         let paused = if self.world.shape.has(Kind::Pause) { PAUSE_MAX } else { Duration::ZERO };
         let is_old = |(_, at): &&(String, Instant)| at.elapsed() >= STALE_BOUND + paused;
         let Some((key, at)) = self.written.iter().rfind(is_old) else { return };
@@ -271,7 +271,7 @@ impl Application {
         }
     }
 
-    /// Takes the one lock with a new session, if it is free, and releases it.
+    /// Acquires the shared lock with a new session, if it is free, and releases it.
     async fn take_lock(&mut self, agent: &Agent) {
         let session = Str::from(self.name("s"));
         if self.session.is_none()
@@ -297,7 +297,7 @@ impl Application {
         }
     }
 
-    /// Ends a session that has a lock delay, and leaves behind one with a TTL that tries to take over its lock.
+    /// Destroys a session with a lock delay, then tries to acquire its lock with a TTL session that is left to expire.
     async fn delay_lock(&mut self, agent: &Agent) {
         let (key, delay) = (self.name("delayed"), Duration::from_secs(2));
         let session = |suffix| Session {
@@ -349,7 +349,7 @@ impl Application {
         }
     }
 
-    /// An error is harmless: the agent knows its services, and the catalog must follow.
+    /// Changes a local service. Errors are ignored, because the catalog must converge on the agent's state either way.
     async fn change_service(&mut self, agent: &Agent) {
         let id = format!("api-{}", self.rng.random_range(0..4));
         if self.rng.random() {
@@ -423,7 +423,7 @@ impl Application {
         }
     }
 
-    /// Once a datacenter has had a token and has deleted it, the token never returns there.
+    /// Checks that a deleted token never reappears in a datacenter.
     async fn read_deleted_token(&mut self, agent: &Agent) {
         let datacenter = *self.world.datacenters().choose(&mut self.rng).expect("a datacenter");
         for (accessor, _) in self.tokens.iter().rev().take(3) {
@@ -435,7 +435,7 @@ impl Application {
         }
     }
 
-    /// The last leaf, from any agent, verifies against the roots that this one holds. The first application rotates the CA once.
+    /// Checks that the last leaf, from any agent, verifies against this agent's roots. The first application rotates the CA once.
     async fn use_certificates(&mut self, agent: &Agent) {
         let (token, journal) = (self.world.token(), &self.world.journal);
         if self.number == 0 && !self.has_rotated && self.world.since.elapsed().as_secs() > 10 {
@@ -465,7 +465,7 @@ impl Application {
         if let Ok((leaf, _)) =
             agent.leaves().get(&Tenancy::default(), &service, &token, 0, Duration::ZERO).await
         {
-            // A time at which wrong clocks have not made any certificate of the chain invalid.
+            // Pick a verification time at which the whole chain is valid despite clock skew.
             self.leaf = Some((leaf.cert.cert_pem.to_string(), leaf.cert.valid_after + 24 * 3600));
         }
     }

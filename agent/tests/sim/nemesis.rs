@@ -1,11 +1,11 @@
-//! Causes the faults of a history. Several nemeses run at once, so their faults overlap.
+//! Fault injection. Several nemeses run concurrently, so their faults overlap.
 
 use crate::{
     check::Mark,
     healing,
     host::{self, PRIMARY, files_named},
     live_damage,
-    net::Life,
+    net::HostState,
     shape::Kind,
     world::{HOUR_MS, World},
 };
@@ -32,10 +32,10 @@ use types::command::{Command, CommandResponse};
 const HUNG: Duration = Duration::from_secs(3600);
 pub const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// What keeps the nemeses from causing together what no cluster survives.
+/// Locks that prevent combinations of faults that no cluster could survive.
 #[derive(Default)]
 pub struct Turns {
-    /// Each fault holds it for reading. An operator's procedure that needs working links holds it for writing.
+    /// Read-locked by each fault, and write-locked by operator procedures that need a working network.
     faults: RwLock<()>,
     /// Held while the set of servers changes, or one of them lacks data.
     topology: Mutex<()>,
@@ -130,7 +130,7 @@ impl Nemesis {
                 }
             }
             Kind::Pause => {
-                // Its timers keep running, but it neither sends, receives nor syncs, and nothing is lost.
+                // A paused host's timers keep running, but its network traffic and disk syncs are delayed without loss.
                 world.note(&format!("pause {}", world.name(any)));
                 world.net.pause(world.ip(any), true);
                 self.hang(any, PAUSE_MAX.as_millis() as u64).await;
@@ -179,7 +179,7 @@ impl Nemesis {
         }
     }
 
-    /// Waits, and returns whether a slowness ends now. Otherwise the cluster has to work with it.
+    /// Waits, and returns whether to clear a slowness fault. Otherwise the fault stays active.
     async fn ends(&mut self) -> bool {
         self.wait(8000).await;
         self.rng.random_bool(0.3)
@@ -224,7 +224,7 @@ impl Nemesis {
 
     async fn restart(&mut self, hosts: &[usize], max_ms: u64) {
         let hosts: Vec<_> = hosts.iter().filter_map(|at| Some((*at, self.operate(*at)?))).collect();
-        let how = if self.rng.random() { Life::Silent } else { Life::Gone };
+        let how = if self.rng.random() { HostState::Silent } else { HostState::Gone };
         hosts.iter().for_each(|(at, _)| self.world.crash(*at, how, &mut self.rng));
         for (at, _operator) in hosts {
             self.wait(max_ms).await;
@@ -240,14 +240,14 @@ impl Nemesis {
         self.world.start(at).await;
     }
 
-    /// Damages the files of one server, while all others have theirs.
+    /// Corrupts one server's files while those of all other servers are intact.
     async fn damage(&mut self, datacenter: &str, at: usize) {
         let (world, turns) = (self.world.clone(), self.turns.clone());
         let (Ok(_topology), Some(_operator)) = (turns.topology.try_lock(), self.operate(at)) else { return };
         if world.servers(datacenter).len() < 3 || !healing::all_vote(&world, datacenter) {
             return;
         }
-        world.crash(at, Life::Gone, &mut self.rng);
+        world.crash(at, HostState::Gone, &mut self.rng);
         let disk = world.disk(at);
         let conditions = disk.conditions();
         disk.change(|disk| *disk = Conditions::default());
@@ -266,7 +266,7 @@ impl Nemesis {
         }
     }
 
-    /// Returns whether the end of the log is gone. The last frame is never changed, because that looks like a torn write.
+    /// Corrupts files, and returns whether the log's tail was lost. Never alters the last frame, which would look like a torn write.
     fn damage_files(&mut self, disk: &MemFiles) -> bool {
         let all = disk.paths();
         let segments = files_named(disk, "wal");
@@ -304,7 +304,8 @@ impl Nemesis {
         removed.contains(last)
     }
 
-    /// Recovers the server with the newest log alone, as with `peers.json`. Then the others return with their data.
+    /// Recovers a single-server cluster from the newest log, as with `peers.json`. Then the other servers restart with their old
+    /// data.
     async fn recovery(&mut self) {
         let (world, turns) = (self.world.clone(), self.turns.clone());
         let _turn = turns.faults.write().await;
@@ -314,7 +315,7 @@ impl Nemesis {
             return;
         }
         let mut stopped = Vec::new();
-        for (at, agent) in servers.iter().map(|at| (*at, world.unplug(*at, Life::Gone))).collect::<Vec<_>>() {
+        for (at, agent) in servers.iter().map(|at| (*at, world.unplug(*at, HostState::Gone))).collect::<Vec<_>>() {
             let agent = agent.expect("all vote");
             let status = agent.raft().expect("a server").status_now();
             stopped.push(((status.last_log_term, status.last_log), at, status.membership));
@@ -343,9 +344,9 @@ impl Nemesis {
         sleep(Duration::from_secs(3)).await;
         self.wait(5000).await;
         for &at in &others {
-            world.crash(at, Life::Gone, &mut self.rng);
+            world.crash(at, HostState::Gone, &mut self.rng);
             world.lose_disk(at);
-            // Enough of them could otherwise bootstrap during a later outage of the recovered one.
+            // Disable `bootstrap_expect`, or these servers could bootstrap a new cluster while the recovered server is down.
             world.host(at, |host| host.expect = 0);
             world.start(at).await;
         }
@@ -355,11 +356,11 @@ impl Nemesis {
     async fn new_servers(&mut self) {
         let (world, turns) = (self.world.clone(), self.turns.clone());
         let expect = *[0, 1, 2, 2, 3, 3].choose(&mut self.rng).expect("values");
-        // With 1, only a server that it reaches can tell it that it is not the first.
+        // With `bootstrap_expect = 1`, a server bootstraps unless it can reach the existing cluster, so exclude other faults.
         let _exclusive = if expect == 1 { Some(turns.faults.write().await) } else { None };
         let _shared = if expect == 1 { None } else { Some(turns.faults.read().await) };
         let Ok(_topology) = turns.topology.try_lock() else { return };
-        // A leader that runs with `bootstrap` adds no second such server.
+        // A leader in `bootstrap` mode does not add another server in that mode.
         let has_bootstrap = world.shape.servers == 1;
         if !healing::all_vote(&world, PRIMARY)
             || (expect == 1 && has_bootstrap)

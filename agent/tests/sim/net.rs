@@ -1,4 +1,5 @@
-//! A network in memory, on tokio's clock: delay, loss, limited bandwidth, partitions that stall streams, and hosts that die with or without a word.
+//! An in-memory network on tokio's clock: delay, loss, limited bandwidth, partitions that stall streams, and hosts that fail silently
+//! or with a connection reset.
 
 use parking_lot::Mutex;
 use rand::{Rng, RngCore};
@@ -21,28 +22,28 @@ use tokio::{
 
 /// Bytes that one direction of a stream holds before its writer waits.
 const WINDOW: usize = 64 << 10;
-/// What a lost segment of a stream costs.
+/// The delay that a lost segment adds to a stream.
 const RETRANSMIT: Duration = Duration::from_millis(200);
 /// Bytes of a stream in one packet on a link with limited bandwidth.
 const SEGMENT: usize = 1500;
 
 type Packet = (Vec<u8>, SocketAddr);
 
-/// How a host is doing, as the streams that end in it see it.
+/// A host's state, as seen by the streams connected to it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Life {
-    /// It runs.
+pub enum HostState {
+    /// The host is running.
     Up,
-    /// Its power failed: nothing comes, and nobody is told.
+    /// The host lost power. Its peers get neither data nor a reset.
     Silent,
-    /// Its kernel tells that the process is gone.
+    /// The process died, and the kernel resets its connections.
     Gone,
 }
 
 struct Host {
     epoch: u64,
     lacks_descriptors: bool,
-    life: watch::Sender<Life>,
+    life: watch::Sender<HostState>,
     udp: BTreeMap<SocketAddr, mpsc::Sender<Packet>>,
     tcp: BTreeMap<SocketAddr, mpsc::Sender<(SimStream, SocketAddr)>>,
 }
@@ -50,12 +51,12 @@ struct Host {
 struct State {
     rng: Box<dyn RngCore + Send>,
     hosts: BTreeMap<IpAddr, Host>,
-    /// A link occurs once for each fault that cuts it.
+    /// Cut links, with one entry for each fault that cuts the link.
     cut: Vec<(IpAddr, IpAddr)>,
     paused: BTreeSet<IpAddr>,
     /// Bits per second on each link of a host.
     bandwidth: BTreeMap<IpAddr, u64>,
-    /// When each limited link has sent what it was given.
+    /// When each rate-limited link finishes sending its queued data.
     busy_until: BTreeMap<(IpAddr, IpAddr), Instant>,
     loss: f64,
     delay_max_ms: u64,
@@ -69,10 +70,10 @@ impl State {
     }
 }
 
-/// The wire between all hosts.
+/// The simulated network.
 pub struct Net {
     state: Mutex<State>,
-    /// Moves when a way may be free again.
+    /// Notified when a blocked link may have reopened.
     healed: watch::Sender<u64>,
 }
 
@@ -95,24 +96,24 @@ impl Net {
         })
     }
 
-    /// Connects a host; `epoch` tells this start of it from earlier ones.
-    pub fn plug(self: &Arc<Self>, ip: IpAddr, epoch: u64) -> Card {
+    /// Connects a host. `epoch` distinguishes this boot from earlier ones.
+    pub fn plug(self: &Arc<Self>, ip: IpAddr, epoch: u64) -> Interface {
         let host = Host {
             epoch,
             lacks_descriptors: false,
-            life: watch::channel(Life::Up).0,
+            life: watch::channel(HostState::Up).0,
             udp: BTreeMap::new(),
             tcp: BTreeMap::new(),
         };
         if let Some(old) = self.state.lock().hosts.insert(ip, host) {
-            // The first packet of an old stream that reaches the new start is answered with a reset.
-            old.life.send_replace(Life::Gone);
+            // A rebooted host resets the streams of its previous boot.
+            old.life.send_replace(HostState::Gone);
         }
-        Card { net: self.clone(), ip, epoch }
+        Interface { net: self.clone(), ip, epoch }
     }
 
-    /// Takes a host off.
-    pub fn unplug(&self, ip: IpAddr, how: Life) {
+    /// Disconnects a host.
+    pub fn unplug(&self, ip: IpAddr, how: HostState) {
         let mut s = self.state.lock();
         if let Some(host) = s.hosts.get_mut(&ip) {
             host.life.send_replace(how);
@@ -136,7 +137,7 @@ impl Net {
         self.healed.send_modify(|n| *n += 1);
     }
 
-    /// Nothing passes these links, each of which is one direction.
+    /// Blocks these links. Each link is unidirectional.
     pub fn cut(&self, links: &[(IpAddr, IpAddr)]) {
         self.change(|s| s.cut.extend(links));
     }
@@ -152,7 +153,7 @@ impl Net {
         });
     }
 
-    /// While a host is paused, all its traffic waits.
+    /// Pauses or resumes a host. A paused host's traffic is held.
     pub fn pause(&self, ip: IpAddr, is_paused: bool) {
         self.change(|s| {
             s.paused.remove(&ip);
@@ -172,7 +173,7 @@ impl Net {
         !self.state.lock().bandwidth.is_empty()
     }
 
-    /// A process without file descriptors neither makes nor accepts connections.
+    /// Simulates file descriptor exhaustion: the host can neither open nor accept connections.
     pub fn exhaust(&self, ip: IpAddr, lacks_descriptors: bool) {
         if let Some(host) = self.state.lock().hosts.get_mut(&ip) {
             host.lacks_descriptors = lacks_descriptors;
@@ -197,7 +198,7 @@ impl Net {
     /// Waits until a limited link has sent `bytes` more.
     async fn transmit(&self, from: IpAddr, to: IpAddr, bytes: usize) {
         let Some(bits) = self.bits(from, to) else { return };
-        // Rounded, so that the random lengths of signatures rarely change a history.
+        // Round up, so that random signature lengths rarely affect a run.
         let takes = Duration::from_micros(bytes.next_multiple_of(SEGMENT / 3) as u64 * 8_000_000 / bits);
         let now = Instant::now();
         let sent = {
@@ -219,7 +220,7 @@ impl Net {
 
     fn is_up(&self, ip: IpAddr, epoch: u64) -> bool {
         let s = self.state.lock();
-        s.hosts.get(&ip).is_some_and(|h| h.epoch == epoch && *h.life.borrow() == Life::Up)
+        s.hosts.get(&ip).is_some_and(|h| h.epoch == epoch && *h.life.borrow() == HostState::Up)
     }
 
     /// Waits until a stream can flow. It needs both directions: data one way, acknowledgements the other.
@@ -242,7 +243,7 @@ impl Net {
         s.tasks.spawn(task);
     }
 
-    fn life(&self, ip: IpAddr) -> Option<watch::Receiver<Life>> {
+    fn life(&self, ip: IpAddr) -> Option<watch::Receiver<HostState>> {
         self.state.lock().hosts.get(&ip).map(|h| h.life.subscribe())
     }
 
@@ -258,7 +259,7 @@ impl Net {
         let ends = [a.clone(), b.clone()];
         // Nothing passes to or from a silent host, not even the end of the stream.
         let while_silent = async || {
-            if ends.iter().any(|end| *end.borrow() != Life::Up) {
+            if ends.iter().any(|end| *end.borrow() != HostState::Up) {
                 std::future::pending::<()>().await;
             }
         };
@@ -280,7 +281,7 @@ impl Net {
                 }
             }
             while_silent().await;
-            // The other side sees the end; that it is gone already is no matter.
+            // Signal EOF. The peer may already have closed.
             let _ = write.shutdown().await;
         };
         tokio::select! {
@@ -292,21 +293,21 @@ impl Net {
     }
 }
 
-/// Resolves when whoever is connected to the host learns that it is gone.
-async fn gone(mut life: watch::Receiver<Life>) {
-    // An error: the host was replaced and its sender dropped.
-    let _ = life.wait_for(|l| *l == Life::Gone).await;
+/// Resolves when the host's connections are reset.
+async fn gone(mut life: watch::Receiver<HostState>) {
+    // An error means that the host was replaced, which drops its sender.
+    let _ = life.wait_for(|l| *l == HostState::Gone).await;
 }
 
-/// One start of one host: of no use to what is left of it after its power failed.
+/// The network interface for one boot of a host. Tasks left over after a crash cannot use it.
 #[derive(Clone)]
-pub struct Card {
+pub struct Interface {
     net: Arc<Net>,
     ip: IpAddr,
     epoch: u64,
 }
 
-impl Card {
+impl Interface {
     fn alive(&self) -> bool {
         self.net.is_up(self.ip, self.epoch)
     }
@@ -322,7 +323,7 @@ async fn nothing<T>(limit: Duration) -> io::Result<T> {
     Err(io::ErrorKind::TimedOut.into())
 }
 
-impl runtime::Net for Card {
+impl runtime::Net for Interface {
     fn listen(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
             let (tx, rx) = mpsc::channel(128);
@@ -359,7 +360,7 @@ impl runtime::Net for Card {
                 let from = SocketAddr::new(self.ip, port);
                 match s.hosts.get(&to.ip()) {
                     None => None,
-                    Some(host) if *host.life.borrow() == Life::Silent => None,
+                    Some(host) if *host.life.borrow() == HostState::Silent => None,
                     Some(host) => Some((host.tcp.get(&to).cloned(), from)),
                 }
             };
@@ -393,7 +394,7 @@ impl runtime::Net for Card {
 }
 
 struct SimListener {
-    card: Card,
+    card: Interface,
     addr: SocketAddr,
     incoming: tokio::sync::Mutex<mpsc::Receiver<(SimStream, SocketAddr)>>,
 }
@@ -404,7 +405,7 @@ impl Listener for SimListener {
             self.card.descriptor()?;
             match self.incoming.lock().await.recv().await {
                 Some((stream, from)) => Ok((Box::new(stream) as Box<dyn Stream>, from)),
-                // Its host is off; what waits here is ended by its owner.
+                // The host is down, so wait until this task is cancelled.
                 None => std::future::pending().await,
             }
         })
@@ -415,7 +416,7 @@ impl Listener for SimListener {
 }
 
 struct SimSocket {
-    card: Card,
+    card: Interface,
     addr: SocketAddr,
     incoming: tokio::sync::Mutex<mpsc::Receiver<Packet>>,
 }
@@ -435,7 +436,7 @@ impl Datagram for SimSocket {
                     return;
                 }
                 if let Some(socket) = s.hosts.get(&to.ip()).and_then(|h| h.udp.get(&to)) {
-                    // A full buffer drops it, as a kernel does.
+                    // Drop the packet if the buffer is full, as a kernel does.
                     let _ = socket.try_send((packet, from));
                 }
             });

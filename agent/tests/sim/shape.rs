@@ -1,4 +1,4 @@
-//! What a seed chooses before its history begins: the datacenters, their settings, and which faults exist.
+//! The parameters that a seed selects before a run: datacenters, settings and enabled fault kinds.
 
 use rand::{Rng, seq::IndexedRandom};
 use runtime::RngSeed;
@@ -52,7 +52,7 @@ pub struct Shape {
     pub has_certificates: bool,
     pub multiplier: u32,
     pub has_prevote: bool,
-    /// Entries between snapshots. With many, a server that lags gets entries instead of a snapshot.
+    /// Entries between snapshots. With a high value, a lagging server catches up from the log instead of a snapshot.
     pub snapshot_threshold: u64,
     /// Whether servers still have `bootstrap_expect` when they restart.
     pub keeps_expect: bool,
@@ -60,7 +60,7 @@ pub struct Shape {
     pub has_wrong_clocks: bool,
     /// How many faults are active at a time.
     pub nemeses: usize,
-    /// A few kinds, so that each occurs often and none keeps the cluster out of the states that the others need.
+    /// The enabled fault kinds. They are few, so that each occurs often and none masks the others.
     pub kinds: Vec<Kind>,
 }
 

@@ -1,11 +1,11 @@
-//! Situations that need a healthy cluster to start from. Most histories end with one of them.
+//! Scenarios that start from a healthy cluster. Most runs end with one.
 
 use crate::{
     check::{Mark, get},
     healing::{heal, health},
     host::{HostClock, PRIMARY, ip},
     load::set,
-    net::Life,
+    net::HostState,
     world::World,
 };
 use futures_util::future::join_all;
@@ -28,7 +28,7 @@ const UPGRADE_BOUND: Duration = Duration::from_secs(120);
 const KEY: &str = "situation";
 /// The host of the other cluster's server.
 const NEIGHBOR: usize = 15;
-/// Each situation has three servers, and then two clients.
+/// In every scenario, the first three hosts are servers and the next two are clients.
 const SERVERS: usize = 3;
 const HOSTS: usize = 5;
 
@@ -98,7 +98,7 @@ pub async fn silent_server(world: &Arc<World>, rng: &mut impl Rng) {
         });
     let silence = async {
         sleep(quiet).await;
-        world.crash(at, Life::Silent, rng);
+        world.crash(at, HostState::Silent, rng);
         write(world, survivor, "new").await
     };
     tokio::join!(join_all(watchers), silence);
@@ -110,17 +110,17 @@ pub async fn empty_restart(world: &Arc<World>, rng: &mut impl Rng) {
     if write(world, &agents(world)[0], "kept").await.is_none() {
         return;
     }
-    // A stale read may miss the last moments before a crash, whose commit index was not on disk yet.
+    // Let the commit index reach the disk, or a stale read may miss the last writes before the crash.
     sleep(Duration::from_secs(1)).await;
     let at = rng.random_range(0..SERVERS);
-    (0..SERVERS).for_each(|at| world.crash(at, Life::Gone, rng));
+    (0..SERVERS).for_each(|at| world.crash(at, HostState::Gone, rng));
     world.lose_disk(at);
     world.start(at).await;
     let (others_return, end) =
         (Duration::from_secs(rng.random_range(2..10)), Instant::now() + Duration::from_secs(15));
     let readers = [at, SERVERS, SERVERS + 1].map(|host| async move {
         let Some(agent) = world.agent(host) else { return };
-        // Until the servers return, only an operator's join lets a client find the empty one.
+        // Until the other servers return, a client finds the empty server only through a manual join.
         let _ = agent.gossip().join(&[ip(at).to_string()]).await;
         while Instant::now() < end {
             match read(world, &agent, Consistency::Stale, 0).await {
@@ -142,7 +142,7 @@ pub async fn empty_restart(world: &Arc<World>, rng: &mut impl Rng) {
 pub async fn new_addresses(world: &Arc<World>, rng: &mut impl Rng) {
     let first = rng.random_range(0..SERVERS);
     for at in (0..SERVERS).map(|n| (first + n) % SERVERS) {
-        world.crash(at, Life::Silent, rng);
+        world.crash(at, HostState::Silent, rng);
         world.readdress(at);
         sleep(Duration::from_millis(rng.random_range(0..2500))).await;
         world.start(at).await;
@@ -180,8 +180,8 @@ pub async fn neighbor(world: &Arc<World>, rng: &mut impl Rng) {
     let at = rng.random_range(SERVERS..HOSTS);
     match rng.random_range(0..3) {
         0 => world.leave(at).await,
-        1 => world.crash(at, Life::Gone, rng),
-        _ => world.crash(at, Life::Silent, rng),
+        1 => world.crash(at, HostState::Gone, rng),
+        _ => world.crash(at, HostState::Silent, rng),
     }
     sleep(Duration::from_secs(rng.random_range(1..15))).await;
     let Some(client) = other(at, format!("retry_join = [\"{}\"]", ip(NEIGHBOR))).await else { return };
@@ -216,10 +216,10 @@ pub async fn neighbor(world: &Arc<World>, rng: &mut impl Rng) {
     heal(world).await;
 }
 
-/// A client agent dies without a word: the catalog says so of it, and of nobody else.
+/// A client agent fails silently. The catalog must mark that node, and no other, as failed.
 pub async fn silent_client(world: &Arc<World>, rng: &mut impl Rng) {
     let at = rng.random_range(SERVERS..HOSTS);
-    world.crash(at, Life::Silent, rng);
+    world.crash(at, HostState::Silent, rng);
     let seen = timeout(Duration::from_secs(60), async {
         loop {
             if let Some(leader) = world.leader(PRIMARY) {
@@ -245,7 +245,7 @@ pub async fn silent_client(world: &Arc<World>, rng: &mut impl Rng) {
     }
 }
 
-/// Three servers of a newer version take over all votes, and no write fails meanwhile.
+/// Three servers of a newer version replace all voters, and no write fails meanwhile.
 pub async fn automated_upgrade(world: &Arc<World>) {
     let (client, token) = (agents(world)[SERVERS].clone(), world.token());
     let config = AutopilotConfig { upgrade_version_tag: "version".into(), ..AutopilotConfig::default() };

@@ -1,9 +1,9 @@
-//! The hosts of a history, and how their agents start and end.
+//! The simulated hosts, and starting and stopping their agents.
 
 use crate::{
     check::{Journal, Mark},
     host::{self, Host, HostClock, PRIMARY, SECONDARY, SECRET, ip},
-    net::{Life, Net},
+    net::{HostState, Net},
     shape::Shape,
 };
 use parking_lot::Mutex;
@@ -17,7 +17,7 @@ use tokio::{sync::RwLock, time::Instant};
 use tracing_subscriber::layer::SubscriberExt;
 use types::SecretToken;
 
-/// All servers record their state at the indexes that are multiples of this, to be compared.
+/// Servers' states are compared at indexes that are multiples of this value.
 const COMPARE_EVERY: u64 = 64;
 pub const HOUR_MS: i64 = 3_600_000;
 
@@ -25,7 +25,7 @@ pub struct World {
     pub shape: Shape,
     pub net: Arc<Net>,
     pub journal: Journal,
-    /// Applications hold it for each operation. Whoever takes it for writing pauses them.
+    /// Read-locked by each workload operation. Taking the write lock pauses the workload.
     pub load: RwLock<()>,
     pub since: Instant,
     seed: u64,
@@ -35,7 +35,7 @@ pub struct World {
 }
 
 impl World {
-    /// A world whose hosts are all down. It logs while the guard lives.
+    /// Creates a world with all hosts down. Logging lasts until the guard is dropped.
     pub fn new(seed: u64, shape: Shape) -> (Arc<Self>, Option<tracing::subscriber::DefaultGuard>) {
         let since = Instant::now();
         let show = std::env::var_os("PRAETOR_SIM_LOG").is_some();
@@ -110,7 +110,7 @@ impl World {
     }
 
     pub fn ip(&self, at: usize) -> IpAddr {
-        ip(self.host(at, |host| host.place))
+        ip(self.host(at, |host| host.address_index))
     }
 
     pub fn disk(&self, at: usize) -> MemFiles {
@@ -136,7 +136,7 @@ impl World {
         leaders.max_by_key(|raft| raft.status_now().term)
     }
 
-    /// Starts the agent of a host that is down. If it refuses damaged files, the operator empties its disk.
+    /// Starts a stopped host's agent. If the agent rejects corrupt files, its disk is wiped, as an operator would do.
     pub async fn start(self: &Arc<Self>, at: usize) {
         if let Err(error) = self.try_start(at).await {
             let disk = self.disk(at);
@@ -160,13 +160,13 @@ impl World {
             self.servers(datacenter).into_iter().take(count).map(|at| self.ip(at).to_string()).collect()
         };
         let founders = if datacenter == PRIMARY { self.shape.servers } else { self.shape.secondary_servers };
-        // After a leave, the only founder must find the servers that were added.
+        // A sole initial server needs the added servers in its join list, to rejoin after a leave.
         let listed = if founders == 1 && at == 0 { usize::MAX } else { founders };
         let (lan, wan) = (addresses(datacenter, listed), addresses(PRIMARY, self.shape.servers));
-        let (place, settings, files, clock) = self.host(at, |host| {
-            (host.place, host.settings(&self.shape, &lan, &wan), host.files.clone(), host.clock.clone())
+        let (address_index, settings, files, clock) = self.host(at, |host| {
+            (host.address_index, host.settings(&self.shape, &lan, &wan), host.files.clone(), host.clock.clone())
         });
-        // A new process has all its file descriptors.
+        // A restart ends file descriptor exhaustion.
         files.change(|disk| disk.lacks_descriptors = false);
         let mut rng = RngSeed::fixed(self.seed).fork(&format!("clock {}", self.starts.lock()));
         if self.shape.has_wrong_clocks && rng.random_bool(0.4) {
@@ -176,7 +176,7 @@ impl World {
         }
         self.note(&format!("start {}", self.name(at)));
         let shutdown = Shutdown::new();
-        let agent = self.start_with(place, &settings, files, clock, shutdown.clone()).await?;
+        let agent = self.start_with(address_index, &settings, files, clock, shutdown.clone()).await?;
         let watchers = Tasks::new(Shutdown::new());
         if let Some(raft) = agent.raft().filter(|_| !self.host(at, |host| host.is_left_out)) {
             watchers.spawn("watch", self.clone().watch(at, raft.clone(), watchers.shutdown().clone()));
@@ -193,10 +193,10 @@ impl World {
         Ok(())
     }
 
-    /// Starts any agent at the address `place`.
+    /// Starts an agent with an arbitrary configuration at the address index `address_index`.
     pub async fn start_with(
         &self,
-        place: usize,
+        address_index: usize,
         settings: &str,
         files: MemFiles,
         clock: Arc<HostClock>,
@@ -209,37 +209,37 @@ impl World {
         };
         let storage = host::storage(&files, Duration::from_micros(100 + (start * 37) % 900));
         let outside = Outside {
-            net: Arc::new(self.net.plug(ip(place), start)),
+            net: Arc::new(self.net.plug(ip(address_index), start)),
             clock,
             seed: RngSeed::fixed(self.seed.wrapping_mul(1000) + start),
             logs: self.logs.clone(),
             audit: None,
             raft_storage: Some(RaftStorage { storage, segment_bytes: 64 << 10 }),
         };
-        let config = host::configuration(place, &self.shape, settings);
+        let config = host::configuration(address_index, &self.shape, settings);
         let reload = Box::new(|| Err("no files here".to_owned()));
         let started = Agent::start(config, outside, shutdown.clone(), reload).await;
         started.map_err(|error| {
             shutdown.trigger();
-            self.net.unplug(ip(place), Life::Gone);
+            self.net.unplug(ip(address_index), HostState::Gone);
             error.to_string()
         })
     }
 
-    /// No fault here makes a log untrustworthy, so only a server that a recovery left out may end by itself.
+    /// Checks an unrequested exit. No simulated fault is fatal to a running server, so only one excluded by a recovery may exit.
     fn exited(&self, at: usize) {
         if self.host(at, |host| host.is_left_out) {
             self.journal.mark(Mark::LeftOutServerExited);
         } else {
             self.journal.fail(format!("{} exited, with {:?}", self.name(at), self.disk(at).conditions()));
         }
-        self.crash(at, Life::Gone, &mut RngSeed::fixed(self.seed).fork("exit"));
+        self.crash(at, HostState::Gone, &mut RngSeed::fixed(self.seed).fork("exit"));
     }
 
     async fn watch(self: Arc<Self>, at: usize, raft: RaftHandle, end: Shutdown) {
         let (name, datacenter) = self.host(at, |host| (host.name.clone(), host.datacenter));
         let (mut status, mut last) = (raft.status(), 0);
-        // Well beyond the entries that the leader keeps before its snapshot.
+        // A lag of 30 entries exceeds the leader's trailing logs, so this server needs a snapshot.
         if self
             .leader(datacenter)
             .is_some_and(|leader| leader.status_now().snapshot > raft.status_now().last_log + 30)
@@ -257,7 +257,7 @@ impl World {
             }
             let state = raft.state();
             if state.index() != last {
-                self.journal.look(datacenter, &name, &mut last, &state);
+                self.journal.check_state(datacenter, &name, &mut last, &state);
             }
             let next = (last.max(raft.status_now().applied) + 1).next_multiple_of(COMPARE_EVERY);
             tokio::select! {
@@ -274,55 +274,55 @@ impl World {
         self.note(&format!("{} gets an empty disk", self.name(at)));
         self.host(at, |host| {
             (host.files, host.is_damaged, host.is_left_out) = (MemFiles::new(), false, false);
-            // Alone, it could not know that it is not the first.
+            // With `bootstrap_expect = 1` and an empty disk, the host could bootstrap a second cluster.
             host.expect = if host.expect == 1 { 0 } else { host.expect };
         });
     }
 
-    /// Gives a host that is down an address that nobody has had.
+    /// Assigns a previously unused address to a stopped host.
     pub fn readdress(&self, at: usize) {
-        self.host(at, |host| host.place += 20);
+        self.host(at, |host| host.address_index += 20);
         self.note(&format!("{} moves to {}", self.name(at), self.ip(at)));
     }
 
     /// Takes a host off the network, and returns its agent for the caller to stop.
-    pub fn unplug(&self, at: usize, how: Life) -> Option<Arc<Agent>> {
+    pub fn unplug(&self, at: usize, how: HostState) -> Option<Arc<Agent>> {
         self.host(at, |host| {
             let agent = host.agent.take()?;
-            self.net.unplug(ip(host.place), how);
+            self.net.unplug(ip(host.address_index), how);
             host.watchers.shutdown().trigger();
             Some(agent)
         })
     }
 
-    /// Ends a host at once. What was not synced is lost, or torn.
-    pub fn crash(&self, at: usize, how: Life, rng: &mut impl RngCore) {
+    /// Crashes a host. Unsynced writes are lost or torn.
+    pub fn crash(&self, at: usize, how: HostState, rng: &mut impl RngCore) {
         let Some(agent) = self.unplug(at, how) else { return };
-        self.note(&format!("crash {}{}", self.name(at), if how == Life::Silent { " silently" } else { "" }));
+        self.note(&format!("crash {}{}", self.name(at), if how == HostState::Silent { " silently" } else { "" }));
         self.host(at, |host| {
             let old = host.files.clone();
             host.files = old.crash(rng);
             old.change(|disk| disk.latency = Duration::ZERO);
-            // What is left of the process ends; nothing of it can reach disk or network any more.
+            // Stop the remaining tasks, which can no longer reach the disk or the network.
             host.watchers.spawn("end", async move { agent.stop().await });
         });
     }
 
-    /// A host leaves as an operator tells it to.
+    /// Makes a host leave gracefully.
     pub async fn leave(&self, at: usize) {
         let Some(agent) = self.agent(at) else { return };
         self.note(&format!("leave {}", self.name(at)));
         agent.leave_gracefully().await;
-        if let Some(agent) = self.unplug(at, Life::Gone) {
+        if let Some(agent) = self.unplug(at, HostState::Gone) {
             agent.stop().await;
         }
     }
 
-    /// Ends all agents.
+    /// Stops all agents.
     pub async fn end(&self) {
         for at in self.all() {
             self.disk(at).change(|disk| disk.latency = Duration::ZERO);
-            if let Some(agent) = self.unplug(at, Life::Gone) {
+            if let Some(agent) = self.unplug(at, HostState::Gone) {
                 agent.stop().await;
             }
         }

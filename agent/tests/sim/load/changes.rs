@@ -16,7 +16,7 @@ pub struct Replica {
     rows: QueryResult,
 }
 
-/// Of the keys with a short TTL, and of one service.
+/// Returns one replica of the short-TTL keys and one of a service.
 pub fn replicas(application: usize) -> [Replica; 2] {
     let keys = Query::KvList { tenancy: Tenancy::default(), prefix: "short/".into() };
     let instances = Query::ServiceHealth {
@@ -32,7 +32,7 @@ pub fn replicas(application: usize) -> [Replica; 2] {
 }
 
 impl Application {
-    /// Updates a replica. It must equal a later listing that has not changed since.
+    /// Updates a replica, and checks it against a full listing unless the data has changed in between.
     pub(super) async fn follow_changes(&mut self, agent: &Agent) {
         let (options, journal) = (self.options(PRIMARY), &self.world.journal);
         let Replica { query, rows } = &mut self.replicas[self.rng.random_range(0..2)];

@@ -16,7 +16,7 @@ use types::{
 };
 
 impl Application {
-    /// Reports its share as passing, or registers a node if it has none.
+    /// Reports this checker's assigned checks as passing, or registers a node if it has none.
     pub(super) async fn act_as_checker(&mut self, agent: &Agent) {
         let (partition, checker) = (Str::new("default"), Str::from(format!("checker-{}", self.number)));
         let query =
@@ -49,7 +49,7 @@ impl Application {
     }
 }
 
-/// Without load there is no checker, so no external check stays passing.
+/// Checks that no external check stays passing once the workload, and thus every checker, has stopped.
 pub async fn results_expire(world: &World) {
     await_that(world, "an external check stays passing", async || {
         let Some(leader) = world.leader(PRIMARY) else { return Some("no leader".into()) };

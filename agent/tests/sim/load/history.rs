@@ -1,4 +1,4 @@
-//! The history of the register.
+//! Checks the KV history of the register key.
 
 use super::Application;
 use crate::{
@@ -17,7 +17,7 @@ use types::{
 };
 
 impl Application {
-    /// A version that was read earlier is still the same, or forgotten.
+    /// Checks that a previously read version is either unchanged or pruned.
     pub(super) async fn use_history(&mut self, agent: &Agent) {
         let Some(version) = self.versions.iter().rev().take(8).choose(&mut self.rng) else { return };
         let (tenancy, at, journal) = (Tenancy::default(), version.index.modify, &self.world.journal);
