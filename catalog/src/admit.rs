@@ -1,7 +1,8 @@
 //! Limits that the leader enforces before it proposes a write.
 //!
-//! They are not part of applying, so that the log of an earlier release gives the same state. Names that are already stored are exempt.
-//! Registrations are checked by the agent that accepts them: refusing one here would fail its whole anti-entropy batch.
+//! They are not enforced on apply, so that an earlier release's log replays to the same state. Names that are already stored are
+//! exempt. Registrations are validated by the agent that accepts them, because rejecting one here would fail its whole anti-entropy
+//! batch.
 
 use crate::{
     export_resources::key_of,
@@ -76,7 +77,7 @@ impl Store {
         *cas = self.entries.stored_index(owner, &key, *cas).unwrap_or(*cas);
     }
 
-    /// Spells the accessor ID of a token write as it is stored, because applying compares it exactly.
+    /// Rewrites a token's accessor ID to its stored spelling, because apply compares IDs exactly.
     pub fn use_stored_accessor(&self, command: &mut Command) {
         if let Command::Acl(change) = command {
             if let AclCommand::TokenDelete { accessor } = &mut **change {
@@ -87,7 +88,7 @@ impl Store {
         }
     }
 
-    /// Spells the names of the policies and roles that a token or role links as they are stored.
+    /// Rewrites the names of linked policies and roles to their stored spelling.
     pub fn use_stored_link_names(&self, command: &mut Command) {
         if let Command::Acl(change) = command {
             self.acl.respell_links(change);
@@ -102,7 +103,7 @@ impl Store {
         if nesting(command) > NESTING_MAX {
             return Err("the commands are nested too deeply".into());
         }
-        // Nobody has validated such a field, and the release that declares its tag would trust it.
+        // Reject unknown tagged fields: they are unvalidated, and a later release that knows the tag would trust them.
         if let Some(record) = codec::needs(command).unknown
             && command.facts().writer == Writer::Agent
         {
@@ -133,7 +134,7 @@ impl Store {
                     Some(entry) => self.admit_entry(&entry)?,
                     None => self.admit_deletion(&export.tenancy(), &key_of(&export.tenancy()))?,
                 }
-                // The sender then finds the outcome with a linearizable read.
+                // Reject a write that would change nothing. The sender then determines the outcome with a linearizable read.
                 let answer = self.would_answer(command);
                 let changes = matches!(
                     answer,
@@ -162,13 +163,13 @@ impl Store {
             Command::Register(request) if !request.peer.is_local() => {
                 Err("cannot register requests with PeerName in them".into())
             }
-            // Without a peering there is nothing to remove, and the request succeeds as it always has.
+            // Without a peering there is nothing to remove, and the request succeeds as a no-op.
             Command::Deregister(request)
                 if self.peering_named(request.tenancy.partition(), request.peer.as_str()).is_some() =>
             {
                 let peer = request.peer.as_str();
                 Err(format!(
-                    "cannot deregister what is imported from peer {peer:?}: only the peer changes it"
+                    "cannot deregister data imported from peer {peer:?}: only the peer can change it"
                 )
                 .into())
             }

@@ -1,7 +1,7 @@
-//! Applies the log to a state, and builds the state of a restore while its chunks arrive.
+//! Applies log entries, and builds a restored state incrementally as its chunks arrive.
 //!
-//! The results are those of [`Store::apply`], which keeps all chunks in memory and builds the new state at the commit. Here each chunk
-//! is loaded and released at once, so the commit takes constant time. The chunks stay in the log until a snapshot covers them, and
+//! The results match [`Store::apply`], which buffers all chunks and builds the new state on commit. Here each chunk is loaded and
+//! freed immediately, so the commit takes constant time. The chunks stay in the log until a snapshot covers them, and
 //! [`Applier::for_snapshot`] reads them back for that snapshot.
 
 use crate::{
@@ -12,18 +12,18 @@ use crate::{
 use bytes::Bytes;
 use types::command::{Command, CommandResponse};
 
-/// The newest version of the state.
+/// Owns the latest state and applies commands to it.
 #[derive(Default)]
 pub struct Applier {
     store: Store,
-    /// Log indexes of the chunks in `loader`, which are the first of the restore in progress.
+    /// Log indexes of the chunks already fed to `loader`, which are a prefix of the restore in progress.
     loaded: Vec<u64>,
     loader: Loader,
     retired: Vec<Store>,
 }
 
 impl Applier {
-    /// As [`Store::apply`].
+    /// Applies a command, with the same result as [`Store::apply`].
     #[expect(clippy::wildcard_enum_match_arm, reason = "all other commands are applied unchanged")]
     pub fn apply(&mut self, ctx: &ApplyCtx, command: &Command, changes: &mut ChangeSet) -> CommandResponse {
         let response = match command {
@@ -42,7 +42,7 @@ impl Applier {
         if self.store.staging.as_ref().map_or(0, |staging| staging.loaded) != self.loaded.len() {
             self.abandon();
         }
-        // Once a chunk has stayed in memory, so do all that follow it.
+        // Chunks load in order, so once one is buffered in memory, all later ones are buffered too.
         if let (Command::RestoreChunk { at, data, .. }, CommandResponse::Ok) = (command, &response)
             && *at as usize == self.loaded.len()
             && let Some(staging) = &mut self.store.staging
@@ -54,7 +54,7 @@ impl Applier {
         response
     }
 
-    /// Replaces the state as a whole.
+    /// Replaces the entire state.
     pub fn replace(&mut self, store: Store) {
         self.abandon();
         self.retired.push(std::mem::replace(&mut self.store, store));
@@ -84,7 +84,7 @@ impl Applier {
         Ok(self.store.clone())
     }
 
-    /// States that are no longer needed. Freeing a large one takes too long for the thread that applies the log.
+    /// Returns replaced states for the caller to drop elsewhere. Freeing a large one would stall the apply thread.
     pub fn take_retired(&mut self) -> Vec<Store> {
         std::mem::take(&mut self.retired)
     }

@@ -1,4 +1,4 @@
-//! A table that versions of the state share until one of them changes it.
+//! A copy-on-write table, shared between versions of the state.
 
 use std::{
     ops::{Deref, DerefMut},

@@ -1,4 +1,4 @@
-//! Trial writes of config entries.
+//! Dry-run writes of config entries.
 
 use crate::{
     ChangeSet, Scope, Store,
@@ -12,7 +12,7 @@ use types::{
     format::Rules,
 };
 
-/// Config entries that accept and refuse changes as the servers would.
+/// A set of config entries that validates changes as the servers would.
 #[derive(Debug)]
 pub struct Draft {
     store: Store,
@@ -55,7 +55,7 @@ impl Draft {
         ))
     }
 
-    /// Does what the leader does before it proposes the command.
+    /// Runs the leader's admission checks on the command.
     fn admit(&mut self, command: &Command) -> Result<EntryCheck, Str> {
         self.store.admit(command)?;
         self.index += 1;

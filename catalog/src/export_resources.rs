@@ -18,17 +18,17 @@ use types::{
     query::QueryResult,
 };
 
-/// The key of the entry that has the exports of a partition.
+/// The key of a partition's `exported-services` entry.
 pub(crate) fn key_of(owner: &Tenancy) -> EntryKey {
     EntryKey::new(EntryKind::ExportedServices, owner.partition())
 }
 
-/// Whether `key` names that entry.
+/// Whether `key` is the partition's `exported-services` entry.
 pub(crate) fn has_exports(owner: &Tenancy, key: &EntryKey) -> bool {
     key.kind == EntryKind::ExportedServices && *key == key_of(owner) && *owner == owner.node_scope()
 }
 
-/// The entry of a partition's exports that `command` stores.
+/// The `exported-services` entry that `command` writes, if any.
 #[expect(clippy::wildcard_enum_match_arm, reason = "only these commands write an entry")]
 fn written_exports(command: &Command) -> Option<&ConfigEntry> {
     let entry = match command {
@@ -42,7 +42,7 @@ fn written_exports(command: &Command) -> Option<&ConfigEntry> {
     has_exports(&entry.tenancy, &entry.key()).then_some(entry)
 }
 
-/// Whether `command` stores that entry, and so may need [`Store::export_conversion`].
+/// Whether `command` writes an `exported-services` entry, and so may need [`Store::export_conversion`].
 pub fn writes_exports(command: &Command) -> bool {
     written_exports(command).is_some()
 }
@@ -68,7 +68,7 @@ impl Store {
         (QueryResult::ExportResources(self.stored_exports(&owner)), index)
     }
 
-    /// The command to apply just before `command`, if that would change an entry that has resources of format 3 inside.
+    /// Returns a conversion to apply before `command`, if `command` would change an entry with embedded format 3 resources.
     pub fn export_conversion(&self, command: &Command) -> Option<Command> {
         let entry = written_exports(command)?;
         let (owner, stored) = (&entry.tenancy, self.stored_exports(&entry.tenancy));
@@ -81,15 +81,15 @@ impl Store {
             .then(|| Command::Export(Box::new(ExportCommand { partition, change, version: Str::default() })))
     }
 
-    /// Applies a command to a copy. Any log entry of format 4 ends the rollback, so none is proposed for a write that fails.
+    /// Dry-runs a command on a copy. A format 4 log entry prevents a downgrade, so a write that would fail is not proposed.
     pub(crate) fn would_answer(&self, command: &Command) -> CommandResponse {
         self.clone().simulate(command)
     }
 
-    /// The entry that a command would leave, for the leader's checks.
+    /// Returns the entry that `command` would produce, for admission checks.
     ///
     /// # Errors
-    /// The resources are damaged, or would be too large.
+    /// The resources are corrupt, or would be too large.
     pub(crate) fn entry_after(&self, command: &ExportCommand) -> Result<Option<ConfigEntry>, Str> {
         let owner = command.tenancy();
         let mut set = ExportSet::open(&owner, &self.stored_exports(&owner)).map_err(text)?;
@@ -101,10 +101,10 @@ impl Store {
         Ok(set.entry())
     }
 
-    /// Checks the resources inside a written entry.
+    /// Validates the resources embedded in a written entry.
     ///
     /// # Errors
-    /// They are damaged, or would be too large together with the stored ones.
+    /// They are corrupt, or would be too large together with the stored ones.
     pub(crate) fn admit_packed_resources(&self, entry: &ConfigEntry) -> Result<(), Str> {
         if !has_exports(&entry.tenancy, &entry.key()) || !legacy::is_in(entry) {
             return Ok(());
@@ -119,7 +119,7 @@ impl Store {
     /// Applies [`Command::Export`].
     ///
     /// # Errors
-    /// The resources are damaged, or the entry would not fit the others. Nothing was changed.
+    /// The resources are corrupt, or the entry conflicts with other entries. Nothing was changed.
     pub(crate) fn change_export(
         &mut self,
         index: u64,
@@ -130,7 +130,7 @@ impl Store {
         let mut set = ExportSet::open(&owner, &self.stored_exports(&owner)).map_err(text)?;
         let outcome = set.apply(command, index);
         if command.change == ExportChange::Convert {
-            // The entry keeps its keys and its index until its next write, which may be a check-and-set.
+            // Leave the entry's keys and index unchanged, because its next write may be a check-and-set.
             self.export_resources.replace(owner.partition(), set.rows());
         } else if matches!(outcome, ExportOutcome::Stored(_) | ExportOutcome::Deleted) {
             let answer = match set.entry() {
@@ -144,7 +144,8 @@ impl Store {
         Ok(outcome)
     }
 
-    /// Stores the entry of a partition that has rows in the table. Resources stay unless the entry drops all their exports.
+    /// Stores the `exported-services` entry of a partition that has resources. A resource is kept unless the entry drops all its
+    /// exports.
     pub(crate) fn rewrite_exports(
         &mut self,
         index: u64,
@@ -168,7 +169,7 @@ impl Store {
         self.store_with_resources(index, &entry, rows, check, changes)
     }
 
-    /// Stores both. The entry gets a new index even if only the resources differ.
+    /// Stores the entry and its resources. The entry gets a new index even if only the resources differ.
     fn store_with_resources(
         &mut self,
         index: u64,

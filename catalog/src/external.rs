@@ -1,4 +1,4 @@
-//! External checks: which checker runs each one, and what becomes of the results.
+//! External checks: assigning them to checkers, and applying their results.
 
 use crate::{
     catalog::{self, has_agent},
@@ -27,9 +27,9 @@ use types::{
 };
 
 const CHECKERS_MAX: usize = 64;
-/// Checkers truncate an output to half of this.
+/// Maximum size of a check's output. Checkers truncate to half of this.
 const OUTPUT_BYTES_MAX: usize = 16 << 10;
-/// Checks that one [`ExternalOp::FailUnchecked`] changes. Part of format 5.
+/// Maximum checks that one [`ExternalOp::FailUnchecked`] changes. Part of format 5.
 const FAILED_AT_ONCE: usize = 4096;
 const NO_CHECKER: &str = "No agent runs external checks in this partition, so the result is unknown";
 
@@ -52,7 +52,7 @@ fn is_runnable(check: &HealthCheck) -> bool {
 
 /// Rendezvous hashing, so that a checker that joins or leaves moves only its own share.
 fn checker_of<'a>(checkers: &'a OrdMap<Str, u64>, node: &str) -> Option<&'a Str> {
-    // FNV barely spreads the last bytes of its input, which is where names differ. A second round does.
+    // Hash twice, because one round of FNV mixes the last bytes poorly, and those are where names differ.
     checkers.keys().max_by_key(|checker| fnv1a(&fnv1(checker.bytes().chain(node.bytes())).to_le_bytes()))
 }
 
@@ -232,7 +232,7 @@ impl Store {
                 tenancy,
                 ..Deregister::default()
             };
-            // It fails only without a node name.
+            // Deregistration fails only without a node name.
             let _ = self.edit(ctx, changes, |edit| catalog::deregister(edit, &request));
         } else {
             self.store_result(ctx, check, changes);

@@ -31,7 +31,7 @@ impl Store {
         }
     }
 
-    /// Brings the addresses, and the tagged addresses of the gateway's instances, in line with its entry.
+    /// Reconciles the virtual IPs, and the tagged addresses of the gateway's instances, with its config entry.
     pub(crate) fn update_gateway_vips(
         &mut self,
         index: u64,
@@ -47,7 +47,7 @@ impl Store {
         else {
             return;
         };
-        // No check changes, so the time is not used and no session ends.
+        // This edit changes no health check, so it needs no timestamp and invalidates no session.
         let mut edit = self.begin(&ApplyCtx { index, proposed_at_ms: 0 }, changes);
         for (key, instance) in &group.instances {
             edit.write_service(&scope.of_nodes(), &key.node, NodeService::clone(&instance.service));

@@ -21,7 +21,8 @@ impl Store {
         if let Command::SessionDestroy { tenancy, .. } = command {
             return self.histories.of(Some(tenancy)).next().is_some();
         }
-        // These change keys through a TTL, a session's checks or replication. The time of the log may lag behind the wall clock.
+        // These commands change keys indirectly, through a TTL, a session's checks or replication. They need a timestamp too,
+        // because the log clock may lag the wall clock.
         let is_indirect = matches!(
             command.unwrapped(),
             Command::ExpireKeys { .. }
@@ -57,7 +58,7 @@ impl Store {
             return;
         }
         let by_servers = Stamp { time_ms: ctx.proposed_at_ms, accessor: Str::default() };
-        // No reader has seen the versions within a transaction.
+        // Record each key once, because intermediate versions within a transaction are never visible.
         let mut seen = BTreeSet::new();
         for ((tenancy, key), before) in changes.replaced_entries(first).filter(|(name, _)| seen.insert(*name))
         {

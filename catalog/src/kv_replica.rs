@@ -50,7 +50,7 @@ impl Store {
         self.owner_exists(tenancy)?;
         self.replicas.check_disjoint(tenancy, prefix)?;
         let Some(table) = self.kv_table(tenancy) else { return Ok(()) };
-        // The end of either would change the replica later.
+        // A lock or TTL on an existing key would modify the replica when it ends.
         match table
             .list(prefix)
             .find(|entry| !overwrite || entry.session.is_some() || table.has_ttl(&entry.key))
@@ -77,10 +77,10 @@ impl Store {
             return CommandResponse::Refused(why);
         }
         let ReplicaCommand { tenancy, prefix, op } = command;
-        let place = (tenancy.clone(), prefix.clone());
+        let replica_key = (tenancy.clone(), prefix.clone());
         match op {
             ReplicaOp::Enable { .. } => {
-                let (tenancy, prefix) = place.clone();
+                let (tenancy, prefix) = replica_key.clone();
                 let row = ReplicaPrefix {
                     tenancy,
                     prefix,
@@ -88,9 +88,9 @@ impl Store {
                     revision: ctx.index,
                     position: None,
                 };
-                self.replicas.0.entry(place).or_insert(row);
+                self.replicas.0.entry(replica_key).or_insert(row);
             }
-            ReplicaOp::Disable => drop(self.replicas.0.remove(&place)),
+            ReplicaOp::Disable => drop(self.replicas.0.remove(&replica_key)),
             ReplicaOp::Apply { writes, position, .. } => {
                 let table = self.kv.get_mut(&Scope::local(tenancy));
                 for ReplicaWrite { key, content } in writes {
@@ -101,7 +101,7 @@ impl Store {
                         None => table.delete(ctx.index, tenancy, key, changes),
                     }
                 }
-                if let Some(row) = self.replicas.0.get_mut(&place) {
+                if let Some(row) = self.replicas.0.get_mut(&replica_key) {
                     (row.revision, row.position) = (ctx.index, position.or(row.position));
                 }
                 return CommandResponse::Number(ctx.index);

@@ -8,17 +8,17 @@ use types::{
     record::Namespace,
 };
 
-/// The links of a namespace, in the given order, by whether their target exists.
+/// A namespace's default links in their original order, split by whether the target exists.
 #[derive(Default, PartialEq)]
 struct Linked {
-    /// With the current ID and name.
+    /// Links to existing targets, with their current ID and name.
     live: NamespaceDefaults,
-    /// As they were written.
+    /// Links to missing targets, as written.
     dangling: NamespaceDefaults,
 }
 
 impl Linked {
-    /// For comparisons: the order of links has no effect on permissions.
+    /// Sorts the links for comparison. Their order has no effect on permissions.
     fn sorted(mut self) -> Self {
         for defaults in [&mut self.live, &mut self.dangling] {
             defaults.policies.sort();
@@ -29,8 +29,8 @@ impl Linked {
 }
 
 impl Store {
-    /// A token with everything that decides what it permits. The returned token also links the defaults of its namespace, so that
-    /// agents which compile it need not know about them.
+    /// Resolves a token's policies and roles. The returned token also links its namespace's defaults, so agents can compile it
+    /// without knowing about them.
     pub fn resolve_token(&self, token: Arc<AclToken>) -> Resolved {
         let own = self.acl.resolve(token);
         let tenancy = &own.token.tenancy;
@@ -41,7 +41,7 @@ impl Store {
         self.acl.resolve(Arc::new(defaults.added_to(&own.token)))
     }
 
-    /// An index after which nothing in [`Self::resolve_token`] has changed.
+    /// An upper bound on the index of the last change to the result of [`Self::resolve_token`].
     pub fn permissions_index(&self, token: &Arc<AclToken>) -> u64 {
         let (partition, name) = (token.tenancy.partition(), token.tenancy.namespace());
         let Resolved { token: linking, roles, policies } = self.resolve_token(token.clone());
@@ -50,7 +50,7 @@ impl Store {
         let has_deleted_target = policy_links.any(|link| self.acl.policy(&link.id).is_none())
             || roles.len() < linking.roles.len()
             || !self.stored_defaults(partition, name).dangling.is_empty();
-        // A deleted policy or role leaves only the index of its table.
+        // A deleted policy or role has no index of its own, so use its table's.
         let tables = has_deleted_target
             .then(|| self.acl.index(&AclTopic::Policies).max(self.acl.index(&AclTopic::Roles)));
         let namespace = self.tenancies.namespace(partition, name).map(|row| row.index);
@@ -92,7 +92,7 @@ impl Store {
         Ok(())
     }
 
-    /// Earlier releases stored the field unchecked; a malformed one has no links.
+    /// Returns a namespace's stored defaults. Earlier releases did not validate the field, so a malformed value counts as empty.
     fn stored_defaults(&self, partition: &str, name: &str) -> Linked {
         self.tenancies.namespace(partition, name).and_then(|row| self.linked(&row).ok()).unwrap_or_default()
     }
@@ -114,7 +114,7 @@ impl Store {
     }
 }
 
-/// The targets that exist, and the links that have none.
+/// Splits links into resolved and dangling ones.
 fn split(links: Vec<AclLink>, target: impl Fn(&AclLink) -> Option<AclLink>) -> (Vec<AclLink>, Vec<AclLink>) {
     let (mut live, mut dangling) = (Vec::new(), Vec::new());
     for link in links {

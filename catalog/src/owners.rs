@@ -1,4 +1,4 @@
-//! Partitions and namespaces as owners of rows: nothing is stored for one that does not exist, and none goes that still has some.
+//! Referential integrity for partitions and namespaces: a row's owner must exist, and an owner with rows cannot be deleted.
 
 use crate::{
     catalog::row_tenancy,
@@ -18,10 +18,10 @@ use types::{
 };
 
 impl Store {
-    /// That partition and namespace exist.
+    /// Checks that the partition and namespace exist.
     ///
     /// # Errors
-    /// The text that clients see.
+    /// The message for the client.
     pub(crate) fn owner_exists(&self, owner: &Tenancy) -> Result<(), Str> {
         if owner.is_default() || self.tenancies.namespace(owner.partition(), owner.namespace()).is_some() {
             return Ok(());
@@ -36,16 +36,15 @@ impl Store {
         }
     }
 
-    /// The namespaces of a partition, with the default one.
+    /// The namespaces of a partition, including the default one.
     pub fn namespaces_of(&self, partition: &str) -> Vec<Tenancy> {
         self.tenancies.namespaces(partition).iter().map(|row| Tenancy::new(partition, &row.name)).collect()
     }
 
-    /// That whatever a command would bring into being gets an owner that exists. What is removed, replicated or restored is
-    /// not asked for its owner.
+    /// Checks that the owner of every row that `command` creates exists. Deletes, replication and restores are exempt.
     ///
     /// # Errors
-    /// The text that clients see.
+    /// The message for the client.
     pub(crate) fn owners_exist(&self, command: &Command) -> Result<(), Str> {
         match command {
             Command::Revised(command) | Command::Stamped { command, .. } => self.owners_exist(command),
@@ -143,10 +142,10 @@ impl Store {
         Ok(())
     }
 
-    /// Checks that a namespace, or with `""` a partition, holds nothing.
+    /// Checks that a namespace (or the partition, if `namespace` is empty) holds no rows.
     ///
     /// # Errors
-    /// The text that clients see: what it still holds.
+    /// The message for the client, which lists the remaining contents.
     pub fn may_delete_tenancy(&self, partition: &str, namespace: &str) -> Result<(), Str> {
         if namespace.is_empty() {
             return self
@@ -157,7 +156,7 @@ impl Store {
         check_namespace_delete(namespace, &held)
     }
 
-    /// How many rows of each kind owners have.
+    /// Counts the rows of each kind in the tenancies that match `owner`.
     pub(crate) fn held_by(&self, owner: impl Fn(&Tenancy) -> bool) -> Held {
         let catalog = &self.catalog;
         // Imported rows belong to their peering. Earlier releases let clients register rows for a peer that has none.

@@ -156,7 +156,7 @@ impl Store {
         // No session depends on an imported row.
         let mut edit = self.begin(ctx, changes);
         imports.iter().for_each(|import| edit.import(&nodes, import));
-        // An imported service has a virtual IP exactly while the mesh can reach it.
+        // An imported service has a virtual IP if and only if it is reachable through the mesh.
         if self.vips.rows.len() != addresses || self.vips.extinct == ctx.index {
             self.peerings.touch_imports(ctx.index, changes);
         }
@@ -181,7 +181,7 @@ impl Store {
         Ok(done)
     }
 
-    /// Local tables outlive their rows to keep their indexes. A peer's do not, since it chooses their number.
+    /// Drops a peer's empty tables, because the peer controls how many there are. Empty local tables are kept for their indexes.
     fn drop_empty_tables(&mut self, index: u64, nodes: &Scope) {
         let has_nodes = self.catalog.nodes.get(nodes).is_some_and(|table| !table.rows.is_empty());
         // Node checks are listed in the table of the default namespace.

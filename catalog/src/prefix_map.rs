@@ -3,14 +3,14 @@
 use imbl::OrdMap;
 use types::{Str, Tenancy, record::KeyRange};
 
-/// Prefixes in one map, over all namespaces.
+/// Maximum prefixes per map, across all namespaces.
 const PREFIXES_MAX: usize = 256;
 const PREFIX_BYTES_MAX: usize = 1024;
 
 /// A prefix with its namespace.
 pub(crate) type Prefix = (Tenancy, Str);
 
-/// Values by prefix. No prefix begins with another one of its namespace.
+/// Values by prefix. Prefixes within a namespace never overlap.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct PrefixMap<V: Clone>(pub OrdMap<Prefix, V>);
 
@@ -27,7 +27,7 @@ impl<V: Clone> PrefixMap<V> {
         previous.filter(|((owner, prefix), _)| owner == tenancy && key.starts_with(prefix.as_str()))
     }
 
-    /// The prefixes that share a key with a range, in order.
+    /// The prefixes that overlap a key range, in order.
     pub fn overlapping<'a>(&'a self, keys: &'a KeyRange) -> impl Iterator<Item = (&'a Prefix, &'a V)> {
         let wider = self.covering(&keys.tenancy, &keys.key).filter(|((_, prefix), _)| *prefix != keys.key);
         let following = self.0.range((keys.tenancy.clone(), keys.key.clone())..);
@@ -36,7 +36,7 @@ impl<V: Clone> PrefixMap<V> {
         )
     }
 
-    /// The prefixes of one namespace, or with `None` of all.
+    /// The prefixes of one namespace, or of all if `tenancy` is `None`.
     pub fn of<'a>(&'a self, tenancy: Option<&'a Tenancy>) -> impl Iterator<Item = (&'a Prefix, &'a V)> {
         self.0.iter().filter(move |((owner, _), _)| tenancy.is_none_or(|tenancy| owner == tenancy))
     }
@@ -60,7 +60,7 @@ impl<V: Clone> PrefixMap<V> {
         if self.0.len() >= PREFIXES_MAX && !self.0.contains_key(&(tenancy.clone(), prefix.clone())) {
             return Err(format!("the datacenter already has the maximum of {PREFIXES_MAX} prefixes").into());
         }
-        // A refused write must not put a newer format into the log.
+        // Check before proposing, so that a rejected write does not raise the log's format.
         self.check_disjoint(tenancy, prefix)
     }
 }

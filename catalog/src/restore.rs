@@ -1,6 +1,6 @@
-//! Replacing the whole state by a snapshot that comes through the log, so that every server does it at the same point.
+//! Restores a snapshot through the Raft log, so that every server replaces its state at the same index.
 //!
-//! The pieces are part of the state until then: a server that begins with a snapshot of it in between has them, too.
+//! Staged chunks are part of the state until the commit, so a Raft snapshot taken mid-restore includes them.
 
 use crate::{
     changes::{ApplyCtx, ChangeSet},
@@ -10,14 +10,14 @@ use crate::{
 use bytes::Bytes;
 use types::Str;
 
-/// Bytes of all pieces together.
+/// Maximum total size of the staged chunks.
 const BYTES_MAX: u64 = 16 << 30;
 
 const INTERRUPTED: &str = "the restore was interrupted, nothing was changed; start it again";
 
 impl Store {
-    /// This version for readers, without the chunks of a restore in progress: a reader's reference would keep them all in
-    /// memory while the new state is built. Only the first chunk stays, because its header determines [`Store::format`].
+    /// Returns a copy for readers without the staged restore chunks, which a reader would otherwise pin in memory while the new state
+    /// is built. The first chunk is kept, because its header determines [`Store::format`].
     #[must_use]
     pub fn for_readers(&self) -> Self {
         let mut store = self.clone();
@@ -38,10 +38,10 @@ impl Store {
         self.staging.as_ref().map(|staging| (staging.id.clone(), staging.bytes))
     }
 
-    /// Takes a piece.
+    /// Stages a chunk.
     ///
     /// # Errors
-    /// The text that clients see.
+    /// The message for the client.
     pub(crate) fn stage(&mut self, id: &Str, at: u32, data: &Bytes) -> Result<(), Str> {
         if at == 0 {
             self.staging = Some(Staging { id: id.clone(), ..Staging::default() });
@@ -56,10 +56,10 @@ impl Store {
         Ok(())
     }
 
-    /// Replaces the state; when the pieces are no snapshot, it stays as it was. `loader` has those that were loaded before.
+    /// Replaces the state with the staged snapshot, unless that is invalid. `loader` holds the chunks that were already loaded.
     ///
     /// # Errors
-    /// The text that clients see.
+    /// The message for the client.
     pub(crate) fn commit_restore(
         &mut self,
         ctx: &ApplyCtx,
@@ -74,7 +74,7 @@ impl Store {
         staging.chunks.into_iter().skip(staging.loaded).for_each(|chunk| loader.push(&chunk));
         let restored = loader.finish().map_err(|e| Str::from(e.to_string()))?;
         let log = self.index();
-        // Above every index that a client has seen here, and above those of the rows that come.
+        // New indexes must exceed both those that clients have seen and those of the restored rows.
         let floor = ctx.index.max(restored.row_index()).max(restored.lineage.floor) + 1;
         *self = restored;
         self.staging = None;

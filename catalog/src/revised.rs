@@ -1,4 +1,5 @@
-//! Decides which commands the leader proposes as [`Command::Revised`]. That ends the rollback, so it is used only where it matters.
+//! Decides which commands the leader proposes as [`Command::Revised`]. That prevents a downgrade, so it is used only where the result
+//! can differ.
 
 use crate::{
     catalog::has_agent,
@@ -38,11 +39,12 @@ pub(crate) fn is_revisable(command: &Command) -> bool {
 pub struct Revision {
     /// The revised form of the command, if its result can differ.
     pub command: Option<Command>,
-    /// What to correct in the response.
+    /// Corrections to apply to the response.
     pub failures: RevisedFailures,
 }
 
-/// A command that fails under both rules is proposed in its original form, but the client gets the reasons of the revised rules.
+/// Errors to substitute. A command that fails under both rule sets is proposed unrevised, but the client gets the revised rules'
+/// error.
 #[derive(Default, Debug)]
 pub struct RevisedFailures(Vec<Failure>);
 
@@ -55,7 +57,7 @@ struct Failure {
 }
 
 impl RevisedFailures {
-    /// Replaces the predicted failures. Any other response stays, because a concurrent write or a lock delay has caused it.
+    /// Replaces the predicted failures. Any other response is kept, because it results from a concurrent write or a lock delay.
     pub fn correct(self, response: &mut CommandResponse) {
         let responses = if let CommandResponse::Batch(responses) = response {
             responses.as_mut_slice()
@@ -71,7 +73,8 @@ impl RevisedFailures {
 }
 
 impl Store {
-    /// Compares the rules on this state. The commands of a batch are compared one by one, as if they were concurrent writes.
+    /// Compares the original and revised rules on this state. The commands of a batch are compared independently, like concurrent
+    /// writes.
     pub fn revise(&self, command: &Command) -> Revision {
         let mut failures = RevisedFailures::default();
         let command = if let Command::Batch(commands) = command {
@@ -104,7 +107,7 @@ impl Store {
                 failures.0.push(Failure { position, original, revised });
                 None
             }
-            // For config entries, the rules differ only in what they refuse.
+            // For config entries, the rule sets differ only in which writes they reject.
             (false, false) if changes_entry(command) => None,
             _ => Some(wrapped),
         }

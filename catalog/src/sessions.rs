@@ -1,4 +1,4 @@
-//! Sessions: what they depend on, and what they leave when they end.
+//! Session creation and invalidation, and their effects on locks, prepared queries and checks.
 
 use crate::{
     catalog::Broken,
@@ -16,8 +16,8 @@ use types::{
     record::{HealthCheck, RaftIndex, Session, status},
 };
 
-/// Type word of checks that follow sessions by name.
-const FOLLOWS_SESSIONS: &str = "session";
+/// The type of checks whose status tracks a named session.
+const SESSION_CHECK_TYPE: &str = "session";
 
 /// Keys of the checks that a session depends on, in the scope of its node.
 fn depends_on(session: &Session) -> impl Iterator<Item = (&Str, RowKey)> {
@@ -34,17 +34,17 @@ fn depends_on(session: &Session) -> impl Iterator<Item = (&Str, RowKey)> {
 }
 
 impl Store {
-    /// Whether a session may take a lock here, or give one back: then it need not exist, it just holds none.
+    /// Validates the session for acquiring or releasing a lock. For a release, the session need not exist.
     ///
     /// # Errors
-    /// The text that clients see.
-    pub(crate) fn may_lock(&self, tenancy: &Tenancy, session: &Str, takes: bool) -> Result<(), Str> {
+    /// The message for the client.
+    pub(crate) fn may_lock(&self, tenancy: &Tenancy, session: &Str, acquires: bool) -> Result<(), Str> {
         if session.is_empty() {
             return Err("missing session".into());
         }
         match self.session_table(tenancy).and_then(|t| t.get(session)) {
             Some(_) => Ok(()),
-            None if !takes => Ok(()),
+            None if !acquires => Ok(()),
             None => Err(Str::from(format!("invalid session {:?}", session.as_str()))),
         }
     }
@@ -52,7 +52,7 @@ impl Store {
     /// Stores a new session.
     ///
     /// # Errors
-    /// The text of what is wrong with it; nothing was changed.
+    /// The session is invalid. Nothing was changed.
     pub(crate) fn create_session(
         &mut self,
         ctx: &ApplyCtx,
@@ -78,12 +78,12 @@ impl Store {
         session.index = RaftIndex { create: ctx.index, modify: ctx.index };
         let session = Arc::new(session);
         self.sessions.get_mut(&scope).insert(ctx.index, session.clone(), changes);
-        let broken = self.tell_checks(ctx, &session, changes);
+        let broken = self.update_session_checks(ctx, &session, changes);
         self.end_broken_sessions(ctx, broken, changes);
         Ok(())
     }
 
-    /// Ends a session, if there is one.
+    /// Destroys a session, if it exists.
     pub(crate) fn end_session(
         &mut self,
         ctx: &ApplyCtx,
@@ -95,8 +95,8 @@ impl Store {
         self.end_broken_sessions(ctx, broken, changes);
     }
 
-    /// Ends the sessions that depended on something. Checks that follow these by name may end further ones, and so on: each
-    /// round removes sessions, so it comes to an end.
+    /// Invalidates the sessions that depend on `broken` nodes or checks. This can cascade through session checks, and terminates
+    /// because each round removes sessions.
     pub(crate) fn end_broken_sessions(
         &mut self,
         ctx: &ApplyCtx,
@@ -118,7 +118,7 @@ impl Store {
         }
     }
 
-    /// The sessions of a node by the check that they depend on; all are under `None`, the node itself.
+    /// Groups a node's sessions by the checks that they depend on. The key `None` stands for the node and lists all of them.
     fn dependents(&self, nodes: &Scope, node: &Str) -> BTreeMap<Option<RowKey>, Vec<Arc<Session>>> {
         let mut out = BTreeMap::<_, Vec<_>>::new();
         let tables = self.sessions.iter().filter(|(scope, _)| scope.of_nodes() == *nodes);
@@ -148,39 +148,39 @@ impl Store {
         if self.kv_table(tenancy).is_some() {
             self.kv.get_mut(&scope).session_ended(ctx, tenancy, &session, changes);
         }
-        self.tell_checks(ctx, &session, changes)
+        self.update_session_checks(ctx, &session, changes)
     }
 
-    /// Sets the checks on the session's node that follow sessions of its name: passing while there is one.
-    fn tell_checks(&mut self, ctx: &ApplyCtx, session: &Session, changes: &mut ChangeSet) -> Vec<Broken> {
+    /// Updates the node's session checks that track this session's name. They pass while a session of that name exists.
+    fn update_session_checks(&mut self, ctx: &ApplyCtx, session: &Session, changes: &mut ChangeSet) -> Vec<Broken> {
         let nodes = Scope::local(&session.tenancy).of_nodes();
         let node = session.node.folded();
         let Some(row) = self.catalog.nodes.get(&nodes).and_then(|t| t.rows.get(&node)) else {
             return Vec::new();
         };
-        let follows = |c: &HealthCheck| {
-            c.kind.as_str() == FOLLOWS_SESSIONS
+        let tracks_session = |c: &HealthCheck| {
+            c.kind.as_str() == SESSION_CHECK_TYPE
                 && c.definition
                     .as_ref()
                     .is_some_and(|d| !d.session_name.is_empty() && d.session_name == session.name)
         };
-        let followers: Vec<(RowKey, Arc<HealthCheck>)> =
-            row.checks.iter().filter(|(_, c)| follows(c)).map(|(k, c)| (k.clone(), c.clone())).collect();
-        if followers.is_empty() {
+        let session_checks: Vec<(RowKey, Arc<HealthCheck>)> =
+            row.checks.iter().filter(|(_, c)| tracks_session(c)).map(|(k, c)| (k.clone(), c.clone())).collect();
+        if session_checks.is_empty() {
             return Vec::new();
         }
-        let in_force = self
+        let active = self
             .sessions
             .iter()
             .filter(|(scope, _)| scope.of_nodes() == nodes)
             .flat_map(|(_, table)| table.on_node(&node))
             .find(|s| s.name == session.name);
-        let (state, output) = match in_force {
+        let (state, output) = match active {
             Some(s) => (status::PASSING, format!("Session '{}' in force", s.id)),
             None => (status::CRITICAL, format!("Session '{}' is invalid", session.id)),
         };
         let mut edit = self.begin(ctx, changes);
-        for (key, check) in followers {
+        for (key, check) in session_checks {
             if check.status.as_str() != state {
                 let mut check = HealthCheck::clone(&check);
                 (check.status, check.output) = (state.into(), Str::from(output.clone()));

@@ -1,4 +1,4 @@
-//! Single rows, for those who decide about a write before it is proposed.
+//! Single-row lookups for authorizing and validating a write before it is proposed.
 
 use crate::{
     changes::{ApplyCtx, ChangeSet},
@@ -50,10 +50,10 @@ impl Store {
         let table = self.catalog.node_table(tenancy, peer)?;
         table.rows.get(table.by_id.get(&fold(id))?).map(|row| &row.node)
     }
-    /// Applies a command outside the log, to a copy of the state, to see what it would do.
-    /// Every lock delay counts as ended: the state keeps expired ones, and the log's time is not known yet.
+    /// Dry-runs a command on a copy of the state, outside the log.
+    /// All lock delays are treated as expired, because the state retains expired ones and the log time is not known yet.
     pub fn simulate(&mut self, command: &Command) -> CommandResponse {
-        /// Leaves room for a delay that the command starts.
+        /// Leave headroom, so that adding a new lock delay cannot overflow.
         const FAR_FUTURE_MS: u64 = u64::MAX / 2;
         let ctx = ApplyCtx { index: self.index() + 1, proposed_at_ms: FAR_FUTURE_MS };
         self.apply(&ctx, command, &mut ChangeSet::new())
@@ -90,11 +90,11 @@ impl Store {
     pub fn acl_token(&self, accessor: &str) -> Option<Arc<AclToken>> {
         self.acl.token(accessor)
     }
-    /// The token that requests with this secret have; that of those without one is always there.
+    /// Looks up a token by its secret ID. The anonymous token always exists.
     pub fn acl_token_by_secret(&self, secret: &str) -> Option<Arc<AclToken>> {
         self.acl.token_by_secret(secret)
     }
-    /// A token as readers see it: with names of what it refers to.
+    /// Returns the token with the names of its linked policies and roles filled in.
     pub fn shown_token(&self, token: &Arc<AclToken>) -> Arc<AclToken> {
         self.acl.shown_token(token)
     }
@@ -110,7 +110,7 @@ impl Store {
     pub fn binding_rule(&self, id: &str) -> Option<&Arc<BindingRule>> {
         self.acl.rule(id)
     }
-    /// By which servers know each other's requests; empty before a leader has made one.
+    /// The secret that authenticates requests between servers. Empty until a leader generates it.
     pub fn server_secret(&self) -> &SecretToken {
         self.acl.server_secret()
     }
@@ -118,13 +118,13 @@ impl Store {
     pub fn has_global_tokens(&self) -> bool {
         self.acl.has_global_tokens()
     }
-    /// Index at which the first management token was made, or access control was reset; 0 = never.
+    /// Index of the last ACL bootstrap or reset, or 0 if there was none.
     pub fn bootstrapped_at(&self) -> u64 {
         self.acl.bootstrapped_at()
     }
-    /// The token that a prepared query is executed with in place of the caller's; empty if it has none.
-    pub fn token_of(&self, asked: &Execute) -> SecretToken {
-        let explain = Execute { explain: true, ..asked.clone() };
+    /// The token stored with a prepared query, which replaces the caller's during execution. Empty if it has none.
+    pub fn token_of(&self, request: &Execute) -> SecretToken {
+        let explain = Execute { explain: true, ..request.clone() };
         execute(self, &explain).query.map(|query| query.token.clone()).unwrap_or_default()
     }
 }

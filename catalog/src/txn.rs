@@ -1,4 +1,4 @@
-//! Transactions: operations run on a copy of the state, which takes its place when none failed.
+//! Transactions run on a copy of the state, which replaces the original if every operation succeeds.
 
 use crate::{
     catalog,
@@ -40,7 +40,7 @@ fn collect(ops: &[TxnOp], mut run: impl FnMut(&TxnOp) -> Outcome) -> TxnAnswer {
     answer
 }
 
-/// Answers operations that only read.
+/// Runs a read-only transaction.
 pub(crate) fn read(store: &Store, ops: &[TxnOp]) -> TxnAnswer {
     let errors = txn::mistakes(ops);
     if !errors.is_empty() {
@@ -388,7 +388,7 @@ impl Store {
     }
 }
 
-/// Whether the row is to be removed (`true`) or written, when the operation may go on.
+/// Checks an operation's preconditions, and returns whether it deletes the row (`true`) or writes it.
 fn conditions(
     verb: &RowVerb,
     current: Option<u64>,

@@ -1,4 +1,4 @@
-//! How much there is of everything, for metrics and operators.
+//! Object counts for metrics and operators.
 
 use crate::{
     store::{Store, nodes::ServiceTable},
@@ -13,29 +13,29 @@ use types::{
     summary::{HealthOverview, ServiceUsage},
 };
 
-/// Counts of one datacenter, over all partitions and namespaces; what was imported from peers is theirs to count.
+/// Object counts of a datacenter, across all partitions and namespaces. Rows imported from peers are excluded.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Usage {
     /// Nodes.
     pub nodes: usize,
-    /// Names of services.
+    /// Distinct service names.
     pub services: usize,
     /// Instances of services.
     pub instances: usize,
-    /// Instances of the mesh, by what they are: the words of `kind`, and `connect-native`.
+    /// Mesh instances by service kind, plus `connect-native`.
     pub connect: BTreeMap<&'static str, usize>,
     /// Keys.
     pub keys: usize,
     /// Size of the KV history, as its limits count it.
     pub history_bytes: u64,
-    /// Configuration entries by kind; kinds without any are there, too.
+    /// Config entries by kind, including kinds with a count of zero.
     pub entries: BTreeMap<&'static str, usize>,
     /// Kind, tenancy and name of the configuration entries that were replicated in a restricted form.
     pub restricted_entries: Vec<(EntryKind, Tenancy, Str)>,
     /// Sessions with a time to live.
     pub ttl_sessions: usize,
-    /// Last change of nodes and services that was counted, and where its index counts from: a restore may bring other rows
-    /// under the same one.
+    /// Cache key: the index of the last counted node or service change, and the index base, since a restore can put different rows at
+    /// the same index.
     counted: (u64, u64),
 }
 
@@ -61,7 +61,7 @@ const IN_MESH: [&str; 6] = [
 ];
 
 impl Store {
-    /// Counts. Looks at every instance, but only if a node or service changed since `old` was counted.
+    /// Computes the counts. Scans all instances only if a node or service has changed since `old`.
     pub fn usage(&self, old: &Usage) -> Usage {
         let newest = (self.catalog.rows_index, self.lineage.offset);
         let mut new = if newest == old.counted { old.clone() } else { self.count_instances() };

@@ -1,4 +1,4 @@
-//! Rows imported from a peer: written, removed, purged.
+//! Writes, removes and purges rows imported from a peer.
 
 use super::edit::Edit;
 use crate::{
@@ -19,10 +19,10 @@ use types::{
     record::{CheckServiceNode, HealthCheck, Node, NodeService, status},
 };
 
-/// Checks an import before anything is written.
+/// Validates an import before anything is written.
 ///
 /// # Errors
-/// What is missing, and in which service.
+/// A required field is missing. The message names the service.
 pub(crate) fn check_import(import: &Import) -> Result<(), Str> {
     let problem = if import.service.is_empty() {
         "it has no name"
@@ -69,7 +69,7 @@ impl Edit<'_> {
     }
 
     fn import_node(&mut self, nodes: &Scope, key: &Str, given: &Node) {
-        // Nodes are identified by name. When the peer renames one, its ID moves before all its services have.
+        // Nodes are keyed by name. After the peer renames a node, the old row may still hold its ID and some of its services.
         let holder = self.catalog.nodes.get(nodes).and_then(|table| table.by_id.get(&fold(&given.id)));
         if let Some(row) = holder.filter(|holder| *holder != key).and_then(|holder| self.row(nodes, holder)) {
             let without_id = Node { id: Str::default(), ..Node::clone(&row.node) };
@@ -89,7 +89,7 @@ impl Edit<'_> {
         if service.id.is_empty() {
             service.id = service.service.0.clone().into();
         }
-        // The peer's virtual IPs belong to other services here.
+        // Drop the peer's virtual IPs, which may be assigned to other services in this cluster.
         if let Some(tagged) = &mut service.tagged_addresses {
             tagged.retain(|tag, _| !tag.starts_with(VIRTUAL_TAG));
         }
@@ -103,7 +103,7 @@ impl Edit<'_> {
         self.import_checks(scope, &node, &id, &old, &row.checks);
     }
 
-    /// Replaces the `old` checks of an instance, or with an empty `service` those of the node, by the matching ones of `given`.
+    /// Replaces the `old` checks of an instance (or of the node, if `service` is empty) with the matching checks in `given`.
     fn import_checks(
         &mut self,
         scope: &Scope,

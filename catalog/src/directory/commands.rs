@@ -154,8 +154,8 @@ impl Store {
             Command::PreparedQuerySet { query, create } | Command::PreparedQueryRe2Set { query, create } => {
                 let re2_only = matches!(command, Command::PreparedQueryRe2Set { .. });
                 let sessions = &self.sessions;
-                let there = |id: &Str| sessions.read(&Tenancy::default(), |t| t.get(id).is_some());
-                answer(self.queries.set(index, query, *create, re2_only, there, changes))
+                let session_exists = |id: &Str| sessions.read(&Tenancy::default(), |t| t.get(id).is_some());
+                answer(self.queries.set(index, query, *create, re2_only, session_exists, changes))
             }
             Command::PreparedQueryDelete { id } => answer(self.queries.delete(index, id, changes)),
             Command::Peering(command) => self.apply_peering(ctx, command, changes),

@@ -75,7 +75,7 @@ impl Store {
                 self.entries.read_intentions(tenancy, *about, names)
             }
             Query::Chain { tenancy, service } => self.chain_parts(tenancy, service),
-            // A delta depends on the caller, so `acl::changes` makes it.
+            // Return the full listing. `acl::changes` computes the delta, because it depends on the caller's permissions.
             Query::Changes(query) => query::run_query(self, &query.listing, node_meta),
             Query::Merged(query) => self.merged(query, node_meta),
             Query::AllNamespaces { partition, query } => {

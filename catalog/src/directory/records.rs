@@ -55,7 +55,7 @@ impl Store {
         let catalog = &mut self.catalog;
         match record {
             Record::Start { vips_used, .. } if vips_used > vips::LAST => {
-                return Err(SnapshotError::Damaged("it counts more virtual addresses than there are"));
+                return Err(SnapshotError::Damaged("the virtual IP counter exceeds the address range"));
             }
             Record::Start { index, rows_index, vips_used } => {
                 catalog.rows_index = rows_index;

@@ -1,16 +1,16 @@
 //! Maps each query to the topics that its result depends on.
 
 use crate::{
-    query::{all_namespaces::moved, sameness},
+    query::{all_namespaces::with_tenancy, sameness},
     scope::Scope,
     store::{
         Store,
-        entries::{intention_keys, is_told_more},
+        entries::{intention_keys, has_derived_status},
         nodes::read::may_be_node_id,
     },
     topic::{AclTopic, CheckState, TableTopic, Topic},
 };
-use service_config::api_gateway::DECIDING;
+use service_config::api_gateway::STATUS_INPUTS;
 use smallvec::{SmallVec, smallvec};
 use types::{
     Tenancy,
@@ -89,9 +89,9 @@ fn in_any_namespace(topic: Topic) -> SmallVec<[Topic; 2]> {
     }
 }
 
-/// The topics that a blocked query subscribes to: the first change to its answer in `store` touches one of them.
+/// The topics that a blocking query subscribes to. The next change to its result in `store` notifies one of them.
 ///
-/// Narrower than [`topics_of`] for the queries of proxies, so that a write wakes only the proxies that it affects.
+/// Narrower than [`topics_of`] for proxy queries, so that a write wakes only the affected proxies.
 #[expect(clippy::wildcard_enum_match_arm, reason = "`topics_of` is exhaustive and always sufficient")]
 pub fn wake_topics(store: &Store, query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
     match query {
@@ -175,9 +175,9 @@ pub fn topics_of(query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
             smallvec![Topic::KvPrefix(tenancy.clone(), prefix.clone())]
         }
         Query::ConfigEntry { tenancy, kind, .. } | Query::ConfigEntries { tenancy, kind: Some(kind) }
-            if is_told_more(*kind) =>
+            if has_derived_status(*kind) =>
         {
-            DECIDING.iter().map(|kind| Topic::EveryConfigKind(*kind)).collect()
+            STATUS_INPUTS.iter().map(|kind| Topic::EveryConfigKind(*kind)).collect()
         }
         Query::ExportResources { partition } => {
             let owner = Tenancy::new(partition, "");
@@ -226,7 +226,7 @@ pub fn topics_of(query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
             }
             topics
         }
-        Query::AllNamespaces { partition, query } => match moved(query, &Tenancy::new(partition, "")) {
+        Query::AllNamespaces { partition, query } => match with_tenancy(query, &Tenancy::new(partition, "")) {
             Some(query) => topics_of(&query, narrowed).into_iter().flat_map(in_any_namespace).collect(),
             None => topics_of(query, narrowed),
         },

@@ -47,7 +47,7 @@ pub(crate) fn topics(query: &PeeringQuery) -> SmallVec<[Topic; 2]> {
     }
 }
 
-/// Folded names of the consumers of a service.
+/// Case-folded names of a service's consumers.
 #[derive(Default)]
 struct Consumers {
     peers: BTreeSet<Str>,
@@ -74,7 +74,7 @@ impl Store {
         includes(&consumers.partitions, to)
     }
 
-    /// The topics that decide the next change to a query's result in this state.
+    /// The topics that a blocking `query` must watch, given the current state.
     pub(crate) fn peering_topics(&self, query: &PeeringQuery) -> SmallVec<[Topic; 2]> {
         // Every proxy runs this query. Without peers, no config entry wakes it.
         if let PeeringQuery::TrustBundles { partition, .. } = query
@@ -119,10 +119,11 @@ impl Store {
         tables.flat_map(|(_, table)| CHAIN_KINDS.into_iter().flat_map(move |kind| table.list(Some(kind))))
     }
 
-    /// What a wildcard can match, by tenancy and folded name: typical services, destinations of sidecars, and discovery chains.
+    /// The services that a wildcard export matches, by tenancy and case-folded name: typical services, sidecar destinations and
+    /// discovery chains.
     fn exportable(&self, home: &Tenancy) -> BTreeMap<(Tenancy, Str), Str> {
         let mut all = BTreeMap::new();
-        // Later spellings replace earlier ones.
+        // If names differ only in case, the last one wins.
         let mut add = |owner: &Tenancy, name: &Str| all.insert((owner.clone(), fold(name)), name.clone());
         let nodes = Scope::local(home);
         let tables: Vec<_> =

@@ -10,11 +10,11 @@ use types::{
 
 /// Whether [`Query::AllNamespaces`] supports this query.
 pub fn spans_namespaces(query: &Query) -> bool {
-    matches!(query, Query::Acl(AclQuery::Tokens { .. })) || moved(query, &Tenancy::default()).is_some()
+    matches!(query, Query::Acl(AclQuery::Tokens { .. })) || with_tenancy(query, &Tenancy::default()).is_some()
 }
 
-/// The same listing for another tenancy. `None` for other queries, and for lookups whose rows come from several namespaces.
-pub(crate) fn moved(query: &Query, to: &Tenancy) -> Option<Query> {
+/// Returns `query` with another tenancy. `None` if it is not a listing, or if its rows span several namespaces.
+pub(crate) fn with_tenancy(query: &Query, to: &Tenancy) -> Option<Query> {
     let mut query = query.clone();
     let listing = if let Query::Merged(inner) = &mut query { &mut **inner } else { &mut query };
     let (Query::Services { tenancy, .. }
@@ -38,7 +38,7 @@ pub(crate) fn moved(query: &Query, to: &Tenancy) -> Option<Query> {
     Some(query)
 }
 
-/// Joins what `run` returns for each namespace, `default` first and the others by name. A query that is not supported runs as it is.
+/// Concatenates the results of `run` for each namespace: `default` first, then by name. An unsupported query runs unchanged.
 ///
 /// Tables outlive their rows and their namespace, so the highest index never decreases.
 pub(crate) fn answer(
@@ -48,7 +48,7 @@ pub(crate) fn answer(
     mut run: impl FnMut(&Query) -> (QueryResult, u64),
 ) -> (QueryResult, u64) {
     let home = Tenancy::new(partition, "");
-    let Some(first) = moved(query, &home) else {
+    let Some(first) = with_tenancy(query, &home) else {
         let (mut result, index) = run(query);
         if let QueryResult::Acl(AclAnswer::Tokens(rows)) = &mut result {
             rows.retain(|token| token.tenancy.partition() == home.partition());
@@ -63,7 +63,7 @@ pub(crate) fn answer(
     };
     others.retain(|t| t.partition() == home.partition() && *t != home);
     let (mut result, mut index) = run(&first);
-    for query in others.iter().filter_map(|tenancy| moved(query, tenancy)) {
+    for query in others.iter().filter_map(|tenancy| with_tenancy(query, tenancy)) {
         let (more, changed) = run(&query);
         append(&mut result, more);
         index = index.max(changed);

@@ -1,4 +1,4 @@
-//! What changed in a listing after an index, before ACLs and filter expressions apply.
+//! Computes the changes to a listing since an index, before ACLs and filter expressions apply.
 
 use super::{
     gateways::linking_gateways,
@@ -26,19 +26,19 @@ use types::{
 /// The part of a service's listing that changed.
 #[derive(Debug)]
 pub struct InstanceChanges {
-    /// As it was at the given index.
+    /// The changed rows as of the given index.
     pub before: QueryResult,
-    /// As it is now.
+    /// The changed rows in their current state.
     pub after: QueryResult,
-    /// The index of the listing if that has advanced, otherwise 0.
+    /// The listing's index if it has advanced, otherwise 0.
     pub modified: u64,
 }
 
 impl Store {
-    /// Checks that this state continues the one at `index`.
+    /// Checks that this state descends from the state at `index`.
     ///
     /// # Errors
-    /// Why it does not.
+    /// The reason for the discontinuity.
     pub fn continues(&self, index: u64) -> Result<(), Gap> {
         if index > self.row_index().max(1) {
             Err(Gap::Ahead)
@@ -52,7 +52,7 @@ impl Store {
     /// The keys under a prefix that were written or deleted after `since`.
     ///
     /// # Errors
-    /// Why they are unknown.
+    /// The changes since that index are unavailable.
     pub fn key_changes(&self, tenancy: &Tenancy, prefix: &str, since: u64) -> Result<KeyChanges, Gap> {
         self.continues(since)?;
         self.kv.read(tenancy, |table| table.changes(prefix, since)).ok_or(Gap::Compacted)
@@ -70,7 +70,7 @@ impl Store {
     /// The rows of a [`Query::ServiceHealth`] or [`Query::ServiceNodes`] that changed after `since`.
     ///
     /// # Errors
-    /// Why they are unknown.
+    /// The changes since that index are unavailable.
     pub fn instance_changes(
         &self,
         listing: &Query,
@@ -83,7 +83,7 @@ impl Store {
         else {
             return Err(Gap::Untracked);
         };
-        // A dropped table of imported rows takes the indexes of its groups with it.
+        // Dropping a table of imported rows also discards its per-service indexes.
         if since < lowest_index(self, listing) {
             return Err(Gap::Compacted);
         }
@@ -92,15 +92,15 @@ impl Store {
         if modified.is_some() && self.involves_gateways(&id, since) {
             return Err(Gap::Untracked);
         }
-        let asked = Asked { scope: &id.scope, service, lookup: *lookup, tags, node_meta };
-        let (group, index) = asked.group(self);
+        let request = Asked { scope: &id.scope, service, lookup: *lookup, tags, node_meta };
+        let (group, index) = request.group(self);
         let changed = match index > since {
             true => self.catalog.journal.changed_after(&id, since).ok_or(Gap::Compacted)?,
             false => BTreeMap::new(),
         };
         Ok(InstanceChanges {
-            before: listed(listing, &asked, changed.values().copied().flatten()),
-            after: listed(listing, &asked, changed.keys().filter_map(|key| group?.instances.get(*key))),
+            before: listed(listing, &request, changed.values().copied().flatten()),
+            after: listed(listing, &request, changed.keys().filter_map(|key| group?.instances.get(*key))),
             modified: modified.unwrap_or(0),
         })
     }
@@ -118,13 +118,13 @@ impl Store {
     }
 }
 
-/// The result that `listing` would have if these were all instances.
+/// Evaluates `listing` over the given instances only.
 fn listed<'a>(
     listing: &Query,
-    asked: &Asked<'_>,
+    request: &Asked<'_>,
     instances: impl Iterator<Item = &'a Arc<Instance>>,
 ) -> QueryResult {
-    let wanted = instances.map(Arc::as_ref).filter(|instance| asked.wants(instance));
+    let wanted = instances.map(Arc::as_ref).filter(|instance| request.wants(instance));
     if let Query::ServiceHealth { passing_only, .. } = listing {
         QueryResult::ServiceHealth(
             wanted.filter(|instance| instance.passing || !passing_only).map(health_row).collect(),

@@ -1,4 +1,4 @@
-//! From a query to instances.
+//! Prepared query execution.
 
 use super::{run_query, sameness::Member};
 use crate::{
@@ -14,12 +14,12 @@ use types::{
     record::{CheckServiceNode, Map, status},
 };
 
-/// The node that was asked for comes first if it is among so many.
+/// The `near` node is moved to the front if it is within this many leading results.
 const OWN_FIRST: usize = 10;
 
-/// Executes, or explains, a query on what this cluster knows.
-pub(crate) fn execute(store: &Store, asked: &Execute) -> Executed {
-    let query = match &asked.target {
+/// Executes or explains a prepared query against the local state.
+pub(crate) fn execute(store: &Store, request: &Execute) -> Executed {
+    let query = match &request.target {
         ExecuteTarget::Named(name) => match resolve(store, name) {
             Ok(Some(query)) => query,
             Ok(None) => return Executed::default(),
@@ -38,10 +38,10 @@ pub(crate) fn execute(store: &Store, asked: &Execute) -> Executed {
         }
     };
     let mut out = Executed { peer: query.service.peer.clone(), ..Executed::default() };
-    if !asked.explain {
-        for (tried, member) in (0..).zip(members(store, &query.service, &asked.target)) {
+    if !request.explain {
+        for (tried, member) in (0..).zip(members(store, &query.service, &request.target)) {
             out.failovers = tried;
-            out.nodes = instances(store, &query.service, &member, asked.connect);
+            out.nodes = instances(store, &query.service, &member, request.connect);
             if !out.nodes.is_empty() {
                 if !out.peer.eq_ignore_ascii_case(member.1.as_str()) {
                     out.peer = Str::new(member.1.as_str());
@@ -49,17 +49,17 @@ pub(crate) fn execute(store: &Store, asked: &Execute) -> Executed {
                 break;
             }
         }
-        shuffle(&mut out.nodes, asked.seed);
-        out.sorted = sort(store, &query.service, asked, &mut out.nodes);
-        if asked.limit > 0 {
-            out.nodes.truncate(usize::try_from(asked.limit).unwrap_or(usize::MAX));
+        shuffle(&mut out.nodes, request.seed);
+        out.sorted = sort(store, &query.service, request, &mut out.nodes);
+        if request.limit > 0 {
+            out.nodes.truncate(usize::try_from(request.limit).unwrap_or(usize::MAX));
         }
     }
     out.query = Some(query);
     out
 }
 
-/// The query of this id or name, made from its template if it is one.
+/// Looks up a prepared query by ID or name, and renders it if it is a template.
 fn resolve(store: &Store, id_or_name: &str) -> Result<Option<Arc<PreparedQuery>>, Str> {
     if let Some(query) = store.queries.get(&fold_id(id_or_name)) {
         if query.is_template() {
@@ -71,19 +71,20 @@ fn resolve(store: &Store, id_or_name: &str) -> Result<Option<Arc<PreparedQuery>>
     if !query.is_template() {
         return Ok(Some(query.clone()));
     }
-    // The location of a query must not contain NUL, which `PreparedQuery::check` enforces only for the template.
+    // The name is interpolated into the query's location, which must not contain NUL. `PreparedQuery::check` covers only the
+    // template.
     if id_or_name.contains('\0') {
         return Ok(None);
     }
-    let made = store.queries.made(query, id_or_name).map_err(Str::from)?;
-    Ok(Some(Arc::new(made)))
+    let rendered = store.queries.rendered(query, id_or_name).map_err(Str::from)?;
+    Ok(Some(Arc::new(rendered)))
 }
 
-/// Where an execution looks for instances, in order.
+/// The targets to search for instances, in order.
 fn members(store: &Store, wanted: &QueryService, target: &ExecuteTarget) -> Vec<Member> {
     let (tenancy, peer) = (wanted.tenancy(), PeerName::new(&wanted.peer));
     match target {
-        // What a partition imports from its peers, it cannot export.
+        // A partition cannot re-export services imported from its peers.
         ExecuteTarget::Exported { consumer, .. }
             if !(peer.is_local() && store.is_exported_to_partition(&tenancy, &wanted.service, consumer)) =>
         {
@@ -145,7 +146,7 @@ fn fits(wanted: &QueryService, row: &CheckServiceNode) -> bool {
         && has_all(&row.service.meta, &wanted.service_meta)
 }
 
-/// An order that the seed alone decides; 0 leaves the rows as they are.
+/// Shuffles deterministically by `seed`. A seed of 0 keeps the order.
 fn shuffle(rows: &mut [CheckServiceNode], seed: u64) {
     if seed == 0 {
         return;
@@ -162,13 +163,13 @@ fn shuffle(rows: &mut [CheckServiceNode], seed: u64) {
     }
 }
 
-/// Sorts by distance from the node that the caller or the query names; answers whether one was named.
-fn sort(store: &Store, wanted: &QueryService, asked: &Execute, rows: &mut [CheckServiceNode]) -> bool {
-    let near = if asked.near.is_empty() { &wanted.near } else { &asked.near };
+/// Sorts by distance from the `near` node of the request or the query. Returns whether one was specified.
+fn sort(store: &Store, wanted: &QueryService, request: &Execute, rows: &mut [CheckServiceNode]) -> bool {
+    let near = if request.near.is_empty() { &wanted.near } else { &request.near };
     let node = match near.as_str() {
         "" => return false,
-        "_agent" => asked.agent.clone(),
-        "_ip" => match asked.source.and_then(|ip| node_at(store, ip)) {
+        "_agent" => request.agent.clone(),
+        "_ip" => match request.source.and_then(|ip| node_at(store, ip)) {
             Some(node) => node,
             None => return false,
         },

@@ -1,4 +1,4 @@
-//! Which services a gateway stands for or exposes.
+//! Resolves the services linked to ingress and terminating gateways.
 
 use crate::{
     directory::topics,
@@ -17,7 +17,7 @@ use types::{
     record::ServiceKind,
 };
 
-/// Rows of one gateway in the order of service and port, and their index.
+/// Returns a gateway's linked services, sorted by service and port, and their index.
 pub(crate) fn gateway_services(
     store: &Store,
     tenancy: &Tenancy,
@@ -35,7 +35,7 @@ pub(crate) fn gateway_services(
     (rows.into_values().collect(), store.newest(&topics::gateway_services(tenancy)))
 }
 
-/// Gateways of a kind, whoever owns them, with their owners.
+/// All gateway entries of a kind in any tenancy, each with its scope.
 fn gateways<'s>(
     store: &'s Store,
     peer: &'s PeerName,
@@ -46,7 +46,7 @@ fn gateways<'s>(
     tables.flat_map(move |(scope, table)| table.list(Some(kind)).map(move |entry| (scope.clone(), entry)))
 }
 
-/// Owners and folded names of the ingress gateways that expose a service.
+/// Scopes and case-folded names of the ingress gateways that expose a service.
 pub(crate) fn exposing_gateways(store: &Store, scope: &Scope, service: &str) -> Vec<(Scope, Str)> {
     let wanted = (scope.tenancy.clone(), fold(service));
     let exposes = |entry: &ConfigEntry| {
@@ -58,8 +58,8 @@ pub(crate) fn exposing_gateways(store: &Store, scope: &Scope, service: &str) -> 
     gateways.filter(|(_, entry)| exposes(entry)).map(|(scope, entry)| (scope, fold(&entry.name))).collect()
 }
 
-/// Owners and folded names of the terminating gateways that stand for a service in the mesh. Most datacenters have none, and pay
-/// nothing.
+/// Scopes and case-folded names of the terminating gateways linked to a service. Returns early in the common case of no such
+/// gateways.
 pub(crate) fn standing_gateways(store: &Store, scope: &Scope, service: &str) -> Vec<(Scope, Str)> {
     if gateways(store, &scope.peer, EntryKind::TerminatingGateway).next().is_none() {
         return Vec::new();
@@ -75,7 +75,7 @@ pub(crate) fn standing_gateways(store: &Store, scope: &Scope, service: &str) -> 
     linking_gateways(store, scope, wanted, is_outside)
 }
 
-/// The terminating gateways whose entries link a folded name or, with `by_wildcard`, all services of its namespace.
+/// The terminating gateways that link the case-folded `name` or, with `by_wildcard`, its whole namespace.
 pub(super) fn linking_gateways(
     store: &Store,
     scope: &Scope,
@@ -92,7 +92,7 @@ pub(super) fn linking_gateways(
     out
 }
 
-/// Owners and folded names of the services that a terminating gateway stands for.
+/// Scopes and case-folded names of the services linked to a terminating gateway.
 pub(crate) fn stood_for(store: &Store, scope: &Scope, gateway: &Str) -> Vec<(Scope, Str)> {
     let Some(table) = store.entries.get(scope) else { return Vec::new() };
     let key = EntryKey { kind: EntryKind::TerminatingGateway, name: gateway.clone() };
@@ -111,18 +111,18 @@ pub(crate) fn stood_for(store: &Store, scope: &Scope, gateway: &Str) -> Vec<(Sco
     out
 }
 
-/// Whether an instance is no part of the mesh by itself.
+/// Whether an instance is a typical service that is not Connect-native.
 fn is_plain(service: &types::record::NodeService) -> bool {
     service.kind == ServiceKind::Typical && !service.connect.native
 }
 
-/// By owner and folded name of the service, and port.
+/// Gateway links, keyed by the service's tenancy and case-folded name, and the port.
 type Rows = BTreeMap<((Tenancy, Str), i64), GatewayService>;
 
 fn add(store: &Store, entry: &ConfigEntry, rows: &mut Rows) {
     let mut put = |row: GatewayService| {
         let key = ((row.service.owner(&entry.tenancy), fold(&row.service)), row.port);
-        // What is named itself counts before what a wildcard adds.
+        // An explicit link takes precedence over a wildcard.
         if !row.from_wildcard || !rows.contains_key(&key) {
             rows.insert(key, row);
         }
@@ -210,23 +210,23 @@ fn add(store: &Store, entry: &ConfigEntry, rows: &mut Rows) {
     }
 }
 
-/// Names of ordinary services with an instance in the mesh.
+/// Names of the services that have a sidecar or a Connect-native instance.
 fn in_mesh(services: &ServiceTable) -> Vec<Str> {
     services
         .connect
         .iter()
         .filter(|(folded, _)| folded.as_str() != SERVER_SERVICE)
         .filter_map(|(folded, group)| {
-            let stands_for = group.instances.values().next().map(|i| {
+            let destination = group.instances.values().next().map(|i| {
                 let proxied = i.service.proxy.as_ref().map(|p| p.destination_service_name.clone());
                 proxied.filter(|n| !n.is_empty()).unwrap_or_else(|| i.service.service.0.clone())
             })?;
-            Some(if fold(&stands_for) == *folded { stands_for } else { folded.clone() })
+            Some(if fold(&destination) == *folded { destination } else { folded.clone() })
         })
         .collect()
 }
 
-/// Names of ordinary services with an instance that is not in the mesh by itself.
+/// Names of the typical services that have an instance that is not Connect-native.
 fn outside_mesh(services: &ServiceTable) -> Vec<Str> {
     services
         .groups
@@ -238,7 +238,7 @@ fn outside_mesh(services: &ServiceTable) -> Vec<Str> {
         .collect()
 }
 
-/// Names of services outside that have addresses of their own.
+/// Names of the external services whose `service-defaults` define a destination.
 fn destinations(table: &EntryTable) -> Vec<Str> {
     let all = table.list(Some(EntryKind::ServiceDefaults));
     all.filter(|e| is_destination(e)).map(|e| e.name.clone()).collect()

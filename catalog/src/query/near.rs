@@ -1,6 +1,6 @@
-//! Rows by their distance from a node.
+//! Sorts results by network distance from a node.
 
-use super::all_namespaces::moved;
+use super::all_namespaces::with_tenancy;
 use crate::{
     scope::Scope,
     store::{Store, coordinates::Distances},
@@ -10,15 +10,14 @@ use types::{
     query::{Query, QueryResult},
 };
 
-/// Sorts the rows of an answer by their distance from a node, those of unknown place last. Nothing happens when the place of
-/// `near` itself is unknown. Equal distances keep their order.
+/// Stably sorts a result by distance from `near`, with nodes that lack a coordinate last. Does nothing if `near` has no coordinate.
 #[expect(clippy::wildcard_enum_match_arm, reason = "only the listed queries are sorted")]
 pub fn sort_near(store: &Store, query: &Query, near: &str, result: &mut QueryResult) {
     if let Query::Merged(query) = query {
         return sort_near(store, query, near, result);
     }
     if let Query::AllNamespaces { partition, query } = query
-        && let Some(query) = moved(query, &Tenancy::new(partition, ""))
+        && let Some(query) = with_tenancy(query, &Tenancy::new(partition, ""))
     {
         return sort_near(store, &query, near, result);
     }

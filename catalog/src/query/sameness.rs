@@ -18,10 +18,10 @@ use types::{
 /// Kinds of entries that decide which members a lookup reads.
 const MEMBER_KINDS: [EntryKind; 2] = [EntryKind::SamenessGroup, EntryKind::ExportedServices];
 
-/// Where a member's instances are stored.
+/// The tenancy and peer under which a group member's instances are stored.
 pub(crate) type Member = (Tenancy, PeerName);
 
-/// Topics that cover a lookup whatever the members are.
+/// Topics that cover a lookup regardless of the group's members.
 pub(crate) fn topics() -> SmallVec<[Topic; 2]> {
     let gateways = [EntryKind::TerminatingGateway, EntryKind::IngressGateway, EntryKind::ServiceDefaults];
     let kinds = MEMBER_KINDS.into_iter().chain(gateways).map(Topic::EveryConfigKind);
@@ -29,7 +29,7 @@ pub(crate) fn topics() -> SmallVec<[Topic; 2]> {
 }
 
 impl Store {
-    /// The members of a group that offer a service to `tenancy`, in order and each once. Other partitions must export it.
+    /// The distinct group members that offer a service to `tenancy`, in order. Other partitions must export the service.
     pub(crate) fn members(&self, tenancy: &Tenancy, group: &ConfigEntry, service: &str) -> Vec<Member> {
         let members = sameness::members(group).into_iter().map(|member| match member {
             sameness::Member::Partition(name) => (tenancy.named(&name, ""), PeerName::default()),
@@ -60,7 +60,7 @@ impl Store {
         members.into_iter().map(|(tenancy, peer)| lookup.at(tenancy, peer)).collect()
     }
 
-    /// The topics that decide the next change to the lookup's result in this state.
+    /// The topics that a blocking lookup must watch, given the current state.
     pub(crate) fn group_topics(&self, lookup: &GroupLookup) -> SmallVec<[Topic; 2]> {
         let rows = self.member_queries(lookup).into_iter().flat_map(|query| topics_of(&query, false));
         rows.chain(MEMBER_KINDS.map(Topic::EveryConfigKind)).collect()

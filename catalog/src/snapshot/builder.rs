@@ -34,9 +34,9 @@ use types::{
     },
 };
 
-/// The format of the result: the first that has every kind of [`Row`].
+/// The output format: the lowest that supports every kind of [`Row`].
 const FORMAT: u16 = 3;
-/// Highest virtual IP, as an offset from 240.0.0.0. Servers list every unused one below it.
+/// Highest accepted virtual IP, as an offset from 240.0.0.0. It bounds the servers' free list of unused addresses.
 const VIRTUAL_IP_MAX: u32 = 1 << 22;
 
 /// A row with its own indexes. Virtual IPs come first, and a node is followed by its services and checks. Peerings come after their
@@ -63,7 +63,7 @@ pub enum Row {
     BindingRule(BindingRule),
     /// The index at which ACLs were bootstrapped.
     AclBootstrap(u64),
-    /// `re2_only` if [`crate::prepare`] returns `PreparedQueryRe2Set` for it.
+    /// A prepared query. `re2_only` is set if [`crate::prepare`] returns `PreparedQueryRe2Set` for it.
     PreparedQuery {
         query: PreparedQuery,
         re2_only: bool,
@@ -98,7 +98,7 @@ enum Table {
     Peerings,
 }
 
-/// The start of a snapshot, which is known only at its end.
+/// The leading part of a snapshot, which can be computed only after all rows.
 #[derive(Clone, Copy, Debug)]
 pub struct Head {
     index: u64,
@@ -106,7 +106,7 @@ pub struct Head {
 }
 
 impl Head {
-    /// Its bytes. Writes after the restore get indexes above those of the rows, and above `index`.
+    /// Encodes the head. Writes after the restore get indexes above all row indexes and above `index`.
     pub fn encode(self, index: u64) -> Vec<u8> {
         let mut start = Sink::default();
         start.put(&Record::Start {
@@ -126,9 +126,9 @@ pub struct Builder<W> {
     tables: BTreeSet<Table>,
     tenancies: BTreeSet<Tenancy>,
     nodes: BTreeSet<(Scope, Str)>,
-    /// The services of the last node.
+    /// The services of the most recently added node.
     on_node: BTreeSet<RowKey>,
-    /// The spelling of each folded service name.
+    /// The original spelling of each case-folded service name.
     services: BTreeMap<Scope, BTreeMap<Str, Str>>,
     entry_kinds: BTreeMap<Tenancy, BTreeSet<EntryKind>>,
     vips: Vips,
@@ -137,7 +137,7 @@ pub struct Builder<W> {
 }
 
 impl<W: Write> Builder<W> {
-    /// A builder that writes everything but the start of the snapshot, which [`Builder::finish`] returns.
+    /// Creates a builder that writes everything except the snapshot's head, which [`Builder::finish`] returns.
     pub fn new(out: W) -> Self {
         Self {
             out,
@@ -236,7 +236,7 @@ impl<W: Write> Builder<W> {
         self.put(&record)
     }
 
-    /// Ends the snapshot. `index` is at least as high as that of any row. Returns what belongs in front of the output.
+    /// Finishes the snapshot, and returns the head to prepend to the output. `index` must be at least the highest row index.
     ///
     /// # Errors
     /// Writing fails.
@@ -293,7 +293,7 @@ impl<W: Write> Builder<W> {
         if !(1..=VIRTUAL_IP_MAX).contains(&vip.number) {
             return Err(SnapshotError::Damaged("a virtual IP is not between 240.0.0.1 and 240.64.0.0"));
         }
-        // Services that came earlier may have been given this address.
+        // This address may already have been assigned to an earlier service.
         if self.vips.rows.len() != self.vip_offsets.len() || !self.vip_offsets.insert(vip.number) {
             return Err(SnapshotError::Damaged("two services have one virtual IP"));
         }

@@ -1,11 +1,11 @@
-//! Decodes a snapshot that arrives in pieces of any size.
+//! Incremental decoder for a snapshot that arrives in chunks of any size.
 
 use super::{
     MAGIC, SnapshotError,
     reader::{Consumer, FRAME_HEAD_BYTES, Sequence, check_frame, frame_length, open},
 };
 
-/// What the next bytes are.
+/// Decoder state: the element expected next.
 #[derive(Clone, Copy, Default)]
 enum Expect {
     #[default]
@@ -14,7 +14,7 @@ enum Expect {
     Payload([u8; FRAME_HEAD_BYTES]),
 }
 
-/// Holds at most one incomplete frame.
+/// A frame decoder that buffers at most one incomplete frame.
 #[derive(Default)]
 pub(super) struct Frames {
     expect: Expect,
@@ -23,7 +23,7 @@ pub(super) struct Frames {
 }
 
 impl Frames {
-    /// Passes each record that `bytes` complete to `each`.
+    /// Consumes `bytes`, and calls `each` for every completed record.
     pub(super) fn feed(&mut self, mut bytes: &[u8], each: &mut Consumer<'_>) -> Result<(), SnapshotError> {
         while !bytes.is_empty() {
             if self.sequence.ended {
@@ -57,7 +57,7 @@ impl Frames {
         Ok(())
     }
 
-    /// Ends the input.
+    /// Checks that the input was complete.
     pub(super) fn finish(&self) -> Result<(), SnapshotError> {
         if self.sequence.ended { Ok(()) } else { Err(SnapshotError::Damaged("it is truncated")) }
     }

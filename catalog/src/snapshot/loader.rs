@@ -26,7 +26,7 @@ impl Loader {
         self.failure.map_or_else(|| self.frames.finish(), Err).map(|()| self.store)
     }
 
-    /// What was loaded so far.
+    /// Aborts loading and returns the partial state.
     pub(crate) fn abandon(self) -> Store {
         self.store
     }

@@ -1,4 +1,4 @@
-//! What tables give to a snapshot, and how it is written piece by piece: a cursor over rows that no longer change.
+//! Cursors over immutable tables, with which a snapshot is written incrementally.
 
 use super::{
     record::Record,
@@ -18,13 +18,13 @@ pub(super) const CHUNK_BYTES: usize = 64 << 10;
 #[derive(Default)]
 pub(crate) struct Sink {
     pub(super) chunk: Vec<u8>,
-    /// Records of the whole snapshot so far.
+    /// Number of records written, across all chunks.
     pub(super) records: u64,
     /// A record could not be encoded.
     pub(super) failed: bool,
     /// The highest format of the records so far.
     pub(super) format: u8,
-    /// Takes the records instead of the chunk.
+    /// If set, records are passed to the survey instead of being written.
     pub(super) survey: Option<Survey>,
 }
 
@@ -50,9 +50,9 @@ impl Sink {
     }
 }
 
-/// Records that are written one after another.
+/// A resumable sequence of records.
 pub(crate) trait Part: Send {
-    /// Writes at least one record, if there is one left; whether there may be more.
+    /// Writes at least one record, if any remain. Returns whether more may follow.
     fn write(&mut self, out: &mut Sink) -> bool;
 }
 
@@ -88,7 +88,7 @@ where
     }
 }
 
-/// Records that are there already, or cheap to make.
+/// A part backed by an iterator of records that are cheap to produce.
 struct Each<I>(I);
 
 impl<I: Iterator<Item = Record> + Send> Part for Each<I> {
@@ -99,20 +99,20 @@ impl<I: Iterator<Item = Record> + Send> Part for Each<I> {
     }
 }
 
-/// Everything that is written of one version of the state.
+/// All parts of one snapshot.
 #[derive(Default)]
 pub(crate) struct Parts {
-    /// What is said of whole tables: it comes before all rows.
+    /// Table-level records, which precede all rows.
     pub(super) heads: Vec<Record>,
     pub(super) rows: VecDeque<Box<dyn Part>>,
 }
 
 impl Parts {
-    /// Something about a whole table, or a row of a small one.
+    /// Adds a table-level record, or a row of a small table.
     pub(crate) fn head(&mut self, record: Record) {
         self.heads.push(record);
     }
-    /// Rows of a table.
+    /// Adds a table's rows in key order.
     pub(crate) fn rows<K, V>(
         &mut self,
         rows: &OrdMap<K, V>,
@@ -123,11 +123,11 @@ impl Parts {
     {
         self.part(Rows::new(rows, record));
     }
-    /// Records in an order of their own.
+    /// Adds records in iteration order.
     pub(crate) fn each(&mut self, records: impl Iterator<Item = Record> + Send + 'static) {
         self.part(Each(records));
     }
-    /// Anything else.
+    /// Adds a custom part.
     pub(crate) fn part(&mut self, part: impl Part + 'static) {
         self.rows.push_back(Box::new(part));
     }

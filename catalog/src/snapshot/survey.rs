@@ -7,7 +7,7 @@ use types::{
     format::{FIRST, Requirement},
 };
 
-/// Most names that are listed for one kind and format.
+/// Maximum names listed per kind and format.
 const NAMES_MAX: usize = 100;
 
 /// The records that require more than format 1, by format and kind.
@@ -31,7 +31,7 @@ impl Survey {
         }
     }
 
-    /// The highest format comes first.
+    /// Returns the requirements, highest format first.
     pub(super) fn finish(self) -> Vec<Requirement> {
         self.0.into_values().rev().collect()
     }
@@ -43,7 +43,7 @@ pub(super) fn released_format(record: &Record) -> u8 {
         Record::Entry(entry) => entry.format(),
         Record::PreparedQuery(query) => query.format(),
         Record::Authority(state) => state.config.format(),
-        // It lists every kind that ever had an entry.
+        // This record lists every kind that ever had an entry.
         Record::EntryTable { kinds, .. } => {
             kinds.iter().map(|(kind, ..)| kind.format()).max().unwrap_or(FIRST)
         }
@@ -99,7 +99,7 @@ pub(super) fn released_format(record: &Record) -> u8 {
     }
 }
 
-/// As [`Record::kind`], but it tells apart the records that count as indexes there.
+/// Like [`Record::kind`], but distinguishes the records that it groups together as indexes.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other records that require a format are rows")]
 fn kind(record: &Record) -> &'static str {
     match record {
@@ -123,7 +123,7 @@ fn name(record: &Record) -> Option<String> {
         Record::Service(row) => within(&row.tenancy, &row.id),
         Record::Check(row) => within(&row.tenancy, &format!("{}/{}", row.node, row.check_id)),
         Record::Entry(row) => format!("{} {}", row.kind(), within(&row.tenancy, &row.name)),
-        // The IDs of sessions and queries are credentials.
+        // Report names, because session and prepared query IDs are credentials.
         Record::Session(row) => within(&row.tenancy, &row.name),
         Record::PreparedQuery(row) => row.name.to_string(),
         Record::FederationState(row) => row.datacenter.to_string(),

@@ -1,4 +1,4 @@
-//! Looking into a snapshot without building its state.
+//! Iterates over a snapshot's records without building its state.
 
 use super::{SnapshotError, reader::read_records, record::Record};
 use serde_json::{Value, json};
@@ -8,11 +8,11 @@ use types::{codec::lowest, format::FIRST};
 /// A record, as `snapshot inspect` and `snapshot decode` show it.
 #[derive(Debug)]
 pub struct Seen<'a> {
-    /// What it is.
+    /// The record type.
     pub kind: &'static str,
-    /// Bytes it takes.
+    /// The encoded size.
     pub bytes: u64,
-    /// The key, of a key-value pair.
+    /// The key, if this is a KV entry.
     pub key: Option<&'a str>,
     record: &'a Record,
 }
@@ -27,7 +27,7 @@ impl Seen<'_> {
         };
         match self.record {
             Record::Authority(state) => json!({ "Provider": state.config.provider, "Roots": state.roots }),
-            // A part of another state, with its secrets.
+            // Omit the data: a staged restore chunk may contain secrets.
             Record::Staged { id, data } => json!({ "ID": id, "Bytes": data.len() }),
             Record::Peering(row) => {
                 json!({ "Peering": row.peering, "TrustBundle": row.bundle, "ImportedServices": row.names })
@@ -86,10 +86,10 @@ impl Seen<'_> {
     }
 }
 
-/// Reads a snapshot to its end and shows each record.
+/// Reads a whole snapshot, calling `each` for every record.
 ///
 /// # Errors
-/// Damaged, truncated or unknown input; what was shown before stands.
+/// The input is corrupt, truncated or of an unknown format. Records visited before the error are valid.
 pub fn walk(input: impl Read, mut each: impl FnMut(&Seen<'_>)) -> Result<(), SnapshotError> {
     read_records(input, &mut |record, bytes| {
         if !matches!(record, Record::End { .. }) {

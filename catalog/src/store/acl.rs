@@ -1,6 +1,6 @@
 //! Tokens, policies, roles, auth methods and binding rules.
 //!
-//! Links hold ids. What was removed since is left out when a row is read, so removing a policy touches no token.
+//! Links hold IDs. Dangling links are filtered out on read, so deleting a policy modifies no token.
 
 mod digests;
 mod lookup;
@@ -26,22 +26,22 @@ use types::{
     record::RaftIndex,
 };
 
-/// Access control of this datacenter.
+/// This datacenter's ACL state.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(crate) struct AclTable {
-    /// By accessor.
+    /// Tokens by accessor ID.
     tokens: OrdMap<Str, Arc<AclToken>>,
-    /// Accessors that have capitals, by their lower-case form.
+    /// Accessor IDs that contain uppercase letters, by their lowercase form.
     capitalized: Lookup<Str>,
-    /// How many of them are global.
+    /// Number of global tokens.
     global_tokens: usize,
     /// Secret to accessor.
     secrets: Lookup<Str>,
-    /// End and accessor.
+    /// Expiring tokens, ordered by expiration time and accessor ID.
     expiries: OrdMap<(u64, Str), ()>,
-    /// By id; built-in ones only if they were changed.
+    /// Policies by ID. Built-in policies are stored only if modified.
     policies: OrdMap<Str, Arc<AclPolicy>>,
-    /// By folded name, like `role_names`.
+    /// Policy IDs by tenancy and case-folded name.
     policy_names: Lookup<(Tenancy, Str)>,
     roles: OrdMap<Str, Arc<AclRole>>,
     role_names: Lookup<(Tenancy, Str)>,
@@ -51,7 +51,7 @@ pub(crate) struct AclTable {
     pub state: AclState,
 }
 
-/// The token of requests that have none.
+/// The anonymous token, used for requests without one.
 fn anonymous() -> AclToken {
     AclToken {
         accessor: Str::new_static(ANONYMOUS),
@@ -63,15 +63,15 @@ fn anonymous() -> AclToken {
 }
 
 impl AclTable {
-    /// Whether nothing was ever stored, so that older programs have the same state.
+    /// Whether the table was never written, so the state is compatible with older releases.
     pub fn is_untouched(&self) -> bool {
         self.state == AclState::default()
     }
-    /// The secret by which servers know each other's requests, empty before there is one.
+    /// The secret that authenticates requests between servers. Empty until it is generated.
     pub fn server_secret(&self) -> &SecretToken {
         &self.state.server_secret
     }
-    /// Index at which the first management token was made, or access control was reset; 0 = never.
+    /// Index of the last ACL bootstrap or reset, or 0 if there was none.
     pub fn bootstrapped_at(&self) -> u64 {
         self.state.bootstrapped
     }
@@ -87,13 +87,13 @@ impl AclTable {
                 .map_or(self.index(&AclTopic::Policies).max(self.index(&AclTopic::Roles)), |i| i.modify);
         }
         let AclTopic::Token(accessor) = topic else { return self.state.changed[topic.place()] };
-        // The topic has the lower-case accessor, which may stand for several tokens if one has capitals.
+        // The topic holds a lowercased accessor ID, which may match several tokens that differ in case.
         let only = self.tokens.get(accessor).filter(|_| self.capitalized.get(accessor).is_none());
         only.map_or(self.state.changed[0], |t| t.index.modify)
     }
 
-    /// The spelling in which an accessor is stored, or the given one if no token has it. Applying compares accessors exactly, as earlier
-    /// releases did, so they may have stored several spellings; an exact match wins then.
+    /// Returns the stored spelling of an accessor ID, or `given` if no token matches. An exact match wins: apply is case-sensitive,
+    /// so earlier releases may have stored several spellings.
     pub fn stored_accessor(&self, given: &Str) -> Str {
         let folded = fold(given);
         let found = [given, &folded].into_iter().find(|id| self.tokens.contains_key(*id));
@@ -104,7 +104,7 @@ impl AclTable {
         let stored = self.tokens.get(accessor).cloned();
         stored.or_else(|| (accessor == ANONYMOUS).then(|| Arc::new(anonymous())))
     }
-    /// The token that requests with this secret have.
+    /// Looks up a token by its secret ID.
     pub fn token_by_secret(&self, secret: &str) -> Option<Arc<AclToken>> {
         match secret {
             "" | ANONYMOUS_SECRET => self.token(ANONYMOUS),
@@ -125,7 +125,7 @@ impl AclTable {
     pub fn policy_named(&self, tenancy: &Tenancy, name: &str) -> Option<Arc<AclPolicy>> {
         self.policies_spelled(tenancy, name).find(|p| p.name == name)
     }
-    /// The policies with this name in any letter case. Earlier releases stored several.
+    /// The policies that match this name case-insensitively. Earlier releases allowed several.
     fn policies_spelled<'a>(
         &'a self,
         tenancy: &'a Tenancy,
@@ -151,7 +151,7 @@ impl AclTable {
     pub fn role_named(&self, tenancy: &Tenancy, name: &str) -> Option<&Arc<AclRole>> {
         self.roles_spelled(tenancy, name).find(|r| r.name == name)
     }
-    /// The roles with this name in any letter case.
+    /// The roles that match this name case-insensitively.
     fn roles_spelled(&self, tenancy: &Tenancy, name: &str) -> impl Iterator<Item = &Arc<AclRole>> + use<'_> {
         self.role_names.holders(&(tenancy.clone(), fold(name))).filter_map(|id| self.roles.get(id))
     }
@@ -162,14 +162,14 @@ impl AclTable {
         self.rules.get(id)
     }
 
-    /// The tenancy of each policy, role and auth method. A binding rule has that of its method.
+    /// The tenancy of each policy, role and auth method. Binding rules share their auth method's tenancy.
     pub fn tenancies(&self) -> impl Iterator<Item = &Tenancy> {
         let (policies, roles) = (self.policies.values(), self.roles.values());
         let methods = self.methods.values().map(|m| &m.tenancy);
         policies.map(|p| &p.tenancy).chain(roles.map(|r| &r.tenancy)).chain(methods)
     }
 
-    /// How many rows an owner has.
+    /// Counts the rows of each kind in the tenancies that match `owner`.
     pub fn held_by(&self, owner: impl Fn(&Tenancy) -> bool) -> [(&'static str, usize); 2] {
         let tokens = self.tokens.values().filter(|t| owner(&t.tenancy)).count();
         let policies = self.policies.values().filter(|p| owner(&p.tenancy)).count();
@@ -178,7 +178,7 @@ impl AclTable {
         [("tokens", tokens), ("policies, roles and auth methods", policies + roles + methods)]
     }
 
-    /// Gives a snapshot what it needs to build the table again.
+    /// Adds the table's records to a snapshot.
     pub fn save(&self, parts: &mut Parts) {
         if self.is_untouched() {
             return;
@@ -191,7 +191,7 @@ impl AclTable {
         parts.rows(&self.tokens, |_, row| Record::AclToken(row.clone()));
     }
 
-    /// Puts a row where it is found; nothing else moves.
+    /// Inserts a token, without advancing Raft indexes or notifying watchers.
     pub fn put_token(&mut self, row: Arc<AclToken>) {
         self.take_token(&row.accessor.clone());
         if let Some(at) = row.expires_at_ms {
@@ -224,7 +224,7 @@ impl AclTable {
         }
         Some(row)
     }
-    /// The same for a policy.
+    /// Inserts a policy, without advancing Raft indexes or notifying watchers.
     pub fn put_policy(&mut self, row: Arc<AclPolicy>) {
         self.take_policy(&row.id.clone());
         self.policy_names.insert((row.tenancy.clone(), fold(&row.name)), row.id.clone());
@@ -240,7 +240,7 @@ impl AclTable {
         self.policy_names.remove(&(row.tenancy.clone(), fold(&row.name)), id);
         Some(row)
     }
-    /// The same for a role.
+    /// Inserts a role, without advancing Raft indexes or notifying watchers.
     pub fn put_role(&mut self, row: Arc<AclRole>) {
         self.take_role(&row.id.clone());
         self.role_names.insert((row.tenancy.clone(), fold(&row.name)), row.id.clone());
@@ -256,11 +256,11 @@ impl AclTable {
         self.role_names.remove(&(row.tenancy.clone(), fold(&row.name)), id);
         Some(row)
     }
-    /// The same for an auth method.
+    /// Inserts an auth method, without advancing Raft indexes or notifying watchers.
     pub fn put_method(&mut self, row: Arc<AuthMethod>) {
         self.methods.insert((row.tenancy.clone(), row.name.clone()), row);
     }
-    /// The same for a binding rule.
+    /// Inserts a binding rule, without advancing Raft indexes or notifying watchers.
     pub fn put_rule(&mut self, row: Arc<BindingRule>) {
         self.rules.insert(row.id.clone(), row);
     }

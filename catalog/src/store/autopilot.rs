@@ -12,7 +12,7 @@ use types::{
     record::RaftIndex,
 };
 
-/// Autopilot's settings; all zero indexes while they are the defaults.
+/// The autopilot configuration. Its indexes are zero until the defaults are overwritten.
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Autopilot {
     pub config: AutopilotConfig,
@@ -42,7 +42,7 @@ impl Autopilot {
     pub fn read(&self) -> (QueryResult, u64) {
         (QueryResult::Autopilot(self.config.clone(), self.index), self.index.modify)
     }
-    /// Gives a snapshot what it needs to build the table again.
+    /// Adds the configuration to a snapshot.
     pub fn save(&self, parts: &mut Parts) {
         parts.head(Record::Autopilot(self.clone()));
     }

@@ -1,4 +1,4 @@
-//! Where nodes are in the network.
+//! Network coordinates of nodes.
 
 use crate::{
     changes::ChangeSet,
@@ -17,13 +17,13 @@ use types::{
 /// Node scope, folded node name, segment.
 type CoordinateKey = (Scope, Str, Str);
 
-/// Places by node.
+/// Coordinates by node.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(crate) struct CoordinateTable {
     rows: OrdMap<CoordinateKey, (Arc<CoordinateRow>, u64)>,
-    /// Last change.
+    /// Index of the last change.
     pub index: u64,
-    /// Last removal.
+    /// Index of the last removal.
     pub extinct: u64,
 }
 
@@ -63,7 +63,7 @@ impl CoordinateTable {
         }
     }
 
-    /// Stores the places of those nodes that exist.
+    /// Stores coordinates, skipping unregistered nodes.
     pub fn update(
         &mut self,
         index: u64,
@@ -79,7 +79,7 @@ impl CoordinateTable {
         }
     }
 
-    /// Stores the place of a node that exists; the same place again changes nothing.
+    /// Stores a registered node's coordinate. An identical coordinate is a no-op.
     fn set(&mut self, index: u64, nodes: &Scope, row: &CoordinateRow, changes: &mut ChangeSet) {
         let key = (nodes.clone(), row.node.folded(), row.segment.clone());
         if self.rows.get(&key).is_some_and(|(old, _)| **old == *row) {
@@ -91,7 +91,7 @@ impl CoordinateTable {
         self.index = index;
     }
 
-    /// Forgets a node.
+    /// Removes a node's coordinates.
     pub fn remove(&mut self, index: u64, nodes: &Scope, node: &Str, changes: &mut ChangeSet) {
         let segments: Vec<Str> = self.of(nodes, node).map(|(row, _)| row.segment.clone()).collect();
         if segments.is_empty() {
@@ -105,7 +105,7 @@ impl CoordinateTable {
         changes.touch(Topic::Coordinate(nodes.clone(), node.clone()));
     }
 
-    /// Gives a snapshot what it needs to build the table again.
+    /// Adds the table's records to a snapshot.
     pub fn save(&self, parts: &mut Parts) {
         if self.index == 0 {
             return;
@@ -113,7 +113,7 @@ impl CoordinateTable {
         parts.head(Record::CoordinateTable { index: self.index, extinct: self.extinct });
         parts.rows(&self.rows, |_, (row, index)| Record::Coordinate { row: row.clone(), index: *index });
     }
-    /// Puts a row where it is found; nothing else moves.
+    /// Inserts a row from a snapshot, without notifying watchers.
     pub fn restore(&mut self, row: Arc<CoordinateRow>, index: u64) {
         let nodes = Scope::local(&row.tenancy.node_scope());
         self.rows.insert((nodes, row.node.folded(), row.segment.clone()), (row, index));
@@ -128,22 +128,22 @@ pub(crate) struct Distances<'s> {
 }
 
 impl<'s> Distances<'s> {
-    /// `None` when nobody knows where `near` is.
+    /// Returns `None` if `near` has no coordinate.
     pub fn from(table: &'s CoordinateTable, nodes: Scope, near: &str) -> Option<Self> {
         let from: Vec<_> = table.of(&nodes, &types::names::fold(near)).map(|(row, _)| row).collect();
         (!from.is_empty()).then_some(Self { table, nodes, from })
     }
 
-    /// Nanoseconds; [`u64::MAX`] when it is not known.
+    /// The estimated round-trip time to `node` in nanoseconds, or [`u64::MAX`] if unknown.
     pub fn to(&self, node: &NodeName) -> u64 {
         let to = self.table.of(&self.nodes, &node.folded());
-        let place = |segment: &Str| -> Option<&Coordinate> {
+        let coordinate_in = |segment: &Str| -> Option<&Coordinate> {
             self.from.iter().find(|row| row.segment == *segment).map(|row| &row.coordinate)
         };
         let mut best = u64::MAX;
         for (row, _) in to {
-            if let Some(own) = place(&row.segment) {
-                // Not negative, and whatever is too large is as far as can be.
+            if let Some(own) = coordinate_in(&row.segment) {
+                // The distance is never negative, and the cast saturates.
                 best = best.min((own.distance(&row.coordinate) * 1e9) as u64);
             }
         }

@@ -1,7 +1,7 @@
-//! Configuration entries of one partition and namespace.
+//! Config entries of one partition and namespace.
 //!
-//! An entry that is written or removed must leave every other one usable: `graph` looks at what the change reaches, on the
-//! tables as they would be. This happens while applying, so that two writes that are fine alone cannot break each other.
+//! A write or deletion must leave all other entries valid: `graph` validates the affected entries against the resulting tables. This
+//! runs during apply, so that two individually valid writes cannot combine into an invalid state.
 
 mod graph;
 mod groups;
@@ -11,7 +11,7 @@ mod read;
 mod status;
 
 pub(crate) use graph::{check_exports, check_growth, check_provider_deletion};
-pub(crate) use read::is_told_more;
+pub(crate) use read::has_derived_status;
 
 use crate::{
     changes::ChangeSet,
@@ -30,21 +30,21 @@ use types::{
     record::RaftIndex,
 };
 
-/// Indexes of one kind.
+/// Raft indexes for one entry kind.
 #[derive(Clone, Copy, Default, PartialEq, Debug)]
 struct KindIndex {
-    /// Last change of an entry.
+    /// Index of the last change.
     pub changed: u64,
-    /// Last time an entry disappeared.
+    /// Index of the last deletion.
     pub extinct: u64,
 }
 
-/// Which entries a change has to fit to.
+/// The entries against which a change is validated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum EntryScope {
-    /// Those of its owner, as if there were no other.
+    /// Only the entries in the same tenancy.
     Own,
-    /// All.
+    /// The entries of all tenancies.
     All,
 }
 
@@ -63,7 +63,7 @@ impl EntryCheck {
     }
 }
 
-/// The tables that a change must fit besides that of its owner, and by which rules.
+/// The other tenancies' tables to validate a change against, and the rule set to use.
 #[derive(Clone, Copy)]
 pub(crate) struct Others<'a> {
     tables: Option<&'a Scoped<EntryTable>>,
@@ -82,16 +82,16 @@ pub(crate) struct EntryTable {
     rows: OrdMap<EntryKey, Arc<ConfigEntry>>,
     kinds: OrdMap<EntryKind, KindIndex>,
     links: Links,
-    /// Last change of anything.
+    /// Index of the last change to the table.
     index: u64,
 }
 
 impl EntryTable {
-    /// One entry.
+    /// Looks up an entry.
     pub fn get(&self, key: &EntryKey) -> Option<&Arc<ConfigEntry>> {
         self.rows.get(key)
     }
-    /// Entries of a kind in the order of their names, or all in the order of their kinds.
+    /// Lists the entries of one kind or of all, sorted by kind and name.
     pub fn list(&self, kind: Option<EntryKind>) -> impl Iterator<Item = &Arc<ConfigEntry>> {
         let from = kind.map(|kind| EntryKey { kind, name: Str::default() });
         let from = from.map_or(Bound::Unbounded, Bound::Included);
@@ -100,7 +100,8 @@ impl EntryTable {
             .take_while(move |(key, _)| kind.is_none_or(|k| k == key.kind))
             .map(|(_, entry)| entry)
     }
-    /// Folded names of the terminating gateways of this table, which `from` owns, that link `owner`'s service of this folded name.
+    /// Case-folded names of this table's terminating gateways that link the case-folded `service` in `owner`. `from` is this table's
+    /// tenancy.
     pub fn gateways_linking(&self, from: &Tenancy, owner: &Tenancy, service: &Str) -> Vec<Str> {
         let links = self.links.to(service).filter(|link| link.from.kind == EntryKind::TerminatingGateway);
         links
@@ -108,15 +109,15 @@ impl EntryTable {
             .map(|l| l.from.name.clone())
             .collect()
     }
-    /// Last change of any entry of the kind.
+    /// Index of the last change to any entry of this kind.
     pub fn kind_index(&self, kind: EntryKind) -> u64 {
         self.kinds.get(&kind).map_or(0, |k| k.changed)
     }
-    /// Last change of anything.
+    /// Index of the last change to the table.
     pub fn index(&self) -> u64 {
         self.index
     }
-    /// Index of one entry; that of the last one of its kind that disappeared when there is none.
+    /// An entry's modify index or, if it is absent, the index of the last deletion of its kind.
     pub fn entry_index(&self, key: &EntryKey) -> u64 {
         match self.rows.get(key) {
             Some(entry) => entry.index.modify,
@@ -169,7 +170,7 @@ impl EntryTable {
         self.replace_with(after, index, tenancy, key, others, changes)
     }
 
-    /// Takes over a table in which the entry of `key` is another one, if everything still fits together.
+    /// Replaces this table with one that differs in the entry at `key`, if that passes cross-entry validation.
     fn replace_with(
         &mut self,
         mut after: Self,
@@ -190,12 +191,12 @@ impl EntryTable {
         if let Err(text) = checked {
             return CommandResponse::Refused(Str::from(text));
         }
-        after.moved(index, tenancy, key, changes);
+        after.record_change(index, tenancy, key, changes);
         *self = after;
         CommandResponse::Bool(true)
     }
 
-    /// Stores an entry that another datacenter checked.
+    /// Stores a replicated entry, which the source datacenter has already validated.
     pub fn put(&mut self, index: u64, entry: &ConfigEntry, changes: &mut ChangeSet) {
         let key = entry.key();
         let old = self.rows.get(&key);
@@ -206,26 +207,26 @@ impl EntryTable {
         entry.index = RaftIndex { create: old.map_or(index, |o| o.index.create), modify: index };
         let tenancy = entry.tenancy.clone();
         self.insert(Arc::new(entry));
-        self.moved(index, &tenancy, key, changes);
+        self.record_change(index, &tenancy, key, changes);
     }
 
-    /// Removes an entry that another datacenter removed.
+    /// Applies a replicated deletion.
     pub fn remove(&mut self, index: u64, tenancy: &Tenancy, key: &EntryKey, changes: &mut ChangeSet) {
         if self.take(key) {
-            self.moved(index, tenancy, key.clone(), changes);
+            self.record_change(index, tenancy, key.clone(), changes);
         }
     }
 
-    /// Gives an entry a new index, because something that is read with it has changed.
+    /// Bumps an entry's index, because data that is returned with it has changed.
     pub fn touch(&mut self, index: u64, key: EntryKey, changes: &mut ChangeSet) {
         let Some(entry) = self.rows.get_mut(&key) else { return };
         Arc::make_mut(entry).index.modify = index;
         let tenancy = entry.tenancy.clone();
-        self.moved(index, &tenancy, key, changes);
+        self.record_change(index, &tenancy, key, changes);
     }
 
-    /// Notes that the entry of `key` was stored or removed.
-    fn moved(&mut self, index: u64, tenancy: &Tenancy, key: EntryKey, changes: &mut ChangeSet) {
+    /// Advances the indexes and notifies watchers after the entry at `key` was stored or removed.
+    fn record_change(&mut self, index: u64, tenancy: &Tenancy, key: EntryKey, changes: &mut ChangeSet) {
         let kind = self.kinds.entry(key.kind).or_default();
         kind.changed = index;
         if !self.rows.contains_key(&key) {
@@ -242,24 +243,24 @@ impl EntryTable {
         changes.touch(TableTopic::ConfigEntries);
     }
 
-    /// Puts a row where it is found; nothing else moves.
+    /// Inserts an entry, without advancing Raft indexes or notifying watchers.
     pub fn insert(&mut self, entry: Arc<ConfigEntry>) {
         if let Some(old) = self.rows.insert(entry.key(), entry.clone()) {
             self.links.remove(&old);
         }
         self.links.add(&entry);
     }
-    /// Removes a row; whether it existed.
+    /// Removes a row, and returns whether it existed.
     fn take(&mut self, key: &EntryKey) -> bool {
         self.rows.remove(key).inspect(|old| self.links.remove(old)).is_some()
     }
-    /// Sets what rows do not tell.
+    /// Restores the indexes that cannot be derived from the rows.
     pub fn set_indexes(&mut self, index: u64, kinds: Vec<(EntryKind, u64, u64)>) {
         self.index = index;
         let kinds = kinds.into_iter();
         self.kinds = kinds.map(|(k, changed, extinct)| (k, KindIndex { changed, extinct })).collect();
     }
-    /// Gives a snapshot what it needs to build the table again.
+    /// Adds the table's records to a snapshot.
     pub fn save(&self, scope: &Scope, parts: &mut Parts) {
         if self.index == 0 {
             return;

@@ -26,7 +26,7 @@ impl ExportTable {
         }
     }
 
-    /// Adds its records to a snapshot.
+    /// Adds the table's records to a snapshot.
     pub fn save(&self, parts: &mut Parts) {
         parts.rows(&self.0, |partition, rows| Record::ExportResources {
             partition: partition.clone(),

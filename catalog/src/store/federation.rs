@@ -17,9 +17,9 @@ use types::{
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(crate) struct FederationTable {
     rows: OrdMap<Str, Arc<FederationState>>,
-    /// Last change.
+    /// Index of the last change.
     pub index: u64,
-    /// Last removal.
+    /// Index of the last removal.
     pub extinct: u64,
 }
 
@@ -55,7 +55,7 @@ impl FederationTable {
         }
     }
 
-    /// Takes over what the primary datacenter knows.
+    /// Applies federation states replicated from the primary datacenter.
     pub fn replicate(
         &mut self,
         index: u64,
@@ -67,7 +67,7 @@ impl FederationTable {
         delete.iter().for_each(|datacenter| self.delete(index, datacenter, changes));
     }
 
-    /// Gives a snapshot what it needs to build the table again.
+    /// Adds the table's records to a snapshot.
     pub fn save(&self, parts: &mut Parts) {
         if self.index == 0 {
             return;
@@ -75,7 +75,7 @@ impl FederationTable {
         parts.head(Record::FederationTable { index: self.index, extinct: self.extinct });
         self.rows.values().for_each(|row| parts.head(Record::FederationState(row.clone())));
     }
-    /// Puts a row where it is found; nothing else moves.
+    /// Inserts a row from a snapshot, without notifying watchers.
     pub fn restore(&mut self, row: Arc<FederationState>) {
         self.rows.insert(row.key(), row);
     }

@@ -1,7 +1,7 @@
 //! The history of one KV prefix, as an undo log.
 //!
-//! Each write leaves a record of the version that it replaced. So the current value is not stored twice, a version ages from the
-//! time of its replacement, and keys that never change cost nothing. A key loses only its oldest records, so the rest have no gaps.
+//! Each write records the version that it replaced. So the current value is not stored twice, a version's age counts from its
+//! replacement, and unchanged keys cost nothing. Only a key's oldest records are pruned, so the rest have no gaps.
 
 use crate::{
     prefix_map::Prefix,
@@ -16,7 +16,7 @@ use types::{
     record::{KeyRange, KvEntry},
 };
 
-/// What a record counts besides its key and value: about its memory. Part of format 5, because it decides what servers keep.
+/// Approximate memory overhead charged per record, besides its key and value. Part of format 5, because it determines retention.
 const RECORD_BYTES: usize = 512;
 
 /// One write of a key.
@@ -49,7 +49,7 @@ pub(crate) struct History {
     retention: Retention,
     /// Every write after this index has a complete record.
     horizon: u64,
-    /// By key and index.
+    /// Undo records by key and index.
     records: OrdMap<(Str, u64), Arc<Undo>>,
     by_age: OrdSet<(u64, Str)>,
     /// The number of records of each key.
@@ -125,7 +125,7 @@ impl History {
         Some(self.records.get(&(key.clone(), *index))?.stamp.time_ms.saturating_add(self.retention.age_ms))
     }
 
-    /// Removes a key's earlier versions up to an index, and returns their number.
+    /// Removes a key's earlier versions up to an index, and returns how many were removed.
     pub fn purge(&mut self, key: &Str, through: u64, exists: bool) -> u64 {
         let is_purged = |undo: &&Arc<Undo>| {
             undo.replaced.as_ref().map_or(undo.index, |replaced| replaced.index) <= through
@@ -134,7 +134,7 @@ impl History {
         for undo in &purged {
             self.remove(key, undo.index);
         }
-        // The newest record also has the writer of the current version.
+        // The newest record also stores who wrote the current version.
         if let Some(newest) = purged
             .last()
             .filter(|newest| !self.counts.contains_key(key) && (exists || newest.index > through))
@@ -154,7 +154,7 @@ impl History {
         self.counts.range(range.key.clone()..).map(|(key, _)| key).take_while(|key| range.contains(key))
     }
 
-    /// The version that the key's last write left.
+    /// The version produced by the key's last write.
     fn newest_version(&self, key: &Str, entry: Option<&Arc<KvEntry>>) -> Option<StoredVersion> {
         let (index, stamp) = match self.of_key(key).next_back() {
             Some(last) => (last.index, last.stamp.clone()),

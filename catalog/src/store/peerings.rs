@@ -28,16 +28,16 @@ pub(crate) struct PeeringRow {
     pub names: Vec<(Str, Str)>,
 }
 
-/// Indexes of the table.
+/// The table's Raft indexes.
 #[derive(Clone, Copy, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct PeeringIndexes {
-    /// Last change of a row.
+    /// Index of the last change to a peering.
     pub rows: u64,
-    /// Last change of a trust bundle.
+    /// Index of the last change to a trust bundle.
     pub bundles: u64,
-    /// Last change of the imported names, or of which of them the mesh can reach.
+    /// Index of the last change to the imported names or their reachability through the mesh.
     pub imports: u64,
-    /// Last time an empty table of imported rows was dropped. Reads of imported rows report at least this index.
+    /// Index at which an empty table of imported rows was last dropped. Reads of imported rows report at least this index.
     pub dropped: u64,
 }
 
@@ -100,7 +100,7 @@ impl PeeringTable {
         }
     }
 
-    /// A copy of the row of a live peering, which must be a dialer's or an acceptor's.
+    /// Returns a copy of a live peering's row, and checks that its role matches `dialer`.
     fn with_role(&self, id: &str, dialer: bool) -> Result<PeeringRow, Str> {
         let row = self.live(id)?;
         if row.peering.is_dialer() != dialer {
@@ -141,7 +141,7 @@ impl PeeringTable {
         changes.touch(TableTopic::Imports);
     }
 
-    /// The row in which `given` is stored: the one of that name, or a new one.
+    /// Returns the existing row with the name of `given`, or a new one.
     fn row_for(&self, index: u64, given: &Peering, dialer: bool) -> Result<PeeringRow, Str> {
         if given.id.is_empty() || given.name.is_empty() {
             return Err("a peering needs an ID and a name".into());
@@ -317,7 +317,7 @@ impl PeeringTable {
         Ok(())
     }
 
-    /// Begins a deletion. The secrets stay, so that the peer can still be told.
+    /// Marks a peering for deletion. Its secrets are kept, so that the peer can still be notified.
     pub fn mark_deleted(
         &mut self,
         index: u64,
@@ -344,7 +344,7 @@ impl PeeringTable {
         }
     }
 
-    /// Whether there never was a peering.
+    /// Whether no peering was ever stored.
     pub fn is_untouched(&self) -> bool {
         self.index == PeeringIndexes::default()
     }

@@ -1,4 +1,4 @@
-//! Prepared queries: kept by id, found by name or the longest prefix of it.
+//! Prepared queries, stored by ID and looked up by name or longest name prefix.
 
 mod template;
 
@@ -24,9 +24,9 @@ use template::Expression;
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(crate) struct QueryTable {
     rows: OrdMap<Str, Arc<PreparedQuery>>,
-    /// Folded name to id; templates are apart.
+    /// Case-folded name to ID, excluding templates.
     names: OrdMap<Str, Str>,
-    /// Folded prefix to id.
+    /// Case-folded template prefix to ID.
     templates: OrdMap<Str, Str>,
     /// Compiled expressions of templates, by id.
     expressions: OrdMap<Str, Expression>,
@@ -34,7 +34,7 @@ pub(crate) struct QueryTable {
     re2_only: OrdMap<Str, ()>,
     /// Queries by session.
     sessions: OrdMap<(Str, Str), ()>,
-    /// Last change.
+    /// Index of the last change.
     pub index: u64,
 }
 
@@ -55,26 +55,26 @@ impl QueryTable {
         self.rows.get(id)
     }
 
-    /// The query of exactly this name, or the template with the longest prefix of it.
+    /// The query with exactly this name, or else the template with the longest matching prefix.
     pub fn named(&self, name: &str) -> Option<&Arc<PreparedQuery>> {
         let folded = fold(name);
         if let Some(id) = self.names.get(&folded).filter(|_| !folded.is_empty()) {
             return self.rows.get(id);
         }
-        // Longer prefixes than there may be names are none.
+        // No template name is longer than `NAME_MAX`, so skip longer prefixes.
         let mut ends = (0..=folded.len().min(NAME_MAX)).rev().filter(|n| folded.is_char_boundary(*n));
         ends.find_map(|n| self.templates.get(&folded[..n])).and_then(|id| self.rows.get(id))
     }
 
-    /// Makes a query of a template for a name.
+    /// Renders a template for `name`.
     ///
     /// # Errors
-    /// What is wrong with the template.
-    pub fn made(&self, template: &PreparedQuery, name: &str) -> Result<PreparedQuery, String> {
+    /// The template is invalid.
+    pub fn rendered(&self, template: &PreparedQuery, name: &str) -> Result<PreparedQuery, String> {
         template::render(template, self.expressions.get(&template.id), name, "")
     }
 
-    /// Puts a row where it is found; nothing else moves.
+    /// Inserts a query, without advancing Raft indexes or notifying watchers.
     pub fn restore(&mut self, query: Arc<PreparedQuery>) {
         let name = query.name_key();
         if query.is_template() {
@@ -109,7 +109,7 @@ impl QueryTable {
         Some(query)
     }
 
-    /// The session has ended, and with it the queries that were bound to it.
+    /// Deletes the queries bound to a destroyed session.
     pub fn session_ended(&mut self, index: u64, session: &Str, changes: &mut ChangeSet) {
         let from = (session.clone(), Str::default());
         let bound = self.sessions.range(from..).take_while(|((s, _), ())| s == session);
@@ -124,7 +124,7 @@ impl QueryTable {
     /// Stores a query.
     ///
     /// # Errors
-    /// The text that clients see; nothing was changed.
+    /// The message for the client. Nothing was changed.
     pub fn set(
         &mut self,
         index: u64,
@@ -168,10 +168,10 @@ impl QueryTable {
         Ok(())
     }
 
-    /// Forgets a query.
+    /// Deletes a query.
     ///
     /// # Errors
-    /// The text that clients see; nothing was changed.
+    /// The message for the client. Nothing was changed.
     pub fn delete(&mut self, index: u64, id: &str, changes: &mut ChangeSet) -> Result<(), Str> {
         self.take_out(id).ok_or_else(|| unknown(id))?;
         self.index = index;
@@ -179,7 +179,7 @@ impl QueryTable {
         Ok(())
     }
 
-    /// Gives a snapshot what it needs to build the table again.
+    /// Adds the table's records to a snapshot.
     pub fn save(&self, parts: &mut Parts) {
         if self.index > 0 {
             parts.head(Record::PreparedQueryTable { index: self.index });
@@ -189,10 +189,10 @@ impl QueryTable {
     }
 }
 
-/// Validates a query, and returns the command of the lowest format that stores it.
+/// Validates a query, and returns the lowest-format command that can store it.
 ///
 /// # Errors
-/// The text that clients see.
+/// The message for the client.
 pub(crate) fn command(query: Box<PreparedQuery>, create: bool) -> Result<Command, Str> {
     template::check(&query).map_err(bad_template)?;
     Ok(if Expression::of(&query).is_none() || pattern::legacy::accepts(&query.template.regexp) {

@@ -14,9 +14,9 @@ use types::{Str, query::QueryResult, record::Session};
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(crate) struct SessionTable {
     rows: OrdMap<Str, Arc<Session>>,
-    /// By folded name of the node. A node without sessions is not listed.
+    /// Sessions by case-folded node name. Nodes without sessions are omitted.
     by_node: OrdMap<Str, OnNode>,
-    /// Last change.
+    /// Index of the last change.
     pub index: u64,
 }
 
@@ -24,7 +24,7 @@ pub(crate) struct SessionTable {
 #[derive(Clone, Default, PartialEq, Debug)]
 struct OnNode {
     ids: OrdSet<Str>,
-    /// Last change.
+    /// Index of the last change.
     index: u64,
 }
 
@@ -58,7 +58,7 @@ impl SessionTable {
         (QueryResult::Sessions(self.on_node(node).cloned().collect()), self.node_index(node))
     }
 
-    /// Gives a snapshot what it needs to build the table again.
+    /// Adds the table's records to a snapshot.
     pub fn save(&self, scope: &Scope, parts: &mut Parts) {
         if self.index == 0 {
             return;
@@ -73,12 +73,12 @@ impl SessionTable {
         });
     }
 
-    /// Puts a row where it is found; nothing else moves.
+    /// Inserts a session, without notifying watchers.
     pub fn restore(&mut self, session: Arc<Session>) {
         self.by_node.entry(session.node.folded()).or_default().ids.insert(session.id.clone());
         self.rows.insert(session.id.clone(), session);
     }
-    /// Sets what rows do not tell.
+    /// Restores a node's index, which cannot be derived from its sessions.
     pub fn set_node_index(&mut self, node: Str, index: u64) {
         self.by_node.entry(node).or_default().index = index;
     }

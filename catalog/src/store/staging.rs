@@ -27,7 +27,7 @@ impl Staging {
         self.chunks.push_back(data);
     }
 
-    /// Releases the first chunk that was not loaded before.
+    /// Marks the next chunk as loaded and frees it.
     pub fn release_next(&mut self) {
         if let Some(chunk) = self.chunks.get_mut(self.loaded).filter(|_| self.loaded > 0) {
             *chunk = Bytes::new();
@@ -35,7 +35,7 @@ impl Staging {
         self.loaded += 1;
     }
 
-    /// Takes the released chunks back.
+    /// Reinserts the released chunks.
     pub fn put_back(&mut self, mut released: Vector<Bytes>) {
         released.extend(self.chunks.iter().skip(self.loaded).cloned());
         (self.chunks, self.loaded) = (released, 0);

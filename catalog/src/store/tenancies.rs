@@ -1,6 +1,6 @@
-//! Partitions and namespaces that exist.
+//! The table of partitions and namespaces.
 //!
-//! The default partition, and the default namespace of each, are always there and have no row until somebody describes them.
+//! The default partition and each default namespace always exist, and have no row until they are explicitly written.
 
 use crate::{
     changes::ChangeSet,
@@ -18,8 +18,8 @@ use types::{
     validate::owner_name,
 };
 
-/// Indexes of what is always there.
-const ALWAYS: RaftIndex = RaftIndex { create: 1, modify: 1 };
+/// Raft indexes of the implicit default partition and namespaces.
+const IMPLICIT_INDEX: RaftIndex = RaftIndex { create: 1, modify: 1 };
 
 /// How many rows of each kind a partition or namespace has in other tables.
 pub(crate) type Held = Vec<(&'static str, usize)>;
@@ -28,18 +28,18 @@ pub(crate) type Held = Vec<(&'static str, usize)>;
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(crate) struct TenancyTable {
     partitions: OrdMap<Str, Arc<Partition>>,
-    /// Those whose nodes keep to themselves in gossip.
+    /// Partitions with gossip disabled.
     without_gossip: OrdSet<Str>,
-    /// By partition and name.
+    /// Namespaces by partition and name.
     namespaces: OrdMap<(Str, Str), Arc<Namespace>>,
     /// Rows that came from the primary datacenter, by partition and namespace; `""` for the partition itself.
     replicated: OrdSet<(Str, Str)>,
-    /// Last change.
+    /// Index of the last change.
     pub index: u64,
 }
 
 impl TenancyTable {
-    /// Gives a snapshot what it needs to build the table again.
+    /// Adds the table's records to a snapshot.
     pub fn save(&self, parts: &mut Parts) {
         if self.index == 0 {
             return;
@@ -52,11 +52,11 @@ impl TenancyTable {
             parts.head(Record::ReplicatedTenancy(partition.clone(), name.clone()));
         }
     }
-    /// Puts a row where it is found; nothing else moves.
+    /// Inserts a partition, without advancing Raft indexes or notifying watchers.
     pub fn restore_partition(&mut self, row: Arc<Partition>) {
         self.partitions.insert(row.name.clone(), row);
     }
-    /// Says of a partition that its nodes keep to themselves in gossip; nothing else moves.
+    /// Marks a partition's gossip as disabled, without advancing Raft indexes or notifying watchers.
     pub fn restore_without_gossip(&mut self, name: Str) {
         self.without_gossip.insert(name);
     }
@@ -71,11 +71,11 @@ impl TenancyTable {
         let replicated = self.replicated.iter().cloned().collect();
         (QueryResult::Tenancies { partitions, namespaces, replicated }, self.index)
     }
-    /// Marks a row as replicated; nothing else moves.
+    /// Marks a row as replicated, without advancing Raft indexes or notifying watchers.
     pub fn restore_replicated(&mut self, partition: Str, namespace: Str) {
         self.replicated.insert((partition, namespace));
     }
-    /// Puts a row where it is found; nothing else moves.
+    /// Inserts a namespace, without advancing Raft indexes or notifying watchers.
     pub fn restore_namespace(&mut self, row: Arc<Namespace>) {
         self.namespaces.insert((row.partition.clone(), row.name.clone()), row);
     }
@@ -101,7 +101,7 @@ impl TenancyTable {
     }
 
     pub fn partition(&self, name: &str) -> Option<Arc<Partition>> {
-        let always = || Arc::new(Partition { name: Str::new(name), index: ALWAYS, ..Partition::default() });
+        let always = || Arc::new(Partition { name: Str::new(name), index: IMPLICIT_INDEX, ..Partition::default() });
         self.partitions.get(name).cloned().or_else(|| (name == DEFAULT).then(always))
     }
     pub fn partitions(&self) -> Vec<Arc<Partition>> {
@@ -117,7 +117,7 @@ impl TenancyTable {
         let key = (Str::new(partition), Str::new(name));
         let always = || {
             let (partition, name) = key.clone();
-            Arc::new(Namespace { partition, name, index: ALWAYS, ..Namespace::default() })
+            Arc::new(Namespace { partition, name, index: IMPLICIT_INDEX, ..Namespace::default() })
         };
         self.namespaces.get(&key).cloned().or_else(|| (name == DEFAULT).then(always))
     }
@@ -137,7 +137,7 @@ impl TenancyTable {
     /// Stores a partition.
     ///
     /// # Errors
-    /// The text that clients see.
+    /// The message for the client.
     pub fn set_partition(
         &mut self,
         index: u64,
@@ -162,7 +162,7 @@ impl TenancyTable {
     /// Stores a namespace.
     ///
     /// # Errors
-    /// The text that clients see.
+    /// The message for the client.
     pub fn set_namespace(&mut self, index: u64, row: &Namespace, changes: &mut ChangeSet) -> Result<(), Str> {
         owner_name("namespace", &row.name)?;
         if self.partition(&row.partition).is_none() {
@@ -177,10 +177,10 @@ impl TenancyTable {
         Ok(())
     }
 
-    /// Removes a partition that holds nothing; one that does not exist is fine.
+    /// Deletes an empty partition. A missing one is not an error.
     ///
     /// # Errors
-    /// The text that clients see: what it still holds.
+    /// The message for the client, which lists the remaining contents.
     pub fn delete_partition(
         &mut self,
         index: u64,
@@ -193,10 +193,10 @@ impl TenancyTable {
         Ok(())
     }
 
-    /// Checks that a partition may be removed.
+    /// Checks that a partition may be deleted.
     ///
     /// # Errors
-    /// The text that clients see.
+    /// The message for the client.
     pub fn check_partition_delete(&self, name: &str, mut held: Held) -> Result<(), Str> {
         if name == DEFAULT {
             return Err("the default partition cannot be deleted".into());
@@ -206,10 +206,10 @@ impl TenancyTable {
         refuse_if_held("partition", name, &held)
     }
 
-    /// Removes a namespace that holds nothing; one that does not exist is fine.
+    /// Deletes an empty namespace. A missing one is not an error.
     ///
     /// # Errors
-    /// The text that clients see: what it still holds.
+    /// The message for the client, which lists the remaining contents.
     pub fn delete_namespace(
         &mut self,
         index: u64,
@@ -225,7 +225,7 @@ impl TenancyTable {
         Ok(())
     }
 
-    /// Stores the rows of the primary datacenter, all or none, and marks them as replicated.
+    /// Atomically stores rows from the primary datacenter, and marks them as replicated.
     ///
     /// # Errors
     /// A row has an invalid name or no partition.
@@ -259,7 +259,7 @@ impl TenancyTable {
         }
     }
 
-    /// Removes a namespace, or with `""` a partition and the row of its default namespace.
+    /// Removes a namespace. If the namespace is `""`, removes the partition and its default namespace's row.
     fn remove(&mut self, index: u64, key: &(Str, Str), changes: &mut ChangeSet) {
         let (partition, name) = key;
         let found = match name.is_empty() {
@@ -289,10 +289,10 @@ fn touch_namespace(partition: &str, name: &str, changes: &mut ChangeSet) {
     changes.touch(Topic::Namespace(Tenancy::new(partition, name)));
 }
 
-/// Checks that a namespace may be removed.
+/// Checks that a namespace may be deleted.
 ///
 /// # Errors
-/// The text that clients see.
+/// The message for the client.
 pub(crate) fn check_namespace_delete(name: &str, held: &[(&'static str, usize)]) -> Result<(), Str> {
     if name == DEFAULT {
         return Err("the default namespace cannot be deleted".into());

@@ -1,4 +1,4 @@
-//! Places of nodes: stored with their node, removed with it, and what is near to what.
+//! Node coordinates: storage, removal with their node, and sorting by distance.
 
 use crate::support::*;
 use catalog::sort_near;

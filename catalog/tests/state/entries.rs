@@ -1,4 +1,4 @@
-//! Configuration entries: conditional writes, indexes, what entries demand of each other, snapshots.
+//! Config entries: conditional writes, indexes, cross-entry validation and snapshots.
 
 use crate::support::*;
 use catalog::snapshot;
@@ -100,7 +100,7 @@ fn conditional_writes() {
     assert_eq!(write(&mut w, defaults("web", "tcp"), Some(5)), CommandResponse::Bool(false));
     assert_eq!(write(&mut w, defaults("web", "tcp"), Some(0)), CommandResponse::Bool(true));
     let at = w.index;
-    // What is stored already may be written again, whatever was expected, and moves nothing.
+    // Rewriting an identical entry succeeds with any CAS index, and advances no index.
     assert_eq!(write(&mut w, defaults("web", "tcp"), Some(99)), CommandResponse::Bool(true));
     assert!(w.changes.is_empty());
     assert_eq!(write(&mut w, defaults("web", "http"), Some(0)), CommandResponse::Bool(false));
@@ -112,7 +112,7 @@ fn conditional_writes() {
 }
 
 #[test]
-fn indexes_tell_of_the_entry_its_kind_and_its_end() {
+fn indexes_track_the_entry_its_kind_and_its_deletion() {
     let mut w = World::default();
     let one = |name: &str| Query::ConfigEntry {
         tenancy: Tenancy::default(),
@@ -176,10 +176,10 @@ fn a_chain_speaks_one_protocol() {
     assert_eq!(refused(&mut w, splitter("web", &["web", "db"])), mixed);
     assert_eq!(refused(&mut w, redirect("web", "db", "")), mixed);
     put(&mut w, router("web", "api"));
-    // A change of what is reached is a change of the chain, also through others.
+    // Changing a direct or indirect target revalidates the chain.
     put(&mut w, redirect("api", "far", ""));
     assert!(refused(&mut w, defaults("far", "grpc")).contains("discovery chain"));
-    // An existing entry without a protocol hides the common one.
+    // A `service-defaults` entry without a protocol masks the one in `proxy-defaults`.
     assert!(refused(&mut w, defaults("far", "")).contains("inconsistent protocols"));
     put(&mut w, defaults("far", "http"));
 }
@@ -210,13 +210,13 @@ fn circles_and_missing_subsets_are_refused() {
     assert_eq!(refused(&mut w, resolver("z", b)), "service \"y\" does not have a subset named \"v9\"");
 }
 
-/// Whoever writes many entries cannot make it costly, or fatal, to follow them.
+/// A large number of entries cannot make chain traversal expensive or crash it.
 #[test]
 fn long_and_wide_chains_are_bounded() {
     let mut w = World::default();
     put(&mut w, proxy_defaults("http"));
     for n in 0..40 {
-        // Each leads to the next two, which would be 2^40 ways.
+        // Each splitter points to the next two, which would give 2^40 paths.
         put(&mut w, splitter(&format!("s{n}"), &[&format!("s{}", n + 1), &format!("s{}", n + 2)]));
     }
     let last = (0..200).map(|n| {
@@ -335,7 +335,7 @@ fn services_of_gateways() {
 }
 
 #[test]
-fn a_gateway_for_all_stands_for_places_outside_too() {
+fn a_wildcard_gateway_links_external_destinations_too() {
     let mut w = World::default();
     let found = |w: &World| {
         let q = Query::ServiceHealth {
@@ -394,7 +394,7 @@ fn entries_give_a_service_a_virtual_address() {
     snapshot::Writer::new(w.store.clone()).for_each(|chunk| bytes.extend_from_slice(&chunk));
     assert_eq!(snapshot::restore(&mut bytes.as_slice()).unwrap(), w.store);
 
-    // The last reason decides.
+    // A service keeps its virtual IP until its last entry is removed.
     remove(&mut w, EntryKind::ServiceRouter, "one", None);
     assert_eq!(vip(&w, "one").as_deref(), Some("240.0.0.1"));
     remove(&mut w, EntryKind::ServiceDefaults, "one", None);
@@ -412,7 +412,7 @@ pub(crate) fn make_shop(w: &mut World) {
     })));
 }
 
-/// Changes an entry as servers of this release do, who look at the entries of all owners.
+/// Writes an entry as the current release does, with validation across all tenancies.
 pub(crate) fn change(w: &mut World, owner: &Tenancy, mut entry: ConfigEntry) -> CommandResponse {
     entry.tenancy = owner.clone();
     w.apply(Command::ConfigEntrySet { entry: Box::new(entry), cas: None }.renewed())
@@ -436,18 +436,18 @@ fn entries_of_several_owners_fit_together() {
         )
     };
     assert_eq!(change(&mut w, &here, defaults("api", "http")), CommandResponse::Bool(true));
-    // The first release never looked there.
+    // The first release did not validate against other namespaces.
     let CommandResponse::Refused(why) = change(&mut w, &here, to_shop()) else { panic!("was not refused") };
     assert!(why.contains("inconsistent protocols"), "{why}");
     assert_eq!(change(&mut w, &shop, defaults("api", "http")), CommandResponse::Bool(true));
     assert_eq!(change(&mut w, &here, to_shop()), CommandResponse::Bool(true));
-    // From now on the other one is depended on.
+    // The chain now depends on the entry in the other namespace.
     let CommandResponse::Refused(why) = change(&mut w, &shop, defaults("api", "tcp")) else {
         panic!("was not refused")
     };
     assert!(why.contains("inconsistent protocols"), "{why}");
 
-    // Defaults of all proxies count for the namespaces of their partition.
+    // `proxy-defaults` applies to all namespaces of its partition.
     let CommandResponse::Refused(why) = change(&mut w, &shop, router("web", "")) else {
         panic!("was not refused")
     };
@@ -471,7 +471,7 @@ fn entries_of_several_owners_fit_together() {
 }
 
 #[test]
-fn what_a_gateway_exposes_of_others_is_no_concern_of_its_own_services() {
+fn a_gateways_links_to_other_namespaces_do_not_constrain_local_services() {
     let mut w = World::default();
     let (here, shop) = (Tenancy::default(), Tenancy::new("", "shop"));
     make_shop(&mut w);
@@ -480,7 +480,7 @@ fn what_a_gateway_exposes_of_others_is_no_concern_of_its_own_services() {
     let EntryBody::IngressGateway(b) = &mut edge.body else { panic!() };
     b.listeners[0].services[0].name.namespace = "shop".into();
     assert_eq!(change(&mut w, &here, edge), CommandResponse::Bool(true));
-    // As the first release writes them, which looked at one owner alone.
+    // Write as the first release did, with validation within one tenancy only.
     put(&mut w, proxy_defaults("tcp"));
     put(&mut w, defaults("web", "tcp"));
 }
@@ -531,7 +531,7 @@ fn limits_refuse_new_entries_and_spare_stored_ones() {
     assert!(admit(&w, routes(20)).unwrap_err().contains("is too large"));
     assert_eq!(admit(&w, defaults("a\nb", "http")).unwrap_err(), "Name contains the control character '\\n'");
 
-    // The log of an earlier release may contain both.
+    // An earlier release's log may contain both of these invalid entries.
     put(&mut w, routes(20));
     put(&mut w, defaults("a\nb", "http"));
     assert_eq!((admit(&w, routes(19)), admit(&w, defaults("a\nb", "tcp"))), (Ok(()), Ok(())));

@@ -52,7 +52,7 @@ fn intentions_for_all_namespaces_reach_each_namespace_of_their_partition() {
         let body = ServiceIntentions { sources: vec![source], ..Default::default() };
         entry(name, EntryBody::ServiceIntentions(Box::new(body)))
     };
-    // The first is in the logs of earlier releases, which refused it.
+    // The first case can occur in the logs of earlier releases, which rejected it on apply.
     for (owner, entry) in
         [(&all, deny("*", 4)), (&all, deny("db", 1)), (&Tenancy::new("far", "*"), deny("*", 1))]
     {

@@ -1,4 +1,4 @@
-//! What the state machine does and promises, a part in each module. They are one program: each would compile the code of the store anew.
+//! State machine tests. They form one binary, to avoid compiling the store's code for each module.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::print_stderr, reason = "a failing test panics")]
 
 mod changes;

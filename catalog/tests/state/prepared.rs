@@ -1,4 +1,4 @@
-//! Prepared queries: names, templates, sessions, and what they find.
+//! Prepared queries: names, templates, sessions and execution.
 
 use crate::support::*;
 use types::{
@@ -33,8 +33,8 @@ fn stored(w: &mut World, query: PreparedQuery, create: bool) -> Result<(), Strin
     }
 }
 
-fn run(w: &World, asked: Execute) -> Executed {
-    match w.read(&Query::Execute(Box::new(asked))).0 {
+fn run(w: &World, request: Execute) -> Executed {
+    match w.read(&Query::Execute(Box::new(request))).0 {
         QueryResult::Executed(e) => *e,
         other => panic!("{other:?}"),
     }
@@ -125,11 +125,11 @@ fn filters_order_and_limit() {
         node.address = format!("10.0.0.{}", i + 1).into();
         w.ok(checked(with(node, s), check("c", "web", state)));
     }
-    let found = |w: &World, change: &dyn Fn(&mut PreparedQuery), asked: &dyn Fn(&mut Execute)| {
+    let found = |w: &World, change: &dyn Fn(&mut PreparedQuery), request: &dyn Fn(&mut Execute)| {
         let mut q = query("id", "q", "web");
         change(&mut q);
         let mut one = Execute::new(ExecuteTarget::Rendered(types::codec::encode(&q).unwrap()));
-        asked(&mut one);
+        request(&mut one);
         nodes(&run(w, one))
     };
     let plain = |_: &mut Execute| {};

@@ -1,4 +1,4 @@
-//! The state is replaced as a whole, by what came through the log, at one point.
+//! Atomic snapshot restore through the log.
 
 use crate::support::*;
 use bytes::Bytes;
@@ -21,12 +21,12 @@ fn value(w: &World, key: &str) -> (Option<String>, u64) {
         other => panic!("{other:?}"),
     }
 }
-fn pieces(store: &Store) -> Vec<Bytes> {
+fn snapshot_chunks(store: &Store) -> Vec<Bytes> {
     let all: Vec<u8> = snapshot::Writer::of_state(store.clone()).flatten().collect();
     all.chunks(all.len().div_ceil(3)).map(Bytes::copy_from_slice).collect()
 }
-fn stage(w: &mut World, id: &str, pieces: &[Bytes]) {
-    for (at, data) in (0u32..).zip(pieces) {
+fn stage(w: &mut World, id: &str, snapshot_chunks: &[Bytes]) {
+    for (at, data) in (0u32..).zip(snapshot_chunks) {
         let command = Command::RestoreChunk { id: id.into(), at, data: data.clone() };
         assert_eq!(w.apply(command), CommandResponse::Ok);
     }
@@ -36,14 +36,14 @@ fn commit(w: &mut World, id: &str, chunks: usize) -> CommandResponse {
 }
 
 #[test]
-fn a_state_from_an_older_or_a_longer_log_takes_over_and_no_index_goes_back() {
+fn restoring_from_an_older_or_longer_log_never_lowers_an_index() {
     for writes in [1, 500] {
         let mut from = World::default();
         for i in 0..writes {
             set(&mut from, "k", &i.to_string());
         }
         from.ok(with(node("n1", 1), service("web")));
-        let saved = pieces(&from.store);
+        let saved = snapshot_chunks(&from.store);
 
         let mut w = World::default();
         for i in 0..20 {
@@ -52,7 +52,7 @@ fn a_state_from_an_older_or_a_longer_log_takes_over_and_no_index_goes_back() {
         let (_, seen) = value(&w, "other");
         stage(&mut w, "r", &saved);
         assert_eq!(value(&w, "other").0.as_deref(), Some("19"), "nothing is replaced yet");
-        // A server that begins with a snapshot of it in between goes on in the same way.
+        // A server that starts from a snapshot taken mid-restore reaches the same state.
         let bytes: Vec<u8> = snapshot::Writer::new(w.store.clone()).flatten().collect();
         let mut other =
             World { store: snapshot::restore(&*bytes).unwrap(), index: w.index, ..World::default() };
@@ -72,13 +72,13 @@ fn a_state_from_an_older_or_a_longer_log_takes_over_and_no_index_goes_back() {
             assert!(w.store.topic_index(&Topic::Kv(Tenancy::default(), "k".into())) > floor);
         }
         assert_eq!(w.store, other.store);
-        // Once more, from what was restored.
-        let again = pieces(&w.store);
+        // Restore again, from a snapshot of the restored state.
+        let again = snapshot_chunks(&w.store);
         stage(&mut w, "r2", &again);
         let before = value(&w, "k").1;
         assert_eq!(commit(&mut w, "r2", again.len()), CommandResponse::Ok);
         assert!(value(&w, "k").1 > before);
-        // A deletion is forgotten by the index of the log, which is lower than that of rows now.
+        // Tombstones are reaped by log index, which is lower than row indexes after this restore.
         w.kv(KvOp::Delete { key: "k".into() });
         let up_to = w.index;
         w.apply(Command::ReapTombstones { up_to });
@@ -91,7 +91,7 @@ fn a_state_from_an_older_or_a_longer_log_takes_over_and_no_index_goes_back() {
 fn a_broken_or_interrupted_restore_changes_nothing() {
     let mut from = World::default();
     set(&mut from, "k", "restored");
-    let saved = pieces(&from.store);
+    let saved = snapshot_chunks(&from.store);
     let refused = |answer: CommandResponse| match answer {
         CommandResponse::Refused(why) => why.to_string(),
         other => panic!("{other:?}"),
@@ -119,7 +119,7 @@ fn a_broken_or_interrupted_restore_changes_nothing() {
 fn a_reader_does_not_keep_the_chunks_of_a_restore_in_memory() {
     let mut from = World::default();
     set(&mut from, "k", "restored");
-    let saved = pieces(&from.store);
+    let saved = snapshot_chunks(&from.store);
     let mut w = World::default();
     set(&mut w, "k", "here");
     stage(&mut w, "r", &saved);
@@ -173,7 +173,7 @@ proptest! {
         let mut from = World::default();
         set(&mut from, "k", "restored");
         from.ok(with(node("n1", 1), service("web")));
-        let saved = pieces(&from.store);
+        let saved = snapshot_chunks(&from.store);
         let name = |other: bool| if other { "s" } else { "r" }.into();
         let (mut direct, mut applier, mut log) = (Store::new(), Applier::default(), Vec::new());
         let mut sent = [0; 2];
@@ -227,7 +227,7 @@ proptest! {
 
 #[test]
 fn a_loaded_chunk_is_released_at_once() {
-    let saved = pieces(&Store::new());
+    let saved = snapshot_chunks(&Store::new());
     let mut applier = Applier::default();
     for (at, data) in (0u32..).zip(&saved) {
         let command = Command::RestoreChunk { id: "r".into(), at, data: data.clone() };

@@ -1,4 +1,4 @@
-//! A logged command keeps its original result. The leader asks for the revised rules only where they change it.
+//! A logged command keeps its original result. The leader proposes the revised rules only where they change the result.
 
 use crate::{
     entries::{defaults, ingress, router, splitter},

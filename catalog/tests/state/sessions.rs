@@ -1,4 +1,4 @@
-//! Sessions, locks, times to live and transactions.
+//! Sessions, locks, TTLs and transactions.
 
 use crate::support::*;
 use catalog::{ApplyCtx, ChangeSet, Topic};
@@ -63,7 +63,7 @@ fn a_lock_has_one_holder_and_a_growing_number() {
     assert_eq!(w.kv(lock("k", "b")), YES);
     let held = entry(&w, "k").unwrap();
     assert_eq!((held.lock_index, held.session.as_deref()), (2, Some("b")));
-    // A plain write keeps the holder, though not the number; the same once more changes nothing.
+    // A plain write keeps the lock's session but not its lock index. Repeating the write is a no-op.
     w.kv(KvOp::Set { key: "k".into(), value: "v".into(), flags: 0 });
     let written = entry(&w, "k").unwrap();
     assert_eq!(
@@ -77,7 +77,7 @@ fn a_lock_has_one_holder_and_a_growing_number() {
 }
 
 #[test]
-fn what_a_session_needs_must_be_there() {
+fn a_session_requires_its_node_and_checks() {
     let mut w = world();
     let refused = |w: &mut World, s: Session| match create(w, s) {
         CommandResponse::Refused(text) => text.to_string(),
@@ -179,7 +179,7 @@ fn checks_follow_sessions_by_name_and_end_others() {
 }
 
 #[test]
-fn a_key_lives_as_long_as_it_was_told() {
+fn a_key_expires_after_its_ttl() {
     let mut w = world();
     let write = |ttl_ms| KvOp::WithTtl {
         ttl_ms,

@@ -1,4 +1,4 @@
-//! Counts for metrics are those of what can be read.
+//! Usage counts match query results.
 
 use crate::support::*;
 use catalog::Usage;

@@ -1,8 +1,8 @@
-//! Nobody is woken without need: a query whose answer did not change is neither woken, nor does its index grow, but for what
-//! [`COARSE`] lists with its reason.
+//! No spurious wakeups: a query whose result is unchanged is not woken and its index does not advance, except as listed in
+//! [`COARSE`].
 //!
-//! That everybody is woken who must be is in `properties.rs`. Histories are random but always the same, so that the list can
-//! be held to what really happens: a new needless wake fails the test, and so does a line that is needed no more.
+//! `properties.rs` tests for missed wakeups. The random histories use fixed seeds, so the list is exact: a new spurious wakeup fails
+//! the test, and so does an obsolete exception.
 
 use crate::support::{
     any::{a_command, universe, variant},
@@ -21,13 +21,13 @@ use types::{
     query::{Query, QueryResult, ServiceLookup},
 };
 
-/// Histories, and the most commands in one.
+/// The number of histories, and the maximum commands in each.
 const HISTORIES: usize = 400;
 const COMMANDS: usize = 40;
-/// Stands for a topic where nobody is woken, and yet the index of an answer grew.
+/// Pseudo-topic for a result whose index advanced without a wakeup.
 const INDEX: &str = "(index)";
 
-/// Reads (see [`kind`]) that a topic wakes without need, and why it stays so.
+/// An accepted spurious wakeup: the query kinds (see [`kind`]), the topic and the reason.
 struct Coarse {
     reads: &'static [&'static str],
     topics: &'static [&'static str],
@@ -182,7 +182,7 @@ fn topic(of: &Topic) -> String {
     }
 }
 
-/// What kind of read it is.
+/// A label for the kind of query.
 fn kind(query: &Query, meta: &[(Str, Str)]) -> String {
     let how = match query {
         Query::ServiceHealth { lookup: ServiceLookup::Ingress, .. }
@@ -201,7 +201,7 @@ fn kind(query: &Query, meta: &[(Str, Str)]) -> String {
     format!("{}{how}{meta}", variant(query))
 }
 
-/// Whether metadata of nodes narrows the answer.
+/// Whether the query supports filtering by node metadata.
 fn takes_meta(query: &Query) -> bool {
     matches!(
         query,
@@ -216,7 +216,7 @@ fn takes_meta(query: &Query) -> bool {
     )
 }
 
-/// Whether one write may take back what another did within the command. Its parts are judged where they stand alone.
+/// Whether the command has several writes that may cancel out. Those writes are tested individually instead.
 fn is_compound(command: &Command) -> bool {
     match command {
         Command::Batch(_) | Command::Txn { .. } | Command::ReplicateFederationStates { .. } => true,
@@ -226,7 +226,7 @@ fn is_compound(command: &Command) -> bool {
     }
 }
 
-/// Whether nothing was found.
+/// Whether the result is "not found".
 fn is_absent(result: &QueryResult) -> bool {
     match result {
         QueryResult::Kv(found) => found.is_none(),
@@ -263,14 +263,14 @@ fn reaping() -> Vec<Command> {
 }
 
 #[test]
-fn nobody_else_is_woken() {
+fn no_query_is_woken_spuriously() {
     let meta: [(Str, Str); 1] = [("zone".into(), "a".into())];
     let plain = queries().into_iter().map(|q| (q, &[][..]));
     let narrowed = queries().into_iter().filter(takes_meta).map(|q| (q, &meta[..]));
     let reads: Vec<_> = plain.chain(narrowed).collect();
     let mut runner =
         TestRunner::new_with_rng(Config::default(), TestRng::deterministic_rng(RngAlgorithm::ChaCha));
-    // By read, topic and command.
+    // Counts by query kind, topic and command.
     let mut counts = BTreeMap::<(String, String, String), Count>::new();
     let random =
         (0..HISTORIES).map(|_| vec(a_command(), 1..COMMANDS).new_tree(&mut runner).unwrap().current());
@@ -295,7 +295,7 @@ fn nobody_else_is_woken() {
                     .filter(|t| changes.touches(t))
                     .map(topic)
                     .collect();
-                // What is not there has the index of the last disappearance, which nobody is woken for.
+                // A missing object reports the index of the last deletion, which advances without a wakeup.
                 if by.is_empty() && new_index > old_index && !is_absent(new) {
                     by.push(INDEX.to_owned());
                 }

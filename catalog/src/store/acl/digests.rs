@@ -11,7 +11,7 @@ use types::{
     codec,
 };
 
-/// A summary lists no further bucket once it has this many rows, about 1 MiB.
+/// A summary page stops adding buckets at this many rows, about 1 MiB.
 const SUMMARY_PAGE_ROWS: usize = 16_384;
 
 #[derive(Clone, Default, PartialEq, Debug)]
@@ -31,7 +31,7 @@ fn bucket_of((ReplicaKey::Policy(id) | ReplicaKey::Role(id) | ReplicaKey::Token(
 impl Digests {
     /// Records a row. Its Raft indexes must be cleared, since they differ between datacenters.
     pub fn insert(&mut self, key: ReplicaKey, row: &impl Serialize) {
-        // The row was decoded from the same form, so it can be encoded.
+        // Encoding cannot fail, because the row was decoded with the same codec.
         let hash = Sha256::digest(codec::encode(row).unwrap_or_default());
         let digest = hash.iter().take(16).fold(0, |digest, byte| (digest << 8) | u128::from(*byte));
         let bucket = self.0.entry(bucket_of(&key)).or_default();

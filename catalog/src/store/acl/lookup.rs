@@ -5,13 +5,13 @@ use smallvec::SmallVec;
 use std::borrow::Borrow;
 use types::Str;
 
-/// Keys are unique in the primary datacenter, but two rows can share one while replication replaces or renames them. Keeping every
-/// holder makes the index a function of the rows, whatever the order of the changes.
+/// Keys are unique in the primary datacenter, but two rows can share one while replication replaces or renames them. Storing all IDs
+/// per key makes the index independent of the order of changes.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(super) struct Lookup<K: Ord + Clone>(OrdMap<K, SmallVec<[Str; 1]>>);
 
 impl<K: Ord + Clone> Lookup<K> {
-    /// The highest id that holds the key.
+    /// The highest ID with this key.
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&Str>
     where
         K: Borrow<Q>,
@@ -19,7 +19,7 @@ impl<K: Ord + Clone> Lookup<K> {
         self.0.get(key)?.last()
     }
 
-    /// The ids that hold the key, from the highest.
+    /// All IDs with this key, highest first.
     pub fn holders(&self, key: &K) -> impl Iterator<Item = &Str> + use<'_, K> {
         self.0.get(key).into_iter().flat_map(|ids| ids.iter().rev())
     }

@@ -1,4 +1,4 @@
-//! Names of policies and roles ignore letter case. Applying compares them exactly, as earlier releases did, so the leader resolves
+//! Case-insensitive policy and role names. Apply stays case-sensitive for compatibility with earlier releases, so the leader resolves
 //! other spellings before it proposes.
 
 use super::AclTable;
@@ -8,7 +8,7 @@ use types::{
     acl::{AclCommand, AclLink, AclPolicy, AclRole, TokenPurpose},
 };
 
-/// The only item, because a name with several spellings is ambiguous.
+/// Returns the item if there is exactly one. A name with several stored spellings is ambiguous.
 fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
     items.next().filter(|_| items.next().is_none())
 }
@@ -18,7 +18,7 @@ impl AclTable {
     pub fn find_policy(&self, tenancy: &Tenancy, name: &str) -> Option<Arc<AclPolicy>> {
         self.policy_named(tenancy, name).or_else(|| {
             let mut found: Vec<_> = self.policies_spelled(tenancy, name).collect();
-            // A built-in policy that was changed is also stored.
+            // A modified built-in policy is found twice: as built-in and as stored.
             found.dedup_by(|a, b| a.id == b.id);
             only(found.into_iter())
         })
@@ -29,7 +29,7 @@ impl AclTable {
         self.role_named(tenancy, name).or_else(|| only(self.roles_spelled(tenancy, name)))
     }
 
-    /// Refuses a new name that another policy or role has in any letter case.
+    /// Rejects a new name that matches another policy or role case-insensitively.
     ///
     /// # Errors
     /// The message for the client.
@@ -52,7 +52,7 @@ impl AclTable {
         Ok(())
     }
 
-    /// Spells the names in a token's or role's links as they are stored.
+    /// Rewrites the names in a token's or role's links to their stored spelling.
     pub fn respell_links(&self, command: &mut AclCommand) {
         let (tenancy, policies, roles) = if let AclCommand::TokenSet(write) = command {
             let token = &mut write.token;

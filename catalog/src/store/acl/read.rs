@@ -1,4 +1,4 @@
-//! Answers about access control.
+//! ACL queries.
 
 use super::AclTable;
 use crate::topic::AclTopic;
@@ -12,11 +12,11 @@ use types::{
     query::QueryResult,
 };
 
-/// A page of replicated rows ends with the row that takes it past this size, bytes.
+/// Soft size limit of a page of replicated rows. The page ends with the row that reaches it.
 const REPLICA_PAGE_BYTES: usize = 1 << 20;
 
 impl AclTable {
-    /// Answers [`types::query::Query::Acl`]. What depends on who asks is answered with nothing.
+    /// Answers [`types::query::Query::Acl`]. Queries that depend on the caller return an empty result.
     pub fn read(&self, query: &AclQuery) -> (QueryResult, u64) {
         let answer = match query {
             AclQuery::Own | AclQuery::Resolve => AclAnswer::Resolved(None),
@@ -27,7 +27,7 @@ impl AclTable {
             AclQuery::Tokens { policy, role, auth_method, service }
             | AclQuery::TokensIn { policy, role, auth_method, service, .. } => {
                 let scope = if let AclQuery::TokensIn { tenancy, .. } = query { Some(tenancy) } else { None };
-                let has = |token: &AclToken| {
+                let is_match = |token: &AclToken| {
                     let identity = || {
                         token.grants.services.iter().any(|i| i.service == *service)
                             || token
@@ -45,7 +45,7 @@ impl AclTable {
                 let anonymous = self.token(ANONYMOUS);
                 let missing = anonymous.filter(|t| !self.tokens.contains_key(&t.accessor));
                 let all = missing.iter().chain(self.tokens.values());
-                AclAnswer::Tokens(all.filter(|t| has(t)).map(|t| self.shown_token(t)).collect())
+                AclAnswer::Tokens(all.filter(|t| is_match(t)).map(|t| self.shown_token(t)).collect())
             }
             AclQuery::Policy { tenancy, id, name } => {
                 let found = if id.is_empty() { self.find_policy(tenancy, name) } else { self.policy(id) };
@@ -57,10 +57,10 @@ impl AclTable {
                 AclAnswer::Roles(found.map(|r| self.shown_role(r)).into_iter().collect())
             }
             AclQuery::Roles { tenancy, policy } => {
-                let has =
+                let is_match =
                     |grants: &AclGrants| policy.is_empty() || grants.policies.iter().any(|l| l.id == *policy);
                 let mut rows: Vec<_> =
-                    self.roles.values().filter(|r| r.tenancy == *tenancy && has(&r.grants)).collect();
+                    self.roles.values().filter(|r| r.tenancy == *tenancy && is_match(&r.grants)).collect();
                 rows.sort_by(|a, b| a.name.cmp(&b.name));
                 AclAnswer::Roles(rows.into_iter().map(|r| self.shown_role(r)).collect())
             }
@@ -86,8 +86,8 @@ impl AclTable {
             }
             AclQuery::ReplicaRows { keys } => AclAnswer::Replica(Box::new(self.replica_page(keys))),
             AclQuery::Expired { now_ms } => {
-                let over = self.expiries.keys().take_while(|(at, _)| at <= now_ms);
-                AclAnswer::Expired(over.map(|(_, accessor)| accessor.clone()).collect())
+                let expired = self.expiries.keys().take_while(|(at, _)| at <= now_ms);
+                AclAnswer::Expired(expired.map(|(_, accessor)| accessor.clone()).collect())
             }
         };
         let index = AclTopic::of(query).iter().map(|topic| self.index(topic)).max().unwrap_or(0);
@@ -99,7 +99,7 @@ impl AclTable {
         live.map(|p| AclLink { id: p.id.clone(), name: p.name.clone() }).collect()
     }
 
-    /// A token with the names of what it refers to, without what is gone.
+    /// Returns the token with link names filled in and dangling links removed.
     pub fn shown_token(&self, token: &Arc<AclToken>) -> Arc<AclToken> {
         if token.roles.is_empty() && token.grants.policies.is_empty() {
             return token.clone();
@@ -120,11 +120,11 @@ impl AclTable {
         Arc::new(shown)
     }
 
-    /// A token with all that decides what it permits.
+    /// Resolves a token's roles and policies.
     pub fn resolve(&self, token: Arc<AclToken>) -> Resolved {
         let roles: Vec<_> = token.roles.iter().filter_map(|link| self.role(&link.id)).cloned().collect();
-        let of_roles = roles.iter().flat_map(|role| &role.grants.policies);
-        let ids: BTreeSet<&Str> = token.grants.policies.iter().chain(of_roles).map(|link| &link.id).collect();
+        let role_policies = roles.iter().flat_map(|role| &role.grants.policies);
+        let ids: BTreeSet<&Str> = token.grants.policies.iter().chain(role_policies).map(|link| &link.id).collect();
         let policies = ids.into_iter().filter_map(|id| self.policy(id)).collect();
         Resolved { token, roles, policies }
     }

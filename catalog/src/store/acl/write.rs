@@ -1,4 +1,4 @@
-//! Changes of access control. What a row has to keep by itself was looked at before.
+//! Applies ACL commands. Each row's own fields were validated before proposing.
 
 use super::{AclTable, anonymous};
 use crate::{
@@ -21,9 +21,9 @@ use types::{
     record::RaftIndex,
 };
 
-type Done = Result<(), Str>;
+type WriteResult = Result<(), Str>;
 
-fn refuse<T>(text: String) -> Result<T, Str> {
+fn reject<T>(text: String) -> Result<T, Str> {
     Err(Str::from(text))
 }
 
@@ -40,29 +40,29 @@ fn deduplicate(links: &mut Vec<AclLink>, rules: Rules) {
 }
 
 impl AclTable {
-    /// Applies a change.
+    /// Applies an ACL command.
     ///
     /// # Errors
-    /// The texts that clients know.
+    /// The message for the client, in Consul's wording.
     pub fn apply(
         &mut self,
         ctx: &ApplyCtx,
         command: &AclCommand,
         rules: Rules,
         changes: &mut ChangeSet,
-    ) -> Done {
+    ) -> WriteResult {
         let index = ctx.index;
         match command {
             AclCommand::Bootstrap { accessor, secret, reset } => {
-                let done = self.state.bootstrapped;
+                let bootstrap_index = self.state.bootstrapped;
                 match reset {
-                    _ if done == 0 => {}
+                    _ if bootstrap_index == 0 => {}
                     None => {
-                        return refuse(bootstrap_closed(done));
+                        return reject(bootstrap_closed(bootstrap_index));
                     }
-                    Some(given) if *given != done => {
-                        return refuse(format!(
-                            "Invalid bootstrap reset index (specified {given}, reset index: {done})"
+                    Some(given) if *given != bootstrap_index => {
+                        return reject(format!(
+                            "Invalid bootstrap reset index (specified {given}, reset index: {bootstrap_index})"
                         ));
                     }
                     Some(_) => {}
@@ -116,7 +116,7 @@ impl AclTable {
             AclCommand::PolicySet { policy, create } => self.set_policy(index, policy, *create, changes),
             AclCommand::PolicyDelete { id } => {
                 if let Some(policy) = self.policy(id).filter(|p| builtin::is_builtin(&p.id)) {
-                    return refuse(format!(
+                    return reject(format!(
                         "Delete operation not permitted on the builtin {} policy",
                         policy.name
                     ));
@@ -138,8 +138,8 @@ impl AclTable {
                 let key = (tenancy.clone(), name.clone());
                 self.methods.remove(&key).ok_or(NO_AUTH_METHOD_TO_DELETE)?;
                 self.touch(index, AclTopic::AuthMethods, changes);
-                let of_it = |t: &Tenancy, method: &Str| t == tenancy && method == name;
-                let rules = self.rules.values().filter(|r| of_it(&r.tenancy, &r.auth_method));
+                let is_this_method = |t: &Tenancy, method: &Str| t == tenancy && method == name;
+                let rules = self.rules.values().filter(|r| is_this_method(&r.tenancy, &r.auth_method));
                 let rules: Vec<Str> = rules.map(|r| r.id.clone()).collect();
                 for id in &rules {
                     self.rules.remove(id);
@@ -147,11 +147,11 @@ impl AclTable {
                 if !rules.is_empty() {
                     self.touch(index, AclTopic::BindingRules, changes);
                 }
-                let made = |t: &AclToken| match t.auth_method_namespace.as_str() {
-                    "" => of_it(&t.tenancy, &t.auth_method),
-                    namespace => of_it(&Tenancy::new(t.tenancy.partition(), namespace), &t.auth_method),
+                let is_issued_by_method = |t: &AclToken| match t.auth_method_namespace.as_str() {
+                    "" => is_this_method(&t.tenancy, &t.auth_method),
+                    namespace => is_this_method(&Tenancy::new(t.tenancy.partition(), namespace), &t.auth_method),
                 };
-                let tokens = self.tokens.values().filter(|t| made(t));
+                let tokens = self.tokens.values().filter(|t| is_issued_by_method(t));
                 let tokens: Vec<Str> = tokens.map(|t| t.accessor.clone()).collect();
                 for accessor in &tokens {
                     self.remove_token(index, accessor, changes);
@@ -191,7 +191,7 @@ impl AclTable {
         self.store_token(ctx.index, token, changes);
     }
 
-    /// An agent writes its own node and answers over DNS with the same token.
+    /// Creates an agent token with a node identity and the DNS templated policy.
     fn add_agent(&mut self, ctx: &ApplyCtx, node: &NodeToken, changes: &mut ChangeSet) {
         if self.token_by_secret(node.secret.expose()).is_some() {
             return;
@@ -219,12 +219,12 @@ impl AclTable {
     }
 
     fn remove_token(&mut self, index: u64, accessor: &Str, changes: &mut ChangeSet) -> bool {
-        let gone = self.take_token(accessor).is_some();
-        if gone {
+        let removed = self.take_token(accessor).is_some();
+        if removed {
             self.touch(index, AclTopic::Tokens, changes);
             changes.touch(Topic::Acl(AclTopic::token(accessor)));
         }
-        gone
+        removed
     }
 
     fn set_token(
@@ -233,26 +233,26 @@ impl AclTable {
         write: &TokenWrite,
         rules: Rules,
         changes: &mut ChangeSet,
-    ) -> Done {
+    ) -> WriteResult {
         let mut token = write.token.clone();
         if write.purpose == TokenPurpose::Update {
             let stored = self.tokens.get(&token.accessor).map(|t| AclToken::clone(t));
             let stored = stored.or_else(|| (token.accessor == ANONYMOUS).then(anonymous));
             let Some(stored) = stored else {
-                return refuse(format!("Cannot find token {:?}", token.accessor.as_str()));
+                return reject(format!("Cannot find token {:?}", token.accessor.as_str()));
             };
             let accessor = &token.accessor;
             if !token.secret.is_empty() && token.secret != stored.secret {
                 return Err("Changing a token's SecretID is not permitted".into());
             }
             if token.local != stored.local {
-                return refuse(format!("Cannot toggle local mode of {accessor}"));
+                return reject(format!("Cannot toggle local mode of {accessor}"));
             }
             if !token.auth_method.is_empty() && token.auth_method != stored.auth_method {
-                return refuse(format!("Cannot change AuthMethod of {accessor}"));
+                return reject(format!("Cannot change AuthMethod of {accessor}"));
             }
             if token.expires_at_ms.is_some() && token.expires_at_ms != stored.expires_at_ms {
-                return refuse(format!("Cannot change expiration time of {accessor}"));
+                return reject(format!("Cannot change expiration time of {accessor}"));
             }
             token = AclToken {
                 description: token.description,
@@ -270,15 +270,15 @@ impl AclTable {
             token.created_at_ms = ctx.proposed_at_ms;
         }
         let tenancy = token.tenancy.clone();
-        let no_id = |id: &str| format!("No such ACL policy with ID {id:?}");
-        self.link_policies(&tenancy, &mut token.grants.policies, no_id)?;
+        let missing_id_error = |id: &str| format!("No such ACL policy with ID {id:?}");
+        self.link_policies(&tenancy, &mut token.grants.policies, missing_id_error)?;
         for link in &mut token.roles {
             let found =
                 if link.id.is_empty() { self.role_named(&tenancy, &link.name) } else { self.role(&link.id) };
             let Some(role) = found.filter(|r| r.tenancy == tenancy) else {
                 return match link.id.as_str() {
-                    "" => refuse(format!("No such ACL role with name {:?}", link.name.as_str())),
-                    id => refuse(format!("No such ACL role with ID {id:?}")),
+                    "" => reject(format!("No such ACL role with name {:?}", link.name.as_str())),
+                    id => reject(format!("No such ACL role with ID {id:?}")),
                 };
             };
             *link = AclLink { id: role.id.clone(), name: Str::default() };
@@ -289,13 +289,13 @@ impl AclTable {
         Ok(())
     }
 
-    /// Makes ids of names, and refuses what does not exist.
+    /// Resolves policy links to IDs, and rejects links to missing policies.
     fn link_policies(
         &self,
         tenancy: &Tenancy,
         links: &mut [AclLink],
-        no_id: impl Fn(&str) -> String,
-    ) -> Done {
+        missing_id_error: impl Fn(&str) -> String,
+    ) -> WriteResult {
         for link in links {
             let found = if link.id.is_empty() {
                 self.policy_named(tenancy, &link.name)
@@ -304,8 +304,8 @@ impl AclTable {
             };
             let Some(policy) = found.filter(|p| p.tenancy == *tenancy) else {
                 return match link.id.as_str() {
-                    "" => refuse(format!("No such ACL policy with name {:?}", link.name.as_str())),
-                    id => refuse(no_id(id)),
+                    "" => reject(format!("No such ACL policy with name {:?}", link.name.as_str())),
+                    id => reject(missing_id_error(id)),
                 };
             };
             *link = AclLink { id: policy.id.clone(), name: Str::default() };
@@ -313,22 +313,22 @@ impl AclTable {
         Ok(())
     }
 
-    fn set_policy(&mut self, index: u64, policy: &AclPolicy, create: bool, changes: &mut ChangeSet) -> Done {
+    fn set_policy(&mut self, index: u64, policy: &AclPolicy, create: bool, changes: &mut ChangeSet) -> WriteResult {
         let stored = self.policy(&policy.id);
         if stored.is_none() && !create {
-            return refuse(format!("cannot find policy {}", policy.id));
+            return reject(format!("cannot find policy {}", policy.id));
         }
         let mut row = policy.clone();
         if let Some(stored) = &stored {
             if builtin::is_builtin(&policy.id) {
                 if policy.rules != stored.rules {
-                    return refuse(format!(
+                    return reject(format!(
                         "Changing the Rules for the builtin {} policy is not permitted",
                         stored.name
                     ));
                 }
                 if !policy.datacenters.is_empty() {
-                    return refuse(format!(
+                    return reject(format!(
                         "Changing the Datacenters of the builtin {} policy is not permitted",
                         stored.name
                     ));
@@ -337,7 +337,7 @@ impl AclTable {
             row.tenancy = stored.tenancy.clone();
         }
         if self.policy_named(&row.tenancy, &row.name).is_some_and(|p| p.id != row.id) {
-            return refuse(format!(
+            return reject(format!(
                 "Invalid Policy: A Policy with Name {:?} already exists",
                 row.name.as_str()
             ));
@@ -356,20 +356,20 @@ impl AclTable {
         create: bool,
         rules: Rules,
         changes: &mut ChangeSet,
-    ) -> Done {
+    ) -> WriteResult {
         let stored = self.role(&role.id).cloned();
         if stored.is_none() && !create {
-            return refuse(format!("cannot find role {}", role.id));
+            return reject(format!("cannot find role {}", role.id));
         }
         let mut row = role.clone();
         if let Some(stored) = &stored {
             row.tenancy = stored.tenancy.clone();
         }
         if self.role_named(&row.tenancy, &row.name).is_some_and(|r| r.id != row.id) {
-            return refuse(format!("Invalid Role: A Role with Name {:?} already exists", row.name.as_str()));
+            return reject(format!("Invalid Role: A Role with Name {:?} already exists", row.name.as_str()));
         }
-        let no_id = |id: &str| format!("Failed to apply role upsert request: No such policy with ID: {id}");
-        self.link_policies(&row.tenancy.clone(), &mut row.grants.policies, no_id)?;
+        let missing_id_error = |id: &str| format!("Failed to apply role upsert request: No such policy with ID: {id}");
+        self.link_policies(&row.tenancy.clone(), &mut row.grants.policies, missing_id_error)?;
         deduplicate(&mut row.grants.policies, rules);
         row.index = RaftIndex { create: stored.map_or(index, |r| r.index.create), modify: index };
         touch_linked(&row.id, changes);
@@ -378,7 +378,7 @@ impl AclTable {
         Ok(())
     }
 
-    fn set_method(&mut self, index: u64, method: &AuthMethod, changes: &mut ChangeSet) -> Done {
+    fn set_method(&mut self, index: u64, method: &AuthMethod, changes: &mut ChangeSet) -> WriteResult {
         let stored = self.method(&method.tenancy, &method.name);
         if stored.is_some_and(|m| m.kind != method.kind) {
             return Err("the Type field of an Auth Method is immutable".into());
@@ -391,16 +391,16 @@ impl AclTable {
         Ok(())
     }
 
-    fn set_rule(&mut self, index: u64, rule: &BindingRule, create: bool, changes: &mut ChangeSet) -> Done {
+    fn set_rule(&mut self, index: u64, rule: &BindingRule, create: bool, changes: &mut ChangeSet) -> WriteResult {
         let stored = self.rule(&rule.id);
         if stored.is_none() && !create {
-            return refuse(format!("cannot find binding rule {}", rule.id));
+            return reject(format!("cannot find binding rule {}", rule.id));
         }
         if stored.is_some_and(|r| r.auth_method != rule.auth_method) {
             return Err("the AuthMethod field of an Binding Rule is immutable".into());
         }
         if self.method(&rule.tenancy, &rule.auth_method).is_none() {
-            return refuse(format!("cannot find auth method with name {:?}", rule.auth_method.as_str()));
+            return reject(format!("cannot find auth method with name {:?}", rule.auth_method.as_str()));
         }
         let create = stored.map_or(index, |r| r.index.create);
         let mut row = rule.clone();
@@ -410,7 +410,7 @@ impl AclTable {
         Ok(())
     }
 
-    /// Takes over what the primary datacenter has.
+    /// Applies changes replicated from the primary datacenter.
     fn replicate(&mut self, index: u64, replica: &AclReplica, changes: &mut ChangeSet) {
         let at =
             |old: Option<RaftIndex>| RaftIndex { create: old.map_or(index, |i| i.create), modify: index };

@@ -1,6 +1,6 @@
-//! What entries demand of each other.
+//! Cross-entry validation of config entries.
 //!
-//! Whether the chain of a service still holds together, `service_config::chain` says, by the rules that it compiles with.
+//! `service_config::chain` validates discovery chains, using the same rules as for compiling them.
 
 use super::{EntryTable, groups, links::Link};
 use crate::scope::{Scope, Scoped};
@@ -22,21 +22,20 @@ use types::{
 
 type Checked = Result<(), String>;
 
-/// Most `control-plane-request-limit` entries. Every request is counted against each.
+/// Maximum number of `control-plane-request-limit` entries. Every request is counted against each.
 const REQUEST_LIMITS_MAX: usize = 4;
 
-/// A service with its owner; its name is folded.
-type Named = (Tenancy, Str);
+/// A service's tenancy and case-folded name.
+type ServiceKey = (Tenancy, Str);
 
-/// Looks at everything that depends on the entry of `key`, which is the only one that differs between the tables, as if nobody but its
-/// owner had any.
+/// Validates everything that depends on the entry at `key`, ignoring other tenancies. The two tables differ only in that entry.
 pub(super) fn check_alone(before: &EntryTable, after: &EntryTable, key: &EntryKey, rules: Rules) -> Checked {
     let owner = Tenancy::default();
-    let looker = Looker { tables: vec![(owner.clone(), after)], view: View::alone(after, &owner).by(rules) };
-    looker.check(before, after, &owner, key)
+    let checker = GraphChecker { tables: vec![(owner.clone(), after)], view: View::alone(after, &owner).by(rules) };
+    checker.check(before, after, &owner, key)
 }
 
-/// The same among the entries of all owners. `before` is the table of `owner` before the change.
+/// Validates everything that depends on the entry at `key`, in all tenancies. `before` is the table of `owner` before the change.
 pub(super) fn check(
     before: &EntryTable,
     all: &Scoped<EntryTable>,
@@ -45,8 +44,8 @@ pub(super) fn check(
     rules: Rules,
 ) -> Checked {
     let tables = all.iter().map(|(scope, table)| (scope.tenancy, table)).collect();
-    let looker = Looker { tables, view: View::new(all, owner).by(rules) };
-    all.read(owner, |after| looker.check(before, after, owner, key))
+    let checker = GraphChecker { tables, view: View::new(all, owner).by(rules) };
+    all.read(owner, |after| checker.check(before, after, owner, key))
 }
 
 /// Refuses a router or splitter that grows a chain past the limits. Runs before proposing; a stored chain that is already too large
@@ -58,11 +57,11 @@ pub(crate) fn check_growth(before: &Scoped<EntryTable>, entry: &ConfigEntry) -> 
     let mut after = before.clone();
     after.get_mut(&Scope::local(&entry.tenancy)).insert(Arc::new(entry.clone()));
     let tables = after.iter().map(|(scope, table)| (scope.tenancy, table)).collect();
-    let looker = Looker { tables, view: View::new(&after, &entry.tenancy) };
+    let checker = GraphChecker { tables, view: View::new(&after, &entry.tenancy) };
     let (mut old, mut new) = (Validator::default(), Validator::default());
-    for (owner, service) in looker.affected((entry.tenancy.clone(), fold(&entry.name))) {
-        // Applying the entry stops at the same invalid chain, and reports it.
-        let Some(size) = new.size(&looker.view.of(&owner), &service) else { break };
+    for (owner, service) in checker.affected((entry.tenancy.clone(), fold(&entry.name))) {
+        // An invalid chain is reported when the entry is applied.
+        let Some(size) = new.size(&checker.view.of(&owner), &service) else { break };
         let mut stored = || old.size(&View::new(before, &owner), &service).unwrap_or_default();
         if size.shares > SHARES_MAX && size.shares > stored().shares {
             return Err(format!(
@@ -79,15 +78,15 @@ pub(crate) fn check_growth(before: &Scoped<EntryTable>, entry: &ConfigEntry) -> 
     Ok(())
 }
 
-/// Refuses to delete a JWT provider that another namespace uses. Runs before proposing, because a deletion in the default namespace
-/// is applied without the other namespaces.
+/// Rejects deleting a JWT provider that another namespace uses. Runs before proposing, because apply ignores other namespaces for a
+/// deletion in the default one.
 pub(crate) fn check_provider_deletion(all: &Scoped<EntryTable>, owner: &Tenancy, key: &EntryKey) -> Checked {
     if key.kind != EntryKind::JwtProvider {
         return Ok(());
     }
     let tables = all.iter().map(|(scope, table)| (scope.tenancy, table)).collect();
-    let looker = Looker { tables, view: View::new(all, owner) };
-    all.read(owner, |table| looker.unused_provider(table, owner, key))
+    let checker = GraphChecker { tables, view: View::new(all, owner) };
+    all.read(owner, |table| checker.unused_provider(table, owner, key))
 }
 
 /// Refuses a write (`Some`) or deletion after which a service is exported to a peer with a chain that a gateway cannot serve. Runs
@@ -113,32 +112,32 @@ pub(crate) fn check_exports(
         return Ok(());
     }
     let tables = after.iter().map(|(scope, table)| (scope.tenancy, table)).collect();
-    let looker = Looker { tables, view: View::new(&after, owner) };
+    let checker = GraphChecker { tables, view: View::new(&after, owner) };
     let services = match of_service {
-        true => looker.affected((owner.clone(), key.name.clone())),
+        true => checker.affected((owner.clone(), key.name.clone())),
         false => {
-            looker.obeying(owner).flat_map(|(its, table)| all_services(&looker.view, its, table)).collect()
+            checker.governed_by(owner).flat_map(|(other_owner, table)| all_services(&checker.view, other_owner, table)).collect()
         }
     };
     let (mut old, mut new) = (ExportValidator::default(), ExportValidator::default());
     for (owner, service) in &services {
-        let (was, is) = (View::new(before, owner), looker.view.of(owner));
+        let (old_view, new_view) = (View::new(before, owner), checker.view.of(owner));
         let exported = |view: &View<'_>| view.consumers(service).iter().any(|c| matches!(c, Member::Peer(_)));
-        if let Err(why) = new.check(&is, service) {
-            if exported(&is) && (old.check(&was, service).is_ok() || !exported(&was)) {
-                return Err(why);
+        if let Err(reason) = new.check(&new_view, service) {
+            if exported(&new_view) && (old.check(&old_view, service).is_ok() || !exported(&old_view)) {
+                return Err(reason);
             }
-        } else if let Err(why) = ExportValidator::check_change(&was, &is, service)
-            && exported(&was)
-            && exported(&is)
+        } else if let Err(reason) = ExportValidator::check_change(&old_view, &new_view, service)
+            && exported(&old_view)
+            && exported(&new_view)
         {
-            return Err(why);
+            return Err(reason);
         }
     }
     Ok(())
 }
 
-/// A gateway is of one kind.
+/// Rejects an ingress and a terminating gateway with the same name.
 fn gateway_clash(table: &EntryTable, key: &EntryKey) -> Checked {
     let other = if key.kind == EntryKind::IngressGateway {
         EntryKind::TerminatingGateway
@@ -155,7 +154,7 @@ fn gateway_clash(table: &EntryTable, key: &EntryKey) -> Checked {
     }
 }
 
-/// Providers that intentions ask for.
+/// Names of the JWT providers that these intentions reference.
 fn providers(b: &ServiceIntentions) -> BTreeSet<&Str> {
     let of_permissions = jwts(&b.sources).chain(jwts(&b.dry_run_sources));
     b.jwt.iter().chain(of_permissions).flat_map(|j| &j.providers).map(|p| &p.name).collect()
@@ -164,36 +163,36 @@ fn providers(b: &ServiceIntentions) -> BTreeSet<&Str> {
 const CHAIN_KINDS: [EntryKind; 3] =
     [EntryKind::ServiceRouter, EntryKind::ServiceSplitter, EntryKind::ServiceResolver];
 
-/// Every service that an entry of an owner says something about that could break.
-fn all_services(view: &View<'_>, owner: &Tenancy, table: &EntryTable) -> BTreeSet<Named> {
+/// All services whose entries or ingress listeners in `table` a change could invalidate.
+fn all_services(view: &View<'_>, owner: &Tenancy, table: &EntryTable) -> BTreeSet<ServiceKey> {
     let named = CHAIN_KINDS.into_iter().chain([EntryKind::ServiceDefaults, EntryKind::ServiceIntentions]);
     let named = named.flat_map(|k| table.list(Some(k)));
-    let mut out: BTreeSet<Named> = named.map(|e| (owner.clone(), fold(&e.name))).collect();
+    let mut out: BTreeSet<ServiceKey> = named.map(|e| (owner.clone(), fold(&e.name))).collect();
     for entry in table.list(Some(EntryKind::IngressGateway)) {
         if let EntryBody::IngressGateway(b) = &entry.body {
             out.extend(
-                b.listeners.iter().flat_map(|l| &l.services).filter_map(|s| behind(view, owner, &s.name)),
+                b.listeners.iter().flat_map(|l| &l.services).filter_map(|s| resolve_service(view, owner, &s.name)),
             );
         }
     }
     out
 }
 
-/// A service that a gateway of an owner names; `None` for another owner's where nobody else is looked at.
-fn behind(view: &View<'_>, owner: &Tenancy, service: &ServiceRef) -> Option<Named> {
-    let is_seen = !(view.is_alone() && service.names_its_owner());
-    is_seen.then(|| (view.owner(owner, &service.namespace, &service.partition), fold(service)))
+/// Resolves a gateway's service reference. `None` if it names a tenancy explicitly and the view covers only one tenancy.
+fn resolve_service(view: &View<'_>, owner: &Tenancy, service: &ServiceRef) -> Option<ServiceKey> {
+    let is_visible = !(view.is_alone() && service.names_its_owner());
+    is_visible.then(|| (view.owner(owner, &service.namespace, &service.partition), fold(service)))
 }
 
-/// Looks at what depends on a change.
-struct Looker<'a> {
-    /// As they would be, by their owners.
+/// Validates the entries affected by a change.
+struct GraphChecker<'a> {
+    /// The tables after the change, by tenancy.
     tables: Vec<(Tenancy, &'a EntryTable)>,
-    /// What the owner of the change sees of them.
+    /// The tables as seen from the changed entry's tenancy.
     view: View<'a>,
 }
 
-impl<'a> Looker<'a> {
+impl<'a> GraphChecker<'a> {
     fn check(&self, before: &EntryTable, after: &EntryTable, owner: &Tenancy, key: &EntryKey) -> Checked {
         let own = || (owner.clone(), key.name.clone());
         if let Some(entry) = after.get(key) {
@@ -202,20 +201,20 @@ impl<'a> Looker<'a> {
         match key.kind {
             EntryKind::SamenessGroup => match after.get(key) {
                 Some(group) => groups::check_default(after, group),
-                None => self.obeying(owner).try_for_each(|(_, table)| groups::check_unused(table, key)),
+                None => self.governed_by(owner).try_for_each(|(_, table)| groups::check_unused(table, key)),
             },
             EntryKind::ServiceDefaults => {
-                self.permissive(after, key)?;
+                self.check_permissive(after, key)?;
                 self.check_services(self.affected(own()))
             }
             EntryKind::ProxyDefaults => {
-                self.permissive(after, key)?;
-                let obey = self.obeying(owner);
-                let services = obey.flat_map(|(owner, table)| all_services(&self.view, owner, table));
+                self.check_permissive(after, key)?;
+                let governed = self.governed_by(owner);
+                let services = governed.flat_map(|(owner, table)| all_services(&self.view, owner, table));
                 self.check_services(services.collect())
             }
             EntryKind::ServiceRouter | EntryKind::ServiceSplitter | EntryKind::ServiceResolver => {
-                // What the entry led to before is none of its concern any more: only who leads here is.
+                // Only chains that lead to this service are affected, not its former targets.
                 self.check_services(self.affected(own()))
             }
             EntryKind::ServiceIntentions => {
@@ -246,16 +245,16 @@ impl<'a> Looker<'a> {
     }
 
     fn table(&self, owner: &Tenancy) -> Option<&'a EntryTable> {
-        self.tables.iter().find(|(its, _)| its == owner).map(|(_, table)| *table)
+        self.tables.iter().find(|(other_owner, _)| other_owner == owner).map(|(_, table)| *table)
     }
 
-    /// Tables that count what an owner says for all of a partition.
-    fn obeying(&self, owner: &Tenancy) -> impl Iterator<Item = &(Tenancy, &'a EntryTable)> {
-        self.tables.iter().filter(move |(its, _)| its == owner || its.node_scope() == *owner)
+    /// The tables to which `owner`'s partition-wide entries apply.
+    fn governed_by(&self, owner: &Tenancy) -> impl Iterator<Item = &(Tenancy, &'a EntryTable)> {
+        self.tables.iter().filter(move |(other_owner, _)| other_owner == owner || other_owner.node_scope() == *owner)
     }
 
-    /// Proxies may take unencrypted traffic only where the mesh says so.
-    fn permissive(&self, table: &EntryTable, key: &EntryKey) -> Checked {
+    /// Rejects permissive mTLS unless the `mesh` entry allows it.
+    fn check_permissive(&self, table: &EntryTable, key: &EntryKey) -> Checked {
         let (mode, ports) = match table.get(key).map(|e| &e.body) {
             Some(EntryBody::ServiceDefaults(b)) => (&b.mutual_tls_mode, b.ports.as_slice()),
             Some(EntryBody::ProxyDefaults(b)) => (&b.mutual_tls_mode, &[][..]),
@@ -287,7 +286,7 @@ impl<'a> Looker<'a> {
 
     fn unused_provider(&self, before: &EntryTable, owner: &Tenancy, key: &EntryKey) -> Checked {
         let Some(provider) = before.get(key) else { return Ok(()) };
-        for entry in self.obeying(owner).flat_map(|(_, t)| t.list(Some(EntryKind::ServiceIntentions))) {
+        for entry in self.governed_by(owner).flat_map(|(_, t)| t.list(Some(EntryKind::ServiceIntentions))) {
             let EntryBody::ServiceIntentions(b) = &entry.body else { continue };
             if providers(b).into_iter().any(|name| fold(name) == key.name) {
                 return Err(format!(
@@ -303,13 +302,13 @@ impl<'a> Looker<'a> {
             for entry in
                 users.filter(|entry| api_gateway::providers(entry).iter().any(|name| fold(name) == key.name))
             {
-                // A route's providers are those of its gateway's namespace.
+                // A route's JWT providers are resolved in its gateway's namespace.
                 let gateways = if let EntryBody::HttpRoute(b) = &entry.body {
                     b.parents.iter().map(|p| self.view.owner(from, &p.namespace, "")).collect()
                 } else {
                     vec![from.clone()]
                 };
-                if gateways.iter().any(|its| its == owner || its.node_scope() == *owner) {
+                if gateways.iter().any(|other_owner| other_owner == owner || other_owner.node_scope() == *owner) {
                     return Err(format!(
                         "cannot delete jwt provider config entry referenced by an {}. Provider name: {}, entry name: {}",
                         entry.kind(),
@@ -323,7 +322,7 @@ impl<'a> Looker<'a> {
     }
 
     /// References to a service, each with the position of its table.
-    fn links_to(&self, (owner, name): &Named) -> Vec<(usize, Link)> {
+    fn links_to(&self, (owner, name): &ServiceKey) -> Vec<(usize, Link)> {
         let mut out = Vec::new();
         for (at, (from, table)) in self.tables.iter().enumerate() {
             let links =
@@ -333,8 +332,8 @@ impl<'a> Looker<'a> {
         out
     }
 
-    /// A service and all whose chains may reach it.
-    fn affected(&self, service: Named) -> BTreeSet<Named> {
+    /// A service and all services whose discovery chains may reach it.
+    fn affected(&self, service: ServiceKey) -> BTreeSet<ServiceKey> {
         let mut out = BTreeSet::from([service.clone()]);
         let mut todo = vec![service];
         while let Some(next) = todo.pop() {
@@ -348,15 +347,15 @@ impl<'a> Looker<'a> {
         out
     }
 
-    fn check_services(&self, services: BTreeSet<Named>) -> Checked {
+    fn check_services(&self, services: BTreeSet<ServiceKey>) -> Checked {
         let (mut validator, mut gateways) = (Validator::default(), BTreeSet::new());
         for service in &services {
             validator.check(&self.view.of(&service.0), &service.1)?;
             self.check_intentions(service)?;
             for (at, link) in self.links_to(service) {
-                let is_seen =
+                let is_visible =
                     !self.view.is_alone() || (link.namespace.is_empty() && link.partition.is_empty());
-                if link.from.kind == EntryKind::IngressGateway && is_seen {
+                if link.from.kind == EntryKind::IngressGateway && is_visible {
                     gateways.insert((at, link.from.name));
                 }
             }
@@ -368,8 +367,8 @@ impl<'a> Looker<'a> {
             .try_for_each(|(at, name)| self.check_ingress(&(self.tables[at].0.clone(), name), is_affected))
     }
 
-    /// Most permissions look at requests, which only HTTP has.
-    fn check_intentions(&self, (owner, service): &Named) -> Checked {
+    /// Rejects L7 permissions for a service whose protocol is not HTTP-based.
+    fn check_intentions(&self, (owner, service): &ServiceKey) -> Checked {
         let entry =
             self.table(owner).and_then(|t| t.get(&EntryKey::new(EntryKind::ServiceIntentions, service)));
         let Some(EntryBody::ServiceIntentions(b)) = entry.map(|e| &e.body) else { return Ok(()) };
@@ -383,17 +382,17 @@ impl<'a> Looker<'a> {
         Ok(())
     }
 
-    /// A listener speaks the protocol of what is behind it.
+    /// Checks that each listener's protocol matches that of its services.
     fn check_ingress(
         &self,
-        (owner, gateway): &Named,
+        (owner, gateway): &ServiceKey,
         is_checked: impl Fn(&IngressListener) -> bool,
     ) -> Checked {
         let entry = self.table(owner).and_then(|t| t.get(&EntryKey::new(EntryKind::IngressGateway, gateway)));
         let Some(EntryBody::IngressGateway(b)) = entry.map(|e| &e.body) else { return Ok(()) };
         for l in b.listeners.iter().filter(|l| is_checked(l)) {
             for s in l.services.iter().filter(|s| s.name != "*") {
-                let Some((owner, _)) = behind(&self.view, owner, &s.name) else { continue };
+                let Some((owner, _)) = resolve_service(&self.view, owner, &s.name) else { continue };
                 let protocol = chain::protocol(&self.view.of(&owner), &s.name);
                 if protocol != l.protocol {
                     return Err(format!(

@@ -1,4 +1,4 @@
-//! Rules between sameness groups and the entries that refer to them. Released logs contain neither, so applying enforces them.
+//! Validates sameness groups and references to them. Logs of earlier releases contain neither, so this can run during apply.
 
 use super::EntryTable;
 use service_config::{View, sameness};
@@ -7,12 +7,12 @@ use types::{
     names::fold,
 };
 
-/// A key that no entry has, and whose topic changes with every group of a partition: any of them may become the default one.
+/// A sentinel key whose topic fires when any group in the partition changes, since any group may become the default.
 pub(super) fn any_group() -> EntryKey {
     EntryKey::new(EntryKind::SamenessGroup, "")
 }
 
-/// The groups that an entry refers to exist.
+/// Checks that the groups an entry references exist.
 pub(super) fn check_references(view: &View<'_>, entry: &ConfigEntry) -> Result<(), String> {
     match entry.sameness_groups().find(|name| view.group(name).is_empty()) {
         Some(name) => Err(format!(
@@ -23,7 +23,7 @@ pub(super) fn check_references(view: &View<'_>, entry: &ConfigEntry) -> Result<(
     }
 }
 
-/// A partition has at most one default group.
+/// Checks that a partition has at most one default group.
 pub(super) fn check_default(table: &EntryTable, group: &ConfigEntry) -> Result<(), String> {
     let mut defaults = table.list(Some(EntryKind::SamenessGroup)).filter(|g| sameness::is_default(g));
     match defaults.find(|other| sameness::is_default(group) && other.key() != group.key()) {
@@ -36,7 +36,7 @@ pub(super) fn check_default(table: &EntryTable, group: &ConfigEntry) -> Result<(
     }
 }
 
-/// No entry of a table refers to a group that is being deleted.
+/// Checks that no entry in `table` references a group that is being deleted.
 pub(super) fn check_unused(table: &EntryTable, group: &EntryKey) -> Result<(), String> {
     let kinds = [EntryKind::ServiceResolver, EntryKind::ServiceIntentions, EntryKind::ExportedServices];
     let mut entries = kinds.into_iter().flat_map(|kind| table.list(Some(kind)));

@@ -12,8 +12,8 @@ use types::{
 };
 
 impl Scoped<EntryTable> {
-    /// The intentions about `owner`'s services, including `*/*`, without sources that were not asked for. Except in a listing,
-    /// sameness groups are expanded, so that no proxy or older agent takes a group's source for a local one.
+    /// Returns the intentions for `owner`'s services, including `*/*`, filtered to the requested sources. Except in a listing,
+    /// sameness groups are expanded, so that no proxy or older agent mistakes a group source for a local one.
     pub fn read_intentions(
         &self,
         owner: &Tenancy,
@@ -69,7 +69,7 @@ impl Scoped<EntryTable> {
         let all = || body.sources.iter().chain(&body.dry_run_sources);
         let (mut sources, mut dry_run_sources) = if all().any(|s| !s.sameness_group.is_empty()) {
             let view = View::new(self, &entry.tenancy);
-            // Together, because an enforced source outranks the member of a group in the dry run.
+            // Expand both lists together, because an enforced source takes precedence over a dry-run group's member.
             let dry_run = match body.dry_run_sources.is_empty() {
                 true => Vec::new(),
                 false => expand_sources(&view, &with_dry_run(body, &entry.tenancy)),

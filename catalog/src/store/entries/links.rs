@@ -10,11 +10,11 @@ use types::{
 /// A reference to a service.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Link {
-    /// The router, splitter, resolver or gateway that contains it.
+    /// The router, splitter, resolver or gateway that contains the reference.
     pub from: EntryKey,
-    /// As written; empty for the entry's own.
+    /// The namespace as written. Empty means the entry's namespace.
     pub namespace: Str,
-    /// As written; empty for the entry's own.
+    /// The partition as written. Empty means the entry's partition.
     pub partition: Str,
 }
 

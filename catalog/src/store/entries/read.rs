@@ -1,4 +1,4 @@
-//! Questions about what entries make of services.
+//! Config entry queries, discovery chain inputs, and merging of central defaults.
 
 use super::{
     EntryTable,
@@ -15,7 +15,7 @@ use types::{
     record::NodeService,
 };
 
-/// One table alone, whoever owns what is looked for.
+/// Looks up entries in this table only, ignoring the requested tenancy.
 impl Entries for EntryTable {
     fn entry(&self, _owner: &Tenancy, kind: EntryKind, name: &str) -> Option<&ConfigEntry> {
         self.get(&EntryKey::new(kind, name)).map(Arc::as_ref)
@@ -36,13 +36,13 @@ impl Entries for Scoped<EntryTable> {
     }
 }
 
-/// Tables that remember what was looked for.
-struct Watched<'a> {
+/// Wraps the tables and records every key that is looked up.
+struct KeyRecorder<'a> {
     tables: &'a Scoped<EntryTable>,
     keys: RefCell<BTreeSet<(Tenancy, EntryKey)>>,
 }
 
-impl Entries for Watched<'_> {
+impl Entries for KeyRecorder<'_> {
     fn entry(&self, owner: &Tenancy, kind: EntryKind, name: &str) -> Option<&ConfigEntry> {
         self.keys.borrow_mut().insert((owner.clone(), EntryKey::new(kind, name)));
         self.tables.entry(owner, kind, name)
@@ -56,32 +56,32 @@ impl Entries for Watched<'_> {
     }
 }
 
-/// Whether entries of a kind are shown with more than what is stored.
-pub(crate) fn is_told_more(kind: EntryKind) -> bool {
+/// Whether entries of this kind have a status or bindings that are computed on read.
+pub(crate) fn has_derived_status(kind: EntryKind) -> bool {
     kind == EntryKind::BoundApiGateway || api_gateway::WITH_STATUS.contains(&kind)
 }
 
-/// Questions that the entries of several owners answer: those of a namespace may name others, and obey their partition's.
+/// Queries that span tenancies: an entry may reference other namespaces, and inherits partition-wide entries.
 impl Scoped<EntryTable> {
-    /// Entries of an owner, if there ever were any.
+    /// A tenancy's table, if it ever had entries.
     pub(super) fn of(&self, owner: &Tenancy) -> Option<&EntryTable> {
         const LOCAL: &PeerName = &PeerName(None);
         self.get_for(owner, LOCAL)
     }
 
-    /// Last change of an entry of the kind, whoever owns it.
+    /// Index of the last change to an entry of this kind, in any tenancy.
     pub fn kind_index(&self, kind: EntryKind) -> u64 {
         self.iter().map(|(_, table)| table.kind_index(kind)).max().unwrap_or(0)
     }
 
-    /// Last change of what the status of API gateways and their routes follows from.
+    /// Index of the last change that can affect the status of API gateways and routes.
     fn status_index(&self) -> u64 {
-        api_gateway::DECIDING.iter().map(|kind| self.kind_index(*kind)).max().unwrap_or(0)
+        api_gateway::STATUS_INPUTS.iter().map(|kind| self.kind_index(*kind)).max().unwrap_or(0)
     }
 
     /// Answers [`types::query::Query::ConfigEntry`].
     pub fn read_entry(&self, owner: &Tenancy, key: &EntryKey) -> (QueryResult, u64) {
-        if !is_told_more(key.kind) {
+        if !has_derived_status(key.kind) {
             return self.read(owner, |table| {
                 (QueryResult::ConfigEntry(table.get(key).cloned()), table.entry_index(key))
             });
@@ -93,7 +93,7 @@ impl Scoped<EntryTable> {
     pub fn read_list(&self, owner: &Tenancy, kind: Option<EntryKind>) -> (QueryResult, u64) {
         let list = QueryResult::ConfigEntries;
         match kind {
-            Some(kind) if !is_told_more(kind) => {
+            Some(kind) if !has_derived_status(kind) => {
                 self.read(owner, |t| (list(t.list(Some(kind)).cloned().collect()), t.kind_index(kind)))
             }
             Some(kind) => (list(self.all_with_status(owner, Some(kind))), self.status_index()),
@@ -101,7 +101,7 @@ impl Scoped<EntryTable> {
         }
     }
 
-    /// An entry for which [`is_told_more`] holds.
+    /// Reads an entry with its computed status. Its kind must satisfy [`has_derived_status`].
     pub(super) fn with_status(&self, owner: &Tenancy, key: &EntryKey) -> Option<Arc<ConfigEntry>> {
         let table = self.of(owner)?;
         let of = if key.kind == EntryKind::BoundApiGateway { EntryKind::ApiGateway } else { key.kind };
@@ -110,12 +110,12 @@ impl Scoped<EntryTable> {
         StatusReader::new(&tracker, owner).read(entry, key.kind)
     }
 
-    /// Entries of a kind, or all.
+    /// Lists the entries of one kind or of all, with their computed status.
     fn all_with_status(&self, owner: &Tenancy, kind: Option<EntryKind>) -> Vec<Arc<ConfigEntry>> {
         let Some(table) = self.of(owner) else { return Vec::new() };
         let tracker = IndexTracker::new(self);
         let reader = StatusReader::new(&tracker, owner);
-        let shown = |entry: &Arc<ConfigEntry>| match is_told_more(entry.kind()) {
+        let shown = |entry: &Arc<ConfigEntry>| match has_derived_status(entry.kind()) {
             true => reader.read(entry, entry.kind()),
             false => Some(entry.clone()),
         };
@@ -132,9 +132,9 @@ impl Scoped<EntryTable> {
 
     /// Keys of the entries, existing or not, that the chain of a service depends on.
     pub fn chain_keys(&self, owner: &Tenancy, service: &str) -> BTreeSet<(Tenancy, EntryKey)> {
-        let watched = Watched { tables: self, keys: RefCell::default() };
-        chain::trace(&View::new(&watched, owner), service);
-        watched.keys.into_inner()
+        let recorder = KeyRecorder { tables: self, keys: RefCell::default() };
+        chain::trace(&View::new(&recorder, owner), service);
+        recorder.keys.into_inner()
     }
 
     /// Entries that the chain of a service is compiled from, and the index of the last change to one of them.
@@ -145,7 +145,7 @@ impl Scoped<EntryTable> {
         (tables().filter_map(|(table, key)| table.get(key).cloned()).collect(), index)
     }
 
-    /// Fills up the proxies and gateways of an answer with what entries say of them.
+    /// Merges central defaults into the proxy and gateway registrations in `result`.
     #[expect(clippy::wildcard_enum_match_arm, reason = "`merge_tenancy` selects the queries")]
     pub fn merge_into(&self, tenancy: &Tenancy, result: &mut QueryResult) {
         let view = View::new(self, tenancy);

@@ -58,7 +58,7 @@ impl KvTable {
         newest.map_or(self.index, |index| index.max(self.reaped))
     }
 
-    /// Keys under a prefix, cut after the first separator beyond it, each once.
+    /// The distinct keys under a prefix, each truncated after the next separator.
     pub(super) fn keys(&self, prefix: &str, separator: &str) -> Vec<Str> {
         let mut out = Vec::<Str>::new();
         let mut rest = starting_at(&self.entries, prefix);
@@ -68,7 +68,7 @@ impl KvTable {
                 out.push(if cut.len() == key.len() { key.clone() } else { Str::new(cut) });
                 continue;
             }
-            // A second key in the same folder: skip the others.
+            // This folder is already listed, so seek past its remaining keys.
             let end = format!("{cut}{}", char::MAX);
             if key.as_str() < end.as_str() {
                 rest = starting_at(&self.entries, &end);
@@ -77,7 +77,7 @@ impl KvTable {
         out
     }
 
-    /// What changed under a prefix after `since`. `None` if a later tombstone was reaped.
+    /// Returns the changes under a prefix after `since`, or `None` if a later tombstone was reaped.
     pub fn changes(&self, prefix: &str, since: u64) -> Option<KeyChanges> {
         let mut changes = KeyChanges::default();
         if since < self.reaped {

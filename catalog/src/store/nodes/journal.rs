@@ -8,16 +8,16 @@ use imbl::Vector;
 use std::{collections::BTreeMap, sync::Arc};
 use types::{Str, query::ServiceLookup};
 
-/// Estimated memory that the journal may keep alive.
+/// Limit on the estimated memory that the journal retains.
 const BYTES_MAX: usize = 16 << 20;
-/// The estimate for a change, apart from its text. It also bounds the length of the journal, and so the time to scan it.
+/// Estimated size of a change, excluding its strings. It also bounds the journal's length and scan time.
 const CHANGE_BYTES: usize = 2048;
 const CHECK_BYTES: usize = 256;
 
 /// Identifies the instances that one lookup finds.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct GroupId {
-    /// Folded.
+    /// The case-folded service name.
     pub name: Str,
     pub lookup: ServiceLookup,
     pub scope: Scope,
@@ -53,7 +53,7 @@ pub(crate) struct Journal {
     start: u64,
 }
 
-// Servers that loaded different snapshots have the same state.
+// All journals compare equal, because the journal is not replicated state.
 impl PartialEq for Journal {
     fn eq(&self, _other: &Self) -> bool {
         true
@@ -66,7 +66,7 @@ impl Journal {
     }
 
     pub fn record(&mut self, change: Change) {
-        // A replacement names its groups twice: for the old instance and for the new one.
+        // Skip duplicates: replacing an instance reports each group twice, for the old and the new version.
         let is_same = |last: &Arc<Change>| {
             (last.index, &last.key, &last.group) == (change.index, &change.key, &change.group)
         };
@@ -80,21 +80,21 @@ impl Journal {
         }
     }
 
-    /// Whether the last change is that of this instance in this log entry.
+    /// Whether the last recorded change is for this instance and log index.
     pub fn ends_with(&self, index: u64, scope: &Scope, key: &InstanceKey) -> bool {
         self.changes
             .back()
             .is_some_and(|last| last.index == index && last.key == *key && last.group.scope == *scope)
     }
 
-    /// Forgets the changes up to an index.
+    /// Discards the changes up to an index.
     pub fn reap(&mut self, up_to: u64) {
         while self.changes.front().is_some_and(|change| change.index <= up_to) {
             self.pop_oldest();
         }
     }
 
-    /// Forgets a purged peer. Its dropped tables make clients list again, so this leaves no gap.
+    /// Discards a purged peer's changes. This leaves no gap, because dropping its tables forces clients to relist.
     pub fn forget(&mut self, nodes: &Scope) {
         self.changes =
             self.changes.iter().filter(|change| change.group.scope.of_nodes() != *nodes).cloned().collect();
@@ -108,14 +108,15 @@ impl Journal {
         }
     }
 
-    /// The instances of a group that changed after `since`, as they were then. `None` if the journal does not reach that far.
+    /// Returns the previous versions, as of `since`, of a group's changed instances. `None` if the journal does not reach back that
+    /// far.
     pub fn changed_after(
         &self,
         group: &GroupId,
         since: u64,
     ) -> Option<BTreeMap<&InstanceKey, Option<&Arc<Instance>>>> {
         let mut found = BTreeMap::new();
-        // The group is as it was at `since` until this index. So busy services that fill the journal do not affect a quiet one.
+        // The group is unchanged from `since` to this index, so eviction caused by busy services does not affect a quiet one.
         let mut quiet_until = since;
         for change in self.changes.iter().rev() {
             if change.index <= quiet_until {

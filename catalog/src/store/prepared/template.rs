@@ -1,6 +1,6 @@
-//! Templates: texts with `${…}` in them, made into a query by the name that was asked for.
+//! Prepared query templates: interpolates `${…}` using the requested name.
 //!
-//! `$${` stands for `${`. Within the braces: a variable, `match(N)`, a number, or a text in quotes.
+//! `$${` escapes `${`. The braces hold a variable, `match(N)`, a number or a quoted string.
 
 use pattern::{Dialect, Regex};
 use std::{
@@ -13,10 +13,10 @@ use types::{
     prepared::{NAME_PREFIX_MATCH, PreparedQuery},
 };
 
-/// Most bytes that all texts of one template may become.
-const MADE_BYTES_MAX: usize = 1 << 18;
+/// Maximum total size of a template's rendered strings.
+const RENDERED_BYTES_MAX: usize = 1 << 18;
 
-/// Characters of a text that an error repeats.
+/// Maximum characters of a string to quote in an error.
 const SHOWN_MAX: usize = 200;
 
 /// The regular expression of a template. It is compiled on first use, not while the log is applied or a snapshot is loaded.
@@ -50,30 +50,30 @@ fn bad_regexp(error: impl std::fmt::Display) -> String {
     format!("Bad Regexp: {error}")
 }
 
-/// What variables stand for.
+/// Values of the template variables.
 struct Values<'a> {
     full: &'a str,
     prefix: &'a str,
     suffix: &'a str,
     segment: &'a str,
-    /// Groups of the expression, the whole match first; empty where it does not match.
+    /// Regex capture groups, starting with the whole match. Empty if there is no match.
     groups: Vec<&'a str>,
-    /// How many bytes may still be made of them.
+    /// Remaining output budget, in bytes.
     left: Cell<usize>,
 }
 
-/// Validates a template before it is proposed; a query that is none is fine.
+/// Validates a template before it is proposed. Other queries always pass.
 ///
 /// # Errors
-/// What is wrong with it.
+/// The template is invalid.
 pub(super) fn check(query: &PreparedQuery) -> Result<(), String> {
     check_with(query, |text, name| Regex::capturing(text, Dialect::Re2).map(|regex| regex.captures(name)))
 }
 
-/// Validates a template of a format 1 log entry, with the result that every release has for it.
+/// Validates a template in a format 1 log entry, with the same result as every earlier release.
 ///
 /// # Errors
-/// What is wrong with it.
+/// The template is invalid.
 pub(super) fn check_legacy(query: &PreparedQuery) -> Result<(), String> {
     check_with(query, |text, name| pattern::legacy::compile(text).map(|regex| regex.captures(name)))
 }
@@ -90,10 +90,10 @@ fn check_with<'q>(
     substitute(query, groups.unwrap_or_default(), &query.name, "").map(drop)
 }
 
-/// The query that a template makes for `name`.
+/// Renders a template for `name`.
 ///
 /// # Errors
-/// What is wrong with the template.
+/// The template is invalid.
 pub(super) fn render(
     template: &PreparedQuery,
     expression: Option<&Expression>,
@@ -113,13 +113,13 @@ fn substitute(
     if template.template.kind != NAME_PREFIX_MATCH {
         return Err(format!("Bad Template.Type '{}'", template.template.kind));
     }
-    // The prefix fits but for letter case; its length may differ where case changes it.
+    // The prefix matched case-insensitively, and case folding can change its byte length.
     let suffix = name.get(template.name.len()..).unwrap_or("");
-    let left = Cell::new(MADE_BYTES_MAX);
+    let left = Cell::new(RENDERED_BYTES_MAX);
     let values = Values { full: name, prefix: &template.name, suffix, segment, groups, left };
     let fill = |field: &dyn Fn() -> String, text: &mut Str| -> Result<(), String> {
         if text.contains('$') {
-            *text = Str::from(filled(text, &values).map_err(|e| e.within(&field()))?);
+            *text = Str::from(interpolate(text, &values).map_err(|e| e.within(&field()))?);
         }
         Ok(())
     };
@@ -162,30 +162,30 @@ fn substitute(
     Ok(query)
 }
 
-/// What is wrong with one text.
-struct Fault {
+/// An error in one template string.
+struct TemplateError {
     text: String,
-    /// Byte at which it is, from 1.
+    /// The 1-based byte position of the error.
     column: usize,
     what: String,
-    /// It reads well, but means nothing.
-    meaning: bool,
+    /// Whether the expression parsed but could not be evaluated.
+    is_semantic: bool,
 }
 
-impl Fault {
+impl TemplateError {
     fn within(self, field: &str) -> String {
-        let Self { mut text, column, what, meaning } = self;
+        let Self { mut text, column, what, is_semantic } = self;
         if let Some((end, _)) = text.char_indices().nth(SHOWN_MAX) {
             text.truncate(end);
             text.push('…');
         }
-        let kind = if meaning { "evaluation for" } else { "format" };
+        let kind = if is_semantic { "evaluation for" } else { "format" };
         format!("Bad {kind} '{text}' in {field}: 1:{column}: {what}")
     }
 }
 
 /// `text` with every `${…}` replaced.
-fn filled(text: &str, values: &Values<'_>) -> Result<String, Fault> {
+fn interpolate(text: &str, values: &Values<'_>) -> Result<String, TemplateError> {
     let mut out = String::with_capacity(text.len());
     let mut at = 0;
     while let Some(found) = text[at..].find("${") {
@@ -197,20 +197,20 @@ fn filled(text: &str, values: &Values<'_>) -> Result<String, Fault> {
             continue;
         }
         out.push_str(&text[at..open]);
-        let fault = |offset: usize, what: String, meaning: bool| Fault {
+        let fault = |offset: usize, what: String, is_semantic: bool| TemplateError {
             text: text.to_owned(),
             column: open + 3 + offset,
             what,
-            meaning,
+            is_semantic,
         };
         let rest = &text[open + 2..];
         let close =
             closing(rest).ok_or_else(|| fault(0, "expected \"}\" after the expression".to_owned(), false))?;
         let inner = &rest[..close];
         let offset = inner.len() - inner.trim_start().len();
-        let value = evaluate(inner.trim(), values).map_err(|(what, meaning)| fault(offset, what, meaning))?;
+        let value = evaluate(inner.trim(), values).map_err(|(what, is_semantic)| fault(offset, what, is_semantic))?;
         let left = values.left.get().checked_sub(value.len());
-        let too_long = || fault(offset, format!("more than {MADE_BYTES_MAX} bytes would be made"), true);
+        let too_long = || fault(offset, format!("the result would be more than {RENDERED_BYTES_MAX} bytes"), true);
         values.left.set(left.ok_or_else(too_long)?);
         out.push_str(value);
         at = open + 2 + close + 1;
@@ -219,7 +219,7 @@ fn filled(text: &str, values: &Values<'_>) -> Result<String, Fault> {
     Ok(out)
 }
 
-/// Where the brace is that ends an expression; braces in quotes do not count.
+/// Finds the brace that closes an expression, ignoring quoted braces.
 fn closing(rest: &str) -> Option<usize> {
     let mut quoted = false;
     rest.bytes().position(|b| {
@@ -289,7 +289,7 @@ mod tests {
         }
     }
 
-    fn made(service: &str, regexp: &str, name: &str) -> Result<String, String> {
+    fn rendered(service: &str, regexp: &str, name: &str) -> Result<String, String> {
         let template = template(service, regexp);
         render(&template, Expression::of(&template).as_ref(), name, "seg")
             .map(|q| format!("{} {}", q.service.service, q.service.tags.unwrap_or_default().join(",")))
@@ -297,26 +297,26 @@ mod tests {
 
     #[test]
     fn variables_and_groups_are_filled_in() {
-        assert_eq!(made("${name.suffix}", "", "GEO-db").unwrap(), "db fixed");
-        assert_eq!(made("${name.full}.${name.prefix}x", "", "geo-db").unwrap(), "geo-db.geo-x fixed");
+        assert_eq!(rendered("${name.suffix}", "", "GEO-db").unwrap(), "db fixed");
+        assert_eq!(rendered("${name.full}.${name.prefix}x", "", "geo-db").unwrap(), "geo-db.geo-x fixed");
         let regexp = "^geo-(.+?)-(.+)$";
-        assert_eq!(made("${match(1)}", regexp, "geo-db-master").unwrap(), "db master,fixed");
+        assert_eq!(rendered("${match(1)}", regexp, "geo-db-master").unwrap(), "db master,fixed");
         assert_eq!(
-            made("a${match(0)}${match(9)}${match(-1)}", regexp, "geo-db-m").unwrap(),
+            rendered("a${match(0)}${match(9)}${match(-1)}", regexp, "geo-db-m").unwrap(),
             "ageo-db-m m,fixed"
         );
-        assert_eq!(made("${match(1)}", regexp, "geo-x").unwrap(), " fixed", "no match, no groups");
-        assert_eq!(made("${ agent.segment }$${x}${\"}\"}$", "", "geo-").unwrap(), "seg${x}}$ fixed");
+        assert_eq!(rendered("${match(1)}", regexp, "geo-x").unwrap(), " fixed", "no match, no groups");
+        assert_eq!(rendered("${ agent.segment }$${x}${\"}\"}$", "", "geo-").unwrap(), "seg${x}}$ fixed");
     }
 
-    /// It is looked at while an entry of the log is applied: what is too large must not take the server with it.
+    /// Templates are rendered during log apply, so an oversized one must not crash the server.
     #[test]
-    fn what_a_template_makes_is_bounded() {
+    fn rendered_output_is_bounded() {
         let mut long = template(&"${name.full}".repeat(1000), "");
         long.name = "x".repeat(300).into();
         let why = check(&long).unwrap_err();
-        assert!(why.ends_with("more than 262144 bytes would be made") && why.len() < 400, "{why}");
-        // In all texts together.
+        assert!(why.ends_with("more than 262144 bytes") && why.len() < 400, "{why}");
+        // The limit applies to the total of all strings.
         let mut many = template("${name.full}", "");
         many.name = "x".repeat(1000).into();
         many.service.tags = Some(vec!["${name.full}".into(); 300]);
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_templates_say_what_and_where() {
+    fn template_errors_give_the_cause_and_position() {
         let why = |service: &str, regexp: &str| check(&template(service, regexp)).unwrap_err();
         assert_eq!(
             why("${bogus}", ""),

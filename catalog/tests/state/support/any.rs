@@ -1,4 +1,4 @@
-//! Commands over a small universe of names, so that they meet.
+//! Strategies for commands over a small set of names, so that they collide.
 
 use super::{check, node, proxy, service};
 use catalog::{ApplyCtx, ChangeSet, Store};
@@ -29,7 +29,7 @@ pub const SESSIONS: [&str; 3] = ["s1", "s2", "s3"];
 pub const IDS: [&str; 4] = ["id-0", "id-1", "id-2", "id-3"];
 pub const KEYS: [&str; 6] = ["a", "a/b", "a/c/d", "b", "ab", "a/c/e"];
 
-/// Names in what no function of this file makes.
+/// Strings for generated values that have no dedicated strategy.
 pub const WORDS: [&str; 4] = ["", "default", "web", "db"];
 
 fn tenancy() -> impl Strategy<Value = Tenancy> {
@@ -217,7 +217,7 @@ pub fn a_txn() -> impl Strategy<Value = Command> {
     vec(prop_oneof![2 => kv, 1 => row], 1..4).prop_map(|ops| Command::Txn { datacenter: "dc1".into(), ops })
 }
 
-/// Entries that reach each other, so that some are refused.
+/// Entries that reference each other, so that some are rejected.
 pub fn an_entry() -> impl Strategy<Value = Command> {
     let cas = prop_oneof![3 => Just(None), 1 => (0..20u64).prop_map(Some)];
     (one_of(&SERVICES), one_of(&SERVICES), 0..8u8, cas, tenancy()).prop_map(
@@ -367,8 +367,8 @@ fn an_acl() -> impl Strategy<Value = Command> {
     })
 }
 
-/// What leaders write that rule a datacenter.
-fn a_rule() -> impl Strategy<Value = Command> {
+/// Datacenter management commands that a leader writes.
+fn a_leader_command() -> impl Strategy<Value = Command> {
     let federation = (0..2u8, any::<bool>(), 0..2u64).prop_map(|(dc, set, at)| {
         let datacenter: DatacenterName = ["dc1", "dc2"][usize::from(dc)].into();
         match set {
@@ -398,7 +398,7 @@ fn a_rule() -> impl Strategy<Value = Command> {
     prop_oneof![federation, authority, addresses]
 }
 
-/// A state in which all owners of [`tenancy`] exist, after one entry of the log.
+/// A state at log index 1 in which every tenancy from [`tenancy`] exists.
 pub fn universe() -> Store {
     let mut store = Store::new();
     let partition = Command::PartitionSet(Box::new(Partition { name: "p".into(), ..Default::default() }));
@@ -411,9 +411,9 @@ pub fn universe() -> Store {
     store
 }
 
-/// Commands that the functions above make, and those that are right only after others: what replaces the state, and entries, which
-/// keep their own rules before they are written.
-const NOT_OTHERS: [&str; 31] = [
+/// Commands excluded from generic generation: those with a dedicated strategy, restores, which depend on earlier commands, and config
+/// entry writes, which are validated before proposing.
+const NOT_GENERIC: [&str; 31] = [
     "Noop",
     "Register",
     "Deregister",
@@ -447,15 +447,15 @@ const NOT_OTHERS: [&str; 31] = [
     "Stamped",
 ];
 
-/// Any command that has no function of its own here.
+/// Any command without a dedicated strategy.
 fn another() -> impl Strategy<Value = Command> {
-    let others: Vec<_> = variants::<Command>().iter().filter(|name| !NOT_OTHERS.contains(name)).collect();
+    let others: Vec<_> = variants::<Command>().iter().filter(|name| !NOT_GENERIC.contains(name)).collect();
     (prop::sample::select(others), vec(any::<u8>(), 0..12))
-        .prop_map(|(name, thrown)| thrown_value(name, &thrown))
+        .prop_map(|(name, thrown)| random_value(name, &thrown))
 }
 
-/// What the dice make of a variant.
-pub fn thrown_value<T: DeserializeOwned>(variant: &str, thrown: &[u8]) -> T {
+/// Builds a value of the given enum variant from random bytes.
+pub fn random_value<T: DeserializeOwned>(variant: &str, thrown: &[u8]) -> T {
     throw(variant, Dice { thrown, words: &WORDS }).unwrap()
 }
 
@@ -477,7 +477,7 @@ pub fn a_command() -> impl Strategy<Value = Command> {
         1 => a_tenancy(),
         3 => a_coordinate(),
         3 => a_query(),
-        1 => a_rule(),
+        1 => a_leader_command(),
         1 => an_acl(),
         2 => (0..60u64).prop_map(|up_to| Command::ReapTombstones { up_to }),
         1 => (0..3u32).prop_map(|min_quorum| Command::AutopilotSet {
@@ -494,7 +494,7 @@ pub fn a_command() -> impl Strategy<Value = Command> {
     prop_oneof![8 => single, 1 => batch]
 }
 
-/// As [`a_command`], or one by the revised rules.
+/// Like [`a_command`], but sometimes under the revised rules.
 pub fn a_command_by_any_rules() -> impl Strategy<Value = Command> {
     let revised = prop_oneof![a_register(), an_entry(), a_txn()]
         .prop_map(|command| Command::Revised(Box::new(command)));

@@ -1,6 +1,6 @@
-//! What can be asked about the universe of names that [`super::any`] writes about.
+//! Queries over the set of names that [`super::any`] writes.
 
-use super::any::{IDS, KEYS, NODES, SERVICES, SESSIONS, STATES, WORDS, thrown_value, variant};
+use super::any::{IDS, KEYS, NODES, SERVICES, SESSIONS, STATES, WORDS, random_value, variant};
 use exemplar::variants;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{
@@ -11,8 +11,8 @@ use types::{
     record::ServiceKind,
 };
 
-/// What never waits, and so is told nothing.
-const READS_ONCE: [&str; 5] = ["Txn", "Execute", "KvHistory", "KvReplicas", "External"];
+/// Queries that never block, and so have no topics.
+const NON_BLOCKING: [&str; 5] = ["Txn", "Execute", "KvHistory", "KvReplicas", "External"];
 
 /// Every query over the universe of names.
 pub fn queries() -> Vec<Query> {
@@ -127,7 +127,7 @@ pub fn queries() -> Vec<Query> {
             out.push(Query::KvKeys { tenancy: t(), prefix: key(), separator: "/".into() });
         }
     }
-    out.extend(about_access());
+    out.extend(acl_queries());
     out.extend(across_namespaces(&out));
     out.extend(others(&out));
     out
@@ -150,12 +150,12 @@ fn across_namespaces(listed: &[Query]) -> Vec<Query> {
 fn others(listed: &[Query]) -> Vec<Query> {
     let listed: BTreeSet<_> = listed.iter().map(variant).collect();
     let others =
-        variants::<Query>().iter().filter(|name| !listed.contains(**name) && !READS_ONCE.contains(name));
+        variants::<Query>().iter().filter(|name| !listed.contains(**name) && !NON_BLOCKING.contains(name));
     let thrown = (0..WORDS.len() as u8).map(|n| [n; 4]);
-    others.flat_map(|name| thrown.clone().map(|thrown| thrown_value(name, &thrown))).collect()
+    others.flat_map(|name| thrown.clone().map(|thrown| random_value(name, &thrown))).collect()
 }
 
-fn about_access() -> Vec<Query> {
+fn acl_queries() -> Vec<Query> {
     let (t, none) = (Tenancy::default, Str::default);
     let mut out = vec![
         AclQuery::Tokens { policy: none(), role: none(), auth_method: none(), service: none() },
