@@ -1,4 +1,4 @@
-//! What a proposal costs on a server that is alone: lone latency, and throughput of 64 proposers.
+//! Proposal cost on a single server: the latency of one proposer, and the throughput of 64.
 //!
 //! `cargo bench -p raft --bench propose -- [directory]`; `-` keeps the log in memory.
 
@@ -16,8 +16,8 @@ use types::{
     command::{Command, KvOp},
 };
 
-struct Nobody;
-impl Transport for Nobody {
+struct Stub;
+impl Transport for Stub {
     fn call(
         &self,
         _: &Peer,
@@ -28,7 +28,7 @@ impl Transport for Nobody {
         Box::pin(async { Err(TransportError::Unreachable("alone".into())) })
     }
 }
-impl Observer for Nobody {
+impl Observer for Stub {
     fn published(&self, _: Arc<Store>, _: &ChangeSet) {}
     fn replaced(&self, _: Arc<Store>) {}
 }
@@ -70,7 +70,7 @@ async fn main() {
     let tasks = Tasks::new(Shutdown::new());
     let seed = RngSeed::fixed(1);
     let raft =
-        RaftHandle::start(config, Arc::new(Nobody), Arc::new(Nobody), Arc::new(SystemClock), seed, tasks)
+        RaftHandle::start(config, Arc::new(Stub), Arc::new(Stub), Arc::new(SystemClock), seed, tasks)
             .await
             .unwrap();
     raft.bootstrap(BTreeMap::from([(ServerId(1), me)])).await.unwrap();

@@ -1,8 +1,8 @@
-//! How a server whose disk was empty when it started gets to take part.
+//! Admission of a server that started with an empty disk.
 //!
-//! It asks whoever sends it entries or wants its vote. The leader answers once it is certain that no election goes on in which
-//! a forgotten vote of the asker counts: every other voter has followed it since the question. Then it sends the log from its
-//! beginning, and does not take the asker for somebody who has what it had.
+//! The server requests admission from any peer that sends it entries or a vote request. The leader grants it once no ongoing election
+//! can depend on a vote that the requester has lost, which holds when every other voter has acknowledged the leader since the
+//! request. The leader then resets the requester's replication progress and sends the log from the start.
 
 use crate::{
     Peer, ServerId, TransportError,
@@ -18,57 +18,59 @@ use tokio::time::{Instant, sleep, timeout};
 const UNMARK_RETRY: Duration = Duration::from_millis(100);
 
 impl Shared {
-    /// Asks `of` to be let in, unless the question is on its way. `committed` is what `of` said to be decided, if it leads.
-    pub(crate) fn ask_admission(self: &Arc<Self>, of: ServerId, committed: Option<LogId>) {
+    /// Requests admission from `target`, unless a request is in flight. `committed` is the commit position that `target` reported, if it is
+    /// the leader.
+    pub(crate) fn ask_admission(self: &Arc<Self>, target: ServerId, committed: Option<LogId>) {
         if !self.disk_guard.begin_request() {
             return;
         }
         let owner = self.clone();
         self.tasks.spawn("raft-admission", async move {
             tokio::select! {
-                () = owner.ask(of, committed) => {}
+                () = owner.request_admission(target, committed) => {}
                 () = owner.stop.wait() => {}
             }
             owner.disk_guard.end_request();
-            // After a restart the log may have everything already, and nothing else may be written for long.
+            // Check for completion here, because after a restart the log may already be complete, and no new entry may arrive to
+            // trigger the check.
             let applied = index(owner.raft.metrics().borrow_watched().last_applied.as_ref());
             owner.complete_with(applied);
         });
     }
 
-    async fn ask(self: &Arc<Self>, of: ServerId, committed: Option<LogId>) {
-        let peer = self.server_metrics.borrow_watched().membership_config.get_node(&of).cloned();
-        // Without a log the address is not known here; the transport knows it by the id.
+    async fn request_admission(self: &Arc<Self>, target: ServerId, committed: Option<LogId>) {
+        let peer = self.server_metrics.borrow_watched().membership_config.get_node(&target).cloned();
+        // Without a log there is no membership to supply the address, so the transport resolves the ID.
         let peer = peer.unwrap_or_else(Peer::default);
         // The leader waits for a majority, and then for each other voter.
         let limit = self.confirm_limit * 3;
-        let answer = self.caller.call(of, &peer, Request::Admission, limit).await;
-        match answer {
+        let response = self.caller.call(target, &peer, Request::Admission, limit).await;
+        match response {
             Ok(Response::Admission { until, alone }) => {
-                tracing::info!(server = %of, until, "the disk was empty at the start; the log comes from the others");
-                self.disk_guard.admit(until, alone.then_some(of));
+                tracing::info!(server = %target, until, "the disk was empty at startup; catching up from the other servers");
+                self.disk_guard.admit(until, alone.then_some(target));
             }
-            // A leader of the first release cannot say more than what is decided.
+            // A leader on the first release does not support admission, so catch up to its commit index.
             Err(TransportError::Unsupported(_)) if committed.is_some() => {
                 self.disk_guard.admit(index(committed.as_ref()), None);
             }
-            Ok(_) | Err(_) => tracing::debug!(server = %of, "not let in yet"),
+            Ok(_) | Err(_) => tracing::debug!(server = %target, "not admitted yet"),
         }
     }
 
-    /// Answers a server that asks to be let in.
+    /// Handles an admission request.
     pub(crate) async fn admit(&self, id: ServerId) -> Response {
-        let asked = Instant::now();
+        let requested_at = Instant::now();
         let (leads, others, counts, alone) = {
             let metrics = self.server_metrics.borrow_watched();
-            let (now, decided) = (&metrics.membership_config, &metrics.committed_membership_config);
-            // Where the two of them are all voters, nothing is decided without either, and no change ends that without either:
-            // what this one has is all. While the set changes, that must hold before the change, too.
+            let (now, committed_config) = (&metrics.membership_config, &metrics.committed_membership_config);
+            // If these two servers are the only voters, every commit, including a membership change, needs both, so this server has
+            // all committed entries. During a membership change, that must hold for the committed membership too.
             let two = BTreeSet::from([self.id, id]);
-            let (now_sets, decided_sets) = (now.get_joint_config(), decided.get_joint_config());
+            let (now_sets, committed_sets) = (now.get_joint_config(), committed_config.get_joint_config());
             let alone =
-                now_sets[..] == [two.clone()] || (now_sets.contains(&two) && decided_sets.contains(&two));
-            let voters: BTreeSet<ServerId> = now.voter_ids().chain(decided.voter_ids()).collect();
+                now_sets[..] == [two.clone()] || (now_sets.contains(&two) && committed_sets.contains(&two));
+            let voters: BTreeSet<ServerId> = now.voter_ids().chain(committed_config.voter_ids()).collect();
             let counts = voters.contains(&id) && !alone;
             let others: Vec<_> = voters.into_iter().filter(|v| counts && *v != id && *v != self.id).collect();
             (metrics.state == ServerState::Leader, others, counts, alone)
@@ -77,15 +79,16 @@ impl Shared {
             return Response::Failed("its own disk was empty, too".into());
         }
         if leads {
-            self.askers.lock().insert(id, asked);
-            let followed =
-                !counts || timeout(self.confirm_limit, self.follow_since(asked, &others)).await == Ok(true);
-            // All others say as much as a majority does, unless some of them forgot what they know.
-            let needs_majority = !alone && (!counts || others.iter().any(|id| self.asks_since(asked, id)));
-            if !followed || (needs_majority && self.confirm_leader().await.is_err()) {
-                return Response::Failed("others have to confirm first that this server leads".into());
+            self.askers.lock().insert(id, requested_at);
+            let acked =
+                !counts || timeout(self.confirm_limit, self.await_acks(requested_at, &others)).await == Ok(true);
+            // Acknowledgements from all other voters are as strong as a quorum, unless some of them have also lost their state.
+            let needs_majority = !alone && (!counts || others.iter().any(|id| self.has_requested_since(requested_at, id)));
+            if !acked || (needs_majority && self.confirm_leader().await.is_err()) {
+                return Response::Failed("the other voters have not confirmed this server's leadership yet".into());
             }
-            // Else what the asker had would go on to count, and a log that went back would be taken for a mistake.
+            // Reset the requester's progress. Otherwise its old match index would still count, and openraft would treat the shorter
+            // log as a bug.
             match self.raft.trigger().allow_next_revert(&id, true).await {
                 Ok(Ok(())) => {}
                 Ok(Err(e)) => return Response::Failed(e.to_string()),
@@ -106,23 +109,23 @@ impl Shared {
         Response::Admission { until, alone }
     }
 
-    fn asks_since(&self, asked: Instant, id: &ServerId) -> bool {
-        self.askers.lock().get(id).is_some_and(|at| *at >= asked)
+    fn has_requested_since(&self, requested_at: Instant, id: &ServerId) -> bool {
+        self.askers.lock().get(id).is_some_and(|at| *at >= requested_at)
     }
 
-    /// Resolves once each of `voters` has followed this leader since `asked`; false when consensus ends. Whoever asks to be
-    /// let in itself stands for no election either.
-    async fn follow_since(&self, asked: Instant, voters: &[ServerId]) -> bool {
+    /// Waits until each of `voters` has acknowledged this leader since `requested_at`. A voter that itself requests admission also counts,
+    /// because it cannot campaign. Returns false if Raft stops.
+    async fn await_acks(&self, requested_at: Instant, voters: &[ServerId]) -> bool {
         let mut metrics = self.raft.metrics();
         loop {
             {
                 let metrics = metrics.borrow_watched();
-                let since = asked.elapsed();
-                let heard = |id: &ServerId| {
+                let since = requested_at.elapsed();
+                let has_acked = |id: &ServerId| {
                     let sent = metrics.heartbeat.as_ref().and_then(|all| all.get(id)?.as_ref());
                     sent.is_some_and(|at| openraft::Instant::elapsed(&**at) < since)
                 };
-                if voters.iter().all(|id| heard(id) || self.asks_since(asked, id)) {
+                if voters.iter().all(|id| has_acked(id) || self.has_requested_since(requested_at, id)) {
                     return true;
                 }
             }
@@ -132,7 +135,7 @@ impl Shared {
         }
     }
 
-    /// The leader says that this server lacks what it acknowledged.
+    /// Handles the leader's report that this server lacks entries that it acknowledged.
     pub(crate) async fn lose_past(self: &Arc<Self>) {
         if !self.disk_guard.is_complete() {
             return;
@@ -140,28 +143,29 @@ impl Shared {
         self.disk_guard.set_incomplete();
         self.candidacy.set_eligible(false);
         tracing::error!(
-            "the disk is older than it was: entries that this server acknowledged are missing; it has no vote until the others have filled it again"
+            "the disk was rolled back: entries that this server acknowledged are missing; it will not vote until it has caught up"
         );
         let owner = self.clone();
         if let Err(e) = self.on_disk(move || owner.disk_guard.mark()).await {
-            tracing::warn!(error = %e, "a restart before the log is complete would not know of it");
+            tracing::warn!(error = %e, "failed to mark the log as incomplete; a restart would treat it as complete");
         }
     }
 
-    /// Lets this server vote from now on, at the beginning of a new cluster.
+    /// Lets this server vote immediately, when it bootstraps a new cluster.
     pub(crate) fn begin_complete(&self) {
         if self.disk_guard.is_complete() {
             return;
         }
-        // Otherwise a commit could depend on a server that has no vote after a restart.
+        // Remove the marker before the first write, or a commit could depend on a server that cannot vote after a restart.
         self.log.before_next_write(Box::new(self.disk_guard.unmark()));
         self.disk_guard.complete();
         self.may_lead_again();
     }
 
-    /// Lets this server vote once it has applied what it lacked. Its log alone could reach as far with other entries.
+    /// Lets this server vote once it has applied the missing entries. Log length alone is not enough, because the entries could
+    /// differ.
     pub(crate) fn complete_with(self: &Arc<Self>, applied: u64) {
-        // In a task, so that a slow disk does not delay the status.
+        // Use a separate task, so that a slow disk does not delay status updates.
         if self.disk_guard.is_reached_by(applied) && self.disk_guard.begin_request() {
             let owner = self.clone();
             self.spawn("raft-complete", async move {
@@ -172,12 +176,12 @@ impl Shared {
     }
 
     async fn complete(&self, applied: u64) {
-        // The log first: without the file, a restart takes it for complete.
+        // Flush the log before removing the marker, because a restart without the marker treats the log as complete.
         if let Err(e) = self.log.flush().await {
-            tracing::warn!(error = %e, "the log that came from the others is not on disk yet");
+            tracing::warn!(error = %e, "failed to flush the log after catching up");
             return;
         }
-        self.forget_marker().await;
+        self.remove_marker().await;
         self.disk_guard.complete();
         self.may_lead_again();
         tracing::info!(index = applied, "the log is complete again; this server votes");
@@ -187,8 +191,8 @@ impl Shared {
         self.candidacy.set_eligible(!self.newer.bars_from_leading());
     }
 
-    /// Retries until it succeeds: a majority that restarts with the marker elects no leader.
-    async fn forget_marker(&self) {
+    /// Removes the marker, retrying until it succeeds, because a majority that restarts with markers cannot elect a leader.
+    async fn remove_marker(&self) {
         let mut log = runtime::LogThrottle::default();
         loop {
             let Err(error) = self.on_disk(self.disk_guard.unmark()).await else { return };

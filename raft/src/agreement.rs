@@ -16,7 +16,7 @@ use futures_util::future::join_all;
 use openraft::{ServerState, async_runtime::watch::WatchReceiver};
 use std::{io, sync::Arc, time::Duration};
 
-/// First and longest delay between proposals.
+/// Initial and maximum backoff between proposals.
 const RETRY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
 
 impl Shared {
@@ -24,7 +24,7 @@ impl Shared {
         self.server_metrics.borrow_watched().membership_config.nodes().map(|(id, _)| *id).collect()
     }
 
-    /// The refusal of a request from `from`, whose agreed identity is `theirs`.
+    /// Returns a rejection if `from`, whose agreed identity is `theirs`, belongs to another cluster.
     pub(crate) fn refuse_other_cluster(
         &self,
         from: ServerId,
@@ -32,15 +32,16 @@ impl Shared {
         request: &Request,
     ) -> Option<Response> {
         let ours = self.cluster.agreed();
-        // Without both identities, only the membership can tell. Without either, the sender may be a member that this server has missed.
+        // If only one side has an identity, decide by membership. If neither has, accept: the sender may be a member that this
+        // server does not know yet.
         let related = ours == theirs
             || (ours.is_none() || theirs.is_none()) && {
                 let members = self.member_ids();
                 members.is_empty() || members.contains(&from)
             };
-        // Where the identities do not conflict, the sender of these decides by the report.
-        let asks = matches!(request, Request::Identify | Request::ProposeIdentity { .. });
-        if related || (asks && ours.zip(theirs).is_none()) || faults::on(Fault::ForeignClusterAccepted) {
+        // Answer identity requests unless the identities conflict, because their sender decides based on the response.
+        let is_identity_request = matches!(request, Request::Identify | Request::ProposeIdentity { .. });
+        if related || (is_identity_request && ours.zip(theirs).is_none()) || faults::on(Fault::ForeignClusterAccepted) {
             return None;
         }
         self.cluster.refused(from, theirs);
@@ -96,7 +97,7 @@ impl Shared {
         metrics.current_leader.filter(|_| metrics.vote.leader_id.term == term)
     }
 
-    /// One attempt of the leader of `term` to get an identity agreed. `fresh` is for a cluster in which none was proposed yet.
+    /// Makes one attempt, as leader of `term`, to agree on an identity. Uses `fresh` if none was proposed yet.
     async fn propose_identity(&self, term: u64, fresh: Identity) -> io::Result<()> {
         let identity = {
             let mut slot = self.cluster.stored.lock().await;

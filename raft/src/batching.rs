@@ -5,24 +5,24 @@
 use std::time::Duration;
 use tokio::{sync::mpsc, time::Instant};
 
-/// Turns that other tasks get between two batches. Applying, responding and reading the next requests take one each.
+/// Scheduler yields between two batches. Applying, responding and reading the next requests need one each.
 const GATHER_TURNS: usize = 4;
-/// No further turn begins after this time, so that a runtime that is busy with other work does not hold back the batch.
+/// Time limit for yielding, so that a runtime that is busy with other work does not delay the batch.
 const GATHER_WAIT: Duration = Duration::from_millis(1);
-/// Added to that time for each request of the last batch: about one response and the client's next request.
+/// Added to `GATHER_WAIT` per request in the previous batch: roughly the time for one response and the client's next request.
 const GATHER_WAIT_EACH: Duration = Duration::from_micros(40);
-/// Limits the sum, because requests that trickle in would delay the batch for as long as it allows.
+/// Cap on the total wait, which a trickle of requests would otherwise use in full.
 const GATHER_WAIT_MAX: Duration = Duration::from_millis(10);
 
-/// The batch that ended last.
+/// The previous batch.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Previous {
     pub size: usize,
-    /// Whether the new batch began before its end, and so has none of its clients yet.
+    /// Whether the new batch started before this one finished, and so has none of its clients yet.
     pub overlaps: bool,
 }
 
-/// Extends a batch that has its first requests, to at most `max`. It waits only if clients of the previous batch are missing.
+/// Grows a nonempty batch to at most `max` requests. Waits only if clients of the previous batch are missing.
 pub(crate) async fn fill<T>(
     batch: &mut Vec<T>,
     max: usize,
@@ -54,7 +54,7 @@ async fn gather<T>(queue: &mpsc::Receiver<T>, returning: usize) {
 mod tests {
     use super::*;
 
-    /// The size of a batch of one request, while another arrives in each turn.
+    /// The final size of a batch that starts with one request, when another arrives at each yield.
     async fn filled(size: usize, overlaps: bool) -> usize {
         let ((sender, mut queue), mut batch) = (mpsc::channel(100), vec![()]);
         let arrivals = async {

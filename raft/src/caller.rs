@@ -1,4 +1,4 @@
-//! Sends requests to other servers, with this server's identity where they can read it.
+//! Sends requests to other servers, including the cluster identity if they support it.
 
 use crate::{
     Peer, ServerId, Transport, TransportError,
@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use types::codec::{self, CodecError};
 
-/// How long a server that runs an earlier release gets requests without an identity, before one is tried again.
+/// How long to omit the identity for a server on an earlier release, before trying it again.
 const OLDER_FOR: Duration = Duration::from_secs(10);
 
 /// The client side of the Raft protocol.
@@ -32,10 +32,10 @@ impl Caller {
         Self { me, transport, cluster, older: Mutex::default() }
     }
 
-    /// Sends one request and decodes the answer.
+    /// Sends one request and decodes the response.
     ///
     /// # Errors
-    /// [`TransportError`]; `Failed` also for an answer that makes no sense.
+    /// [`TransportError`]. A malformed response is reported as `Failed`.
     pub(crate) async fn call(
         &self,
         target: ServerId,

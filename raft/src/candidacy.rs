@@ -1,8 +1,8 @@
-//! Decides when this server may stand for election.
+//! Decides when this server may campaign.
 //!
-//! A vote takes one sync on the candidate and then one on each voter. Where that is longer than the election timeout, every election
-//! would be overtaken by the next. So a server neither campaigns nor grants pre-votes while it syncs a vote, and for a multiple of
-//! that time afterwards. On a fast disk this is a few milliseconds, and changes nothing.
+//! A vote needs one fsync on the candidate and then one on each voter. If that exceeds the election timeout, every election would be
+//! superseded by the next. So a server neither campaigns nor grants pre-votes while it syncs a vote, and for a multiple of that time
+//! afterwards (a *hold*). On a fast disk this is a few milliseconds, and has no effect.
 
 use crate::machine::Raft;
 use faults::Fault;
@@ -14,22 +14,22 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-/// The longest measurement that counts. A hold lasts two to four times as long.
+/// Cap on the measured vote latency. A hold lasts two to four times the latency.
 const PACE_MAX: Duration = Duration::from_secs(4);
 /// How long the response time of a voter is remembered.
 const VOTERS_PACE_FOR: Duration = Duration::from_secs(30);
 
 struct State {
-    /// Its log is complete, and it understands all of it.
+    /// The log is complete, and this release supports its format.
     is_eligible: bool,
-    /// Its disk could store a vote.
+    /// The disk can store a vote.
     has_disk: bool,
     /// Requests that wait for a vote to be synced.
     syncing: usize,
     held_until: Option<Instant>,
     /// The slowest recent response to a request for a vote, and when it came.
     voters_pace: Option<(Duration, Instant)>,
-    /// What openraft was last told.
+    /// The election setting that was last passed to openraft.
     is_enabled: bool,
     rng: SmallRng,
 }
@@ -46,7 +46,7 @@ impl State {
     }
 }
 
-/// The only owner of openraft's switch for elections.
+/// The sole owner of openraft's setting that enables elections.
 pub(crate) struct Candidacy {
     state: Mutex<State>,
     held: Notify,
@@ -54,7 +54,7 @@ pub(crate) struct Candidacy {
     pub(crate) raft: OnceLock<Raft>,
 }
 
-/// Ends a request's part in [`State::syncing`], also if the request is cancelled.
+/// A guard that decrements [`State::syncing`], even if the request is cancelled.
 struct Syncing<'a>(&'a Candidacy);
 
 impl Drop for Syncing<'_> {
@@ -104,25 +104,25 @@ impl Candidacy {
         self.state.lock().is_ready()
     }
 
-    /// Runs `sync`, which puts a vote on disk, and leaves time for the rest of that election.
+    /// Runs `sync`, which persists a vote, then suspends campaigning long enough for that election to finish.
     pub(crate) async fn hold_for<T>(&self, is_candidate: bool, sync: impl Future<Output = T>) -> T {
         if faults::on(Fault::FixedRaftTimeouts) {
             return sync.await;
         }
         self.change(|state| state.syncing += 1);
-        let (_syncing, begun) = (Syncing(self), Instant::now());
+        let (_syncing, started) = (Syncing(self), Instant::now());
         let result = sync.await;
         self.change(|state| {
             let voters = if is_candidate { state.voters_pace() } else { Duration::ZERO };
             // Random, so that the candidates of a split vote do not try again together.
-            let hold = begun.elapsed().max(voters).min(PACE_MAX).mul_f64(state.rng.random_range(2.0..4.0));
+            let hold = started.elapsed().max(voters).min(PACE_MAX).mul_f64(state.rng.random_range(2.0..4.0));
             state.held_until = state.held_until.max(Some(Instant::now() + hold));
         });
         self.held.notify_one();
         result
     }
 
-    /// A voter responded to this candidate after `took`.
+    /// Records a voter's response time.
     pub(crate) fn voter_took(&self, took: Duration) {
         let mut state = self.state.lock();
         if took > state.voters_pace() {
@@ -130,12 +130,12 @@ impl Candidacy {
         }
     }
 
-    /// The election has ended: there is a leader.
+    /// Ends the hold, because a leader was elected.
     pub(crate) fn settle(&self) {
         self.change(|state| state.held_until = None);
     }
 
-    /// Ends each hold when its time is over. It never returns.
+    /// Releases holds as they expire. Never returns.
     pub(crate) async fn run(&self) {
         loop {
             let until = self.state.lock().held_until;

@@ -1,4 +1,4 @@
-//! The cluster identity that this server holds, and the count and log of its refusals.
+//! This server's cluster identity, and reporting of identity mismatches.
 
 use crate::{
     ServerId,
@@ -20,10 +20,10 @@ use types::member::ClusterId;
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 pub(crate) const REMEDY: &str = "to move a server to another cluster, stop it and empty its data directory";
 
-/// This server's identity, and its refusals.
+/// The cluster identity and mismatch statistics.
 pub(crate) struct Cluster {
     pub(crate) storage: Storage,
-    /// The content of the file. The lock is held from a decision until it is on disk.
+    /// The persisted identity. The lock is held from deciding on a change until it is on disk.
     pub(crate) stored: tokio::sync::Mutex<Option<Stored>>,
     pub(crate) agreed: Mutex<Option<Identity>>,
     pub(crate) id: watch::Sender<Option<ClusterId>>,
@@ -51,10 +51,10 @@ impl Cluster {
         *self.agreed.lock()
     }
 
-    /// Another server has the agreed identity `theirs`.
+    /// Records another server's agreed identity, to detect a recovery that supersedes ours.
     pub(crate) fn hear_of(&self, theirs: Identity) {
         if self.agreed().is_some_and(|ours| theirs.supersedes(ours)) {
-            // The first one is enough.
+            // Keep the first superseding lineage.
             let _ = self.superseded_by.set(theirs.lineage);
         }
     }

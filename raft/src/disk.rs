@@ -1,4 +1,4 @@
-//! The health of the disks under the log: this server's own, and what the others report.
+//! Health of the disks that hold the Raft log: the local one, and those reported by other servers.
 
 mod assess;
 pub(crate) mod monitor;
@@ -16,14 +16,14 @@ use std::{
 use tokio::sync::watch;
 use types::{Str, command::Command};
 
-/// What is wrong with a server's disk. Of several problems, the one that is last here counts.
+/// Disk problems, in increasing severity. Only the most severe is reported.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum DiskProblem {
-    /// Syncs take long.
+    /// Syncs are slow.
     Slow,
-    /// It will soon be full, or has no room for a snapshot.
+    /// The disk is almost full, or has no room for a snapshot.
     NearlyFull,
-    /// What is left is reserved for deletions, health changes and the next snapshot.
+    /// The remaining space is reserved for deletions, health changes and the next snapshot.
     Full,
     /// The log cannot be written or extended, for another reason than space.
     Unwritable,
@@ -32,10 +32,10 @@ pub enum DiskProblem {
 }
 
 impl DiskProblem {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Self; 5] = [Self::Slow, Self::NearlyFull, Self::Full, Self::Unwritable, Self::Hung];
 
-    /// Its name in gossip, metrics and the API.
+    /// The name used in gossip, metrics and the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Slow => "slow",
@@ -46,7 +46,7 @@ impl DiskProblem {
         }
     }
 
-    /// The problem of this name.
+    /// Parses a problem's name.
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|problem| problem.as_str() == name)
     }
@@ -56,14 +56,14 @@ impl DiskProblem {
     }
 }
 
-/// This server's disk.
+/// The status of this server's disk.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct DiskStatus {
-    /// `None` while it is healthy.
+    /// `None` while the disk is healthy.
     pub problem: Option<DiskProblem>,
-    /// Its size, if that is known.
+    /// Total and free space, if known.
     pub space: Option<Space>,
-    /// The free bytes below which it counts as full.
+    /// The disk counts as full below this many free bytes.
     pub reserved: u64,
     /// The smoothed time of recent syncs, or of the current one if that is longer.
     pub sync: Duration,
@@ -74,7 +74,7 @@ pub(crate) struct Disks {
     /// Receivers are woken when the problem changes.
     pub(crate) own: watch::Sender<DiskStatus>,
     peers: Mutex<BTreeMap<ServerId, DiskProblem>>,
-    /// Whether any disk has a problem. Otherwise a write checks nothing else.
+    /// Whether any server's disk has a problem. If not, writes skip the other disk checks.
     is_troubled: AtomicBool,
 }
 
@@ -99,7 +99,7 @@ impl Shared {
         }
     }
 
-    /// A voter whose problem is `at_least`, if those without one are no majority.
+    /// If voters with a problem of `at_least` this severity leave no healthy majority, returns one of them.
     fn quorum_lost_to(&self, at_least: DiskProblem) -> Option<(ServerId, DiskProblem)> {
         let members = self.server_metrics.borrow_watched().membership_config.clone();
         let problem = |id: &ServerId| Some((*id, self.disk_problem(*id).filter(|p| *p >= at_least)?));
@@ -115,9 +115,10 @@ impl Shared {
             return None;
         }
         let adds_data = writes::adds_data(command, &self.published.store.load());
-        // Twice the margin of a follower, whose segments end at other entries.
+        // The leader needs twice a follower's margin, because their segment boundaries differ.
         let has_room = self.log.has_room(bytes, 2);
-        // Of the 8 margins that a full disk leaves at least, 6 are usable. Logins leave half of those for deletions.
+        // A full disk leaves at least 8 margins of log space, of which 6 are usable. Logins may use only half of those, to leave
+        // room for deletions.
         let fits = if writes::is_login(command) { self.log.has_room(bytes, 5) } else { has_room };
         let own = self.disk_problem(self.id).filter(|problem| {
             (!fits && problem.refuses_data())

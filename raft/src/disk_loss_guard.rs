@@ -80,7 +80,7 @@ impl DiskLossGuard {
         if files.list(dir)?.iter().any(|name| name == MARKER) {
             files.remove(&dir.join(MARKER))?;
         }
-        // An earlier attempt may have failed here.
+        // Sync even if the file is already gone, because an earlier attempt may have failed at this step.
         files.sync_dir(dir)
     }
 
@@ -117,7 +117,7 @@ impl DiskLossGuard {
         }
     }
 
-    /// Whether having applied the log up to `applied` completes this server.
+    /// Whether `applied` reaches this server's catch-up target.
     pub(crate) fn is_reached_by(&self, applied: u64) -> bool {
         matches!(self.inner.lock().state, State::CatchingUp(until) if applied >= until)
     }

@@ -1,4 +1,4 @@
-//! What servers send each other and keep on disk has the bytes that released versions know.
+//! Tests that the wire and disk formats match released versions.
 
 use crate::{
     ServerId,

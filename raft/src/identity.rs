@@ -46,7 +46,7 @@ impl Identity {
         Some(Self { cluster: ClusterId::parse(cluster)?, lineage: u64::from_str_radix(lineage, 16).ok()? })
     }
 
-    /// The identity after a recovery with `servers`. Each of them computes the same one.
+    /// The identity after a recovery with `servers`. It is deterministic, so all of them agree.
     pub(crate) fn recovered(self, servers: impl Iterator<Item = ServerId>) -> Self {
         let mut hash = crc32fast::Hasher::new();
         hash.update(&self.lineage.to_le_bytes());
@@ -65,11 +65,11 @@ impl fmt::Display for Identity {
     }
 }
 
-/// The content of the file.
+/// The persisted identity.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Stored {
     pub(crate) identity: Identity,
-    /// Every member has accepted it. Until then a leader may replace it, and it is not enforced.
+    /// Whether every member has accepted the identity. Until then it is not enforced, and a leader may replace it.
     pub(crate) agreed: bool,
 }
 

@@ -5,19 +5,19 @@
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What a follower has learned about the commit index.
+/// A follower's observations of the leader's commit index.
 #[derive(Default)]
 pub(crate) struct Lag {
     /// The highest commit index.
     commit: u64,
-    /// The last time by which nothing was committed that is not applied here; `None` if there was none since the start.
+    /// The last time at which all committed entries were applied locally. `None` if that has not happened since startup.
     current_at: Option<Instant>,
-    /// One later commit index, and when it was learned.
+    /// A commit index that is not applied yet, and when it was learned.
     awaited: Option<(u64, Instant)>,
 }
 
 impl Lag {
-    /// For a server whose state was current `at` that time.
+    /// Creates the tracker for a server whose state was last current at `at`.
     pub(crate) fn current_at(at: Option<Instant>) -> Self {
         Self { current_at: at, ..Self::default() }
     }

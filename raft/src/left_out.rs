@@ -1,7 +1,7 @@
-//! Stops a server that a recovery left out.
+//! Stops a server that was excluded by a quorum recovery.
 //!
-//! Such servers can elect a leader among themselves, and would acknowledge writes that the recovered cluster never sees. One that
-//! hears of a later recovery of its cluster records that in the name of an empty file, exits, and refuses to start again.
+//! Such servers can elect a leader among themselves, and would acknowledge writes that the recovered cluster never sees. A server
+//! that learns of a later recovery records it in the name of an empty marker file, exits, and refuses to restart.
 
 use crate::{shared::Shared, storage::Storage};
 use std::{io, sync::Arc};
@@ -32,7 +32,7 @@ pub(crate) fn clear(storage: &Storage) -> io::Result<()> {
     })
 }
 
-/// Ends the agent once this server has heard of a later recovery.
+/// Shuts the agent down once this server learns of a later recovery.
 pub(crate) async fn watch(shared: Arc<Shared>) {
     let lineage = tokio::select! {
         biased;
@@ -41,7 +41,7 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
         () = shared.tasks.shutdown().wait() => return,
     };
     tracing::error!("a recovery of the datacenter left this server out, so it stops: {REMEDY}");
-    // First, so that nothing is served while the file is synced.
+    // Stop first, so that no request is served while the marker is synced.
     shared.stop.trigger();
     shared.tasks.shutdown().trigger();
     let _ = shared.raft.shutdown().await;
@@ -51,6 +51,6 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
         storage.files.sync_dir(&storage.dir)
     };
     if let Err(error) = shared.on_disk(record).await {
-        tracing::warn!(%error, "after a restart, this server runs until it hears of the recovery again");
+        tracing::warn!(%error, "after a restart, this server runs until it learns of the recovery again");
     }
 }

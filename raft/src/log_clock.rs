@@ -1,9 +1,9 @@
-//! The time in which key TTLs and lock delays are counted.
+//! The log clock, in which key TTLs and lock delays are measured.
 //!
-//! Their deadlines are stored as the time of a proposal plus a duration. With the leader's wall clock as that time, a step of the
-//! clock or a change of leader would move every deadline. So each server continues the time of the entries that it applies, on its
-//! monotonic clock. That never runs ahead: the time in which no server runs is not counted. A new leader returns to its wall clock
-//! when no deadline is pending.
+//! Their deadlines are stored as a proposal's timestamp plus a duration. If that timestamp were the leader's wall time, a clock step
+//! or leader change would shift every deadline. So each server extrapolates from the timestamps of applied entries with its monotonic
+//! clock. The log clock never runs fast, and stops while no server is running. A new leader resets it to wall time when no deadline
+//! is pending.
 
 use crate::{
     log_store::LogStore,
@@ -20,7 +20,7 @@ use types::{
     command::{Command, Proposal},
 };
 
-/// Entries before a snapshot that a start searches for a time.
+/// How many entries before the snapshot are searched for a timestamp at startup.
 const SEARCH_ENTRIES: u64 = 64;
 
 #[derive(Clone, Copy)]
@@ -41,7 +41,8 @@ pub(crate) struct LogClock {
     anchor: Mutex<Option<Anchor>>,
 }
 
-/// Whether the time of `command` is shown to users or compared with wall clocks, as that of tokens and peerings is.
+/// Whether `command` needs wall time, because its timestamp is shown to users or compared with wall clocks, as for tokens and
+/// peerings.
 pub(crate) fn has_wall_time(command: &Command) -> bool {
     match command.unwrapped() {
         Command::Acl(_) | Command::Peering(_) => true,
@@ -50,7 +51,7 @@ pub(crate) fn has_wall_time(command: &Command) -> bool {
     }
 }
 
-/// The last entry up to the index `upto` that has the time of the log, and that time. A snapshot does not hold it.
+/// The last entry up to `upto` with a log clock timestamp, and that timestamp. Snapshots do not store it.
 pub(crate) fn last_time(log: &LogStore, upto: u64) -> Option<(LogId, u64)> {
     let entries = (upto.saturating_sub(SEARCH_ENTRIES)..=upto).rev();
     entries.map_while(|index| log.entry(index).ok().flatten()).find_map(|entry| {
@@ -65,14 +66,14 @@ impl LogClock {
         Self { wall, anchor: Mutex::default() }
     }
 
-    /// Continues from the last entries up to `snapshot`, which a start does not apply again.
+    /// Initializes the clock from the last entries up to `snapshot`, which are not reapplied at startup.
     pub(crate) fn resume(&self, log: &LogStore, snapshot: u64) {
         if let Some((id, ms)) = last_time(log, snapshot) {
             self.observe(term(&id), ms);
         }
     }
 
-    /// An entry that the leader of `term` proposed at `ms` was applied.
+    /// Records the timestamp `ms` of an applied entry from `term`.
     pub(crate) fn observe(&self, term: u64, ms: u64) {
         let mut anchor = self.anchor.lock();
         if anchor.is_none_or(|known| term > known.term || (term == known.term && ms > known.now())) {
@@ -80,12 +81,13 @@ impl LogClock {
         }
     }
 
-    /// The time, as far as the applied entries show it.
+    /// The current log time, extrapolated from the applied entries.
     pub(crate) fn now(&self) -> u64 {
         self.anchor.lock().map_or_else(|| self.wall.unix_ms(), Anchor::now)
     }
 
-    /// The time on the leader of `term`, which has applied all earlier terms. `last_deadline` is that of its state.
+    /// The log time for the leader of `term`, which has applied all earlier terms. `last_deadline` returns the latest deadline in its
+    /// state.
     pub(crate) fn lead(&self, term: u64, last_deadline: impl FnOnce() -> Option<u64>) -> u64 {
         if faults::on(Fault::WallClockDeadlines) {
             return self.wall.unix_ms();
@@ -105,7 +107,7 @@ impl LogClock {
     /// The time for a proposal of `command`, where `now` comes from [`Self::lead`].
     pub(crate) fn stamp(&self, command: &Command, now: u64) -> u64 {
         match command {
-            // A wall clock that steps ahead must not delete tokens for good.
+            // A forward step of the wall clock must not permanently delete unexpired tokens.
             Command::Acl(acl) if matches!(**acl, AclCommand::TokensExpire { .. }) => {
                 now.min(self.wall.unix_ms())
             }
@@ -127,7 +129,7 @@ mod tests {
         let clock = LogClock::new(Arc::new(TestClock::at(wall)));
         clock.observe(1, 5 * HOUR);
         tokio::time::advance(Duration::from_secs(2)).await;
-        // An entry that arrives late says nothing new.
+        // A delayed entry does not move the clock back.
         clock.observe(1, 5 * HOUR + 1000);
         clock
     }

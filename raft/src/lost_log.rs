@@ -1,4 +1,4 @@
-//! Notices at a start that the end of the log is gone.
+//! Detects at startup that the tail of the log is missing.
 
 use crate::{
     RaftConfig,
@@ -10,9 +10,10 @@ use faults::Fault;
 use openraft::EntryPayload;
 use std::io;
 
-/// What is missing, if the log ends before `recorded`. Data of earlier releases has no record, and shows only the loss of the whole log.
+/// Describes the loss if the log ends before `recorded`. Earlier releases wrote no end marker, so only a total loss of their log is
+/// detected.
 pub(crate) fn missing(recorded: Option<LogEnd>, found: LogEnd, has_snapshot: bool) -> Option<String> {
-    let what = match recorded {
+    let description = match recorded {
         _ if faults::on(Fault::LostLogUnnoticed) => return None,
         Some(recorded) if recorded <= found => return None,
         None if !has_snapshot || found.segment > 0 => return None,
@@ -22,10 +23,10 @@ pub(crate) fn missing(recorded: Option<LogEnd>, found: LogEnd, has_snapshot: boo
         Some(_) if found.segment > 0 => format!("the segments after {:016x} are missing", found.segment),
         _ => "all segments are missing".to_owned(),
     };
-    Some(what)
+    Some(description)
 }
 
-/// Whether, by what is left, no other voter can have the missing entries. Blocks.
+/// Whether the remaining data shows this server as the only voter, so no peer can have the missing entries. Blocks.
 ///
 /// # Errors
 /// The last membership entry cannot be read.
@@ -35,9 +36,9 @@ pub(crate) fn is_only_voter(
     found: &Recovered,
     snapshot: Option<&SnapshotMeta>,
 ) -> io::Result<bool> {
-    let reaches = snapshot.and_then(|meta| meta.last_log_id).map(|id| id.index);
+    let snapshot_index = snapshot.and_then(|meta| meta.last_log_id).map(|id| id.index);
     let last =
-        found.entries.iter().rfind(|entry| entry.kind == MEMBERSHIP && Some(entry.pos.index) > reaches);
+        found.entries.iter().rfind(|entry| entry.kind == MEMBERSHIP && Some(entry.pos.index) > snapshot_index);
     let entry =
         last.map(|entry| decode(entry.pos, entry.kind, segments.read(&entry.place)?.into())).transpose()?;
     let members = match entry.as_ref().map(|entry| &entry.payload) {

@@ -1,8 +1,7 @@
-//! What a server does that meets something newer than itself.
+//! Handling of entries and snapshots in a format that is newer than this release supports.
 //!
-//! As soon as its log holds an entry that it does not understand it stands for no election any more: it could not lead on from there.
-//! Where that entry is decided on it stops applying. Its log goes on to grow, it votes, and its state stays what it was, until a newer
-//! program is started on the same data.
+//! Once its log holds such an entry, a server stops campaigning, because it could not apply the entry as leader. When the entry is
+//! committed, the server stops applying. It keeps appending and voting, with its state frozen, until it is upgraded.
 
 use crate::type_config::Data;
 use openraft::EntryPayload;
@@ -12,26 +11,26 @@ use std::sync::{
 };
 use types::format::{needs, of_message};
 
-/// What is newer than this server.
+/// Tracks whether this server has encountered an unsupported format.
 pub(crate) struct Newer {
-    understood: u8,
+    supported: u8,
     in_log: AtomicBool,
     stopped: OnceLock<String>,
 }
 
 impl Newer {
-    pub(crate) fn new(understood: u8) -> Self {
-        Self { understood, in_log: AtomicBool::new(false), stopped: OnceLock::new() }
+    pub(crate) fn new(supported: u8) -> Self {
+        Self { supported, in_log: AtomicBool::new(false), stopped: OnceLock::new() }
     }
 
-    /// Why an entry or a snapshot that needs `format` is not for this server.
+    /// Returns an error message if `format` is newer than this server supports.
     pub(crate) fn refuses(&self, format: u8) -> Option<String> {
-        (format > self.understood).then(|| needs(format, self.understood))
+        (format > self.supported).then(|| needs(format, self.supported))
     }
 
-    /// Looks at entries before they are taken into the log; true from the first one on that is not understood.
+    /// Checks entries before they are appended. Returns whether any has an unsupported format, and remembers that.
     pub(crate) fn is_in(&self, entries: &[crate::type_config::Entry]) -> bool {
-        let newer = |data: &Data| of_message(&data.0) > self.understood;
+        let newer = |data: &Data| of_message(&data.0) > self.supported;
         let found = entries.iter().any(|e| matches!(&e.payload, EntryPayload::Normal(data) if newer(data)));
         if found {
             self.in_log.store(true, Ordering::Release);
@@ -39,22 +38,22 @@ impl Newer {
         found
     }
 
-    /// This server applies nothing any more. Told to operators once.
-    pub(crate) fn stop(&self, what: &str, why: &str) {
+    /// Marks the state machine as stopped, and logs the reason once.
+    pub(crate) fn stop(&self, what: &str, reason: &str) {
         self.in_log.store(true, Ordering::Release);
-        if self.stopped.set(format!("{what} {why}")).is_ok() {
+        if self.stopped.set(format!("{what} {reason}")).is_ok() {
             tracing::error!(
-                "{what} {why}: this server stops here and keeps the state that it has; it votes, but never leads; start a newer version on its data"
+                "{what} {reason}: this server stops applying entries and keeps its current state; it votes, but never leads; start a newer version on its data"
             );
         }
     }
 
-    /// Whether it may never lead again.
+    /// Whether an unsupported format prevents this server from leading.
     pub(crate) fn bars_from_leading(&self) -> bool {
         self.in_log.load(Ordering::Acquire)
     }
 
-    /// Why it applies nothing any more.
+    /// The reason why this server stopped applying entries, if it has.
     pub(crate) fn stopped(&self) -> Option<&str> {
         self.stopped.get().map(String::as_str)
     }

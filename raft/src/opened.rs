@@ -1,4 +1,4 @@
-//! What the disk of a server holds when it starts, and the log store that goes on from there.
+//! Loads and validates a server's Raft storage at startup, and starts the log store.
 
 use crate::{
     RaftConfig, StartError,
@@ -17,7 +17,7 @@ use parking_lot::RwLock;
 use runtime::Tasks;
 use std::sync::Arc;
 
-/// Snapshots and log, read and checked.
+/// The snapshots and log, loaded and validated.
 pub(crate) struct Opened {
     snapshots: SnapshotDir,
     newest: Option<(SnapshotMeta, Store, SnapshotFile)>,
@@ -27,7 +27,7 @@ pub(crate) struct Opened {
     identity: Option<Stored>,
 }
 
-/// What openraft is started with.
+/// The storage with which openraft starts.
 pub(crate) struct Ready {
     pub(crate) log: LogStore,
     pub(crate) snapshots: SnapshotDir,
@@ -35,33 +35,33 @@ pub(crate) struct Ready {
     pub(crate) newest: Option<(SnapshotMeta, Store, SnapshotFile)>,
     /// Whether this server never took part in a cluster.
     pub(crate) pristine: bool,
-    /// Whether it holds what it acknowledged.
+    /// Tracks whether this server still has all entries that it acknowledged.
     pub(crate) disk_guard: DiskLossGuard,
     pub(crate) identity: Option<Stored>,
 }
 
 impl Opened {
-    /// Reads everything. Blocks.
+    /// Loads the snapshots, the log and the markers. Blocks.
     ///
     /// # Errors
-    /// The disk fails, or holds what cannot be relied on.
+    /// An I/O error, or corrupt or inconsistent data.
     pub(crate) fn find(config: &RaftConfig, storage: &Storage) -> Result<Self, StartError> {
         let (files, dir) = (storage.files.clone(), &storage.dir);
         let io = |source| StartError::Io { path: dir.clone(), source };
         files.create_dir(dir).map_err(io)?;
         let snapshots = SnapshotDir::open(files.clone(), dir.join("snapshots")).map_err(io)?;
         let newest = snapshots.newest(config.format)?;
-        let reaches =
+        let snapshot_index =
             newest.as_ref().map_or(0, |(meta, ..)| crate::type_config::index(meta.last_log_id.as_ref()));
         let end_marker = EndMarker::new(files.clone(), dir.clone());
         let segments = Segments::new(files, dir.join("log"), config.id, config.segment_bytes);
         let segments = Arc::new(segments.with_end_marker(end_marker.clone()));
-        let understood = |found: &Recovered| found.is_understood(config.format, reaches, dir);
-        let found = wal::recover(&segments, config.cache_bytes, understood)?;
+        let check_format = |found: &Recovered| found.is_understood(config.format, snapshot_index, dir);
+        let found = wal::recover(&segments, config.cache_bytes, check_format)?;
         snapshots.tidy().map_err(io)?;
         // After a process crash, the last change to the disk-loss marker or the identity may be only in the page cache.
         storage.files.sync_dir(dir).map_err(io)?;
-        found.continues(reaches, &dir.join("snapshots"))?;
+        found.continues(snapshot_index, &dir.join("snapshots"))?;
         let pristine = newest.is_none() && found.is_empty();
         if !pristine && left_out::read(storage).map_err(io)?.is_some() {
             return Err(StartError::LeftOut { path: dir.clone() });
@@ -69,7 +69,7 @@ impl Opened {
         let lost =
             lost_log::missing(end_marker.read().map_err(io)?, segments.end().map_err(io)?, newest.is_some());
         if let Some(what) = lost.clone() {
-            let last = found.entries.back().map_or(reaches, |entry| entry.pos.index.max(reaches));
+            let last = found.entries.back().map_or(snapshot_index, |entry| entry.pos.index.max(snapshot_index));
             if lost_log::is_only_voter(config, &segments, &found, newest.as_ref().map(|(meta, ..)| meta))
                 .map_err(io)?
             {
@@ -82,9 +82,9 @@ impl Opened {
         }
         let disk_guard = DiskLossGuard::load(storage.files.clone(), dir.clone(), pristine || lost.is_some())
             .map_err(io)?;
-        // Only now that the guard remembers a loss.
+        // Update the end marker only after the guard has persisted any loss.
         segments.mark_end();
-        // The identity is that of the log, and goes with it.
+        // The identity belongs to the log, so discard it if the log is empty.
         if pristine {
             Stored::remove(&*storage.files, dir).map_err(io)?;
             left_out::clear(storage).map_err(io)?;
@@ -110,14 +110,14 @@ impl Opened {
         let for_writer = index.clone();
         let placed = Box::new(move |places: &[_]| for_writer.write().placed(places));
         let wal = Wal::start(segments, &found, &storage.driver, placed, tasks).map_err(io)?;
-        // A leader's snapshot is kept before the entries that contradict it are removed, and the power may have failed
-        // in between. They were never decided on; left in place, openraft would refuse to start.
-        if let Some(decided) = newest.as_ref().and_then(|(meta, ..)| meta.last_log_id.as_ref()).map(position)
-            && found.contradicts(decided)
+        // A leader's snapshot is saved before conflicting entries are removed, and a power failure may have come in between. Those
+        // entries were never committed, and openraft would refuse to start with them.
+        if let Some(snapshot_end) = newest.as_ref().and_then(|(meta, ..)| meta.last_log_id.as_ref()).map(position)
+            && found.contradicts(snapshot_end)
         {
-            wal.truncate(decided.index);
+            wal.truncate(snapshot_end.index);
             wal.flush().await.map_err(io)?;
-            found.truncate(decided.index);
+            found.truncate(snapshot_end.index);
         }
         let found = Index::recovered(&mut found, config.cache_bytes).map_err(io)?;
         let pristine = found.is_pristine() && newest.is_none();
@@ -151,7 +151,7 @@ mod tests {
         let temporary = snapshot.with_extension("tmp");
         files.rename(&snapshot, &temporary).unwrap();
         files.sync_dir(snapshot.parent().unwrap()).unwrap();
-        // The process ends before it syncs either directory.
+        // The process crashes before it syncs either directory.
         files.rename(&temporary, &snapshot).unwrap();
         let marker = storage.dir.join("incomplete");
         files.create(&marker).unwrap();

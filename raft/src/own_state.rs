@@ -1,4 +1,4 @@
-//! The state that a server answers stale reads from: whether it has one, and that a restart finds it again.
+//! Tracks whether a server has local state to serve stale reads from, and persists the commit index so that a restart recovers it.
 
 use crate::shared::Shared;
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 /// Pause between two requests for a read point while this server has no state.
 const RETRY: Duration = Duration::from_millis(50);
-/// How long the log must be idle before the commit index gets a write of its own.
+/// How long the log must be idle before the commit index is persisted separately.
 const COMMIT_SAVE_DELAY: Duration = Duration::from_millis(200);
 
 impl Shared {
@@ -17,9 +17,9 @@ impl Shared {
     }
 }
 
-/// Call it once the committed part of the log has been replayed.
+/// Starts the tracking tasks. Call it after the committed part of the log has been replayed.
 pub(crate) fn start(shared: &Arc<Shared>) {
-    // An incomplete log ends somewhere in the middle of the first replication.
+    // An incomplete log holds only part of the initial catch-up, so its state must not be served.
     if shared.disk_guard.is_complete() && shared.published.store.load().index() > 0 {
         let _ = shared.has_state.set(());
     }
@@ -51,7 +51,8 @@ async fn catch_up(shared: &Shared) {
     }
 }
 
-/// The commit index is otherwise saved only with the next entry, and a restart without a leader would not replay the last write.
+/// Persists the commit index when idle. It is otherwise saved only with the next entry, so a restart without a leader would not
+/// replay the last write.
 async fn save_commit_index(shared: &Shared) {
     let mut applied = shared.published.applied.subscribe();
     while applied.changed().await.is_ok() {

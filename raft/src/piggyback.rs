@@ -1,7 +1,7 @@
-//! Lets the commit index travel with the next entries while writes follow each other closely.
+//! Piggybacks the commit index on the next entries during a burst of writes.
 //!
-//! After every commit, openraft sends each follower a request that carries only the new commit index. A follower has one request
-//! in flight, so that round trip delays the next write, whose request carries the index anyway.
+//! After every commit, openraft sends each follower a request that carries only the new commit index. A follower has one request in
+//! flight, so that round trip delays the next write, whose request carries the index anyway.
 
 use crate::type_config::C;
 use futures_util::{Stream, StreamExt, stream};
@@ -9,13 +9,13 @@ use openraft::raft::AppendEntriesRequest;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// How long a request without entries waits for one with entries. Writes that are further apart cause no waiting.
+/// How long a commit-only request waits to be superseded by one with entries. There is no wait if writes are further apart than this.
 const COMMIT_DELAY: Duration = Duration::from_millis(1);
 
-/// `requests`, without those that have no entries and are superseded within [`COMMIT_DELAY`].
+/// Drops commit-only requests that are superseded within [`COMMIT_DELAY`].
 ///
-/// The successor of such a request has the same vote and previous entry, and no lower commit index, so its response also answers
-/// the omitted one. The first request of a stream never waits: heartbeats, and thus linearizable reads, are not delayed.
+/// The next request has the same vote and previous entry, and no lower commit index, so its response also covers the dropped one. The
+/// first request of a stream never waits, so heartbeats, and thus linearizable reads, are not delayed.
 pub fn coalesce(
     requests: impl Stream<Item = AppendEntriesRequest<C>> + Unpin,
 ) -> impl Stream<Item = AppendEntriesRequest<C>> {

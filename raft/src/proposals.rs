@@ -19,7 +19,7 @@ use tokio::{
 /// A proposal and the channel for its outcome.
 pub type Queued = (Data, ProgressResponder<C, ClientWriteResult<C>>);
 
-/// Proposals in one batch. A full batch does not hold back the next one.
+/// Maximum proposals per batch. A full batch does not delay the next one.
 const BATCH_MAX: usize = 1024;
 /// How long an uncommitted batch holds back the next one.
 const COMMIT_WAIT: Duration = Duration::from_millis(5);
@@ -51,7 +51,7 @@ async fn submit(shared: &Shared, mut queue: mpsc::Receiver<Queued>) {
         // Only a hint for batching: after a change of leader, other entries or none may reach this index.
         (last, until) = (shared.log.last_index() + size as u64, Instant::now() + COMMIT_WAIT);
         for (data, responder) in batch.drain(..) {
-            // Without yielding, so that openraft finds them together and merges them.
+            // Submit without yielding, so that openraft receives the proposals together and merges them.
             if unconstrained(shared.raft.client_write_ff(data, Some(responder))).await.is_err() {
                 return;
             }

@@ -1,9 +1,9 @@
-//! Giving a log another set of servers, when so many of its voters are lost that no election can be won any more.
+//! Recovery from quorum loss, by rewriting the membership in a stopped server's files.
 //!
-//! Works on the files of a server that does not run. Everything up to a point is taken as decided: what is known to be, and
-//! further up to the last change of the set of servers that the log holds. The state at that point is written as a snapshot that
-//! names the new set, so no entry behind it names another. Entries behind the point stay in the log: the new set decides on
-//! them, as after any restart. So nothing that was acknowledged is lost as long as the server that is kept had it.
+//! Entries up to the *recovery point* are treated as committed. That point is the later of the known commit index and the last
+//! membership entry. The state at that point is written as a snapshot with the new membership, which no later entry can override.
+//! Later entries stay in the log for the new quorum to commit, as after any restart. No acknowledged write is lost, provided that the
+//! surviving server had it.
 
 use crate::{
     Peer, Server, ServerId, StartError,
@@ -25,68 +25,68 @@ use std::{
 };
 use types::{command::Proposal, format::FORMAT};
 
-/// What the files of a server hold.
+/// A summary of a server's Raft storage.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Record {
-    /// Last term that it knows.
+    /// The highest known term.
     pub term: u64,
-    /// Last entry of its log.
+    /// The index of the last log entry.
     pub last: u64,
-    /// Last entry that is known to be decided.
+    /// The highest index that is known to be committed.
     pub committed: u64,
-    /// Last entry in its newest snapshot, 0 without one.
+    /// The last index of the newest snapshot, or 0 if there is none.
     pub snapshot: u64,
-    /// The servers it knows.
+    /// The latest membership.
     pub membership: Membership,
 }
 
-/// Why there is no recovery. Unless it says otherwise, nothing was changed.
+/// A recovery failure. Nothing was changed unless the variant says otherwise.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
     /// The files cannot be read.
     #[error(transparent)]
     Open(#[from] StartError),
     /// There is nothing to recover.
-    #[error("this server never took part in a datacenter: its log is empty")]
+    #[error("this server never joined a cluster: its log is empty")]
     Empty,
-    /// The new set cannot be one.
-    #[error("these servers cannot be the new set: {0}")]
+    /// The new membership is invalid.
+    #[error("invalid set of servers: {0}")]
     Set(String),
-    /// An entry of the log cannot be applied, or the snapshot not be written. May be repeated.
+    /// A log entry cannot be applied, or the snapshot cannot be written. The recovery can be retried.
     #[error("cannot write the state with the new set of servers: {0}")]
     Write(#[source] io::Error),
 }
 
-/// The state at the point up to which a recovery takes everything as decided.
-struct Found {
+/// The state at the recovery point.
+struct RecoveryState {
     record: Record,
     snapshots: SnapshotDir,
     store: Store,
-    /// That point.
+    /// The last entry that is treated as committed.
     point: LogId,
     end: LogEnd,
 }
 
-/// Shows what the files of server `id` hold. Changes nothing but a torn end of the log, which is cut as at any start.
+/// Summarizes the storage of server `id`. Its only change is to truncate a torn log tail, as at startup.
 ///
 /// # Errors
-/// They cannot be read, or are empty.
+/// The files are unreadable or empty.
 pub fn inspect(id: ServerId, storage: &Storage) -> Result<Record, RecoveryError> {
     find(id, storage).map(|found| found.record)
 }
 
-/// Makes `servers` the set of servers in the files of server `id`.
+/// Replaces the membership in the storage of server `id` with `servers`.
 ///
 /// # Errors
-/// The set is impossible, or the files cannot be read or written.
+/// The membership is invalid, or the files cannot be read or written.
 pub fn rewrite(id: ServerId, storage: &Storage, servers: &[Server]) -> Result<Record, RecoveryError> {
-    let members = set_of(servers)?;
+    let members = build_membership(servers)?;
     let found = find(id, storage)?;
-    // A server that is left out may hold other entries at the same positions, so it must not return with its log.
-    // Of several survivors, one may not have heard of it, and they must all come to the same identity.
+    // Change the identity if a server is excluded, because its log may diverge and it must not rejoin with it. Always do so with
+    // several survivors: they must agree on the identity, and one may not know the excluded server.
     let leaves_out = servers.len() > 1
         || found.record.membership.servers.iter().any(|old| members.get_node(&old.id).is_none());
-    // This recovery must in turn supersede one that left this server out.
+    // If an earlier recovery excluded this server, the new lineage must supersede that one.
     let superseded_by = left_out::read(storage).map_err(RecoveryError::Write)?;
     if let Some(stored) =
         Stored::load(&*storage.files, &storage.dir)?.filter(|_| leaves_out || superseded_by.is_some())
@@ -110,7 +110,7 @@ pub fn rewrite(id: ServerId, storage: &Storage, servers: &[Server]) -> Result<Re
 
 type Members = openraft::Membership<ServerId, Peer>;
 
-fn set_of(servers: &[Server]) -> Result<Members, RecoveryError> {
+fn build_membership(servers: &[Server]) -> Result<Members, RecoveryError> {
     let voters: BTreeSet<ServerId> = servers.iter().filter(|s| s.voter).map(|s| s.id).collect();
     if voters.is_empty() {
         return Err(RecoveryError::Set("none of them votes".to_owned()));
@@ -122,7 +122,7 @@ fn set_of(servers: &[Server]) -> Result<Members, RecoveryError> {
     Members::new(vec![voters], nodes).map_err(|e| RecoveryError::Set(e.to_string()))
 }
 
-fn find(id: ServerId, storage: &Storage) -> Result<Found, RecoveryError> {
+fn find(id: ServerId, storage: &Storage) -> Result<RecoveryState, RecoveryError> {
     let io = |path: &std::path::Path| {
         let path = path.to_owned();
         move |source| StartError::Io { path, source }
@@ -131,25 +131,25 @@ fn find(id: ServerId, storage: &Storage) -> Result<Found, RecoveryError> {
     let dir = storage.dir.join("snapshots");
     let snapshots = SnapshotDir::open(files.clone(), dir.clone()).map_err(io(&dir))?;
     let newest = snapshots.newest(FORMAT)?;
-    let reaches =
+    let snapshot_index =
         newest.as_ref().map_or(0, |(meta, ..)| crate::type_config::index(meta.last_log_id.as_ref()));
-    // The size counts only for new segments, of which there are none.
+    // The segment size matters only for new segments, and recovery creates none.
     let segments = Segments::new(files, storage.dir.join("log"), id, 0);
     let mut log: Recovered =
-        wal::recover(&segments, usize::MAX, |log| log.is_understood(FORMAT, reaches, &storage.dir))?;
-    log.continues(reaches, &dir)?;
+        wal::recover(&segments, usize::MAX, |log| log.is_understood(FORMAT, snapshot_index, &storage.dir))?;
+    log.continues(snapshot_index, &dir)?;
     snapshots.tidy().map_err(io(&dir))?;
-    // As at any start: what contradicts a snapshot was never decided on.
-    if let Some(decided) = newest.as_ref().and_then(|(meta, ..)| meta.last_log_id.as_ref()).map(position)
-        && log.contradicts(decided)
+    // As at startup, drop entries that conflict with the snapshot. They were never committed.
+    if let Some(snapshot_end) = newest.as_ref().and_then(|(meta, ..)| meta.last_log_id.as_ref()).map(position)
+        && log.contradicts(snapshot_end)
     {
-        log.truncate(decided.index);
+        log.truncate(snapshot_end.index);
     }
     let (mut applied, mut membership, mut store) = match newest {
         Some((meta, store, _)) => (meta.last_log_id, meta.last_membership, store),
         None => (None, StoredMembership::default(), Store::new()),
     };
-    // Entries are numbered from 0, so having none is not the same as having the first.
+    // Log indexes start at 0, so "nothing applied" differs from "applied up to 0".
     let first = applied.as_ref().map_or(0, |id| id.index + 1);
     let snapshot = crate::type_config::index(applied.as_ref());
     let last = log.entries.back().map_or(snapshot, |e| e.pos.index.max(snapshot));
@@ -174,7 +174,7 @@ fn find(id: ServerId, storage: &Storage) -> Result<Found, RecoveryError> {
     }
     let point = applied.ok_or(RecoveryError::Empty)?;
     let record = Record { term, last, committed, snapshot, membership: servers_of(&membership) };
-    Ok(Found { record, snapshots, store, point, end: segments.end().map_err(io(segments.dir()))? })
+    Ok(RecoveryState { record, snapshots, store, point, end: segments.end().map_err(io(segments.dir()))? })
 }
 
 fn apply(store: &mut Store, id: &LogId, data: &Data, changes: &mut ChangeSet) -> Result<(), RecoveryError> {

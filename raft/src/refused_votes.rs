@@ -1,11 +1,11 @@
-//! What a server logs when it refuses a vote because its log is incomplete.
+//! Logging of votes that are refused because this server's log is incomplete.
 
 use crate::ServerId;
 use runtime::LogThrottle;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// After refusing votes for this long without hearing from a leader, it takes the others for no majority.
+/// After refusing votes for this long without leader contact, assume that the other voters cannot form a quorum.
 const STUCK_AFTER: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
@@ -17,8 +17,8 @@ pub(crate) struct RefusedVotes {
 
 impl RefusedVotes {
     /// Logs a refusal. A recovery is suggested only when elections keep failing, because it can lose writes.
-    pub(crate) fn log(&mut self, candidate: ServerId, leader_heard: Option<Instant>) {
-        let is_stuck = self.is_stuck(leader_heard, Instant::now());
+    pub(crate) fn log(&mut self, candidate: ServerId, last_contact: Option<Instant>) {
+        let is_stuck = self.is_stuck(last_contact, Instant::now());
         if !self.throttle.allows() {
             return;
         }
@@ -33,8 +33,8 @@ impl RefusedVotes {
         );
     }
 
-    fn is_stuck(&mut self, leader_heard: Option<Instant>, now: Instant) -> bool {
-        self.since.take_if(|since| leader_heard > Some(*since));
+    fn is_stuck(&mut self, last_contact: Option<Instant>, now: Instant) -> bool {
+        self.since.take_if(|since| last_contact > Some(*since));
         now - *self.since.get_or_insert(now) >= STUCK_AFTER
     }
 }

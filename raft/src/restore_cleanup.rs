@@ -6,7 +6,7 @@ use runtime::Shutdown;
 use std::{sync::Arc, time::Duration};
 use types::command::Command;
 
-/// A restore without a new chunk for this long is discarded within the same time again.
+/// A restore is discarded after one to two such periods without a new chunk.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Discards a restore whose agent has stopped sending. Its chunks would take memory and hold back snapshots until the leader changes.
@@ -15,7 +15,7 @@ pub(crate) async fn discard_stalled(raft: RaftHandle, stop: Shutdown) {
     while tokio::time::timeout(STALL_TIMEOUT, stop.wait()).await.is_err() {
         let before = std::mem::replace(&mut seen, raft.state().restore_progress());
         if let Some((id, bytes)) = before.filter(|before| seen.as_ref() == Some(before)) {
-            // Only the leader's proposal is taken.
+            // This succeeds only on the leader.
             if raft.propose(Command::discard_restore(id)).await.is_ok() {
                 tracing::warn!(bytes, "discarded a restore that had stalled");
             }
@@ -23,7 +23,8 @@ pub(crate) async fn discard_stalled(raft: RaftHandle, stop: Shutdown) {
     }
 }
 
-/// Replaces ended restores by a snapshot. They have too few entries to cause one, so every start would apply them again.
+/// Snapshots and purges the log after a restore ends. A restore has too few entries to trigger a snapshot, so every restart would
+/// reapply it.
 pub(crate) async fn purge_ended(shared: Arc<Shared>) {
     let mut wanted = shared.published.restores.purge.subscribe();
     let purging = async {
@@ -34,7 +35,7 @@ pub(crate) async fn purge_ended(shared: Arc<Shared>) {
             if shared.raft.metrics().wait_until(|m| index(m.last_applied.as_ref()) >= upto).await.is_err() {
                 return;
             }
-            // Not forced: the snapshot waits for a restore that has begun since, whose chunks it would have to hold.
+            // Do not force the snapshot: if another restore has started, it should wait instead of including that restore's chunks.
             if let Err(error) = shared.snapshot_up_to(upto, false).await {
                 tracing::warn!(%error, "a restore stays in the Raft log until the next snapshot");
             } else if shared.raft.trigger().purge_log(upto).await.is_err() {

@@ -1,4 +1,4 @@
-//! What a server knows of the restores that it applies: whether one is running, and how much of the log they take.
+//! Tracks applied restores: whether one is in progress, and how much log space they use.
 
 use crate::log_store::LogStore;
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use types::{
 
 /// For this long after a chunk, no other restore may replace the one in progress.
 const EXCLUSIVE_FOR: Duration = Duration::from_secs(30);
-/// From this many bytes of chunks on, the log is purged without regard to its number of entries.
+/// Once restore chunks total this many bytes, the log is purged regardless of its entry count.
 const PURGE_BYTES_MIN: usize = 16 << 20;
 
 /// The chunk of a restore in the log entry at `index`.
@@ -56,14 +56,15 @@ impl Restores {
         }
     }
 
-    /// The index of the last chunk up to `upto`, if the chunks that no purge is scheduled for warrant one.
+    /// The index of the last chunk up to `upto`, if enough chunk data has accumulated since the last scheduled purge.
     fn purgeable(&self, log: &LogStore, upto: u64) -> Option<u64> {
         let scheduled = *self.purge.borrow();
         let (last, bytes) = log.chunks(scheduled, upto);
         (bytes >= PURGE_BYTES_MIN).then_some(last)
     }
 
-    /// Why `command` may not be proposed. A first chunk discards the restore in progress, although its own archive may be damaged.
+    /// Returns a reason to reject `command`. A new restore's first chunk would discard the one in progress, even if its own archive
+    /// turns out to be corrupt.
     pub(crate) fn refusal(&self, command: &Command, state: impl FnOnce() -> Arc<Store>) -> Option<Str> {
         let Command::RestoreChunk { id, at: 0, .. } = command else { return None };
         let is_other = state().restore_progress().is_some_and(|(running, _)| running != *id);

@@ -1,15 +1,15 @@
-//! How long the other members take to answer, and how long to wait for them.
+//! Round-trip time estimates and adaptive heartbeat timeouts for each member.
 
 use crate::{ServerId, Timing};
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, time::Duration};
 
-/// Measured round trips to one member: a smoothed mean, and how far single ones are from it, as TCP counts them (RFC 6298).
+/// A member's smoothed round-trip time and its variation, as in TCP (RFC 6298).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct RoundTrip {
     mean: Duration,
     deviation: Duration,
-    /// Requests in a row that were not answered in time.
+    /// The number of consecutive timeouts.
     missed: u32,
 }
 
@@ -23,8 +23,8 @@ impl RoundTrip {
         }
     }
 
-    /// Twice what all but a very late answer stays below, and `least` at least; twice as much again after each request that
-    /// was not answered, as the way may have become longer.
+    /// Twice the expected upper bound of a round trip, and at least `least`. Doubles after each timeout, in case latency has
+    /// increased.
     fn patience(self, least: Duration) -> Duration {
         ((self.mean + self.deviation * 4) * 2).max(least) * 2_u32.pow(self.missed.min(8))
     }
@@ -37,19 +37,19 @@ pub struct RoundTrips {
 }
 
 impl RoundTrips {
-    /// Nothing measured yet.
+    /// Creates a tracker with no measurements.
     pub fn new(timing: Timing) -> Self {
         Self { timing, known: Mutex::default() }
     }
 
-    /// Notes an answer.
+    /// Records a round trip.
     pub fn answered(&self, member: ServerId, took: Duration) {
         let mut known = self.known.lock();
         let next = RoundTrip::answered(known.get(&member).copied(), took);
         known.insert(member, next);
     }
 
-    /// Notes that a member did not answer in time.
+    /// Records a timeout.
     pub fn missed(&self, member: ServerId) {
         if let Some(known) = self.known.lock().get_mut(&member) {
             known.missed = known.missed.saturating_add(1);
@@ -61,13 +61,12 @@ impl RoundTrips {
         self.known.lock().get(&member).is_some_and(|known| known.missed <= 2)
     }
 
-    /// What a round trip takes as a rule; zero before the first.
+    /// The smoothed round-trip time, or zero before the first measurement.
     pub fn usual(&self, member: ServerId) -> Duration {
         self.known.lock().get(&member).map_or(Duration::ZERO, |known| known.mean)
     }
 
-    /// How long to wait for the answer to a heartbeat: from one interval, where members are near, up to the lease that it is
-    /// to renew. A later answer would not keep the leader in office.
+    /// The heartbeat timeout, between one heartbeat interval and the leader lease. A later response could not renew the lease.
     pub fn patience(&self, member: ServerId) -> Duration {
         let known = self.known.lock().get(&member).copied();
         let longest = self.timing.election_max;
@@ -88,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn near_members_are_given_one_interval_and_far_ones_what_they_take() {
+    fn the_timeout_is_one_interval_unless_round_trips_are_longer() {
         assert_eq!(after(&[1; 20]).patience(ServerId(1)), MS * 50);
         for far in [50, 100] {
             let patience = after(&[far; 20]).patience(ServerId(1));
@@ -98,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_way_that_became_longer_is_found_out() {
+    fn the_timeout_adapts_to_increased_latency() {
         let trips = after(&[1; 20]);
         let mut tries = 0;
         while trips.patience(ServerId(1)) < MS * 100 {

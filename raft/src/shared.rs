@@ -40,7 +40,7 @@ use tokio::{
 };
 use types::codec;
 
-/// What the clones of a handle and its tasks share.
+/// State shared by all clones of a handle and its tasks.
 pub(crate) struct Shared {
     pub(crate) id: ServerId,
     pub(crate) raft: Raft,
@@ -52,7 +52,7 @@ pub(crate) struct Shared {
     pub(crate) clock: Arc<LogClock>,
     pub(crate) candidacy: Arc<Candidacy>,
     pub(crate) disks: Disks,
-    /// For each server that this one has admitted, the index that it needs before it votes.
+    /// For each server that this one has admitted, the index that it must reach before voting.
     pub(crate) admitted_until: parking_lot::Mutex<BTreeMap<ServerId, u64>>,
     pub(crate) refused_votes: parking_lot::Mutex<RefusedVotes>,
     pub(crate) snapshots: SnapshotDir,
@@ -70,9 +70,9 @@ pub(crate) struct Shared {
     pub(crate) pristine_start: bool,
     pub(crate) disk_guard: DiskLossGuard,
     pub(crate) newer: Arc<Newer>,
-    /// A server that cannot lead on looks for another that can.
+    /// Set while this server, which cannot continue as leader, is transferring leadership.
     pub(crate) handing_over: AtomicBool,
-    /// Servers with an empty disk, and when they last asked to be let in.
+    /// Servers with an empty disk, and when each last requested admission.
     pub(crate) askers: parking_lot::Mutex<BTreeMap<ServerId, Instant>>,
     pub(crate) trips: Arc<RoundTrips>,
     pub(crate) peer_logs: Arc<PeerLogState>,
@@ -103,12 +103,12 @@ impl Shared {
             None => Ok((identity, envelope)),
         }
     }
-    /// Notes that the leader was heard of.
+    /// Records contact with the leader.
     pub(crate) fn heard_from(&self, leader: ServerId) {
         self.heard.note(leader, Instant::now());
         self.candidacy.settle();
     }
-    /// Notes that the leader has committed `index`.
+    /// Records the leader's commit index.
     pub(crate) fn note_leader_commit(&self, index: u64) {
         let applied = *self.published.applied.borrow();
         self.lag.lock().note(index, applied, Instant::now());
@@ -132,7 +132,7 @@ impl Shared {
             }
         });
     }
-    /// The time of the log, if this server leads and has applied all earlier terms.
+    /// The log clock's time, if this server is the leader and has applied all earlier terms.
     pub(crate) fn leader_time(&self) -> Option<u64> {
         let term = self.published.applied_term.load(Ordering::Acquire);
         let leads = {

@@ -12,18 +12,18 @@ struct State {
     failures: u64,
 }
 
-/// Shared by the builders of snapshots and those who request one.
+/// Shared by snapshot builders and the tasks that request snapshots.
 #[derive(Default)]
 pub struct SnapshotAttempts(Mutex<State>);
 
 impl SnapshotAttempts {
-    /// A snapshot at `index` has `bytes`, whether or not it was written.
+    /// Records the size of the snapshot at `index`, even if writing it failed.
     pub(crate) fn measured(&self, index: u64, bytes: u64) {
         let mut state = self.0.lock();
         state.size = state.size.max((index, bytes));
     }
 
-    /// About the most that a snapshot could take now: as if every entry since the last known size had added its bytes.
+    /// Estimates an upper bound for the next snapshot: the last known size plus the size of all later entries.
     pub(crate) fn estimate(&self, log: &LogStore) -> u64 {
         let (index, bytes) = self.0.lock().size;
         bytes + log.bytes_after(index)
@@ -44,7 +44,7 @@ impl SnapshotAttempts {
         state.failure = failure.map(Arc::new);
     }
 
-    /// Why the last attempt failed, and how many have failed in all.
+    /// The last attempt's error, and the total number of failures.
     pub(crate) fn failure(&self) -> (Option<Arc<io::Error>>, u64) {
         let state = self.0.lock();
         (state.failure.clone(), state.failures)

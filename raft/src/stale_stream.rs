@@ -7,7 +7,7 @@ use crate::type_config::C;
 use futures_util::{Stream, StreamExt, stream};
 use openraft::raft::AppendEntriesRequest;
 
-/// `requests`, up to and including the first that has no entries although later ones are committed.
+/// Passes `requests` through, and ends after the first that is empty although later entries are committed.
 pub fn end_when_stale(
     requests: impl Stream<Item = AppendEntriesRequest<C>> + Unpin,
 ) -> impl Stream<Item = AppendEntriesRequest<C>> {

@@ -1,4 +1,4 @@
-//! The format of what a server would read at its next start: its newest snapshot and the log after it.
+//! The format that a restart would require: that of the newest snapshot and the log after it.
 
 use crate::{log_store::LogStore, snapshot::SnapshotFile};
 use parking_lot::Mutex;
@@ -16,7 +16,7 @@ impl StoredFormat {
         }
     }
 
-    /// Reads the header of the snapshot.
+    /// Returns the stored format. This reads the snapshot's header from disk.
     pub(crate) fn get(&self, log: &LogStore) -> io::Result<u8> {
         // The lock is held so that the log cannot be purged for a newer snapshot meanwhile.
         let newest = self.0.lock();

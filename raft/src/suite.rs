@@ -1,4 +1,4 @@
-//! openraft's own tests of log store and state machine, on memory and on disk.
+//! Runs openraft's storage test suite in memory and on disk.
 
 use crate::{
     Observer, ServerId,
@@ -18,8 +18,8 @@ use parking_lot::RwLock;
 use runtime::{Shutdown, Tasks};
 use std::{sync::Arc, time::Duration};
 
-struct Deaf;
-impl Observer for Deaf {
+struct NoopObserver;
+impl Observer for NoopObserver {
     fn published(&self, _: Arc<Store>, _: &ChangeSet) {}
     fn replaced(&self, _: Arc<Store>) {}
 }
@@ -47,7 +47,7 @@ impl StoreBuilder<C, LogStore, Machine, Option<tempfile::TempDir>> for Builder {
         let log = LogStore::new(index, Arc::new(wal));
         let (machine, _) = {
             let newer = Arc::new(crate::newer::Newer::new(types::format::FORMAT));
-            Machine::new(None, log.clone(), snapshots, Arc::new(Deaf), rule, newer, !self.disk)
+            Machine::new(None, log.clone(), snapshots, Arc::new(NoopObserver), rule, newer, !self.disk)
         };
         Ok((dir, log, machine))
     }

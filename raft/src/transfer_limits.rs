@@ -1,4 +1,4 @@
-//! Timeouts for entries and snapshot chunks, which follow how long each member takes to store them.
+//! Timeouts for entries and snapshot chunks, which adapt to how long each member takes to store them.
 
 use crate::ServerId;
 use faults::Fault;
@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 const MIN: Duration = Duration::from_secs(2);
 const MAX: Duration = Duration::from_secs(30);
 
-/// A timeout means sending the same data again, so it must grow until a slow disk or link can succeed.
+/// Per-member transfer timeouts. A timeout causes a full resend, so it must grow until a slow disk or link can succeed.
 #[derive(Default)]
 pub(crate) struct TransferLimits(Mutex<BTreeMap<ServerId, Duration>>);
 
@@ -17,12 +17,12 @@ impl TransferLimits {
         self.0.lock().get(&member).copied().filter(|_| !faults::on(Fault::FixedRaftTimeouts)).unwrap_or(MIN)
     }
 
-    /// A transfer succeeded after `took`.
+    /// Records a successful transfer and its duration.
     pub(crate) fn succeeded(&self, member: ServerId, took: Duration) {
         self.change(member, |limit| (limit * 7 / 8).max(took * 4));
     }
 
-    /// A transfer timed out, although the member responds to heartbeats.
+    /// Records a timeout for a member that still responds to heartbeats.
     pub(crate) fn timed_out(&self, member: ServerId) {
         self.change(member, |limit| limit * 2);
     }

@@ -1,10 +1,9 @@
-//! Log and snapshots are stopped at every operation on the disk: a run for each operation, for each way of losing what was
-//! not synced, until one ends that was not stopped.
+//! Crash tests for the log and snapshots: one run for each disk operation and each way of losing unsynced data.
 //!
-//! A script of appends, votes, conflicts, commits, snapshots and purges, made from a seed, runs on the log store and the
-//! state machine as openraft uses them. When the power is cut, the disk must hold what was answered, and of the one
-//! operation that was not answered all or nothing (`model`). Opening is cut at each of its own operations, too. Then the
-//! script goes on, the power is cut at its end, and the disk is looked at once more.
+//! A seeded script of appends, votes, conflicts, commits, snapshots and purges drives the log store and state machine as openraft
+//! would. After a power cut, the disk must hold every acknowledged operation, and the interrupted one must be atomic (`model`).
+//! Reopening is also interrupted at each of its own operations. The script then continues, and the disk is checked again after a
+//! final power cut.
 
 mod model;
 mod script;
@@ -21,7 +20,7 @@ use crate::{
     type_config::{C, Runtime, SnapshotMeta},
 };
 use catalog::{ChangeSet, Store};
-use model::{Held, Model};
+use model::{DiskState, Model};
 use openraft::{RaftLogReader, StorageHelper, storage::RaftLogStorage, storage::RaftStateMachine};
 use rand::{SeedableRng, rngs::SmallRng};
 use runtime::{Shutdown, Tasks};
@@ -30,12 +29,12 @@ use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 use types::format::FORMAT;
 
 const DIR: &str = "/raft";
-/// Small, so that a script fills many.
+/// A small segment size, so that a script fills many segments.
 const SEGMENT: u64 = 2048;
 const FAR: u64 = 1 << 40;
 
-struct Deaf;
-impl Observer for Deaf {
+struct NoopObserver;
+impl Observer for NoopObserver {
     fn published(&self, _: Arc<Store>, _: &ChangeSet) {}
     fn replaced(&self, _: Arc<Store>) {}
 }
@@ -48,7 +47,7 @@ fn storage(files: &MemFiles) -> Storage {
     Storage { files: Arc::new(files.clone()), dir: DIR.into(), driver: Driver::Inline }
 }
 
-/// What runs between two cuts of the power.
+/// The storage components of one server between two power cuts.
 struct Server {
     files: MemFiles,
     log: LogStore,
@@ -60,7 +59,7 @@ struct Server {
 }
 
 impl Server {
-    /// Opens as a start does, up to where openraft's own tasks would begin.
+    /// Opens the storage as at startup, without starting openraft's tasks.
     async fn open(files: &MemFiles, cache_bytes: usize) -> Result<Self, String> {
         let mut config = RaftConfig::new(ServerId(1), peer(1), None);
         (config.segment_bytes, config.cache_bytes) = (SEGMENT, cache_bytes);
@@ -72,23 +71,23 @@ impl Server {
         let rule = SnapshotRule { interval: Duration::ZERO, entries: 0 };
         let (mut machine, published) = {
             let newer = Arc::new(Newer::new(config.format));
-            Machine::new(newest, log.clone(), snapshots.clone(), Arc::new(Deaf), rule, newer, true)
+            Machine::new(newest, log.clone(), snapshots.clone(), Arc::new(NoopObserver), rule, newer, true)
         };
         let mut helper = StorageHelper::<C, _, _>::new(&mut log, &mut machine).with_id(ServerId(1));
         helper.get_initial_state().await.map_err(|e| e.to_string())?;
         Ok(Self { files: files.clone(), log, machine, published, snapshots, accepted: None })
     }
 
-    /// What it holds, all of it read back.
-    async fn held(&mut self) -> Result<Held, String> {
+    /// Reads back all persisted state.
+    async fn disk_state(&mut self) -> Result<DiskState, String> {
         let state = self.log.get_log_state().await.map_err(|e| e.to_string())?;
         let entries = self.log.try_get_log_entries(..).await.map_err(|e| e.to_string())?;
         let first = state.last_purged_log_id.map_or(0, |id| id.index + 1);
         if let Some((expected, entry)) = (first..).zip(&entries).find(|(n, e)| e.log_id.index != *n) {
-            return Err(format!("entry {} stands where {expected} should", entry.log_id.index));
+            return Err(format!("found entry {}, expected {expected}", entry.log_id.index));
         }
         let newest = self.snapshots.newest(FORMAT).map_err(|e| e.to_string())?;
-        Ok(Held {
+        Ok(DiskState {
             vote: self.log.read_vote().await.map_err(|e| e.to_string())?,
             purged: state.last_purged_log_id,
             log: entries.into_iter().map(|e| (e.log_id.index, e)).collect(),
@@ -97,7 +96,7 @@ impl Server {
     }
 }
 
-/// One way of losing power.
+/// The effect of a power cut on unsynced data and directory entries.
 #[derive(Clone, Copy, Debug)]
 struct Loss {
     tail: Tail,
@@ -118,51 +117,51 @@ struct Run {
     server: Server,
     model: Model,
     loss: Loss,
-    /// Decides what is lost; the script has a generator of its own.
-    fate: SmallRng,
+    /// Randomizes data loss, independently of the script's RNG.
+    loss_rng: SmallRng,
     cache_bytes: usize,
-    /// How often each kind of operation was answered.
+    /// Completed operations by kind.
     done: BTreeMap<Kind, usize>,
 }
 
 impl Run {
-    /// What a start after a power cut finds must be `before` or `after`; goes on from there.
+    /// Cuts the power and restarts. The recovered state must match `before` or `after`, and becomes the new model.
     async fn restart(&mut self, before: &Model, after: &Model) -> Result<(), String> {
-        let image = self.server.files.crash_as(self.loss.tail, self.loss.names, &mut self.fate);
+        let image = self.server.files.crash_as(self.loss.tail, self.loss.names, &mut self.loss_rng);
         for cut in 0.. {
             let files = image.copy();
             files.die_after(cut);
             let opened = Server::open(&files, self.cache_bytes).await;
             if files.is_dead() {
-                let again = files.crash_as(self.loss.tail, self.loss.names, &mut self.fate);
+                let again = files.crash_as(self.loss.tail, self.loss.names, &mut self.loss_rng);
                 let mut server = Server::open(&again, self.cache_bytes).await.map_err(|e| {
                     format!("does not open when the opening before it lost power at its operation {cut}: {e}")
                 })?;
-                model::resolve(&server.held().await?, before, after)?;
+                model::resolve(&server.disk_state().await?, before, after)?;
                 continue;
             }
             files.die_after(FAR);
             self.server = opened.map_err(|e| format!("does not open: {e}"))?;
             break;
         }
-        self.model = model::resolve(&self.server.held().await?, before, after)?;
-        // Reads the same files once more, so one way of losing is enough.
+        self.model = model::resolve(&self.server.disk_state().await?, before, after)?;
+        // Quorum recovery reads the same files, so testing it in one loss mode is enough.
         if matches!(self.loss, Loss { tail: Tail::Torn, names: Names::Kept }) {
             self.recover(&image.copy()).await.map_err(|e| format!("recovery: {e}"))?;
         }
         self.catch_up().await
     }
 
-    /// An operator may make this server the only one, and start it.
+    /// Checks that the files can be recovered as a single-server cluster and reopened.
     async fn recover(&self, files: &MemFiles) -> Result<(), String> {
         let alone = [crate::Server { id: ServerId(1), peer: peer(1), voter: true }];
-        match (recovery::rewrite(ServerId(1), &storage(files), &alone), self.model.held.last()) {
+        match (recovery::rewrite(ServerId(1), &storage(files), &alone), self.model.disk_state.last()) {
             (Err(recovery::RecoveryError::Empty), None) => Ok(()),
             (Ok(found), Some(last)) if found.last == last.index => {
                 let mut server = Server::open(files, self.cache_bytes).await?;
                 let (applied, members) = server.machine.applied_state().await.map_err(|e| e.to_string())?;
                 let voters: Vec<_> = members.membership().voter_ids().collect();
-                if voters != [ServerId(1)] || applied < self.model.held.snapshot_id() {
+                if voters != [ServerId(1)] || applied < self.model.disk_state.snapshot_id() {
                     return Err(format!("{voters:?} vote, applied {applied:?}"));
                 }
                 Ok(())
@@ -172,13 +171,13 @@ impl Run {
         }
     }
 
-    /// Applies again what was decided, and compares with the state of before.
+    /// Reapplies the committed entries, and compares the result with the model.
     async fn catch_up(&mut self) -> Result<(), String> {
         let (applied, _) = self.server.machine.applied_state().await.map_err(|e| e.to_string())?;
         self.model.check_state(applied.as_ref(), &self.server.published.store.load())?;
         let saved = self.server.log.read_committed().await.map_err(|e| e.to_string())?;
         if saved > self.model.committed {
-            return Err(format!("{saved:?} counts as decided, {:?} was", self.model.committed));
+            return Err(format!("the saved commit {saved:?} is ahead of the actual {:?}", self.model.committed));
         }
         if let Some(committed) = self.model.committed.filter(|id| applied.is_none_or(|a| a < *id)) {
             Action::Commit(committed).run(&mut self.server).await.map_err(|e| e.to_string())?;
@@ -193,15 +192,14 @@ impl Run {
         self.model.check_state(applied.as_ref(), &self.server.published.store.load())
     }
 
-    /// Goes on with a copy until everything of before is behind a snapshot and its segments are gone: what only they knew
-    /// must have been carried on.
-    async fn outlive(&self) -> Result<(), String> {
+    /// Continues on a copy until all existing segments are purged, to check that state stored only in them is carried forward.
+    async fn check_after_purge(&self) -> Result<(), String> {
         let files = self.server.files.copy();
         let server = Server::open(&files, self.cache_bytes).await?;
-        let fate = self.fate.clone();
-        let mut run = Self { server, model: self.model.clone(), fate, done: BTreeMap::new(), ..*self };
+        let loss_rng = self.loss_rng.clone();
+        let mut run = Self { server, model: self.model.clone(), loss_rng, done: BTreeMap::new(), ..*self };
         run.catch_up().await?;
-        for action in script::long_after(&run.model, &mut run.fate.clone()) {
+        for action in script::append_and_purge_all(&run.model, &mut run.loss_rng.clone()) {
             let what = format!("{action:?}");
             run.act(action).await.map_err(|e| format!("{what} later: {e}"))?;
         }
@@ -209,7 +207,7 @@ impl Run {
         run.restart(&model, &model).await.map_err(|e| format!("later: {e}"))
     }
 
-    /// Does one thing; answers whether the power held.
+    /// Runs one action. Returns false if a power cut interrupted it.
     async fn act(&mut self, action: Action) -> Result<bool, String> {
         let after = action.next(&self.model);
         match action.run(&mut self.server).await {
@@ -228,36 +226,36 @@ impl Run {
     }
 }
 
-/// Runs the script of `seed`, losing power at disk operation `at`; answers how often each kind of operation was answered,
-/// and whether the power held.
+/// Runs the script of `seed` with a power cut at disk operation `at`. Returns the completed operations by kind, and whether the
+/// script ended before the cut.
 async fn run(seed: u64, at: u64, loss: Loss) -> Result<(BTreeMap<Kind, usize>, bool), String> {
     let files = MemFiles::new();
     let cache_bytes = [0, 600, 1 << 20][seed as usize % 3];
     let server = Server::open(&files, cache_bytes).await?;
     files.die_after(at);
-    let fate = SmallRng::seed_from_u64(seed ^ at << 8);
-    let mut run = Run { server, model: Model::default(), loss, fate, cache_bytes, done: BTreeMap::new() };
+    let loss_rng = SmallRng::seed_from_u64(seed ^ at << 8);
+    let mut run = Run { server, model: Model::default(), loss, loss_rng, cache_bytes, done: BTreeMap::new() };
     let mut rng = SmallRng::seed_from_u64(seed);
-    let mut held = true;
+    let mut uninterrupted = true;
     for kind in script::PLAN {
         for action in script::actions(kind, &run.model, &mut rng) {
             if !run.act(action).await? {
-                held = false;
-                run.outlive().await?;
+                uninterrupted = false;
+                run.check_after_purge().await?;
                 break;
             }
         }
     }
-    // The operation at which it was to die may be one that nobody waits for.
-    held &= !run.server.files.is_dead();
+    // The cut may have hit a background operation, which fails no action.
+    uninterrupted &= !run.server.files.is_dead();
     let rolled = run.server.files.paths();
     let last = rolled.iter().filter(|p| p.extension().is_some_and(|e| e == "wal")).max();
     let model = run.model.clone();
     run.restart(&model, &model).await.map_err(|w| format!("at the end: {w}"))?;
-    if held && last.is_none_or(|p| p.as_path() < Path::new("/raft/log/0000000000000008.wal")) {
+    if uninterrupted && last.is_none_or(|p| p.as_path() < Path::new("/raft/log/0000000000000008.wal")) {
         return Err(format!("few segments were filled: {rolled:?}"));
     }
-    Ok((run.done, held))
+    Ok((run.done, uninterrupted))
 }
 
 fn every_point(seed: u64) {
@@ -266,9 +264,9 @@ fn every_point(seed: u64) {
         let mut at = 0;
         loop {
             let result = runtime.block_on(Runtime::scope(seed, run(seed, at, loss)));
-            let (done, held) = result
+            let (done, uninterrupted) = result
                 .unwrap_or_else(|e| panic!("seed {seed}, stopped at disk operation {at}, {loss:?}: {e}"));
-            if held {
+            if uninterrupted {
                 for kind in Kind::ALL {
                     assert!(done.contains_key(&kind), "seed {seed}: nothing of kind {kind:?} in {done:?}");
                 }
@@ -281,21 +279,21 @@ fn every_point(seed: u64) {
 }
 
 #[test]
-fn nothing_answered_is_lost_wherever_the_power_fails_seed_1() {
+fn acknowledged_data_survives_any_power_cut_seed_1() {
     every_point(1);
 }
 
 #[test]
-fn nothing_answered_is_lost_wherever_the_power_fails_seed_2() {
+fn acknowledged_data_survives_any_power_cut_seed_2() {
     every_point(2);
 }
 
 #[test]
-fn nothing_answered_is_lost_wherever_the_power_fails_seed_3() {
+fn acknowledged_data_survives_any_power_cut_seed_3() {
     every_point(3);
 }
 
 #[test]
-fn nothing_answered_is_lost_wherever_the_power_fails_seed_4() {
+fn acknowledged_data_survives_any_power_cut_seed_4() {
     every_point(4);
 }

@@ -1,4 +1,4 @@
-//! What the disk must hold.
+//! A model of the expected disk state.
 
 use crate::type_config::{Entry, LogId, SnapshotMeta, StoredMembership, Vote};
 use catalog::{Store, snapshot::Writer};
@@ -9,16 +9,16 @@ pub fn bytes_of(store: &Store) -> Vec<u8> {
     Writer::new(store.clone()).flatten().collect()
 }
 
-/// What was answered.
+/// The acknowledged, durable state.
 #[derive(Clone, Default, PartialEq)]
-pub struct Held {
+pub struct DiskState {
     pub vote: Option<Vote>,
     pub purged: Option<LogId>,
     pub log: BTreeMap<u64, Entry>,
     pub snapshot: Option<(SnapshotMeta, Vec<u8>)>,
 }
 
-impl fmt::Debug for Held {
+impl fmt::Debug for DiskState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let positions: Vec<_> =
             self.log.values().map(|e| (e.log_id.leader_id.term, e.log_id.index)).collect();
@@ -31,44 +31,44 @@ impl fmt::Debug for Held {
     }
 }
 
-impl Held {
+impl DiskState {
     pub fn last(&self) -> Option<LogId> {
         self.log.values().next_back().map(|e| e.log_id).or(self.purged)
     }
     pub fn snapshot_id(&self) -> Option<LogId> {
         self.snapshot.as_ref().and_then(|(meta, _)| meta.last_log_id)
     }
-    /// What a start makes of it: entries that contradict the snapshot, or end before it, were not decided or are not needed.
+    /// The state after startup, which drops entries that conflict with the snapshot, and a log that ends before it.
     fn started(mut self) -> Self {
-        let Some(decided) = self.snapshot_id() else { return self };
-        if self.log.get(&decided.index).is_some_and(|e| e.log_id != decided) {
-            self.log.retain(|index, _| *index < decided.index);
+        let Some(snapshot_end) = self.snapshot_id() else { return self };
+        if self.log.get(&snapshot_end.index).is_some_and(|e| e.log_id != snapshot_end) {
+            self.log.retain(|index, _| *index < snapshot_end.index);
         }
-        if self.last().is_none_or(|last| last.index < decided.index) {
+        if self.last().is_none_or(|last| last.index < snapshot_end.index) {
             self.log.clear();
-            self.purged = Some(decided);
+            self.purged = Some(snapshot_end);
         }
         self
     }
 }
 
-/// A server that does everything at once and never fails.
+/// A reference server whose operations are atomic and never fail.
 #[derive(Clone, Default)]
 pub struct Model {
-    pub held: Held,
+    pub disk_state: DiskState,
     pub committed: Option<LogId>,
-    /// State and members at that point.
+    /// The state and membership at `committed`.
     pub store: Store,
     pub members: StoredMembership,
-    /// States at all points that were applied up to.
+    /// The serialized state at each commit index reached so far.
     pub states: BTreeMap<u64, Vec<u8>>,
 }
 
 impl Model {
-    /// The state machine's state must be the one at `applied`.
+    /// Checks that `store` equals the model's state at `applied`.
     pub fn check_state(&self, applied: Option<&LogId>, store: &Store) -> Result<(), String> {
         let Some(applied) = applied else { return Ok(()) };
-        // A point at which the script never stopped is compared when the rest was applied.
+        // An index with no recorded state is checked later, once the remaining entries are applied.
         match self.states.get(&applied.index) {
             Some(expected) if *expected != bytes_of(store) => Err(format!("another state at {applied:?}")),
             None if self.committed.as_ref() == Some(applied) => Err(format!("no state at {applied:?}")),
@@ -77,13 +77,13 @@ impl Model {
     }
 }
 
-/// The model that `found` is the disk of.
-pub fn resolve(found: &Held, before: &Model, after: &Model) -> Result<Model, String> {
+/// Returns whichever of `before` and `after` matches the disk state `found`.
+pub fn resolve(found: &DiskState, before: &Model, after: &Model) -> Result<Model, String> {
     for model in [after, before] {
-        let expected = model.held.clone().started();
+        let expected = model.disk_state.clone().started();
         if expected == *found {
-            return Ok(Model { held: expected, ..model.clone() });
+            return Ok(Model { disk_state: expected, ..model.clone() });
         }
     }
-    Err(format!("found   {found:?}\n  before {:?}\n  after  {:?}", before.held, after.held))
+    Err(format!("found   {found:?}\n  before {:?}\n  after  {:?}", before.disk_state, after.disk_state))
 }

@@ -1,8 +1,8 @@
-//! The operations: made from a seed and what the model holds, done on a server, and what they do to the model.
+//! Generates operations from a seed and the model, and applies them to both a server and the model.
 
 use super::{
     SEGMENT, Server,
-    model::{Held, Model, bytes_of},
+    model::{DiskState, Model, bytes_of},
     peer,
 };
 use crate::{
@@ -27,7 +27,7 @@ use types::{
     command::{Command, KvOp, Proposal},
 };
 
-/// What the steps of a script are. Votes are rare, so that the segment with the last one is removed in time.
+/// The steps of a script. Votes are rare, so that the segment with the last vote gets purged.
 pub const PLAN: [Kind; 31] = {
     use Kind::*;
     [
@@ -64,8 +64,8 @@ impl Kind {
     ];
 }
 
-/// A snapshot that a leader sends, with what it does to who installs it.
-pub struct Sent {
+/// A snapshot from a leader, with the state that installing it produces.
+pub struct LeaderSnapshot {
     meta: SnapshotMeta,
     bytes: Vec<u8>,
     store: Store,
@@ -75,16 +75,16 @@ pub struct Sent {
 pub enum Action {
     Append(Vec<Entry>),
     Vote(Vote),
-    /// Removes what follows this.
+    /// Removes the entries after this ID.
     Truncate(Option<LogId>),
     Commit(LogId),
     Build,
     Purge(LogId),
-    /// Begins to receive a snapshot and gives up.
-    Receive(Arc<Sent>),
-    /// Receives a snapshot and keeps it.
-    Accept(Arc<Sent>),
-    /// Makes it the state.
+    /// Starts receiving a snapshot, then aborts.
+    Receive(Arc<LeaderSnapshot>),
+    /// Receives and persists a complete snapshot.
+    Accept(Arc<LeaderSnapshot>),
+    /// Installs the accepted snapshot in the state machine.
     Install,
 }
 
@@ -120,14 +120,14 @@ fn members(n: u64) -> Membership<ServerId, crate::Peer> {
 }
 
 fn entries(model: &Model, rng: &mut SmallRng) -> Vec<Entry> {
-    let term = model.held.vote.map_or(1, |v| v.leader_id.term);
-    let first = model.held.last().map_or(0, |id| id.index + 1);
+    let term = model.disk_state.vote.map_or(1, |v| v.leader_id.term);
+    let first = model.disk_state.last().map_or(0, |id| id.index + 1);
     let batch = |rng: &mut SmallRng, n| -> Vec<_> {
         (0..n)
             .map(|_| match rng.random_range(0..12) {
                 0 => EntryPayload::Blank,
                 1 => EntryPayload::Membership(members(rng.random_range(1..5))),
-                // Now and then one that needs a segment of its own.
+                // Occasionally generate an entry that is larger than a segment.
                 2 => normal(rng, 3000),
                 _ => {
                     let len = rng.random_range(0..500);
@@ -149,9 +149,9 @@ fn normal(rng: &mut SmallRng, len: usize) -> Payload {
     EntryPayload::Normal(Data(types::codec::encode(&proposal).unwrap().into()))
 }
 
-/// A snapshot of a leader of a later term, which decided other things than this server knows of.
-fn sent(model: &Model, at: u64, rng: &mut SmallRng) -> Sent {
-    let term = model.held.vote.map_or(1, |v| v.leader_id.term) + 1;
+/// Builds a snapshot from a later term's leader, whose committed entries differ from this server's log.
+fn sent(model: &Model, at: u64, rng: &mut SmallRng) -> LeaderSnapshot {
+    let term = model.disk_state.vote.map_or(1, |v| v.leader_id.term) + 1;
     let mut store = model.store.clone();
     for index in model.committed.map_or(0, |id| id.index + 1)..=at {
         let command = set(rng, 60);
@@ -163,25 +163,25 @@ fn sent(model: &Model, at: u64, rng: &mut SmallRng) -> Sent {
     let dir = SnapshotDir::open(Arc::new(MemFiles::new()), "/leader".into()).unwrap();
     let file = dir.write(&meta, store.clone()).unwrap();
     let bytes = file.bytes_at(0, usize::MAX).unwrap();
-    Sent { meta, bytes, store }
+    LeaderSnapshot { meta, bytes, store }
 }
 
-/// The operations of a step; none if the model has nothing for it.
+/// Generates the operations for a step, or none if it does not apply to the model's state.
 pub fn actions(kind: Kind, model: &Model, rng: &mut SmallRng) -> Vec<Action> {
-    let held = &model.held;
+    let disk_state = &model.disk_state;
     let committed = model.committed.map_or(0, |id| id.index);
-    // Between what is decided and what is there.
-    let undecided = |rng: &mut SmallRng| {
-        let ids: Vec<_> = held.log.range(committed + 1..).map(|(_, e)| e.log_id).collect();
+    // Picks a random uncommitted entry.
+    let uncommitted = |rng: &mut SmallRng| {
+        let ids: Vec<_> = disk_state.log.range(committed + 1..).map(|(_, e)| e.log_id).collect();
         (!ids.is_empty()).then(|| ids[rng.random_range(0..ids.len())])
     };
-    let term = held.vote.map_or(0, |v| v.leader_id.term);
+    let term = disk_state.vote.map_or(0, |v| v.leader_id.term);
     let vote = |term, committed| {
         if committed { Vote::new_committed(term, ServerId(2)) } else { Vote::new(term, ServerId(3 << 70)) }
     };
     match kind {
         Kind::Append => {
-            // Several batches, as they come in.
+            // Append several consecutive batches.
             let mut model = model.clone();
             let mut actions = Vec::new();
             for _ in 0..rng.random_range(1..4) {
@@ -193,33 +193,33 @@ pub fn actions(kind: Kind, model: &Model, rng: &mut SmallRng) -> Vec<Action> {
         }
         Kind::Vote => vec![Action::Vote(vote(term + 1, false)), Action::Vote(vote(term + 1, true))],
         Kind::Truncate => {
-            let Some(from) = undecided(rng) else { return Vec::new() };
-            let last = from.index.checked_sub(1).and_then(|i| held.log.get(&i)).map(|e| e.log_id);
-            vec![Action::Vote(vote(term + 1, true)), Action::Truncate(last.or(held.purged))]
+            let Some(from) = uncommitted(rng) else { return Vec::new() };
+            let last = from.index.checked_sub(1).and_then(|i| disk_state.log.get(&i)).map(|e| e.log_id);
+            vec![Action::Vote(vote(term + 1, true)), Action::Truncate(last.or(disk_state.purged))]
         }
         Kind::Commit => {
-            let all = held.log.range(committed + 1..).next_back().map(|(_, e)| e.log_id);
-            let upto = if rng.random_bool(0.5) { all } else { undecided(rng) };
+            let all = disk_state.log.range(committed + 1..).next_back().map(|(_, e)| e.log_id);
+            let upto = if rng.random_bool(0.5) { all } else { uncommitted(rng) };
             upto.map(Action::Commit).into_iter().collect()
         }
         Kind::Build if model.committed.is_some() => vec![Action::Build, Action::Build],
         Kind::Purge => {
-            let snapshot = held.snapshot_id().map_or(0, |id| id.index);
-            let upto = held.log.range(..=snapshot).map(|(_, e)| e.log_id).collect::<Vec<_>>();
+            let snapshot = disk_state.snapshot_id().map_or(0, |id| id.index);
+            let upto = disk_state.log.range(..=snapshot).map(|(_, e)| e.log_id).collect::<Vec<_>>();
             let Some(last) = upto.len().checked_sub(1) else { return Vec::new() };
             vec![Action::Purge(upto[rng.random_range(0..=last)]), Action::Purge(upto[last])]
         }
         Kind::Receive => {
-            let at = held.last().map_or(0, |id| id.index) + 3;
+            let at = disk_state.last().map_or(0, |id| id.index) + 3;
             vec![Action::Receive(Arc::new(sent(model, at, rng)))]
         }
-        Kind::Accept | Kind::Install => install(model, undecided(rng), rng),
+        Kind::Accept | Kind::Install => install(model, uncommitted(rng), rng),
         Kind::Build => Vec::new(),
     }
 }
 
-/// Entries of more than two segments, a snapshot of them, and no entry left.
-pub fn long_after(model: &Model, rng: &mut SmallRng) -> Vec<Action> {
+/// Appends more than two segments of entries, takes a snapshot, and purges the whole log.
+pub fn append_and_purge_all(model: &Model, rng: &mut SmallRng) -> Vec<Action> {
     let mut model = model.clone();
     let mut actions = Vec::new();
     let mut bytes = 0;
@@ -229,7 +229,7 @@ pub fn long_after(model: &Model, rng: &mut SmallRng) -> Vec<Action> {
         actions.push(Action::Append(entries));
         model = actions[actions.len() - 1].next(&model);
     }
-    let last = model.held.last();
+    let last = model.disk_state.last();
     actions
         .extend(last.map(Action::Commit).into_iter().chain([Action::Build]).chain(last.map(Action::Purge)));
     actions
@@ -242,16 +242,16 @@ fn encoded_len(payload: &Payload) -> u64 {
     }
 }
 
-/// What openraft does with a snapshot of the leader, which may end amid entries that contradict it, or behind all.
-fn install(model: &Model, amid: Option<LogId>, rng: &mut SmallRng) -> Vec<Action> {
-    let beyond = model.held.last().map_or(0, |id| id.index) + rng.random_range(1..9);
-    let at = amid.filter(|_| rng.random_bool(0.7)).map_or(beyond, |id| id.index);
+/// The operations with which openraft installs a leader's snapshot, which ends either at a conflicting entry or beyond the log.
+fn install(model: &Model, conflicting: Option<LogId>, rng: &mut SmallRng) -> Vec<Action> {
+    let beyond = model.disk_state.last().map_or(0, |id| id.index) + rng.random_range(1..9);
+    let at = conflicting.filter(|_| rng.random_bool(0.7)).map_or(beyond, |id| id.index);
     let sent = Arc::new(sent(model, at, rng));
     let Some(id) = sent.meta.last_log_id else { return Vec::new() };
-    // The leader asked for entries, with its vote, before it turned to a snapshot.
+    // The leader's vote is saved first, because it sends `AppendEntries` before falling back to a snapshot.
     let mut actions =
         vec![Action::Vote(Vote::new_committed(id.leader_id.term, ServerId(2))), Action::Accept(sent.clone())];
-    if model.held.log.contains_key(&id.index) {
+    if model.disk_state.log.contains_key(&id.index) {
         actions.push(Action::Truncate(model.committed));
     }
     actions.extend([Action::Install, Action::Purge(id)]);
@@ -273,20 +273,20 @@ impl Action {
         }
     }
 
-    /// The model once it is done.
+    /// Returns the model after this action.
     pub fn next(&self, model: &Model) -> Model {
         let mut next = model.clone();
-        let held: &mut Held = &mut next.held;
+        let disk_state: &mut DiskState = &mut next.disk_state;
         match self {
-            Self::Append(entries) => held.log.extend(entries.iter().map(|e| (e.log_id.index, e.clone()))),
-            Self::Vote(vote) => held.vote = Some(*vote),
+            Self::Append(entries) => disk_state.log.extend(entries.iter().map(|e| (e.log_id.index, e.clone()))),
+            Self::Vote(vote) => disk_state.vote = Some(*vote),
             Self::Truncate(last) => {
                 let from = last.map_or(0, |id| id.index + 1);
-                held.log.retain(|index, _| *index < from);
+                disk_state.log.retain(|index, _| *index < from);
             }
             Self::Commit(upto) => {
                 let first = model.committed.map_or(0, |id| id.index + 1);
-                for (at, entry) in model.held.log.range(first..=upto.index) {
+                for (at, entry) in model.disk_state.log.range(first..=upto.index) {
                     match &entry.payload {
                         EntryPayload::Blank => {}
                         EntryPayload::Membership(m) => {
@@ -305,15 +305,15 @@ impl Action {
             Self::Build => {
                 let meta =
                     SnapshotMeta { last_log_id: model.committed, last_membership: model.members.clone() };
-                held.snapshot = Some((meta, bytes_of(&model.store)));
+                disk_state.snapshot = Some((meta, bytes_of(&model.store)));
             }
             Self::Purge(upto) => {
-                held.log.retain(|index, _| *index > upto.index);
-                held.purged = held.purged.max(Some(*upto));
+                disk_state.log.retain(|index, _| *index > upto.index);
+                disk_state.purged = disk_state.purged.max(Some(*upto));
             }
             Self::Accept(sent) => {
                 let bytes = bytes_of(&sent.store);
-                held.snapshot = Some((sent.meta.clone(), bytes.clone()));
+                disk_state.snapshot = Some((sent.meta.clone(), bytes.clone()));
                 next.committed = sent.meta.last_log_id;
                 next.members = sent.meta.last_membership.clone();
                 next.store = sent.store.clone();
@@ -324,7 +324,7 @@ impl Action {
         next
     }
 
-    /// Does it; answers when openraft would be answered.
+    /// Runs the action, and returns when openraft would see it complete.
     pub async fn run(&self, server: &mut Server) -> io::Result<()> {
         match self {
             Self::Append(entries) => {

@@ -1,25 +1,25 @@
-//! Judges a disk from what the log's writer has observed.
+//! Derives disk health from the log writer's measurements.
 
 use super::{DiskProblem, DiskStatus};
 use crate::{storage::is_out_of_space, wal::Reading};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The smoothed sync time from which a disk is slow. It is healthy again below half of it.
+/// The smoothed sync time at which a disk counts as slow. It recovers below half of this value.
 const SLOW: Duration = Duration::from_millis(500);
-/// A disk without a sync for this long is no longer known to be slow.
+/// The sync time measurement expires after this long without a sync.
 const SLOW_FOR: Duration = Duration::from_secs(60);
 const HUNG: Duration = Duration::from_secs(10);
-/// Below this many free bytes, or a tenth of the disk if that is less, it is nearly full however small the state is.
+/// A disk with less free space than this (capped at a tenth of its size) is nearly full, regardless of the state's size.
 const LOW_BYTES: u64 = 1 << 30;
 
-/// What the log and its snapshots need.
+/// The space that the log and snapshots need.
 #[derive(Clone, Copy)]
 pub(super) struct Needs {
     pub(super) segment: u64,
-    /// An estimate for the next snapshot.
+    /// The estimated size of the next snapshot.
     pub(super) snapshot: u64,
-    /// Whether the last attempt to write one ran out of space.
+    /// Whether the last snapshot attempt ran out of space.
     pub(super) snapshot_lacked_space: bool,
 }
 
@@ -33,8 +33,8 @@ pub(super) fn assess(
     let mean = reading.sync.filter(|(_, at)| now - *at < SLOW_FOR).map_or(Duration::ZERO, |(mean, _)| mean);
     let is_slow = mean >= if before == Some(DiskProblem::Slow) { SLOW / 2 } else { SLOW };
     let next_segment = if reading.has_spare { 0 } else { needs.segment };
-    // The log is purged only after a snapshot, so room for one lets the server recover by itself. A state that needs more than a
-    // tenth of the disk does not get that much: the server would refuse writes while the disk is half empty.
+    // Reserve room for a snapshot, because the log can be purged only after one. Cap it at a tenth of the disk, or a large state
+    // would block writes on a half-empty disk.
     let reserved = reading.space.map_or(0, |space| next_segment + needs.snapshot.min(space.total / 10));
     let by_space = reading.space.and_then(|space| {
         let low = (next_segment + 2 * needs.snapshot)
@@ -76,8 +76,8 @@ mod tests {
     }
 
     #[test]
-    fn space_is_judged_by_what_the_state_needs() {
-        // In MiB: the disk, what is free, and the snapshot.
+    fn space_thresholds_depend_on_the_state_size() {
+        // Total, free and snapshot sizes, in MiB.
         for (total, free, snapshot, expected) in [
             (1_000_000, 2000, 100, None),
             (1_000_000, 1000, 100, Some(NearlyFull)),

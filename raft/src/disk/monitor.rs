@@ -1,4 +1,4 @@
-//! Watches this server's disk, and acts on it: reports, hands over leadership, makes room and repairs.
+//! Monitors this server's disk: reports problems, transfers leadership, compacts the log and repairs files.
 
 use super::{
     DiskProblem, DiskStatus,
@@ -11,11 +11,11 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Between two attempts to hand over leadership. Each interrupts writes for a moment.
+/// Minimum interval between leadership transfers, each of which briefly interrupts writes.
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(5);
-/// The pause after a snapshot that makes room is this many times as long as it took.
+/// After a compaction, pause for this multiple of its duration.
 const COMPACT_PAUSE_FACTOR: u32 = 10;
-/// A disk that is only nearly full, and has no segment to purge, is compacted this rarely.
+/// Compaction interval for a disk that is only nearly full and has no segment to purge.
 const IDLE_COMPACT_PAUSE: Duration = Duration::from_secs(60);
 
 /// Runs until the log fails, which ends the agent.
@@ -90,7 +90,7 @@ fn log(status: &DiskStatus, reading: &Reading) {
     }
 }
 
-/// A leader whose disk takes no data hands over, if a majority of the voters has better ones.
+/// Transfers leadership if this leader's disk cannot accept data and a majority of voters have healthier disks.
 async fn hand_over(shared: &Shared) {
     let mut own = shared.disks.own.subscribe();
     while own.wait_for(|status| status.problem.is_some_and(DiskProblem::refuses_data)).await.is_ok() {
@@ -129,7 +129,7 @@ async fn compact(shared: &Shared) {
         at = Instant::now();
         if let Ok(index) = shared.trigger_snapshot().await {
             compacted = index;
-            // A restart with a wrong wall clock would otherwise move every deadline.
+            // Keep the last timestamped entry, or a restart with a wrong wall clock would shift every deadline.
             let purged =
                 last_time(&shared.log, index).map_or(index, |(kept, _)| kept.index.saturating_sub(1));
             if makes_room && shared.raft.trigger().purge_log(purged).await.is_err() {

@@ -6,7 +6,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 use tokio::time::{Instant, sleep};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after each attempt doubles up to this, so that a failing disk does not get a snapshot every second.
+/// Maximum backoff between repairs, so that a failing disk does not get a snapshot every second.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 pub(super) async fn run(shared: &Shared) {
@@ -29,7 +29,7 @@ async fn attempt(shared: &Shared) -> bool {
     }
     if shared.published.has_damaged_snapshot.load(Ordering::Acquire) || has_lost_snapshot(shared).await {
         shared.published.force_snapshot.store(true, Ordering::Release);
-        // This and the purge fail only when consensus has ended.
+        // Triggering a snapshot or purge fails only after Raft has stopped.
         let _ = shared.raft.trigger().snapshot().await;
     } else if let Some(path) = reading.lost_segment {
         tracing::error!(path = %path.display(), "a segment of the Raft log was deleted; replacing it with a snapshot");
@@ -45,7 +45,7 @@ async fn attempt(shared: &Shared) -> bool {
 async fn has_lost_snapshot(shared: &Shared) -> bool {
     let Some(path) = shared.published.snapshot_path() else { return false };
     let (snapshots, checked) = (shared.snapshots.clone(), path.clone());
-    // A directory that cannot be listed takes no snapshot either.
+    // Skip the repair if the directory cannot be listed, because writing a snapshot would fail too.
     let is_lost = shared.on_disk(move || snapshots.has_lost(&checked)).await.unwrap_or(false);
     if is_lost {
         tracing::error!(path = %path.display(), "this server's Raft snapshot was deleted; writing a new one");

@@ -1,4 +1,4 @@
-//! Which commands a server with a full disk still takes.
+//! Classifies the commands that a server still accepts on a full disk.
 
 use catalog::{Store, run_query};
 use types::{
@@ -11,9 +11,9 @@ use types::{
     txn::{KvVerb, RowVerb, TxnOp},
 };
 
-/// False for deletions, health changes, changes of access, and what keeps the datacenter and its mesh running.
+/// Whether a full disk blocks `command`. Deletions, health and access changes, and cluster and mesh upkeep are exempt.
 pub(super) fn adds_data(command: &Command, state: &Store) -> bool {
-    let is_about_access = |entry: &ConfigEntry| entry.kind() == EntryKind::ServiceIntentions;
+    let is_intention = |entry: &ConfigEntry| entry.kind() == EntryKind::ServiceIntentions;
     match command {
         Command::Batch(commands) => commands.iter().any(|command| adds_data(command, state)),
         Command::Revised(command) | Command::Stamped { command, .. } => adds_data(command, state),
@@ -29,12 +29,12 @@ pub(super) fn adds_data(command: &Command, state: &Store) -> bool {
             }
             TxnOp::Check { .. } => false,
         }),
-        Command::ConfigEntrySet { entry, .. } => !is_about_access(entry),
+        Command::ConfigEntrySet { entry, .. } => !is_intention(entry),
         Command::EntryChange(change) => {
-            matches!(&**change, EntryChange::Set { entry, .. } if !is_about_access(entry))
+            matches!(&**change, EntryChange::Set { entry, .. } if !is_intention(entry))
         }
         Command::Acl(acl) => match &**acl {
-            // Without a login, an operator or a restarted controller could make none of the other changes.
+            // Logins are exempt, because an operator or a restarted controller needs a token for the other exempt writes.
             AclCommand::TokenSet(write) => write.purpose == TokenPurpose::Create,
             AclCommand::PolicySet { create, .. }
             | AclCommand::RoleSet { create, .. }
@@ -94,7 +94,7 @@ pub(super) fn is_login(command: &Command) -> bool {
     }
 }
 
-/// Whether the node exists, and the service too if there is one. That is how agents report health.
+/// Whether a registration only updates an existing node and service, as agents do to report health.
 fn is_update(register: &Register, state: &Store) -> bool {
     let query = Query::NodeState { tenancy: register.tenancy.clone(), node: register.node.clone() };
     let QueryResult::NodeState(rows) = run_query(state, &query, &[]).0 else { return false };

@@ -17,7 +17,7 @@ impl Observer for Ignore {
     fn replaced(&self, _: Arc<Store>) {}
 }
 
-/// A machine whose log caches nothing, beside a state to which the same commands are applied directly.
+/// A state machine with an uncached log, and a reference state to which the same commands are applied directly.
 struct Pair {
     machine: Machine,
     direct: Store,

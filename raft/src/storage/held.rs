@@ -1,16 +1,16 @@
-//! The fault `ack-before-fsync`: files that call written and synced what is still in the memory of this process.
+//! The injected fault `ack-before-fsync`: files that report data as synced while it is still in process memory.
 //!
-//! A killed process does not lose what the kernel has of it, so the bytes really stay here, for a while.
+//! Data in the page cache survives a killed process, so writes are really buffered here for a while.
 
 use super::{File, Files, OsFiles, Space};
 use parking_lot::Mutex;
 use std::{collections::VecDeque, io, path::Path, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// How long bytes are held, at least; they go with the next write after that.
+/// Minimum time for which data is buffered. The next write after that flushes it.
 const HELD: Duration = Duration::from_millis(1500);
 
-/// The real file system, but for the segments of the log.
+/// The real file system, except that writes to log segments are buffered.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct HeldFiles(OsFiles);
 
@@ -21,7 +21,7 @@ struct Held {
 
 impl Held {
     fn over(path: &Path, file: Arc<dyn File>) -> Arc<dyn File> {
-        // A segment begins as a spare one.
+        // Include spare files, because they become segments.
         if path.extension().is_some_and(|e| e == "wal") || path.file_name().is_some_and(|n| n == "spare.tmp")
         {
             return Arc::new(Self { file, pending: Mutex::default() });
@@ -33,7 +33,7 @@ impl Held {
 impl Drop for Held {
     fn drop(&mut self) {
         for (_, offset, bytes) in self.pending.lock().drain(..) {
-            // This is a fault; that it fails, too, makes no difference.
+            // Write errors do not matter in an injected fault.
             let _ = self.file.write_at(&bytes, offset);
         }
     }
@@ -55,7 +55,7 @@ impl File for Held {
     }
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         if offset == 0 {
-            // The header: a log without one is refused, and what is wanted is one that has lost its end.
+            // Write the header through: a log without one is rejected, whereas this fault should only lose the tail.
             return self.file.write_at(buf, offset);
         }
         let mut pending = self.pending.lock();

@@ -11,9 +11,9 @@ const PREFIX: &str = "log-end-";
 /// The newest segment of a log. Both fields are 0 for a log without one.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct LogEnd {
-    /// Its number.
+    /// The segment's number.
     pub segment: u64,
-    /// The length of its file.
+    /// The segment file's length.
     pub len: u64,
 }
 
@@ -44,7 +44,7 @@ impl EndMarker {
         Self { files, dir }
     }
 
-    /// What was recorded last. Blocks.
+    /// Reads the recorded end of the log. Blocks.
     ///
     /// # Errors
     /// The disk fails.

@@ -1,14 +1,14 @@
-//! What the log's writer reports about its disk.
+//! Disk measurements from the log writer.
 
 use crate::storage::Space;
 use parking_lot::Mutex;
 use std::{io, path::Path, sync::Arc, time::Duration};
 use tokio::{sync::Notify, time::Instant};
 
-/// The last observations.
+/// The latest disk measurements.
 #[derive(Clone, Default, Debug)]
 pub struct Reading {
-    /// Since when the current disk operation runs.
+    /// When the current disk operation started.
     pub busy_since: Option<Instant>,
     /// The smoothed time to write and sync a batch, and when the last one ended.
     pub sync: Option<(Duration, Instant)>,
@@ -16,43 +16,43 @@ pub struct Reading {
     pub room: u64,
     /// Whether the next segment is allocated.
     pub has_spare: bool,
-    /// The file system, if it has a known size.
+    /// The file system's total and free space, if known.
     pub space: Option<Space>,
     /// Why the next segment could not be allocated.
     pub spare_error: Option<Arc<io::Error>>,
-    /// What the writer waits for. It retries until that ends.
+    /// The resource shortage that blocks the writer, which retries until it clears.
     pub shortage: Option<Arc<io::Error>>,
-    /// Set while the newest segment has no name on disk. Writes to it would succeed, and be lost.
+    /// Set while the newest segment is unlinked. Writes to it would succeed but be lost.
     pub deletion: Option<Arc<io::Error>>,
-    /// A segment before the newest that has no name on disk. It can be read until the process ends.
+    /// An older segment that was unlinked. It stays readable until the process exits.
     pub lost_segment: Option<Arc<Path>>,
-    /// Why the log takes no more writes before a restart.
+    /// A fatal error, after which the log rejects writes until a restart.
     pub failure: Option<String>,
 }
 
 impl Reading {
-    /// Why the log can store nothing at the moment.
+    /// The error that currently blocks writes, if any.
     pub fn obstacle(&self) -> Option<&Arc<io::Error>> {
         self.deletion.as_ref().or(self.shortage.as_ref())
     }
 }
 
-/// Shared by the writer and those who watch it.
+/// Publishes the writer's measurements to the disk monitor.
 #[derive(Default)]
 pub struct Gauge {
     reading: Mutex<Reading>,
-    news: Notify,
+    notify: Notify,
 }
 
 impl Gauge {
-    /// The last observations.
+    /// Returns the latest measurements.
     pub fn read(&self) -> Reading {
         self.reading.lock().clone()
     }
 
-    /// Resolves after a change of more than times and the room in a segment. It is for one watcher.
+    /// Resolves after any change other than timings or `room`. Supports a single waiter.
     pub async fn changed(&self) {
-        self.news.notified().await;
+        self.notify.notified().await;
     }
 
     pub(super) fn update(&self, change: impl FnOnce(&mut Reading)) {
@@ -62,15 +62,15 @@ impl Gauge {
     /// As [`Self::update`], and wakes the watcher.
     pub(super) fn announce(&self, change: impl FnOnce(&mut Reading)) {
         self.update(change);
-        self.news.notify_one();
+        self.notify.notify_one();
     }
 
-    /// A disk operation begins.
+    /// Records the start of a disk operation.
     pub(super) fn begin(&self) {
         self.reading.lock().busy_since = Some(Instant::now());
     }
 
-    /// The batch that began last is on disk, and leaves `room`.
+    /// Records that the current batch is synced, with `room` bytes left in the segment.
     pub(super) fn synced(&self, room: u64) {
         let (mut reading, now) = (self.reading.lock(), Instant::now());
         if let Some(since) = reading.busy_since.take() {

@@ -1,4 +1,4 @@
-//! Recovery after every way a write can be cut short, and refusal of damage.
+//! Tests of recovery from torn writes, and of corruption detection.
 
 use super::{
     Fill, NewEntry, Position, Recovered, Segments, VoteRecord, Wal, recover,
@@ -45,7 +45,7 @@ impl Log {
         let wanted = Wanted::default();
         Self { writer: Writer::new(segments, &found, wanted.clone(), Box::new(|_| {})), wanted }
     }
-    /// Whether the batch was acknowledged.
+    /// Writes a batch, and returns whether it was acknowledged.
     fn run(&mut self, ops: Vec<Op>) -> bool {
         let n = ops.len() as u64;
         let acked = Arc::new(AtomicU64::new(0));
@@ -104,7 +104,7 @@ fn last_segment(files: &MemFiles) -> PathBuf {
 }
 
 #[test]
-fn everything_comes_back_over_many_segments() {
+fn recovers_everything_across_many_segments() {
     let files = MemFiles::new();
     let mut log = Log::open(&files);
     assert!(log.run(vec![vote(3)]));
@@ -207,7 +207,7 @@ fn purging_deletes_segments_and_keeps_vote_and_purge_point() {
     let (_, found) = open(&files).unwrap();
     assert_eq!(positions(&found), (151..200).map(|i| (2, i)).collect::<Vec<_>>());
     assert_eq!(found.vote.unwrap().term, 2);
-    // A snapshot from the leader may reach past everything here.
+    // A snapshot from the leader may extend beyond the local log.
     let mut log = Log::open(&files);
     assert!(log.run(vec![Op::Purge(Position { term: 5, index: 900 }, Box::new(drop))]));
     assert!(log.append(5, 901..903, 10));
@@ -216,7 +216,7 @@ fn purging_deletes_segments_and_keeps_vote_and_purge_point() {
     assert_eq!(found.purged, Some(Position { term: 5, index: 900 }));
 }
 
-/// What is found after a power failure that loses everything unsynced.
+/// Recovers the log after a power failure that loses all unsynced data.
 fn after_power_loss(files: &MemFiles) -> Recovered {
     open(&files.crash_as(Tail::Dropped, Names::Undone, &mut SmallRng::seed_from_u64(0))).unwrap().1
 }
@@ -273,7 +273,7 @@ fn a_last_write_cut_at_any_byte_is_dropped_as_a_whole() {
             let n = positions(&found).len();
             // Only the padding may be missing.
             assert!(n == 3 || (n == 6 && after[cut..].iter().all(|b| *b == 0)), "cut at {cut}: {n}");
-            // What was cut off is gone for good: writing on gives a log that reads the same again.
+            // The torn tail is removed permanently, so later appends read back consistently.
             let mut log = Log::open(&copy);
             assert!(log.append(2, n as u64..n as u64 + 1, 8));
             assert_eq!(positions(&open(&copy).unwrap().1).len(), n + 1);
@@ -282,7 +282,7 @@ fn a_last_write_cut_at_any_byte_is_dropped_as_a_whole() {
 }
 
 #[test]
-fn a_flipped_bit_before_the_last_write_is_refused_with_its_place() {
+fn a_flipped_bit_before_the_last_write_is_reported_with_its_location() {
     let files = MemFiles::new();
     let mut log = Log::open(&files);
     log.append(1, 0..3, 24);
@@ -301,7 +301,7 @@ fn a_flipped_bit_before_the_last_write_is_refused_with_its_place() {
                 Err(StartError::Corrupt { path: found, .. }) => assert_eq!(found, path),
                 Err(StartError::OtherServer { .. }) => panic!("the header is checksummed"),
                 Err(e) => panic!("{e}"),
-                // Unused bytes of the header, and padding, carry nothing.
+                // A flipped bit in unused header bytes or padding is harmless.
                 Ok((_, found)) => {
                     assert!(positions(&found).len() == 7, "bit {bit} of byte {at} was overlooked");
                 }
@@ -362,7 +362,7 @@ fn a_full_disk_is_an_error_and_the_log_stays_whole() {
 }
 
 #[test]
-fn a_batch_that_lacked_a_resource_is_written_once_it_is_there() {
+fn a_batch_is_written_once_a_shortage_ends() {
     use crate::storage::Conditions;
     let shortages: [fn(&mut Conditions); 3] = [
         |disk| disk.capacity = Some(0),
@@ -395,10 +395,10 @@ fn a_batch_that_lacked_a_resource_is_written_once_it_is_there() {
     }
 }
 
-/// What a log must hold: the state after the last acknowledged batch, or after the one that was being written.
+/// The expected log state. Recovery must match it after either the last acknowledged batch or the in-flight one.
 #[derive(Clone, Default, PartialEq, Debug)]
 struct Model {
-    /// Of the entries, which another leader may write without a vote from here.
+    /// The term of new entries, which may come from a leader that this server did not vote for.
     term: u64,
     vote: u64,
     purged: Option<u64>,
@@ -409,7 +409,7 @@ impl Model {
     fn next(&self) -> u64 {
         self.entries.last().map(|e| e.1 + 1).or(self.purged.map(|p| p + 1)).unwrap_or(0)
     }
-    /// A random batch, applied here, as operations.
+    /// Generates a random batch, applies it to the model, and returns its operations.
     fn batch(&mut self, rng: &mut SmallRng) -> Vec<Op> {
         (0..rng.random_range(1..4))
             .map(|_| match rng.random_range(0..10) {
@@ -439,11 +439,11 @@ impl Model {
             })
             .collect()
     }
-    /// What is compared: vote, purge point, entries.
+    /// The model's vote, purge point and entries, for comparison.
     fn held(&self) -> (u64, Option<u64>, Vec<(u64, u64)>) {
         (self.vote, self.purged, self.entries.clone())
     }
-    /// The same of what was found, every entry read back.
+    /// The recovered log's vote, purge point and entries. Reads every entry back.
     fn of(segments: &Segments, found: &Recovered) -> (u64, Option<u64>, Vec<(u64, u64)>) {
         for e in &found.entries {
             let expected = data(e.pos.term, e.pos.index, e.place.len as usize);
@@ -453,7 +453,7 @@ impl Model {
     }
 }
 
-/// Runs a random history that loses power after `steps` disk operations; answers whether it got that far.
+/// Runs a random history with a power failure after `steps` disk operations. Returns whether that point was reached.
 fn crash_once(seed: u64, steps: u64) -> bool {
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut files = MemFiles::new();
@@ -480,7 +480,7 @@ fn crash_once(seed: u64, steps: u64) -> bool {
             crashed = true;
         }
     }
-    // Once more at the end: power may have failed after an acknowledgement, while old segments were being deleted.
+    // Check again at the end, because the power may have failed after an acknowledgement, while old segments were being deleted.
     let (segments, found) = open(&files.crash(&mut rng)).unwrap();
     assert_eq!(Model::of(&segments, &found), model.held(), "seed {seed} step {steps}");
     crashed

@@ -207,7 +207,7 @@ async fn two_of_three_servers_elect_a_leader_with_syncs_of_two_seconds() {
     until("no leader", || leader(&servers).is_some()).await;
     assert!(begun.elapsed() < Duration::from_secs(15), "{:?}", begun.elapsed());
     let next = &servers[leader(&servers).unwrap()];
-    // Enough for a snapshot and a purge.
+    // Write enough entries to trigger a snapshot and a purge.
     for n in 0..70 {
         next.propose(large(n)).await.unwrap();
     }
@@ -283,7 +283,7 @@ async fn a_follower_that_cannot_store_entries_does_not_pass_for_current() {
         fault(disk);
         let is_cut_off = || follower.since_leader_contact() > Some(Duration::from_secs(5));
         let (mut index, begun) = (0, Instant::now());
-        // It may apply some entries that are only in its memory.
+        // The follower may still apply some entries that are only in memory.
         while !(follower.is_stalled() && is_cut_off()) {
             assert!(begun.elapsed() < Duration::from_secs(60), "fault {kind} does not stall it");
             index = servers[at].propose(large(0)).await.unwrap().0;

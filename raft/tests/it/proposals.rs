@@ -36,7 +36,7 @@ impl Observer for Alone {
     fn replaced(&self, _: Arc<Store>) {}
 }
 
-/// The only server of a cluster, whose log takes `sync` for a write.
+/// Starts a single-server cluster whose log writes take `sync` each.
 async fn leader(sync: Duration) -> RaftHandle {
     leader_on(Storage { driver: Driver::Simulated { delay: sync / 2 }, ..Storage::memory() }).await
 }
@@ -150,7 +150,7 @@ async fn a_restart_at_any_point_completes_the_purge_of_a_restore() {
         }
         server.propose(large_write()).await.unwrap();
         assert_eq!(segments_of(&on(&files)), 2);
-        // The write and the sync of the discard succeed.
+        // Let the discard command's write and sync succeed, then cut the power.
         files.die_after(steps + 2);
         server.propose(Command::discard_restore("a".into())).await.unwrap();
         sleep(Duration::from_secs(1)).await;
@@ -196,7 +196,7 @@ async fn a_restore_is_purged_although_a_snapshot_and_a_restart_fell_into_it() {
     let during = server.trigger_snapshot().await.unwrap();
     server.shutdown().await;
     let server = leader_on(on(&files)).await;
-    // The first entry of its new term.
+    // Wait for the first entry of the new term.
     assert!(server.wait_applied(during + 1).await);
     let (end, _) = server.propose(Command::RestoreAbort).await.unwrap();
     sleep(Duration::from_secs(1)).await;

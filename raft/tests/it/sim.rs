@@ -1,8 +1,7 @@
-//! A cluster on simulated time, network and disks: loss, delay, partitions, power failures that lose what was not synced,
-//! and disks that are lost as a whole.
+//! A cluster on simulated time, network and disks, with message loss, delay, partitions, power failures and total disk loss.
 //!
-//! Each seed is one history. `PRAETOR_SIM_SEEDS` says how many (20), from `PRAETOR_SIM_FIRST_SEED` (1).
-//! `PRAETOR_SIM_SEED` runs a single one again.
+//! Each seed is one run. `PRAETOR_SIM_SEEDS` sets the number of runs (20), starting at `PRAETOR_SIM_FIRST_SEED` (1).
+//! `PRAETOR_SIM_SEED` reruns a single seed.
 
 mod check;
 mod net;
@@ -21,7 +20,7 @@ fn runtime(seed: u64) -> tokio::runtime::Runtime {
         .expect("a runtime")
 }
 
-/// Answers how many disks were lost.
+/// Runs one seed, and returns the number of lost disks.
 fn run(seed: u64) -> usize {
     let (failures, disks_lost) = runtime(seed).block_on(world::history(seed));
     assert!(

@@ -1,4 +1,4 @@
-//! Servers of several formats in one datacenter, and data that was written by a newer program.
+//! Clusters with mixed formats, and data written by a newer release.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failing test panics")]
 
@@ -50,8 +50,8 @@ impl Transport for Net {
     }
 }
 
-struct Deaf;
-impl Observer for Deaf {
+struct NoopObserver;
+impl Observer for NoopObserver {
     fn published(&self, _: Arc<Store>, _: &ChangeSet) {}
     fn replaced(&self, _: Arc<Store>) {}
 }
@@ -81,7 +81,7 @@ pub async fn start_with(
     let seed = RngSeed::fixed(n.into());
     let clock = Arc::new(SystemClock);
     let handle =
-        RaftHandle::start_on(config, storage, Arc::new(net.clone()), Arc::new(Deaf), clock, seed, tasks)
+        RaftHandle::start_on(config, storage, Arc::new(net.clone()), Arc::new(NoopObserver), clock, seed, tasks)
             .await?;
     net.0.lock().insert(id, handle.clone());
     Ok(handle)
@@ -116,7 +116,7 @@ async fn cluster(net: &Net, formats: [u8; 3]) -> (Vec<RaftHandle>, Vec<MemFiles>
     (servers, files)
 }
 
-/// The one of the first two that leads, which understand everything. The third one gives leadership up for it.
+/// Returns the leader among the first two servers, which support all formats. If the third leads, it transfers leadership first.
 async fn leader(servers: &[RaftHandle]) -> RaftHandle {
     let begun = Instant::now();
     loop {
@@ -124,7 +124,7 @@ async fn leader(servers: &[RaftHandle]) -> RaftHandle {
             if server.id() != ServerId(3) {
                 return server.clone();
             }
-            // It may have lost it meanwhile, which is as good.
+            // An error is fine: the server may already have lost leadership.
             let _ = server.transfer_leader(Some(ServerId(1))).await;
         }
         assert!(begun.elapsed() < Duration::from_secs(60), "none of the newer servers leads");
@@ -132,7 +132,7 @@ async fn leader(servers: &[RaftHandle]) -> RaftHandle {
     }
 }
 
-/// Writes through whoever leads; answers the index.
+/// Writes through the current leader, and returns the index.
 async fn write(servers: &[RaftHandle], command: Command) -> u64 {
     loop {
         match leader(servers).await.propose(command.clone()).await {
@@ -147,7 +147,7 @@ async fn write(servers: &[RaftHandle], command: Command) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_meets_something_newer_stops_applying_and_goes_on_to_vote() {
+async fn a_newer_format_stops_applying_but_not_voting() {
     let net = Net::default();
     let (mut servers, files) = cluster(&net, [2, 2, 1]).await;
     let before = write(&servers, set("before")).await;
@@ -163,12 +163,12 @@ async fn a_server_that_meets_something_newer_stops_applying_and_goes_on_to_vote(
     until("its log does not grow", || servers[2].status_now().last_log >= index + 100).await;
     assert_eq!(servers[2].status_now().applied, servers[2].state().index());
     let leading = leader(&servers).await;
-    // Whoever takes over, it is another one.
+    // Even an explicit transfer must not make the outdated server the leader.
     let _ = leading.transfer_leader(Some(ServerId(3))).await;
     until("nobody leads", || servers.iter().any(|s| s.status_now().is_leader())).await;
     assert!(!servers[2].status_now().is_leader(), "it must never lead");
 
-    // With one of the others down, its vote is what elects the last one.
+    // With one of the other servers down, the remaining one needs the outdated server's vote.
     let down = leader(&servers).await;
     net.0.lock().remove(&down.id());
     down.shutdown().await;
@@ -177,7 +177,7 @@ async fn a_server_that_meets_something_newer_stops_applying_and_goes_on_to_vote(
     let last = write(std::slice::from_ref(&other), set("with its vote")).await;
     assert!(!servers[2].status_now().is_leader());
 
-    // The same program does not start on this data again, and the newer one goes on from it.
+    // The old release refuses to restart on this data, and the newer one resumes from it.
     net.0.lock().remove(&ServerId(3));
     servers.remove(2).shutdown().await;
     let old = files[2].copy();

@@ -1,4 +1,4 @@
-//! What must hold, checked while a history runs and after it.
+//! Safety properties, checked during and after a run.
 
 use catalog::{ChangeSet, Store, run_query};
 use parking_lot::Mutex;
@@ -10,7 +10,7 @@ use types::{
     query::{Query, QueryResult},
 };
 
-/// The key that every write sets besides its own.
+/// The shared key that every write sets in addition to its own key.
 pub const REGISTER: &str = "register";
 
 #[derive(Clone, Debug)]
@@ -84,7 +84,7 @@ impl Journal {
     pub fn count(&self) -> usize {
         self.0.lock().events.len()
     }
-    /// One leader a term.
+    /// Checks that each term has at most one leader.
     pub fn status(&self, id: ServerId, s: &RaftStatus) {
         if s.is_leader() {
             let other = *self.0.lock().leaders.entry(s.term).or_insert(id);
@@ -93,7 +93,7 @@ impl Journal {
             }
         }
     }
-    /// Reads and writes take effect in one order, the log's, that agrees with real time; nothing acknowledged is missing.
+    /// Checks that reads and writes are linearizable in log order, and that no acknowledged write is lost.
     pub fn verify(&self, store: &Store) {
         let events = self.0.lock().events.clone();
         let mut acked: BTreeMap<u64, &str> = BTreeMap::new();
@@ -135,25 +135,25 @@ impl Journal {
     }
 }
 
-/// Listens to one incarnation of a server.
-pub struct Ear {
+/// Observes the state of one incarnation of a server.
+pub struct StateObserver {
     pub journal: Arc<Journal>,
     pub id: ServerId,
     pub last: Mutex<u64>,
 }
 
-impl Observer for Ear {
+impl Observer for StateObserver {
     fn published(&self, store: Arc<Store>, changes: &ChangeSet) {
-        self.look(&store, !changes.is_empty());
+        self.check_state(&store, !changes.is_empty());
     }
     fn replaced(&self, store: Arc<Store>) {
-        self.look(&store, true);
+        self.check_state(&store, true);
     }
 }
 
-impl Ear {
-    /// The index only grows, and no two servers have different states at one index.
-    fn look(&self, store: &Store, changed: bool) {
+impl StateObserver {
+    /// Checks that the index never decreases, and that all servers have the same state at an index.
+    fn check_state(&self, store: &Store, changed: bool) {
         let index = store.index();
         let mut last = self.last.lock();
         if index < *last {

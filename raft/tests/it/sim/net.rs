@@ -20,7 +20,7 @@ struct State {
     cut: BTreeSet<(ServerId, ServerId)>,
     loss: f64,
     delay_max_ms: u64,
-    /// The receiver, least size and delay of one request that is to arrive late.
+    /// The receiver, minimum size and delay of the next request to delay.
     late: Option<(ServerId, usize, Duration)>,
 }
 
@@ -76,14 +76,14 @@ impl Net {
     }
 }
 
-/// One server's network card; of no use to it after its power failed.
-pub struct Card {
+/// A server's network interface, which stops working after a power failure.
+pub struct Interface {
     pub net: Arc<Net>,
     pub me: ServerId,
     pub epoch: u64,
 }
 
-impl Transport for Card {
+impl Transport for Interface {
     fn call(
         &self,
         _: &Peer,
@@ -106,7 +106,7 @@ impl Transport for Card {
                 return Err(TransportError::Unreachable("no route".into()));
             };
             let (tx, rx) = oneshot::channel();
-            // In a task of the receiver: that the sender stops waiting does not stop it.
+            // Serve in a task of the receiver, so that it continues if the sender times out.
             tasks.spawn("serve", async move { drop(tx.send(handle.handle(request).await)) });
             let Ok(answer) = rx.await else { return lost().await };
             let Some(back) = self.net.travel() else { return lost().await };

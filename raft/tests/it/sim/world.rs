@@ -1,8 +1,8 @@
-//! Servers, clients and what happens to them.
+//! The simulated servers, clients and faults.
 
 use super::{
-    check::{Done, Ear, Event, Journal, REGISTER, get},
-    net::{Card, Net},
+    check::{Done, StateObserver, Event, Journal, REGISTER, get},
+    net::{Interface, Net},
 };
 use parking_lot::Mutex;
 use raft::{
@@ -21,7 +21,7 @@ use types::{
 struct Server {
     id: ServerId,
     files: MemFiles,
-    /// `None` while it has no power.
+    /// `None` while the server is powered off.
     handle: Option<RaftHandle>,
     tasks: Tasks,
 }
@@ -99,8 +99,8 @@ impl World {
         let storage =
             Storage { files: Arc::new(files), dir: "/raft".into(), driver: Driver::Simulated { delay } };
         let tasks = Tasks::new(Shutdown::new());
-        let card = Arc::new(Card { net: self.net.clone(), me: id, epoch });
-        let ear = Arc::new(Ear { journal: self.journal.clone(), id, last: Mutex::new(0) });
+        let card = Arc::new(Interface { net: self.net.clone(), me: id, epoch });
+        let ear = Arc::new(StateObserver { journal: self.journal.clone(), id, last: Mutex::new(0) });
         let seed = RngSeed::fixed(self.seed.wrapping_mul(1000) + epoch);
         match RaftHandle::start_on(config, storage, card, ear, self.clock.clone(), seed, tasks.clone()).await
         {
@@ -129,13 +129,13 @@ impl World {
         if let Some(handle) = server.handle.take() {
             self.net.unplug(server.id);
             server.files = server.files.crash(rng);
-            // What is left of the process ends; nothing of it can reach disk or network any more.
+            // Stop the remaining tasks, which can no longer reach the disk or the network.
             server.tasks.spawn("end", async move { handle.shutdown().await });
         }
     }
 
-    /// The server comes back with an empty disk and its old id. Not while another one still lacks something: a majority without
-    /// its disks has lost what it acknowledged, whatever it does.
+    /// Wipes a server's disk and keeps its ID. Skipped while another server is catching up, because acknowledged writes cannot
+    /// survive the loss of a majority's disks.
     fn lose_disk(&self, at: usize, rng: &mut impl Rng) {
         if self.up().len() == self.ids().len() && self.up().iter().all(RaftHandle::is_complete) {
             self.crash(at, rng);
@@ -166,7 +166,7 @@ async fn client(world: Arc<World>, number: usize, mut rng: impl RngCore, until: 
         let at = rng.random_range(0..n);
         let start = Instant::now();
         if rng.random_bool(0.6) {
-            // Mostly to the leader, so that there is something to lose.
+            // Send most requests to the leader, so that enough writes are acknowledged.
             let handle = if rng.random_bool(0.8) { world.leader() } else { world.handle(at) };
             let Some(handle) = handle else { continue };
             seq += 1;
@@ -192,7 +192,7 @@ async fn client(world: Arc<World>, number: usize, mut rng: impl RngCore, until: 
     }
 }
 
-async fn trouble(world: &Arc<World>, rng: &mut impl Rng) {
+async fn inject_faults(world: &Arc<World>, rng: &mut impl Rng) {
     let n = world.ids().len();
     let at = rng.random_range(0..n);
     match rng.random_range(0..14) {
@@ -202,7 +202,7 @@ async fn trouble(world: &Arc<World>, rng: &mut impl Rng) {
             world.start(at).await;
         }
         3 => {
-            // All at once.
+            // Crash all servers simultaneously.
             (0..n).for_each(|at| world.crash(at, rng));
             for at in 0..n {
                 world.start(at).await;
@@ -238,7 +238,7 @@ async fn trouble(world: &Arc<World>, rng: &mut impl Rng) {
             }
         }
         9 => {
-            // A server leaves and comes back without its vote first.
+            // Remove a server, and add it back as a non-voter first.
             if let Some(h) = world.leader() {
                 let id = world.ids()[at];
                 if h.remove(id).await == Err(raft::AdminError::NotLeader)
@@ -285,7 +285,7 @@ async fn recover(world: &Arc<World>) {
         loop {
             if let Some(h) = world.leader() {
                 for id in world.ids() {
-                    // A removed server is a member again at the end.
+                    // Restore any removed server as a voter.
                     if !h.membership().get(id).is_some_and(|s| s.voter) {
                         let _ = h.add_learner(id, peer(id)).await;
                         let _ = h.promote(id).await;
@@ -310,14 +310,14 @@ async fn recover(world: &Arc<World>) {
     }
 }
 
-/// Runs the history of `seed` and answers what went wrong, and how many disks were lost on the way.
+/// Runs one seed, and returns the failures and the number of lost disks.
 pub async fn history(seed: u64) -> (Vec<String>, usize) {
     let root = RngSeed::fixed(seed);
     let mut rng = root.fork("events");
     let n = if rng.random_bool(0.25) { 5 } else { 3 };
     let world = World::started(seed, n).await;
     let everyone = world.everyone();
-    // Each may bootstrap with the same set; one that has heard of the cluster refuses.
+    // Several servers may bootstrap with the same membership. One that already knows the cluster rejects the call.
     for at in 0..rng.random_range(1..=n as usize) {
         if let Some(h) = world.handle(at) {
             let _ = h.bootstrap(everyone.clone()).await;
@@ -331,7 +331,7 @@ pub async fn history(seed: u64) -> (Vec<String>, usize) {
     }
     sleep(Duration::from_secs(1)).await;
     while Instant::now() < until {
-        trouble(&world, &mut rng).await;
+        inject_faults(&world, &mut rng).await;
         sleep(Duration::from_millis(rng.random_range(0..500))).await;
     }
     recover(&world).await;

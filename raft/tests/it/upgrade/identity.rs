@@ -1,4 +1,4 @@
-//! The cluster's identity: how it comes about, also during an upgrade, and whom it keeps out.
+//! The cluster identity: agreement on it, including during an upgrade, and rejection of foreign servers.
 
 use super::{Net, cluster, leader, peer, set, start, until, write};
 use raft::{
@@ -84,7 +84,7 @@ async fn a_member_that_formed_its_own_cluster_takes_no_entries_and_no_snapshot()
         let (mut servers, _) = cluster(&net, [format; 3]).await;
         replicates(&servers).await;
         servers.remove(2).shutdown().await;
-        // Another network, so that it bootstraps before the old leader reaches it.
+        // Use a separate network, so that the server bootstraps before the old leader reaches it.
         let other = alone(&Net::default(), 3, 4).await;
         agreed(std::slice::from_ref(&other)).await;
         let before = (other.state().index(), other.status_now().term);
@@ -119,7 +119,7 @@ async fn a_server_that_a_recovery_left_out_does_not_return_with_its_log() {
     servers[2].shutdown().await;
     assert!(matches!(start(&Net::default(), 3, &files[2], 4).await, Err(raft::StartError::LeftOut { .. })));
 
-    // A recovery of the one that was left out wins in turn.
+    // Recovering the excluded server supersedes the first recovery.
     let (other, storage) = (Net::default(), Storage { files: Arc::new(files[2].clone()), ..storage });
     recovery::rewrite(ServerId(3), &storage, &[Server { id: ServerId(3), peer: peer(3), voter: true }])
         .unwrap();

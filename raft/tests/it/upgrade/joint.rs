@@ -14,7 +14,7 @@ use std::{
 };
 use tokio::time::Instant;
 
-/// Appends the entry with which such a release begins to promote server 4.
+/// Appends the joint configuration entry with which release 0.2.0 starts to promote server 4.
 async fn append_joint(server: ServerId, files: &MemFiles) {
     let segments = Arc::new(Segments::new(Arc::new(files.clone()), "/raft/log".into(), server, 64 << 10));
     let found = recover(&segments, 0, |_| Ok(())).unwrap();
