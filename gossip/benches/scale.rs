@@ -53,7 +53,7 @@ fn main() {
     phase(&mut sim, &format!("{joining} join, all {nodes} see all"), |s| {
         form_within(s, joining, within, LIMIT)
     });
-    // The tables are equal now. Sharing them leaves memory for the suspicions of the last phase.
+    // All member tables are identical here. Share them, to free memory for the last phase's suspicions.
     Core::converge(&mut sim.cores, sim.now);
     sim.run_until(LIMIT, |s| s.cores.iter().all(|c| c.backlog() == (0, 0)));
     phase(&mut sim, "idle", |s| {

@@ -1,4 +1,4 @@
-//! Local health (Lifeguard, section "Self-awareness"): whoever cannot trust its own observations probes slower.
+//! Local health (Lifeguard's "self-awareness"): a member that appears degraded probes more slowly.
 
 /// A score from 0 (healthy) to one less than the configured bound.
 #[derive(Clone, Copy, Debug)]
@@ -14,7 +14,7 @@ impl Awareness {
     pub(crate) fn score(self) -> u32 {
         self.score
     }
-    /// Factor for probe periods and waits.
+    /// The multiplier for probe intervals and timeouts.
     pub(crate) fn factor(self) -> u32 {
         self.score + 1
     }

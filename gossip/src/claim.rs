@@ -1,4 +1,4 @@
-//! Which cluster a member belongs to. It travels as a tag, which earlier releases pass on without reading it.
+//! A member's cluster ID, gossiped as a tag that earlier releases forward without interpreting it.
 
 use std::{fmt, net::SocketAddr};
 use types::{Str, member::ClusterId};
@@ -40,11 +40,11 @@ pub struct Refusal {
     pub addr: SocketAddr,
     /// The datacenter name that both clusters have.
     pub datacenter: Str,
-    /// The cluster on this side.
+    /// The local cluster's ID.
     pub ours: ClusterId,
-    /// The cluster on the member's side.
+    /// The rejected member's cluster ID.
     pub theirs: ClusterId,
-    /// Whether that cluster has a live server.
+    /// Whether the other cluster has a live server.
     pub has_servers: bool,
 }
 

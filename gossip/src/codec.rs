@@ -1,4 +1,4 @@
-//! The byte form of foca's messages, and a look into a packet before foca sees it.
+//! The wire encoding of foca's messages, and packet parsing ahead of foca.
 
 use crate::{
     NodeId,
@@ -7,7 +7,7 @@ use crate::{
 use bytes::{Buf, BufMut};
 use foca::{Header, Member, Message, State};
 
-/// foca's codec: stateless, compact, refuses what does not fit.
+/// A stateless, compact codec for foca. Encoding fails if the buffer is too small.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WireCodec;
 
@@ -110,18 +110,18 @@ fn read_member(r: &mut Reader<'_>) -> Result<Member<NodeId>, WireError> {
     Ok(Member::new(id, incarnation, state))
 }
 
-/// A well-formed packet of foca, taken apart.
+/// A parsed SWIM packet.
 pub(crate) struct SwimPacket<'a> {
     pub(crate) header: Header<NodeId>,
     pub(crate) updates: Vec<Member<NodeId>>,
     /// The encoded header, which is all that foca is given.
     pub(crate) head: &'a [u8],
-    /// Broadcasts of ours that rode along.
+    /// Piggybacked broadcasts.
     pub(crate) items: Vec<&'a [u8]>,
 }
 
 impl<'a> SwimPacket<'a> {
-    /// Checks a packet as a whole, so that none is applied in part.
+    /// Parses and validates the whole packet, so that a malformed one is never partially applied.
     pub(crate) fn parse(data: &'a [u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(data);
         let header = read_header(&mut r)?;

@@ -1,4 +1,4 @@
-//! What a pool has done, in numbers.
+//! Per-pool counters.
 
 use crate::seal::OpenError;
 
@@ -8,7 +8,7 @@ macro_rules! counters {
         #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
         pub struct Counters { $($(#[$doc])* pub $name: u64,)* }
         impl Counters {
-            /// Name and value of each, for telemetry.
+            /// Each counter's name and value, for telemetry.
             pub fn iter(&self) -> impl Iterator<Item = (&'static str, u64)> {
                 [$((stringify!($name), self.$name),)*].into_iter()
             }
@@ -25,13 +25,13 @@ counters! {
     bytes_in,
     /// Bytes sent in packets.
     bytes_out,
-    /// Packets dropped: not of this protocol, damaged, truncated, of another pool.
+    /// Packets dropped: wrong protocol or pool, corrupt or truncated.
     dropped_malformed,
-    /// Packets dropped: no installed key opens them.
+    /// Packets dropped: no installed key decrypts them.
     dropped_no_key,
-    /// Packets dropped: plain where only sealed ones are accepted, or sealed where there is no key.
+    /// Packets dropped: plaintext when encryption is required, or encrypted when there is no key.
     dropped_mode,
-    /// Packets dropped: seen before.
+    /// Packets dropped: replays.
     dropped_replayed,
     /// Packets dropped: from a source that is not allowed.
     dropped_source,
@@ -47,7 +47,7 @@ counters! {
     suspicions_refuted,
     /// Members declared failed here.
     members_failed,
-    /// User events that were news.
+    /// User events seen for the first time.
     user_events,
     /// Full state exchanges.
     syncs,

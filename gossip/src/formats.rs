@@ -1,4 +1,4 @@
-//! What members send each other has the bytes that released versions know.
+//! Tests that the wire format matches released versions.
 
 use crate::{
     Key, Keyring, KeyringAction, NodeId,
@@ -34,7 +34,7 @@ fn again<T>(
 
 fn record() -> Vec<u8> {
     let mut tags: BTreeMap<Str, Str> = BTreeMap::new();
-    // Each key that is sent as one byte, in its order, which is that of the values.
+    // Cover every tag key that has a one-byte encoding, in the order of those encodings.
     for (at, key) in crate::meta::KNOWN_KEYS.iter().enumerate() {
         tags.insert(Str::new_static(key), Str::from(format!("v{at}")));
     }

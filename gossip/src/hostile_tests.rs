@@ -1,4 +1,4 @@
-//! Bytes that no member would send: they are refused, counted, and change nothing that lasts.
+//! Malformed input is rejected and counted, and has no lasting effect.
 
 use crate::{
     Core, CoreConfig, Output, Timing,
@@ -36,16 +36,16 @@ pub(crate) fn core(n: u16) -> Core {
     Core::new(config, Duration::ZERO, ChaCha8Rng::seed_from_u64(u64::from(n))).unwrap()
 }
 
-/// A few members that have met, and every message that was exchanged: opened packets, bodies of streams.
+/// Builds a small pool, and returns it with all exchanged packet payloads and stream bodies.
 fn pool() -> (Vec<Core>, Vec<Vec<u8>>, Vec<Vec<u8>>) {
     let mut cores: Vec<Core> = (1..=4).map(core).collect();
     let (mut packets, mut bodies) = (Vec::new(), Vec::new());
     let mut now = Duration::ZERO;
     for i in 1..4 {
         let request = cores[i].sync_request(now, true);
-        let answer = cores[0].handle_request(now, &request).unwrap().body;
-        cores[i].sync_answered(now, &answer).unwrap();
-        bodies.extend([request, answer]);
+        let response = cores[0].handle_request(now, &request).unwrap().body;
+        cores[i].sync_answered(now, &response).unwrap();
+        bodies.extend([request, response]);
     }
     cores[0].fire_event("first".into(), bytes::Bytes::new()).unwrap();
     let id = cores[1].id();
@@ -53,7 +53,7 @@ fn pool() -> (Vec<Core>, Vec<Vec<u8>>, Vec<Vec<u8>>) {
     bodies.push(cores[0].ping_request(id));
     bodies.push(cores[0].keyring_request(crate::KeyringAction::Install, "AAAA"));
     cores[2].fire_event("deploy".into(), bytes::Bytes::from_static(b"now")).unwrap();
-    // The fourth never hears a datagram, so that suspicion and all that follows is in the collection, too.
+    // The fourth member receives no datagrams, so that the corpus includes suspicion and failure messages.
     for _ in 0..400 {
         now += Duration::from_millis(50);
         let mut sent = Vec::new();
@@ -111,7 +111,7 @@ proptest! {
 }
 
 #[test]
-fn damaged_messages_never_panic_and_the_pool_goes_on() {
+fn corrupt_messages_never_panic_or_break_the_pool() {
     let (mut cores, packets, bodies) = pool();
     assert!(
         packets.len() > 100 && [3, 7].iter().all(|kind| packets.iter().any(|p| p[0] == *kind)),
@@ -125,7 +125,7 @@ fn damaged_messages_never_panic_and_the_pool_goes_on() {
         let bad = damage(bytes, rng.random(), rng.random_range(0..2000), rng.random());
         decode_all(&bad);
         now += Duration::from_millis(1);
-        // A member that holds no wrong key but sends nonsense: sealed as it should be.
+        // Seal the corrupt payload correctly, as a faulty member with a valid key would.
         let sealed = cores[1].seal_for_tests(&bad);
         cores[0].handle_datagram(now, addr(2), &sealed);
         if round % 10 == 0 {
@@ -146,7 +146,7 @@ fn damaged_messages_never_panic_and_the_pool_goes_on() {
     assert_eq!(cores[0].members().iter().filter(|m| m.name == "n1").count(), 1);
     let mut fresh = core(8);
     let request = fresh.sync_request(now, true);
-    let answer = cores[0].handle_request(now, &request).unwrap();
-    fresh.sync_answered(now, &answer.body).unwrap();
+    let response = cores[0].handle_request(now, &request).unwrap();
+    fresh.sync_answered(now, &response.body).unwrap();
     assert!(fresh.members().iter().any(|m| m.name == "n1"), "it still answers");
 }

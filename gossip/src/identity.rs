@@ -1,4 +1,4 @@
-//! Who a member is to the failure detector.
+//! Member identities for the failure detector.
 
 use std::{
     fmt,
@@ -6,14 +6,14 @@ use std::{
 };
 use types::Str;
 
-/// Largest bump: it travels in six bytes.
+/// The maximum `bump`, which is encoded in six bytes.
 const BUMP_MAX: u64 = (1 << 48) - 1;
 
-/// Identity of one run of one member: 17 bytes on the wire (29 with IPv6).
+/// Identifies one run of a member: 17 bytes on the wire (29 with IPv6).
 ///
-/// Members are told apart by address; of two identities with one address the higher `bump` wins, so a
-/// restart and a refuted death replace their past. `short` is a hash of the name: it tells a member that came back
-/// from another one that was given its address.
+/// Members are keyed by address. `bump` is a generation counter: for the same address the higher one wins, so a restart or a refuted
+/// death supersedes the old identity. `short` is a hash of the name, which distinguishes a returning member from another that reuses
+/// its address.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId {
     ip: Ip,
@@ -22,15 +22,15 @@ pub struct NodeId {
     bump: u64,
 }
 
-/// As IPv6, mapped where it is IPv4. In two halves, because the alignment of `u128` would pad every table entry; the half that usually
-/// differs is compared first.
+/// An IPv6 or IPv4-mapped address. It is stored as two halves, because `u128` alignment would pad every table entry. The half that
+/// usually differs is compared first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 struct Ip {
     low: u64,
     high: u64,
 }
 
-/// What members are told apart by.
+/// A member's IP address and port, used as its key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct AddrKey(Ip, u16);
 
@@ -74,7 +74,7 @@ impl NodeId {
         let bits = u128::from(self.ip.high) << 64 | u128::from(self.ip.low);
         SocketAddr::new(IpAddr::V6(Ipv6Addr::from_bits(bits)).to_canonical(), self.port)
     }
-    /// Grows with each run.
+    /// The generation counter, which increases with each run.
     pub fn bump(&self) -> u64 {
         self.bump
     }
@@ -84,7 +84,7 @@ impl NodeId {
     pub(crate) fn short(&self) -> u32 {
         self.short
     }
-    /// The same member in its next run; `None` when the numbers are used up.
+    /// The member's next identity after `bump`, or `None` if the counter is exhausted.
     pub(crate) fn after(&self, bump: u64) -> Option<Self> {
         let bump = bump.max(self.bump).checked_add(1).filter(|b| *b <= BUMP_MAX)?;
         Some(Self { bump, ..*self })

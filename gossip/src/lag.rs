@@ -1,8 +1,8 @@
-//! How late this process runs. When a machine is short of CPU, answers are late too: ours, and those of other members on it.
+//! Measures this process's scheduling delay. On a CPU-starved host, acks from this member and its neighbors are late too.
 
 use std::time::Duration;
 
-/// A timer that is less late than this says nothing.
+/// Timer delays below this threshold are ignored.
 const NOTICEABLE: Duration = Duration::from_millis(50);
 
 /// The recent peak of the probe timer's delay.
@@ -14,14 +14,14 @@ pub(crate) struct Lag {
 }
 
 impl Lag {
-    /// Notes the current deadline, which may be in the past.
+    /// Records the current deadline, which may be in the past.
     pub(crate) fn expect(&mut self, now: Duration, deadline: Option<Duration>) {
         if self.timer.map(|(at, _)| at) != deadline {
             self.timer = deadline.map(|at| (at, now));
         }
     }
 
-    /// The timer for `deadline` has fired. A delay counts up to `max`.
+    /// Records that the timer for `deadline` fired. The measured delay is capped at `max`.
     pub(crate) fn fired(&mut self, now: Duration, deadline: Option<Duration>, max: Duration) {
         let timer = self.timer.take().filter(|(at, _)| Some(*at) == deadline);
         let delay = timer.map_or(Duration::ZERO, |(at, set)| now.saturating_sub(at.max(set)));
@@ -29,7 +29,7 @@ impl Lag {
         self.peak = if peak < NOTICEABLE { Duration::ZERO } else { peak };
     }
 
-    /// The extra time for an answer: the delay on both sides, and a margin.
+    /// Extra time to wait for an ack: the scheduling delay at both ends, plus a margin.
     pub(crate) fn slack(self) -> Duration {
         self.peak * 3
     }

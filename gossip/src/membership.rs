@@ -1,13 +1,15 @@
-//! The protocol as a value: datagrams, stream messages, commands and time go in; sends, probes and events come out.
+//! The gossip protocol as a sans-I/O state machine. Its inputs are datagrams, stream messages, commands and time. Its outputs are
+//! sends, probes and events.
 //!
 //! # What foca does
-//! foca runs SWIM's probe cycle (direct and indirect probes and their answers), refutes suspicions of this member, and renews its
-//! identity. Its member list and its queues are searched linearly for every packet, so it is given neither the pool nor updates:
+//! foca runs SWIM's probe cycle (direct and indirect probes and their acks), refutes suspicions of this member, and renews its
+//! identity. It scans its member list and queues for every packet, so both are kept outside it:
 //! - *Members* are in the roster. foca's view holds only those in the current probe, which also lets `probe` choose the target.
-//! - *Updates and broadcasts* wait in queues here (`spread`). foca receives and produces only the headers of packets.
-//!   A large pool spreads joins in batches (`joins`).
-//! - *Timers* follow Lifeguard. Probes are stretched by the local health factor. Every member that hears of a suspicion starts its own
-//!   clock (`update`), and a few chosen at random ask the suspect at once, which tells it, and confirm only if it does not answer.
+//! - *Updates and broadcasts* are queued in `spread`. foca consumes and produces only packet headers. A large pool disseminates joins
+//!   in batches (`joins`).
+//! - *Timers* follow Lifeguard. Probe timing scales with the local health factor. Every member that learns of a suspicion starts its
+//!   own timer (`update`). A random few ping the suspect immediately, which also notifies it, and confirm only if it does not
+//!   respond.
 
 mod clone;
 mod cluster;
@@ -36,7 +38,7 @@ use crate::{
     packet::{Item, Packet},
     queue::Queue,
     rng::FocaRng,
-    roster::{Roster, Told},
+    roster::{Roster, Notification},
     seal::{OVERHEAD, Seal},
     sink::Sink,
     suspicion::Suspicion,
@@ -63,78 +65,78 @@ pub use stream::{KeysAnswer, StreamAnswer, StreamError};
 
 /// Largest datagram that is sent or accepted.
 pub const PACKET_BYTES_MAX: usize = 1400;
-/// Room for the content of a packet.
+/// Maximum payload of a packet.
 const CONTENT_BYTES_MAX: usize = PACKET_BYTES_MAX - OVERHEAD;
 /// From this size on, a pool batches joins and sends confirmations less often.
 const LARGE_POOL: usize = 64;
-/// Outputs that wait to be fetched; beyond it packets are dropped, which gossip survives.
+/// Capacity of the output queue. Further packets are dropped, which gossip tolerates.
 const OUTPUTS_MAX: usize = 16_384;
 const OUTPUTS_KEPT: usize = 16;
 
-/// What a core is made from.
+/// The configuration of a `Core`.
 #[derive(Clone, Debug)]
 pub struct CoreConfig {
     /// Name of this member.
     pub name: Str,
-    /// Address that others reach it at.
+    /// The advertise address.
     pub addr: SocketAddr,
-    /// Higher than in any earlier run; see [`NodeId::new`].
+    /// The generation counter, which must exceed that of every earlier run. See [`NodeId::new`].
     pub bump: u64,
     /// Time since the Unix epoch. Members whose clocks agree coordinate their probes; a wrong clock only slows detection.
     pub wall_clock: Duration,
-    /// What both sides of every message must share: pool and datacenter. At most 255 bytes count.
+    /// Identifies the pool and datacenter, and must match between sender and receiver. Only the first 255 bytes are used.
     pub label: Str,
     /// Tags.
     pub tags: BTreeMap<Str, Str>,
-    /// Intervals.
+    /// Protocol intervals and timeouts.
     pub timing: Timing,
-    /// Keys.
+    /// Encryption keys.
     pub keyring: Option<Keyring>,
-    /// Refuse plain messages when there are keys.
+    /// Reject plaintext messages if a keyring is set.
     pub verify_incoming: bool,
-    /// Seal what is sent when there are keys.
+    /// Encrypt outgoing messages if a keyring is set.
     pub verify_outgoing: bool,
     /// How long a failed member is remembered.
     pub reconnect_timeout: Duration,
     /// How long a member that left is remembered.
     pub tombstone_timeout: Duration,
-    /// Keep a network coordinate, and tell it to those who probe.
+    /// Maintain a network coordinate, and include it in probe acks.
     pub coordinates: bool,
 }
 
-/// Something for the shell to do.
+/// An action for the I/O driver.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Output {
     /// Send a datagram.
     Send {
-        /// Where to.
+        /// The destination.
         to: SocketAddr,
         /// Sealed bytes.
         packet: Vec<u8>,
     },
-    /// Tell the agent.
+    /// Deliver a member event to the agent.
     Event(MemberEvent),
-    /// A user event that was not seen before, those of our own included.
+    /// Deliver a new user event, which may have been fired locally.
     User(UserEvent),
-    /// Warn the operator.
+    /// Warn the operator of a name conflict.
     Conflict(NameConflict),
     /// Warn the operator: a member of another cluster was refused.
     Refused(Box<Refusal>),
-    /// Warn the operator: probes are answered over TCP but not over UDP, the last one by this address.
+    /// Warn the operator that probes succeed over TCP but not UDP. Holds the most recent such target.
     UdpBlocked(SocketAddr),
     /// Exchange the full state with this address over a stream ([`Core::sync_request`]).
     Sync {
-        /// Where to.
+        /// The peer's address.
         to: SocketAddr,
     },
-    /// A probe by datagram got no answer: try a stream ([`Core::ping_request`], [`Core::ping_answered`], [`Core::ping_refused`]).
+    /// A UDP probe timed out: fall back to TCP ([`Core::ping_request`], [`Core::ping_answered`], [`Core::ping_refused`]).
     Ping {
-        /// Who.
+        /// The probe's target.
         id: NodeId,
-        /// Which probe.
+        /// The probe's sequence number.
         number: u8,
     },
-    /// The leave has spread; nothing more will be sent.
+    /// The leave has been disseminated. Nothing more will be sent.
     Left,
 }
 
@@ -156,11 +158,11 @@ enum Leave {
     Done,
 }
 
-/// One member of one pool.
+/// The local member's protocol state for one pool.
 pub struct Core {
     foca: Engine,
     sink: Sink,
-    /// Wall clock time at `now` zero.
+    /// The wall clock time that corresponds to monotonic time zero.
     wall_origin: Duration,
     timing: Timing,
     reconnect_timeout: Duration,
@@ -172,37 +174,37 @@ pub struct Core {
     claim: Option<Claim>,
     udp: udp::UdpHealth,
     suspicions: HashMap<NodeId, Suspicion, ahash::RandomState>,
-    /// No suspicion needs attention before this.
-    next_judgment: Duration,
+    /// The earliest deadline of any suspicion.
+    next_suspicion_check: Duration,
     judgment_deferred: bool,
     /// When the last datagram arrived.
-    last_heard: Duration,
+    last_received: Duration,
     awareness: Awareness,
     lag: Lag,
     probe: Probe,
     rounds: Schedule,
-    /// In the order in which they are due.
+    /// Pending relays, ordered by deadline.
     relays: Vec<Relay>,
     updates: Queue,
     broadcasts: Queue,
     /// Something was queued since the last gossip round.
     fresh: bool,
     wants: BTreeMap<NodeId, Want>,
-    /// Members that were heard of, and from whom. They become `wants` unless the same message has their records.
-    heard_of: Vec<(NodeId, Option<NodeId>)>,
+    /// Unknown members that a message mentioned, with its sender. They move to `wants` unless the message also carries their records.
+    mentioned: Vec<(NodeId, Option<NodeId>)>,
     joins: joins::Joins,
     shared_records: Option<SharedRecords>,
-    /// Forgotten on an operator's word: not taken back from others' memory.
+    /// Members pruned by an operator, which must not be re-added from other members' state.
     pruned: BTreeMap<NodeId, Duration>,
     leave: Leave,
     informant: Option<NodeId>,
-    /// Highest bump that anybody ascribes to our address.
+    /// The highest generation (`bump`) that any member has reported for our address.
     rumoured_bump: u64,
     next_reap: Duration,
     next_gossip: Duration,
     next_tick: Duration,
     next_sync: Duration,
-    /// No periodic state exchange was due yet.
+    /// True until the first periodic push/pull is due.
     first_sync: bool,
     next_reconnect: Duration,
     repair: repair::Repair,
@@ -214,10 +216,10 @@ pub struct Core {
 }
 
 impl Core {
-    /// A member that knows nobody yet. `now` is any monotonic time; all later ones count from the same origin.
+    /// Creates a member with no peers. `now` is a monotonic time, and all later times must share its origin.
     ///
     /// # Errors
-    /// What is too large about name or tags, in words for the operator.
+    /// The name or tags are too large.
     pub fn new(config: CoreConfig, now: Duration, mut rng: ChaCha8Rng) -> Result<Self, MemberError> {
         let mut fork = || ChaCha8Rng::from_seed(rng.random());
         let (foca_rng, seal_rng, own_rng) = (fork(), fork(), fork());
@@ -247,15 +249,15 @@ impl Core {
             claim: None,
             udp: udp::UdpHealth::default(),
             suspicions: HashMap::default(),
-            next_judgment: now,
+            next_suspicion_check: now,
             judgment_deferred: false,
-            last_heard: now,
+            last_received: now,
             probe: Probe::default(),
             rounds: Schedule::default(),
             updates: Queue::default(),
             broadcasts: Queue::default(),
             fresh: false,
-            heard_of: Vec::new(),
+            mentioned: Vec::new(),
             joins: joins::Joins::default(),
             shared_records: None,
             relays: Vec::new(),
@@ -281,7 +283,7 @@ impl Core {
         core.roster.learn(core.meta.clone());
         core.next_sync = now + core.jitter(core.timing.push_pull_interval);
         core.next_reconnect = now + core.jitter(core.timing.reconnect_interval);
-        core.tell();
+        core.flush_notifications();
         Ok(core)
     }
 
@@ -298,7 +300,7 @@ impl Core {
     pub fn refresh_members(&self, members: &mut Vec<Member>, since: u64, changed: impl FnMut(&Member)) {
         self.roster.refresh(members, since, changed);
     }
-    /// Grows with each change of [`Self::members`].
+    /// A counter that increases with each change of [`Self::members`].
     pub fn version(&self) -> u64 {
         self.roster.version()
     }
@@ -315,11 +317,11 @@ impl Core {
             },
         }
     }
-    /// Members in a state.
+    /// The number of members with this status.
     pub fn count(&self, status: MemberStatus) -> usize {
         self.roster.count(status)
     }
-    /// Whether it knows no other member, in any state. Its timers then have nothing to do unless it is leaving.
+    /// Whether no other member is known, in any state. The timers are then idle unless this member is leaving.
     pub fn is_alone(&self) -> bool {
         self.roster.nodes().nth(1).is_none()
     }
@@ -327,7 +329,7 @@ impl Core {
     pub fn health_score(&self) -> u32 {
         self.awareness.score()
     }
-    /// Broadcasts and updates that wait to be sent on.
+    /// The numbers of queued broadcasts and updates.
     pub fn backlog(&self) -> (usize, usize) {
         (self.broadcasts.len(), self.updates.len() + self.joins.len())
     }
@@ -335,27 +337,27 @@ impl Core {
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
-    /// Counts since start, for what the shell sees first.
+    /// Mutable counters, for events that the driver observes.
     pub fn counters_mut(&mut self) -> &mut Counters {
         &mut self.counters
     }
-    /// The keys.
+    /// The encryption keyring.
     pub fn keyring(&self) -> Option<&Keyring> {
         self.seal.keyring()
     }
-    /// Whether what is sent is sealed.
+    /// Whether outgoing messages are encrypted.
     pub fn encrypts(&self) -> bool {
         self.seal.encrypts()
     }
-    /// Whether a leave was asked for.
+    /// Whether a leave was requested.
     pub fn is_leaving(&self) -> bool {
         self.leave != Leave::No
     }
 
-    /// The next thing to do. Fetch until empty after each call that changes the core.
+    /// Returns the next output. Drain the outputs after each call that mutates the core.
     pub fn poll_output(&mut self) -> Option<Output> {
         if self.outputs.is_empty() {
-            // Gives back the memory of a burst.
+            // Release the capacity left over from a burst.
             self.outputs.shrink_to(OUTPUTS_KEPT);
         }
         self.outputs.pop_front()
@@ -395,7 +397,7 @@ impl Core {
         self.output(Output::Send { to, packet });
     }
 
-    /// Runs foca and does what it asks for.
+    /// Runs foca and processes its outputs.
     fn with_foca(
         &mut self,
         now: Duration,
@@ -422,7 +424,7 @@ impl Core {
                 _ => self.send_swim(&header),
             }
         }
-        // foca announces a new incarnation or identity to its view. Random members of the pool get it instead.
+        // foca would announce a new incarnation or identity only to its partial view, so send it to random pool members instead.
         if gossip {
             for peer in self.random_peers(self.timing.indirect_checks.max(1), None) {
                 self.send_message(peer, Message::Gossip);
@@ -430,48 +432,48 @@ impl Core {
         }
     }
 
-    /// Ends the handling of a message or of timers.
+    /// Post-processing after a message or timers were handled.
     fn finish(&mut self, now: Duration) {
         self.start_or_stop_probing(now);
         let before = self.wants.len();
-        for (id, informant) in std::mem::take(&mut self.heard_of) {
+        for (id, informant) in std::mem::take(&mut self.mentioned) {
             if self.roster.wants(&id) {
                 self.wants.insert(id, Want { informant, tries: 0, next: now });
             }
         }
         if self.wants.len() > before {
-            self.ask(now);
+            self.request_records(now);
         }
         self.pass_on_joins(now);
         self.lag.expect(now, self.probe_deadline());
-        self.tell();
+        self.flush_notifications();
     }
 
     fn want(&mut self, id: NodeId) {
-        self.heard_of.push((id, self.informant));
+        self.mentioned.push((id, self.informant));
     }
 
-    fn tell(&mut self) {
-        for told in std::mem::take(&mut self.roster.told) {
-            self.output(match told {
-                Told::Event(e) => Output::Event(e),
-                Told::Conflict(c) => Output::Conflict(c),
+    fn flush_notifications(&mut self) {
+        for notification in std::mem::take(&mut self.roster.notifications) {
+            self.output(match notification {
+                Notification::Event(e) => Output::Event(e),
+                Notification::Conflict(c) => Output::Conflict(c),
             });
         }
     }
 
-    /// Our identity is a new one: mirror it, and publish our record under it.
+    /// Adopts a renewed identity, and republishes the local record under it.
     fn rejoined(&mut self, now: Duration) {
         let id = self.id();
         self.sink.incarnation = 0;
         self.roster.renamed(id, now);
         self.roster.up(id, now);
         self.spread(&foca::Member::alive(id));
-        // The tags fitted before, and an identity of the same address has the same size.
+        // Cannot fail: the tags fit before, and the new identity has the same encoded size.
         let _ = self.publish(self.tags.clone(), self.leave != Leave::No);
     }
 
-    /// Makes a new version of our record known. Nothing changes when the tags do not fit.
+    /// Publishes a new version of the local record. Fails without changes if the tags are too large.
     fn publish(&mut self, tags: BTreeMap<Str, Str>, leaving: bool) -> Result<(), MemberError> {
         let all = tags.clone().into_iter().chain(self.claim.map(Claim::tag)).collect();
         let meta = Meta::new(self.id(), self.meta.version + 1, leaving, self.meta.name.clone(), &all)?;
@@ -479,7 +481,7 @@ impl Core {
         self.tags = tags;
         self.broadcast(&Item::Meta(meta.encoded()));
         self.roster.learn(meta);
-        self.tell();
+        self.flush_notifications();
         Ok(())
     }
 }
@@ -491,7 +493,7 @@ fn foca_config(timing: &Timing) -> foca::Config {
         probe_rtt: timing.probe_timeout,
         num_indirect_probes: at_least_one(timing.indirect_checks),
         max_packet_size: at_least_one(spread::SWIM_BYTES_MAX),
-        // The rest is not left to foca: see the head of this file.
+        // The remaining features are handled outside foca: see the module documentation.
         max_transmissions: NonZeroU8::MIN,
         suspect_to_down_after: timing.probe_interval,
         remove_down_after: None,
@@ -504,7 +506,7 @@ fn foca_config(timing: &Timing) -> foca::Config {
 
 #[cfg(test)]
 impl Core {
-    /// A packet with any content, sealed as this member would.
+    /// Seals an arbitrary payload as a packet from this member.
     pub(crate) fn seal_for_tests(&mut self, content: &[u8]) -> Vec<u8> {
         self.seal.seal_packet(content)
     }

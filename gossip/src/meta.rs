@@ -1,4 +1,4 @@
-//! Name and tags of a member, which travel apart from its identity.
+//! Member records: the name and tags, which are gossiped separately from the identity.
 
 use crate::{
     NodeId,
@@ -8,12 +8,12 @@ use crate::{
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 use types::Str;
 
-/// Most bytes of one encoded record: it must fit into a packet beside a header.
+/// Maximum size of an encoded record, which must fit in a packet together with a header.
 pub(crate) const META_BYTES_MAX: usize = 1100;
 const TAGS_MAX: usize = 64;
 
-/// Keys sent as one byte, their position. Closed: members of the first release refuse a position that they do not know, while any other
-/// key is spelled out.
+/// Tag keys that are encoded as their one-byte index. Do not extend this list: the first release rejects unknown indexes. Other keys
+/// are sent in full.
 pub(crate) const KNOWN_KEYS: [&str; 24] = [
     "role",
     "dc",
@@ -71,10 +71,10 @@ pub enum MemberError {
     RecordLength(usize),
 }
 
-/// The tag of a clone, which has the address of its original.
+/// The tag that marks a clone. Its value is the original's address.
 pub const CLONE_TAG: &str = "clone_of";
 
-/// What a member says of itself in one version. Clones share it.
+/// One version of a member's record. Cheap to clone.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Meta(Arc<Fields>);
 
@@ -88,15 +88,14 @@ impl std::ops::Deref for Meta {
 /// The content of a [`Meta`].
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Fields {
-    /// Which run of the member speaks.
+    /// The identity that published this record.
     pub(crate) id: NodeId,
-    /// Grows with each change within one run.
+    /// Incremented on each change within one run.
     pub(crate) version: u32,
-    /// Whether it announces its leave.
+    /// Whether the member is leaving.
     pub(crate) leaving: bool,
-    /// Name.
     pub(crate) name: Str,
-    /// Its cluster, which is not among [`Meta::tags`].
+    /// The member's cluster ID, which is hidden from [`Meta::tags`].
     pub(crate) claim: Option<Claim>,
     /// The encoded record, kept because it is sent far more often than its tags are read.
     encoded: Box<[u8]>,
@@ -104,10 +103,10 @@ pub(crate) struct Fields {
 }
 
 impl Meta {
-    /// A record of our own.
+    /// Builds the local member's record.
     ///
     /// # Errors
-    /// What is too large, in words for the operator.
+    /// The name or tags are too large.
     pub(crate) fn new(
         id: NodeId,
         version: u32,
@@ -157,7 +156,7 @@ impl Meta {
         Ok(Self(Arc::new(Fields { id, version, leaving, name, claim, encoded: out.into(), tags_at })))
     }
 
-    /// Reads one record that fills `bytes` and checks all of it.
+    /// Decodes and validates a record that spans all of `bytes`.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         if bytes.len() > META_BYTES_MAX {
             return Err(WireError::Malformed("member record too large"));
@@ -181,15 +180,15 @@ impl Meta {
         Ok(Self(Arc::new(Fields { id, version, leaving, name, claim, encoded: bytes.into(), tags_at })))
     }
 
-    /// The record as it is sent.
+    /// The record's wire encoding.
     pub(crate) fn encoded(&self) -> &[u8] {
         &self.encoded
     }
 
-    /// Its tags.
+    /// Decodes the tags.
     pub(crate) fn tags(&self) -> BTreeMap<Str, Str> {
         let mut tags = BTreeMap::new();
-        // The record was checked when it was made, so this cannot fail.
+        // Cannot fail, because the record was validated on construction.
         let _ = read_tags(&mut Reader::new(&self.encoded[self.tags_at..]), |key, value| {
             if !Claim::is_tag(&key) {
                 tags.insert(key, value);
@@ -198,17 +197,17 @@ impl Meta {
         tags
     }
 
-    /// Node id of the agent; empty if it tells none.
+    /// The agent's node ID, or empty if the tag is missing.
     pub(crate) fn node_id(&self) -> Str {
         self.tags().remove("id").unwrap_or_default()
     }
 
-    /// Whether it leaves its name to another run with the same node ID.
+    /// Whether the member yields its name to another run with the same node ID.
     pub(crate) fn is_clone(&self) -> bool {
         self.tags().contains_key(CLONE_TAG)
     }
 
-    /// Its datacenter in lower case; empty if it tells none.
+    /// The lowercased datacenter, or empty if the tag is missing.
     pub(crate) fn datacenter(&self) -> Str {
         types::names::fold(&self.tags().remove("dc").unwrap_or_default())
     }
@@ -218,12 +217,12 @@ impl Meta {
         types::format::of_tag(&self.tags().remove(types::format::TAG).unwrap_or_default())
     }
 
-    /// Whether this says more than `other` about the same address.
+    /// Whether this record supersedes `other` for the same address.
     pub(crate) fn newer_than(&self, other: &Self) -> bool {
         (self.id.bump(), self.version) > (other.id.bump(), other.version)
     }
 
-    /// Whether both say the same but for run, version and cluster.
+    /// Whether the records are equal, ignoring identity, version and cluster ID.
     pub(crate) fn same_content(&self, other: &Self) -> bool {
         self.name == other.name
             && (self.encoded[self.tags_at..] == other.encoded[other.tags_at..]
@@ -315,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_refused_in_words() {
+    fn oversized_records_are_rejected_with_a_message() {
         let id = NodeId::new("10.0.0.1:8301".parse().unwrap(), &Str::new("x"), 1);
         let tags = BTreeMap::from([(Str::new("k"), Str::from("v".repeat(1200)))]);
         assert_eq!(

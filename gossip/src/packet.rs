@@ -1,4 +1,4 @@
-//! The kinds of packets, and the broadcasts that ride along with foca's messages.
+//! Packet types, and the broadcasts that are piggybacked on foca's messages.
 
 use crate::{
     NodeId,
@@ -10,24 +10,24 @@ use types::{
     coordinate::{Coordinate, DIMENSIONS},
 };
 
-/// What a packet carries once it is opened.
+/// A decrypted packet.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum Packet<'a> {
-    /// A message of foca, with broadcasts, and the sender's digest of who is alive.
+    /// A foca message with piggybacked broadcasts, and the digest of the sender's live members.
     Swim { digest: u64, bytes: &'a [u8] },
-    /// Asks for the records of members that were heard of.
+    /// Requests missing member records.
     Ask { src: NodeId, wanted: Vec<NodeId> },
-    /// Records.
+    /// Carries encoded member records.
     Tell { records: Vec<&'a [u8]> },
-    /// Tells the suspect that it is suspected in `incarnation`, and asks for an answer.
+    /// Notifies a member that it is suspected in `incarnation`, and requests a response.
     Poke { src: NodeId, dst: NodeId, incarnation: Incarnation },
-    /// The suspect's answer.
+    /// The suspect's response to `Poke`.
     Alive { src: NodeId, dst: NodeId, incarnation: Incarnation },
-    /// "I asked `target` on your behalf and it did not answer, but I am fine": the probe's trouble is not ours.
+    /// Lifeguard's nack: the relay of an indirect probe got no ack from `target`. It shows the requester that its own link works.
     Nack { src: NodeId, dst: NodeId, target: NodeId },
-    /// Tells a member that it was declared dead, so that it comes back as a new run.
+    /// Notifies a member that it was declared dead, so that it rejoins with a new identity.
     Dead { dst: NodeId },
-    /// As `Swim`, for an answer to a probe that says where the sender is.
+    /// Like `Swim`, for a probe ack that carries the sender's coordinate.
     Placed { digest: u64, coordinate: Coordinate, bytes: &'a [u8] },
 }
 
@@ -50,7 +50,7 @@ fn coordinate(r: &mut Reader<'_>) -> Result<Coordinate, WireError> {
     if c.is_valid() { Ok(c) } else { Err(WireError::Malformed("coordinate")) }
 }
 
-/// Most identities in one [`Packet::Ask`].
+/// Maximum identities in one [`Packet::Ask`].
 pub(crate) const WANTED_MAX: usize = 40;
 
 impl<'a> Packet<'a> {
@@ -115,7 +115,7 @@ impl<'a> Packet<'a> {
                 let src = r.node()?;
                 let n = usize::from(r.u8()?);
                 if n > WANTED_MAX {
-                    return Err(WireError::Malformed("too many members asked for"));
+                    return Err(WireError::Malformed("too many members requested"));
                 }
                 Self::Ask { src, wanted: (0..n).map(|_| r.node()).collect::<Result<_, _>>()? }
             }
@@ -142,21 +142,21 @@ impl<'a> Packet<'a> {
     }
 }
 
-/// A broadcast that rides along.
+/// A piggybacked broadcast.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Item<'a> {
     /// A changed record.
     Meta(&'a [u8]),
     /// `from` suspects `target` in `incarnation`, independently of others.
     Suspect { target: NodeId, incarnation: Incarnation, from: NodeId },
-    /// An operator says that `target`, in its record `version` or an earlier one, has left.
+    /// An operator's force-leave of `target`, which applies to record versions up to `version`.
     ForceLeave { target: NodeId, version: u32, prune: bool },
     /// A user event.
     User { ltime: u64, name: Str, payload: &'a [u8] },
 }
 
 impl<'a> Item<'a> {
-    /// In the queue, a broadcast replaces the one with the same key.
+    /// The queue key. A broadcast replaces any queued one with the same key.
     pub(crate) fn key(&self) -> u64 {
         match self {
             Self::Meta(record) => Reader::new(record).node().map_or(0, |id| id.key().hashed(0, 0)),

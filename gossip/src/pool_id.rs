@@ -1,8 +1,8 @@
-//! The ID that tells the pools on one port apart.
+//! The ID that distinguishes pools on a shared port.
 //!
-//! It precedes each packet, and the request on each stream, in the clear. The default LAN pool and the WAN pool have none, so
-//! their bytes are those of earlier releases. The ID only routes: a message is authenticated with its pool's label, so one
-//! that is sent under another ID does not open.
+//! It is a cleartext prefix of each packet and stream request. The default LAN pool and the WAN pool have none, so their wire format
+//! matches earlier releases. The ID is only for routing: a message is authenticated with its pool's label, so it fails to decrypt
+//! under another ID.
 
 use crate::seal::fnv64;
 

@@ -2,12 +2,12 @@
 
 use std::collections::{HashMap, VecDeque};
 
-/// Messages too large for a packet's remaining room that are passed over before the packet counts as full.
+/// How many messages that do not fit are skipped before a packet counts as full.
 const SKIPPED_MAX: usize = 4;
 
 struct Entry {
     key: u64,
-    /// Empty once it was replaced or cancelled.
+    /// Empty once the message was replaced or cancelled.
     bytes: Box<[u8]>,
     sends_max: u8,
 }
@@ -17,7 +17,7 @@ struct Entry {
 pub(crate) struct Queue {
     slots: Vec<Entry>,
     free: Vec<u32>,
-    /// Slots by how often they were sent, oldest first. A cancelled one is freed when its turn comes.
+    /// Slots grouped by transmit count, oldest first. Cancelled slots are freed lazily.
     by_sends: Vec<VecDeque<u32>>,
     by_key: HashMap<u64, u32, ahash::RandomState>,
 }
@@ -31,7 +31,7 @@ impl Queue {
         self.by_key.is_empty()
     }
 
-    /// Adds a message, which is not empty, in place of the one with the same key.
+    /// Queues a nonempty message, replacing any with the same key.
     pub(crate) fn push(&mut self, key: u64, bytes: &[u8]) {
         self.push_limited(key, bytes, u8::MAX);
     }
@@ -104,7 +104,7 @@ impl Queue {
             }
         }
         if self.is_empty() {
-            // Gives back the memory of a burst.
+            // Release the capacity left over from a burst.
             *self = Self::default();
         }
         taken.len() as u16

@@ -1,9 +1,9 @@
-//! Which sealed messages were seen before.
+//! Replay protection for encrypted messages.
 
 use std::collections::{HashMap, VecDeque};
 
-/// Senders remembered. A sender is one run of one agent; the oldest is forgotten first, and then only identities
-/// (which grow with each run) stand between an old packet and its effect.
+/// Maximum tracked senders, where a sender is one run of an agent. The oldest is evicted first, after which only the generation in
+/// member identities protects against its replayed packets.
 const SENDERS_MAX: usize = 16_384;
 const WORDS: usize = 16;
 const WINDOW: u64 = 64 * WORDS as u64;
@@ -22,7 +22,7 @@ pub(crate) struct ReplayFilter {
 }
 
 impl ReplayFilter {
-    /// Whether this counter of this sender is new; remembers it.
+    /// Records a sender's message counter, and returns whether it was new.
     pub(crate) fn accept(&mut self, salt: u64, counter: u64) -> bool {
         let Some(w) = self.senders.get_mut(&salt) else {
             if self.order.len() >= SENDERS_MAX
@@ -37,7 +37,7 @@ impl ReplayFilter {
             return true;
         };
         if counter > w.top {
-            // Words that the window moves into are of a past lap.
+            // Clear the bitmap words that the window advances into, which hold bits from before the wraparound.
             let from = w.top / 64;
             let words = (counter / 64 - from).min(WORDS as u64);
             for i in 1..=words {

@@ -1,4 +1,4 @@
-//! The living members in address order, from which probe and gossip targets are chosen.
+//! The live members in address order, from which probe and gossip targets are chosen.
 
 use crate::{
     identity::AddrKey,
@@ -6,7 +6,7 @@ use crate::{
 };
 use rand::Rng;
 
-/// The living members, our own included: the marked entries of a table.
+/// A view of a table's marked entries: the live members, including this one.
 pub(crate) struct Ring<'a, V: Keyed>(pub(crate) &'a Table<V>);
 
 impl<'a, V: Keyed<Key = AddrKey>> Ring<'a, V> {
@@ -14,7 +14,7 @@ impl<'a, V: Keyed<Key = AddrKey>> Ring<'a, V> {
         self.0.marked()
     }
 
-    /// The others in ring order, starting after `own`.
+    /// The other members in ring order, starting after `own`.
     pub(crate) fn after(&self, own: &AddrKey) -> impl Iterator<Item = &'a V> + use<'a, V> {
         let (table, position, len) = (self.0, self.0.position(own), self.len());
         (1..len).filter_map(move |step| table.marked_at((position + step) % len))

@@ -1,4 +1,4 @@
-//! The generator in the form that foca wants: it uses the next major version of the same traits.
+//! Adapts the RNG for foca, which uses the next major version of the `rand` traits.
 
 use rand::RngCore as _;
 use rand_chacha::ChaCha8Rng;

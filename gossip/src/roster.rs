@@ -1,10 +1,9 @@
-//! Who is who: the members by address for the failure detector, and by name for the rest of the agent.
+//! The member table, indexed by address for the failure detector and by name for the rest of the agent.
 //!
-//! A name is held by one address; another living member that claims it is a conflict, reported once, and gets
-//! the name when the holder is gone. A holder that is gone gives the name up at once: that is the rejoin of a member
-//! under a new address. So does a holder that still seems alive, to a later run with its node ID, unless that is a clone
-//! (`membership::clone`). Another name at the address that a member had is that member renamed if the node id is the same, and
-//! else another machine that was given the address.
+//! Each name belongs to one address. A second live member that claims it is reported once as a conflict, and gets the name when the
+//! holder goes down. A failed or left holder releases the name immediately, so a member can rejoin from a new address. A live holder
+//! also releases it to a later run with the same node ID, unless that is a clone (`membership::clone`). A new name at a known address
+//! is a rename if the node ID matches, and otherwise another machine that reuses the address.
 
 use crate::{
     MemberEvent, NameConflict, NodeId,
@@ -25,34 +24,34 @@ use types::{
     member::{Member, MemberStatus},
 };
 
-/// Most addresses remembered; beyond it new ones are refused.
+/// Maximum tracked addresses. Further ones are rejected.
 pub(crate) const NODES_MAX: usize = 65_536;
-/// Living members without the name that they claim, of which each waits for it.
+/// Maximum live members that wait for a name held by another.
 const CONFLICTS_MAX: usize = 8192;
-/// How long a member counts as living whose address was taken by one that nothing is known of yet.
-const UNKNOWN_FOR: Duration = Duration::from_secs(3);
-/// Members that came up within this time were met together.
-const TOGETHER: Duration = Duration::from_millis(500);
-/// A member that moved may seem to live where it was for as long as it takes to find out that nobody answers there.
-const PAST_FOR: Duration = Duration::from_secs(15);
+/// How long a member stays alive after its address is reused, while the new owner's record is unknown.
+const REUSED_ADDRESS_GRACE: Duration = Duration::from_secs(3);
+/// Members that came up within this window count as discovered together.
+const DISCOVERY_WINDOW: Duration = Duration::from_millis(500);
+/// How long a moved member's old address may still appear alive, until failure detection catches up.
+const MOVED_MEMBER_GRACE: Duration = Duration::from_secs(15);
 
 /// An address as the failure detector sees it.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     pub(crate) id: NodeId,
     pub(crate) active: bool,
-    /// Highest incarnation heard of.
+    /// The highest incarnation seen.
     pub(crate) incarnation: Incarnation,
-    /// Name and tags; perhaps still those of an earlier run.
+    /// The member's name and tags, possibly from an earlier run.
     pub(crate) meta: Option<Meta>,
-    /// Gone on its own, or forced to.
+    /// The member left, gracefully or by force-leave.
     pub(crate) left: bool,
     /// Forced to leave, unless a record newer than `forced_version` arrives.
     forced: bool,
     forced_version: u32,
     /// This run belongs to another cluster.
     pub(crate) excluded: bool,
-    /// When it went up or down.
+    /// When the member last went up or down.
     pub(crate) since: Stamp,
 }
 
@@ -78,8 +77,8 @@ impl Node {
         }
     }
 
-    /// Two members that count the same runs alive, with the same records, have the same sum of shares.
-    fn share(&self) -> u64 {
+    /// This node's term in the roster digest. Rosters with the same live identities and record versions have the same sum.
+    fn digest_term(&self) -> u64 {
         if !self.active {
             return 0;
         }
@@ -103,12 +102,12 @@ impl Node {
 /// A member as the agent sees it.
 #[derive(Clone, Debug)]
 pub(crate) struct Record {
-    /// Of the current run, which may be later than that of `meta`.
+    /// The current run's generation, which may be later than the one in `meta`.
     bump: u64,
     pub(crate) status: MemberStatus,
     since: Stamp,
     meta: Meta,
-    /// The first roster version that has it in this state.
+    /// The roster version at which this record last changed.
     version: u64,
 }
 
@@ -137,37 +136,37 @@ impl Record {
     }
 }
 
-/// What the roster wants told.
+/// An event or conflict for the core to report.
 #[derive(Clone, Debug)]
-pub(crate) enum Told {
+pub(crate) enum Notification {
     Event(MemberEvent),
     Conflict(NameConflict),
 }
 
-/// Everybody.
+/// All known members, including failed and left ones.
 #[derive(Clone, Default)]
 pub(crate) struct Roster {
-    /// The living are marked.
+    /// Members by address. Live ones are marked.
     nodes: Table<Node>,
     names: Table<Record>,
-    /// Records by status.
+    /// The number of records with each status.
     counts: [usize; 5],
-    /// Name of the member that had an address, and since when it has not: until the record of the one that has it now is here.
+    /// For each reused address, the previous member's name and when it was replaced. Kept until the new owner's record arrives.
     formers: BTreeMap<AddrKey, (Str, Duration)>,
-    /// No member that is still remembered failed (first) or left (second) before this.
+    /// Lower bounds on when any remembered member failed (index 0) or left (index 1).
     oldest_gone: [Option<Duration>; 2],
     conflicts: BTreeSet<(Str, NodeId)>,
-    /// Members that came up elsewhere: the name, the run that had it, and when it lost it.
-    pasts: Vec<(Str, NodeId, Duration)>,
+    /// Members that moved to a new address: the name, the previous identity and the time of the move.
+    moved_runs: Vec<(Str, NodeId, Duration)>,
     own_name: Str,
-    /// Latest time that it was told.
+    /// The most recent time supplied by the core.
     pub(crate) clock: Duration,
     version: u64,
     /// The last version that removed a record.
     removed: u64,
     digest: u64,
-    pub(crate) told: Vec<Told>,
-    /// No join is told. Only for simulations.
+    pub(crate) notifications: Vec<Notification>,
+    /// Suppresses join events. Only for simulations.
     pub(crate) hides_joins: bool,
 }
 
@@ -176,16 +175,16 @@ impl Roster {
         Self { own_name, ..Self::default() }
     }
 
-    /// The same members as seen by the owner of `other`. Both rosters share their memory until they differ.
+    /// A copy of this roster for the owner of `other`. The two share memory until they diverge.
     pub(crate) fn shared_with(&self, other: &Self) -> Self {
         Self { own_name: other.own_name.clone(), hides_joins: other.hides_joins, ..self.clone() }
     }
 
-    /// Grows with each outward change.
+    /// A counter that increases with each externally visible change.
     pub(crate) fn version(&self) -> u64 {
         self.version
     }
-    /// A hash over who is alive in which run with which record, whatever the order in which that was learned.
+    /// An order-independent hash of the live identities and their record versions.
     pub(crate) fn digest(&self) -> u64 {
         self.digest
     }
@@ -212,7 +211,7 @@ impl Roster {
     pub(crate) fn count(&self, status: MemberStatus) -> usize {
         self.counts[status as usize]
     }
-    /// Addresses whose member has failed or left.
+    /// The number of addresses whose member has failed or left.
     pub(crate) fn gone_count(&self) -> usize {
         self.nodes.len() - self.nodes.marked()
     }
@@ -225,7 +224,7 @@ impl Roster {
     pub(crate) fn refresh(&self, members: &mut Vec<Member>, since: u64, mut changed: impl FnMut(&Member)) {
         let mut old = std::mem::replace(members, Vec::with_capacity(self.names.len())).into_iter().peekable();
         for record in self.names.values() {
-            // Comparing names costs a cache miss for each member.
+            // Fast path that avoids comparing names, which costs a cache miss per member.
             if record.version <= since && self.removed <= since {
                 members.extend(old.next());
                 continue;
@@ -251,28 +250,28 @@ impl Roster {
         }
     }
 
-    /// Removes a record, and reports that.
+    /// Removes a record and emits a reap event.
     fn reap_record(&mut self, name: &Str) -> Option<Record> {
         let record = self.names.remove(name)?;
         self.counts[record.status as usize] -= 1;
-        self.told.push(Told::Event(MemberEvent::Reap(record.member())));
+        self.notifications.push(Notification::Event(MemberEvent::Reap(record.member())));
         self.version += 1;
         self.removed = self.version;
         Some(record)
     }
 
-    /// Changes the node at `addr` in a way that may affect the ring or the digest.
+    /// Modifies the node at `addr`, and keeps the ring and the digest up to date.
     fn change<R>(&mut self, addr: &AddrKey, change: impl FnOnce(&mut Node) -> R) -> Option<R> {
         let node = self.nodes.get_mut(addr)?;
-        let before = node.share();
+        let before = node.digest_term();
         let result = change(node);
-        self.digest = self.digest.wrapping_sub(before).wrapping_add(node.share());
+        self.digest = self.digest.wrapping_sub(before).wrapping_add(node.digest_term());
         let active = node.active;
         self.nodes.mark(addr, active);
         Some(result)
     }
 
-    /// `id` is among the living.
+    /// Marks `id` as alive.
     pub(crate) fn up(&mut self, id: NodeId, now: Duration) {
         self.clock = now;
         if self.nodes.len() < NODES_MAX && self.nodes.get(&id.key()).is_none() {
@@ -284,14 +283,14 @@ impl Roster {
                 (node.active, node.left, node.since) = (true, false, Stamp::of(now));
             }
         });
-        self.settle(&id.key());
+        self.update_record(&id.key());
     }
 
-    /// `new` replaces the run at its address; whether it is up does not change by this.
+    /// Replaces the identity at the address of `new`, without changing its liveness.
     pub(crate) fn renamed(&mut self, new: NodeId, now: Duration) {
         self.clock = now;
         self.replace(new, now);
-        self.settle(&new.key());
+        self.update_record(&new.key());
     }
 
     fn replace(&mut self, new: NodeId, now: Duration) {
@@ -310,15 +309,16 @@ impl Roster {
         }
     }
 
-    /// Says what became of the member that had the address, once that is known or has been waited for.
-    fn succeed(&mut self, addr: &AddrKey) {
+    /// Reaps the previous member at a reused address if it was renamed, and otherwise marks it failed. Called when the new record
+    /// arrives or times out.
+    fn resolve_former(&mut self, addr: &AddrKey) {
         let Some((name, _)) = self.formers.remove(addr) else { return };
         let Some(node) = self.nodes.get(addr) else { return };
         let id = node.meta.as_ref().map(Meta::node_id).unwrap_or_default();
         let Some(record) = self.names.get(&name).filter(|r| r.id().key() == *addr).cloned() else { return };
         if !id.is_empty() && record.meta.node_id() == id {
             self.reap_record(&name);
-        } else if living(record.status) {
+        } else if is_live(record.status) {
             self.version += 1;
             let failed = Record {
                 status: MemberStatus::Failed,
@@ -326,41 +326,41 @@ impl Roster {
                 version: self.version,
                 ..record
             };
-            self.told.push(Told::Event(MemberEvent::Failed(failed.member())));
+            self.notifications.push(Notification::Event(MemberEvent::Failed(failed.member())));
             note_gone(&mut self.oldest_gone, false, failed.since.time());
             self.put_record(failed);
         } else {
             return;
         }
-        self.free(&name);
+        self.release_name(&name);
     }
 
-    /// Lets those have a name who wait for it.
-    fn free(&mut self, name: &Str) {
-        let rivals: Vec<AddrKey> =
+    /// Offers a name to the conflicting members that wait for it.
+    fn release_name(&mut self, name: &Str) {
+        let claimants: Vec<AddrKey> =
             self.conflicts.iter().filter(|(n, _)| n == name).map(|(_, id)| id.key()).collect();
-        if !rivals.is_empty() {
+        if !claimants.is_empty() {
             self.conflicts.retain(|(n, _)| n != name);
         }
-        for rival in rivals {
-            self.settle(&rival);
+        for claimant in claimants {
+            self.update_record(&claimant);
         }
     }
 
-    /// Lets the runs that lost a name to a clone have it back.
-    fn recall(&mut self, name: &Str) {
-        let pasts: Vec<_> = self.pasts.extract_if(.., |past| past.0 == *name).collect();
-        for (_, id, _) in pasts {
-            self.settle(&id.key());
+    /// Returns a name to the runs that lost it to a clone.
+    fn return_name(&mut self, name: &Str) {
+        let moved_runs: Vec<_> = self.moved_runs.extract_if(.., |past| past.0 == *name).collect();
+        for (_, id, _) in moved_runs {
+            self.update_record(&id.key());
         }
-        self.free(name);
+        self.release_name(name);
     }
 
-    /// The living run that has the name and node ID of `own`, and began before it.
+    /// An earlier, still live run with the same name and node ID as `own`.
     pub(crate) fn predecessor(&self, own: &Meta) -> Option<NodeId> {
         let node_id = Some(own.node_id()).filter(|id| !id.is_empty())?;
-        let rivals = self.conflicts.iter().filter(|(name, _)| *name == own.name);
-        let earlier = rivals.filter_map(|(_, id)| self.nodes.get(&id.key())).find(|node| {
+        let claimants = self.conflicts.iter().filter(|(name, _)| *name == own.name);
+        let earlier = claimants.filter_map(|(_, id)| self.nodes.get(&id.key())).find(|node| {
             node.status() == MemberStatus::Alive
                 && (node.id.bump(), node.id.key()) < (own.id.bump(), own.id.key())
                 && node.meta.as_ref().is_some_and(|meta| meta.name == own.name && meta.node_id() == node_id)
@@ -368,7 +368,7 @@ impl Roster {
         earlier.map(|node| node.id)
     }
 
-    /// `id` is down. Answers whether that was news.
+    /// Marks `id` as down, and returns whether it was alive.
     pub(crate) fn down(&mut self, id: &NodeId, now: Duration) -> bool {
         if !self.run(id).is_some_and(|n| n.active) {
             return false;
@@ -377,11 +377,11 @@ impl Roster {
             node.left = node.status() == MemberStatus::Leaving;
             (node.active, node.since) = (false, Stamp::of(now));
         });
-        self.settle(&id.key());
+        self.update_record(&id.key());
         true
     }
 
-    /// `id` belongs to another cluster: it fails, or counts as left if it never had a name here. Answers whether it was alive.
+    /// Excludes a member of another cluster, marking it failed, or left if its name is unknown. Returns whether it was alive.
     pub(crate) fn exclude(&mut self, id: &NodeId, now: Duration) -> bool {
         let was_alive = self.down(id, now);
         if let Some(node) = self.nodes.get_mut(&id.key()).filter(|n| n.id == *id) {
@@ -393,26 +393,26 @@ impl Roster {
         was_alive
     }
 
-    /// Another member tells of one that is gone and that we did not know.
+    /// Adds a previously unknown member that a peer reports as failed or left.
     pub(crate) fn gone(&mut self, id: NodeId, left: bool, since: Duration) {
         if self.nodes.len() < NODES_MAX && self.nodes.get(&id.key()).is_none() {
             self.nodes.insert(Node::new(id, left, since));
-            self.settle(&id.key());
+            self.update_record(&id.key());
         }
     }
 
-    /// A gone member is known elsewhere to have left on its own.
+    /// Marks a failed member as left, as reported by a peer.
     pub(crate) fn mark_left(&mut self, id: &NodeId) {
         if self.run(id).is_some_and(|n| !n.active && !n.left)
             && let Some(node) = self.nodes.get_mut(&id.key())
         {
             node.left = true;
-            self.settle(&id.key());
+            self.update_record(&id.key());
         }
     }
 
-    /// Heard of an incarnation of `id`.
-    pub(crate) fn heard(&mut self, id: &NodeId, incarnation: Incarnation) {
+    /// Records an incarnation seen for `id`.
+    pub(crate) fn observe_incarnation(&mut self, id: &NodeId, incarnation: Incarnation) {
         if incarnation > 0
             && let Some(node) = self.nodes.get_mut(&id.key()).filter(|n| n.id == *id)
         {
@@ -426,7 +426,7 @@ impl Roster {
         node.and_then(|n| n.meta.as_ref()).is_some_and(|meta| meta.encoded() == record)
     }
 
-    /// Takes a record if it says more than what is known. Answers whether it did.
+    /// Stores a record if it is newer than the known one, and returns whether it was.
     pub(crate) fn learn(&mut self, meta: Meta) -> bool {
         let addr = meta.id.key();
         let Some(node) = self.nodes.get_mut(&addr) else { return false };
@@ -444,17 +444,17 @@ impl Roster {
         {
             self.reap_record(&old);
         }
-        self.settle(&addr);
-        self.succeed(&addr);
+        self.update_record(&addr);
+        self.resolve_former(&addr);
         true
     }
 
-    /// Whether the record of `id` is still to be asked for.
+    /// Whether the record of `id` still needs to be fetched.
     pub(crate) fn wants(&self, id: &NodeId) -> bool {
         self.run(id).is_some_and(|n| n.meta.as_ref().is_none_or(|m| m.id != n.id))
     }
 
-    /// An operator forces `target` out. Answers whether that was news.
+    /// Applies a force-leave to `target`, and returns whether it changed anything.
     pub(crate) fn force(&mut self, target: &NodeId, version: u32) -> bool {
         let Some(node) = self.nodes.get_mut(&target.key()).filter(|n| n.id == *target) else { return false };
         if node.forced || node.left || node.meta.as_ref().is_some_and(|m| m.version > version) {
@@ -465,11 +465,11 @@ impl Roster {
         } else {
             node.left = true;
         }
-        self.settle(&target.key());
+        self.update_record(&target.key());
         true
     }
 
-    /// Forgets a member that is gone. Answers the identity to forget.
+    /// Removes a failed or left member, and returns its identity.
     pub(crate) fn forget(&mut self, name: &Str) -> Option<NodeId> {
         let record = self.names.get(name)?;
         if !matches!(record.status, MemberStatus::Left | MemberStatus::Failed) {
@@ -484,17 +484,17 @@ impl Roster {
 
     /// When [`Self::reap`] may have something to do.
     pub(crate) fn reap_deadline(&self, failed_after: Duration, left_after: Duration) -> Option<Duration> {
-        if !self.formers.is_empty() || !self.pasts.is_empty() {
+        if !self.formers.is_empty() || !self.moved_runs.is_empty() {
             return Some(Duration::ZERO);
         }
         let timeouts = self.oldest_gone.iter().zip([failed_after, left_after]);
         timeouts.filter_map(|(since, after)| since.map(|since| since.saturating_add(after))).min()
     }
 
-    /// Forgets who has been gone for too long.
+    /// Removes failed and left members whose timeout has expired.
     pub(crate) fn reap(&mut self, now: Duration, failed_after: Duration, left_after: Duration) {
         self.clock = now;
-        self.look_back(now);
+        self.expire_grace_periods(now);
         let mut oldest = [None; 2];
         let mut due = |since: Duration, left: bool| {
             let due = now.saturating_sub(since) >= if left { left_after } else { failed_after };
@@ -505,11 +505,11 @@ impl Roster {
         };
         let records = self
             .records()
-            .filter(|r| !living(r.status) && due(r.since.time(), r.status == MemberStatus::Left));
+            .filter(|r| !is_live(r.status) && due(r.since.time(), r.status == MemberStatus::Left));
         for name in records.map(|r| r.meta.name.clone()).collect::<Vec<_>>() {
             self.forget(&name);
         }
-        // Addresses whose name was never learned, or is held elsewhere now.
+        // Also reap addresses whose name was never learned or has moved elsewhere.
         let nodes = self.nodes().filter(|n| !n.active && due(n.since.time(), n.left));
         for addr in nodes.map(|n| n.id.key()).collect::<Vec<_>>() {
             self.nodes.remove(&addr);
@@ -517,26 +517,26 @@ impl Roster {
         self.oldest_gone = oldest;
     }
 
-    /// Ends what has been waited for: the record of whoever took an address, and the silence where a member had been.
-    fn look_back(&mut self, now: Duration) {
-        let over = |since: Duration, limit: Duration| now.saturating_sub(since) >= limit;
-        let unknown = self.formers.iter().filter(|(_, (_, since))| over(*since, UNKNOWN_FOR));
+    /// Expires the grace periods of reused addresses and of moved members' old addresses.
+    fn expire_grace_periods(&mut self, now: Duration) {
+        let expired = |since: Duration, limit: Duration| now.saturating_sub(since) >= limit;
+        let unknown = self.formers.iter().filter(|(_, (_, since))| expired(*since, REUSED_ADDRESS_GRACE));
         for addr in unknown.map(|(addr, _)| *addr).collect::<Vec<_>>() {
-            self.succeed(&addr);
+            self.resolve_former(&addr);
         }
-        let (old, pasts): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.pasts).into_iter().partition(|p| over(p.2, PAST_FOR));
-        self.pasts = pasts;
+        let (old, moved_runs): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.moved_runs).into_iter().partition(|p| expired(p.2, MOVED_MEMBER_GRACE));
+        self.moved_runs = moved_runs;
         for (_, id, _) in old {
-            // It has not moved after all, so it waits for the name, or gets it.
+            // The old address is still alive, so this was a name conflict and not a move.
             if self.run(&id).is_some_and(|n| n.active) {
-                self.settle(&id.key());
+                self.update_record(&id.key());
             }
         }
     }
 
-    /// Brings the member by name in line with what is known of the address.
-    fn settle(&mut self, addr: &AddrKey) {
+    /// Updates the by-name record from the node at `addr`, resolving name conflicts and emitting events.
+    fn update_record(&mut self, addr: &AddrKey) {
         let Some(node) = self.nodes.get(addr) else { return };
         if !node.active {
             note_gone(&mut self.oldest_gone, node.left, node.since.time());
@@ -547,7 +547,7 @@ impl Roster {
             None => None,
             Some(record) if record.id().key() == *addr => Some((record.status, record.meta.clone(), false)),
             Some(record) => {
-                if !living(status) {
+                if !is_live(status) {
                     return;
                 }
                 let node_id = meta.node_id();
@@ -555,60 +555,60 @@ impl Roster {
                 let rank = |meta: &Meta, id: NodeId| (!meta.is_clone(), id.bump());
                 let is_other = meta.name != self.own_name;
                 let moved = same_node && is_other && rank(&meta, id) > rank(&record.meta, record.id());
-                // Met together, as after a restart of this agent, they come in any order. The one that has run longer has the
-                // name then, as it has with those who saw the other one come.
-                let elder = since.time().abs_diff(record.since.time()) < TOGETHER
+                // Members discovered together, as after this agent restarts, arrive in any order. Give the name to the older run, to
+                // agree with peers that saw them join in order.
+                let is_older = since.time().abs_diff(record.since.time()) < DISCOVERY_WINDOW
                     && id.bump() < record.id().bump()
                     && is_other;
-                if living(record.status) && !moved {
-                    let (holder, waits) = if elder { (id, record.id()) } else { (record.id(), id) };
+                if is_live(record.status) && !moved {
+                    let (holder, waiting) = if is_older { (id, record.id()) } else { (record.id(), id) };
                     let conflict = NameConflict {
                         name: meta.name.clone(),
                         holder: holder.addr(),
-                        other: waits.addr(),
+                        other: waiting.addr(),
                         ours: meta.name == self.own_name,
                     };
                     if self.conflicts.len() < CONFLICTS_MAX
-                        && self.conflicts.insert((meta.name.clone(), waits))
+                        && self.conflicts.insert((meta.name.clone(), waiting))
                     {
-                        self.told.push(Told::Conflict(conflict));
+                        self.notifications.push(Notification::Conflict(conflict));
                     }
-                    if !elder {
+                    if !is_older {
                         return;
                     }
-                } else if living(record.status) && self.pasts.len() < CONFLICTS_MAX {
-                    self.pasts.push((meta.name.clone(), record.id(), self.clock));
+                } else if is_live(record.status) && self.moved_runs.len() < CONFLICTS_MAX {
+                    self.moved_runs.push((meta.name.clone(), record.id(), self.clock));
                 }
                 Some((record.status, record.meta.clone(), true))
             }
         };
         let record = Record { bump: id.bump(), status, since, meta, version: self.version + 1 };
         let (changed, event) = match before {
-            None => (true, event_of(None, status).filter(|_| !(self.hides_joins && living(status)))),
+            None => (true, event_of(None, status).filter(|_| !(self.hides_joins && is_live(status)))),
             Some((was, old, moved)) => {
                 let content = moved || !old.same_content(&record.meta);
                 let event = if was != status {
-                    event_of(Some(was), status).or(content.then_some(MemberEvent::Update as Make))
+                    event_of(Some(was), status).or(content.then_some(MemberEvent::Update as EventConstructor))
                 } else {
-                    (content && living(status)).then_some(MemberEvent::Update as Make)
+                    (content && is_live(status)).then_some(MemberEvent::Update as EventConstructor)
                 };
                 (content || was != status, event)
             }
         };
         if let Some(make) = event {
-            self.told.push(Told::Event(make(record.member())));
+            self.notifications.push(Notification::Event(make(record.member())));
         }
         let name = record.meta.name.clone();
-        let is_contested = !(self.pasts.is_empty() && self.conflicts.is_empty());
+        let is_contested = !(self.moved_runs.is_empty() && self.conflicts.is_empty());
         let yields = changed && is_contested && name != self.own_name && record.meta.is_clone();
         self.put_record(record);
         if changed {
             self.version += 1;
         }
-        if !living(status) {
-            self.free(&name);
+        if !is_live(status) {
+            self.release_name(&name);
         } else if yields {
-            self.recall(&name);
+            self.return_name(&name);
         }
     }
 }
@@ -618,13 +618,13 @@ fn note_gone(oldest: &mut [Option<Duration>; 2], left: bool, since: Duration) {
     *oldest = Some(oldest.map_or(since, |oldest| oldest.min(since)));
 }
 
-fn living(status: MemberStatus) -> bool {
+fn is_live(status: MemberStatus) -> bool {
     matches!(status, MemberStatus::Alive | MemberStatus::Leaving)
 }
 
-type Make = fn(Member) -> MemberEvent;
+type EventConstructor = fn(Member) -> MemberEvent;
 
-fn event_of(was: Option<MemberStatus>, is: MemberStatus) -> Option<Make> {
+fn event_of(was: Option<MemberStatus>, is: MemberStatus) -> Option<EventConstructor> {
     use MemberStatus::{Alive, Failed, Leaving, Left};
     match (was, is) {
         (Some(Leaving), Alive) | (Some(Alive), Leaving) => None,

@@ -1,10 +1,11 @@
-//! Sealing of packets and streams.
+//! Encryption and authentication ("sealing") of packets and streams.
 //!
-//! With keys, everything sent is XChaCha20-Poly1305 under the primary key; everything received is tried with each
-//! key. The nonce is a salt drawn at start, a counter, and fresh random bytes, so it never repeats; the receiver
-//! remembers which counters of each salt it has seen and drops what it saw before. Pool and label are authenticated
-//! with every message: a packet of another pool is as good as one under a wrong key.
-//! Without keys a checksum over label and content keeps out damage and strangers' packets, not attackers.
+//! With a keyring, outgoing messages use XChaCha20-Poly1305 under the primary key, and incoming ones are tried with each key. The
+//! nonce consists of a salt chosen at startup, a counter and random bytes, so it never repeats. The receiver tracks the counters of
+//! each salt and drops replays. The pool and label are authenticated with every message, so another pool's packet fails as if it had
+//! the wrong key.
+//!
+//! Without a keyring, a checksum over the label and content detects corruption and foreign packets, but does not stop attackers.
 
 use crate::{Key, Keyring, counters::Counters, replay::ReplayFilter};
 use chacha20poly1305::{XNonce, aead::AeadInPlace as _};
@@ -29,7 +30,7 @@ const PLAIN: u8 = 0x10;
 const SEALED: u8 = 0x11;
 const FINAL: u32 = 1 << 31;
 
-/// Why something received was dropped.
+/// Why an incoming message was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum OpenError {
     /// Too short, or not of this protocol.
@@ -38,13 +39,13 @@ pub enum OpenError {
     /// Sealed with a key that is not installed, for another pool, or damaged.
     #[error("no installed key could decrypt the message")]
     NoKey,
-    /// Sealed, but no key is configured here.
+    /// The message is encrypted, but no key is configured.
     #[error("remote state is encrypted and encryption is not configured")]
     Unexpected,
-    /// Plain, but only sealed messages are accepted.
+    /// The message is plaintext, but encryption is required.
     #[error("encryption is configured but remote state is not encrypted")]
     Plain,
-    /// Seen before.
+    /// The message is a replay.
     #[error("message was replayed")]
     Replayed,
     /// Larger than [`STREAM_BYTES_MAX`].
@@ -62,7 +63,7 @@ pub(crate) fn fnv64(parts: &[&[u8]]) -> u64 {
     hasher.finish()
 }
 
-/// What a message is bound to beside its key.
+/// The associated data that is authenticated with a message.
 #[derive(Clone, Copy)]
 enum Context<'a> {
     Packet,
@@ -70,7 +71,7 @@ enum Context<'a> {
     Stream(u32, &'a [u8; NONCE]),
 }
 
-/// Seals what is sent and opens what is received.
+/// Seals outgoing messages and opens incoming ones.
 pub(crate) struct Seal {
     label: Str,
     keyring: Option<Keyring>,
@@ -82,16 +83,16 @@ pub(crate) struct Seal {
     seen: [ReplayFilter; 2],
 }
 
-/// Ties the answer on a stream to its request.
+/// Binds a stream's response to its request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StreamBinding([u8; NONCE]);
 
 impl StreamBinding {
-    /// Of the side that opens the stream.
+    /// The binding for a request, which is the first message on a stream.
     pub const REQUEST: Self = Self([0; NONCE]);
 }
 
-/// Puts the records of one incoming message together.
+/// Reassembles the records of an incoming message.
 #[derive(Debug)]
 pub struct StreamReader {
     bound_to: StreamBinding,
@@ -101,19 +102,19 @@ pub struct StreamReader {
 }
 
 impl StreamReader {
-    /// For a message bound to `bound_to`: [`StreamBinding::REQUEST`], or what sealing the request gave.
+    /// Creates a reader. `bound_to` is [`StreamBinding::REQUEST`] for a request, or the request's binding for a response.
     pub fn new(bound_to: StreamBinding) -> Self {
         Self { bound_to, first: None, index: 0, body: Vec::new() }
     }
-    /// Bytes of the record that `header` announces.
+    /// Returns the record length in `header`.
     ///
     /// # Errors
-    /// [`OpenError::Malformed`] when it is longer than any record; close the stream then.
+    /// [`OpenError::Malformed`] if it exceeds the maximum. The caller must close the stream.
     pub fn record_len(header: [u8; 4]) -> Result<usize, OpenError> {
         let n = (u32::from_be_bytes(header) & !FINAL) as usize;
         if n == 0 || n > RECORD_BYTES_MAX + OVERHEAD { Err(OpenError::Malformed) } else { Ok(n) }
     }
-    /// What an answer to this message must be bound to.
+    /// The binding for the response to this message.
     pub fn binding(&self) -> StreamBinding {
         self.first.unwrap_or(StreamBinding::REQUEST)
     }
@@ -228,7 +229,7 @@ impl Seal {
                 if !opened {
                     return Err(OpenError::NoKey);
                 }
-                // Only what is authentic may move the window.
+                // Only authenticated messages may advance the replay window.
                 let mut word = [0; 8];
                 word.copy_from_slice(&nonce[..8]);
                 let salt = u64::from_be_bytes(word);
@@ -251,7 +252,7 @@ impl Seal {
         out
     }
 
-    /// Opens a packet; what is dropped is counted.
+    /// Opens a packet, and counts it as dropped on failure.
     pub(crate) fn open_packet(&mut self, packet: &[u8], counters: &mut Counters) -> Option<Vec<u8>> {
         match self.open(packet, Context::Packet) {
             Ok((body, _)) => Some(body),
@@ -262,7 +263,7 @@ impl Seal {
         }
     }
 
-    /// The records of one message, ready for the wire, and what the answer will be bound to.
+    /// Seals a message into framed records. Also returns the binding for its response.
     pub(crate) fn seal_stream(&mut self, body: &[u8], bound_to: StreamBinding) -> (Vec<u8>, StreamBinding) {
         let mut out = Vec::with_capacity(body.len() + (body.len() / RECORD_BYTES_MAX + 1) * (OVERHEAD + 4));
         let mut first = None;
@@ -287,7 +288,7 @@ impl Seal {
         }
     }
 
-    /// Opens one record; answers whether it was the last one.
+    /// Opens one record, and returns whether it was the last.
     pub(crate) fn open_record(
         &mut self,
         reader: &mut StreamReader,

@@ -1,16 +1,16 @@
-//! What foca wants done, collected until its call is over.
+//! Buffers foca's outputs until its call returns.
 
 use crate::NodeId;
 use foca::{Header, Message, Notification, Timer};
 use std::time::Duration;
 
-/// Something that foca noticed.
+/// A notification from foca.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Note {
     /// Our own identity was declared dead and renewed.
     Rejoined,
     PingSent(u8, NodeId),
-    /// Others were asked to probe for us.
+    /// We sent a request for an indirect probe.
     PingReqSent,
     ProbeFailed,
     AckReceived {
@@ -18,7 +18,7 @@ pub(crate) enum Note {
         target: NodeId,
         direct: bool,
     },
-    /// We were asked to probe for another.
+    /// We received a request for an indirect probe.
     PingReqReceived {
         origin: NodeId,
         target: NodeId,
@@ -29,7 +29,7 @@ pub(crate) enum Note {
     },
 }
 
-/// foca's runtime: remembers, does nothing.
+/// A foca runtime that only records the requested actions.
 #[derive(Default)]
 pub(crate) struct Sink {
     pub(crate) sends: Vec<Header<NodeId>>,

@@ -10,15 +10,15 @@ pub(crate) struct Suspicion {
     pub(crate) incarnation: Incarnation,
     start: Duration,
     deadline: Duration,
-    /// The name hashes of those who suspect it independently; bounded by the number that still shortens anything.
+    /// Name hashes of the members that independently suspect it, up to the number that can shorten the timeout.
     from: Vec<u32>,
-    /// Its host refused a connection of ours.
+    /// The suspect's host refused our TCP connection.
     refused: bool,
-    /// The deadline was moved because this process runs late.
+    /// The deadline was already extended for local scheduling delay.
     excused: bool,
-    /// Until when the suspect may answer us before we confirm.
-    pub(crate) asked_until: Option<Duration>,
-    /// How long before the deadline we ask the suspect next.
+    /// The deadline for the suspect's response to our ping, after which we confirm the suspicion.
+    pub(crate) ping_deadline: Option<Duration>,
+    /// How long before the deadline to send the next final ping.
     pub(crate) last_call: Option<Duration>,
 }
 
@@ -31,21 +31,21 @@ impl Suspicion {
             from: Vec::new(),
             refused: false,
             excused: false,
-            asked_until: None,
+            ping_deadline: None,
             last_call: None,
         };
         new.reschedule(timing, members);
         new
     }
 
-    /// Confirmations that bring the time down to its least, in a pool of `members`.
+    /// The number of confirmations that minimizes the timeout in a pool of `members`.
     pub(crate) fn wanted(timing: &Timing, members: usize) -> usize {
         (timing.suspicion_mult.saturating_sub(1) as usize).min(members.saturating_sub(2))
     }
 
-    /// Adds a suspector; answers whether that was news worth passing on.
+    /// Adds a confirmation, and returns whether it counted and should be gossiped.
     pub(crate) fn confirm(&mut self, by: &NodeId, timing: &Timing, members: usize) -> bool {
-        // The first suspector is no confirmation, so one more than the wanted number counts.
+        // The original accuser is not a confirmation, so the list holds one extra entry.
         if self.from.len() > Self::wanted(timing, members) || self.from.contains(&by.short()) {
             return false;
         }
@@ -54,7 +54,7 @@ impl Suspicion {
         true
     }
 
-    /// Records that its host refused a connection.
+    /// Records that the suspect's host refused a connection.
     pub(crate) fn refuse(&mut self, timing: &Timing, members: usize) {
         self.refused = true;
         self.reschedule(timing, members);
@@ -64,7 +64,7 @@ impl Suspicion {
         &self.from
     }
 
-    /// Whether there is no evidence but that `member` gets no answer.
+    /// Whether the only evidence is the failed probe of `member`.
     pub(crate) fn rests_on(&self, member: &NodeId) -> bool {
         !self.refused && self.from.iter().all(|by| *by == member.short())
     }
@@ -73,12 +73,12 @@ impl Suspicion {
         self.start
     }
 
-    /// Moves the deadline, until a confirmation sets it anew.
+    /// Postpones the deadline. A later confirmation recomputes it.
     pub(crate) fn postpone(&mut self, until: Duration) {
         (self.deadline, self.last_call) = (until, None);
     }
 
-    /// Gives a suspect whose process may still exist `grace` more, once. Returns whether it did.
+    /// Extends the deadline once by `grace`, if the suspect's process may still exist. Returns whether it did.
     pub(crate) fn excuse(&mut self, now: Duration, grace: Duration) -> bool {
         let excuses = !grace.is_zero() && !self.refused && !self.excused;
         if excuses {
@@ -88,7 +88,7 @@ impl Suspicion {
         excuses
     }
 
-    /// Whether a last call is due. The next one is a multiple of `apart` before the deadline.
+    /// Returns whether a final ping is due, and schedules the next at a multiple of `apart` before the deadline.
     pub(crate) fn take_call(&mut self, now: Duration, apart: Duration) -> bool {
         let left = self.deadline.saturating_sub(now);
         let Some(before) = self.last_call.take_if(|before| left <= *before) else { return false };
@@ -102,10 +102,10 @@ impl Suspicion {
         self.deadline
     }
 
-    /// When it is over, the last call is due, or our question has gone unanswered.
+    /// The earliest of the suspicion deadline, the next final ping and the pending ping's timeout.
     pub(crate) fn due(&self) -> Duration {
         let end = self.deadline.saturating_sub(self.last_call.unwrap_or_default());
-        self.asked_until.map_or(end, |at| at.min(end))
+        self.ping_deadline.map_or(end, |at| at.min(end))
     }
 
     fn reschedule(&mut self, timing: &Timing, members: usize) {

@@ -1,4 +1,4 @@
-//! The full state that two members exchange over a stream, and the other messages of streams.
+//! Stream messages, including the push/pull state.
 
 use crate::{
     NodeId,
@@ -8,10 +8,10 @@ use foca::Incarnation;
 use types::Str;
 use zeroize::Zeroizing;
 
-/// The format from which members know their cluster.
+/// The first format that supports cluster IDs.
 pub(crate) const CLUSTER_FORMAT: u8 = 4;
 
-/// What one side knows of a member.
+/// A member's state in a push/pull.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum SyncState {
     Alive,
@@ -26,9 +26,9 @@ pub(crate) struct SyncEntry<'a> {
     pub(crate) id: NodeId,
     pub(crate) incarnation: Incarnation,
     pub(crate) state: SyncState,
-    /// Seconds since it failed or left.
+    /// Seconds since the member failed or left.
     pub(crate) ago_s: u32,
-    /// Its record, empty when it is not known.
+    /// The member's encoded record, or empty if unknown.
     pub(crate) record: &'a [u8],
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct SyncEvent<'a> {
     pub(crate) payload: &'a [u8],
 }
 
-/// What a keyring request asks for.
+/// A keyring operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeyringAction {
     /// List the keys.
@@ -56,23 +56,23 @@ pub enum KeyringAction {
 /// A message on a stream.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum StreamMessage<'a> {
-    /// Full state; the first entry is the sender. `join`: the sender is new here. `clock` and `events`: Lamport time of the
-    /// sender's next user event, and those that it remembers.
+    /// The full state, whose first entry is the sender. `join` is set if the sender is joining. `clock` is the Lamport time of its
+    /// next user event, and `events` are its recent ones.
     Sync { join: bool, clock: u64, events: Vec<SyncEvent<'a>>, entries: Vec<SyncEntry<'a>> },
-    /// Are you there?
+    /// A TCP fallback probe.
     Ping { dst: NodeId },
-    /// I am.
+    /// The ack of a `Ping`.
     Pong { src: NodeId, incarnation: Incarnation },
-    /// Do something with your keys.
+    /// A keyring request.
     Keyring { action: KeyringAction, key: Zeroizing<String> },
-    /// Keys (primary first), or what went wrong.
+    /// A keyring response: the keys (primary first), or an error.
     Keys { error: String, keys: Vec<Zeroizing<String>> },
     /// The request was understood but refused.
     Refused { why: String },
-    /// Which keys does your pool of this partition have? Needs format 3.
+    /// Requests the keys of a partition's pool. Needs format 3.
     PoolKeys { partition: String },
-    /// The answer to `Sync` from a member of another cluster, or of none yet: nothing was merged. It has the sender and the servers
-    /// that it knows. Needs [`CLUSTER_FORMAT`].
+    /// Rejects a `Sync` whose cluster ID is different or missing. Nothing was merged. Lists the responder and the servers that it
+    /// knows. Needs [`CLUSTER_FORMAT`].
     Cluster { entries: Vec<SyncEntry<'a>> },
 }
 

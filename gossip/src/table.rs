@@ -1,8 +1,8 @@
-//! A sorted set that also finds its marked entries by position, and whose clones share memory.
+//! A copy-on-write sorted set with rank and select queries over its marked entries.
 
 use std::{cell::Cell, cmp::Ordering, sync::Arc};
 
-/// One bit of [`Chunk::marks`] for each entry.
+/// Maximum entries per chunk, since each has one bit in [`Chunk::marks`].
 const CHUNK_MAX: usize = u64::BITS as usize;
 /// A full chunk grows by this many entries, which wastes less memory than doubling.
 const GROWTH: usize = 4;
@@ -100,7 +100,7 @@ impl<V: Keyed> Table<V> {
         at.ok().map(|at| &mut Arc::make_mut(&mut self.chunks[c].entries)[at])
     }
 
-    /// Returns the entry that it replaces, whose mark it keeps. A new entry is not marked.
+    /// Inserts an entry, and returns the one replaced. A replacement keeps its mark, and a new entry is unmarked.
     pub(crate) fn insert(&mut self, entry: V) -> Option<V> {
         let key = entry.key();
         let (c, at) = self.find(&key);
@@ -166,7 +166,7 @@ impl<V: Keyed> Table<V> {
         self.chunks[..c].iter().map(|chunk| chunk.marks).chain(within).map(|m| m.count_ones() as usize).sum()
     }
 
-    /// The marked entry that has `position` smaller ones.
+    /// The marked entry at rank `position`.
     pub(crate) fn marked_at(&self, mut position: usize) -> Option<&V> {
         for chunk in &self.chunks {
             let count = chunk.marks.count_ones() as usize;
@@ -179,7 +179,7 @@ impl<V: Keyed> Table<V> {
         None
     }
 
-    /// In the order of their keys.
+    /// Iterates in key order.
     pub(crate) fn values(&self) -> impl Iterator<Item = &V> {
         self.chunks.iter().flat_map(|chunk| chunk.entries.iter())
     }

@@ -1,19 +1,19 @@
-//! User events: who has seen which, and which are too old to matter.
+//! Deduplication and expiry of user events.
 //!
-//! An event has a Lamport time. Recent ones are kept, both to know them again and to tell them to members that missed the
-//! packets, in the full state exchange. Whoever joins takes over the clock of the pool and ignores what was fired before.
+//! Each event has a Lamport time. Recent events are kept to detect duplicates, and are included in push/pull for members that missed
+//! them. A joining member adopts the pool's clock and ignores earlier events.
 
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use types::Str;
 
-/// Most bytes of name and payload.
+/// Maximum combined size of an event's name and payload.
 pub const USER_EVENT_BYTES_MAX: usize = 768;
-/// Lamport times that are remembered; what is older than that is ignored.
+/// The window of Lamport times to retain. Older events are ignored.
 const TIMES_MAX: u64 = 512;
-/// Events that are remembered.
+/// Maximum retained events.
 const EVENTS_MAX: usize = 1024;
-/// A clock beyond this is no clock: it would overflow before long.
+/// Larger Lamport times are invalid, because the clock could overflow.
 const CLOCK_MAX: u64 = 1 << 62;
 
 /// The name or payload of a user event exceeds its limit.
@@ -21,7 +21,7 @@ const CLOCK_MAX: u64 = 1 << 62;
 #[error("the name and content of an event have more than {} bytes", USER_EVENT_BYTES_MAX)]
 pub struct EventTooLarge;
 
-/// A message to all members of the pool. What it means is the agent's.
+/// An opaque message that is broadcast to all members of the pool.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UserEvent {
     /// Lamport time at which it was fired.
@@ -32,7 +32,7 @@ pub struct UserEvent {
     pub payload: Bytes,
 }
 
-/// The events that one member knows.
+/// A member's Lamport clock and recent events.
 #[derive(Debug)]
 pub(crate) struct UserEvents {
     /// Time of the next event fired here.
@@ -55,12 +55,12 @@ impl UserEvents {
         self.clock
     }
 
-    /// Makes an event of our own.
+    /// Creates a local event with the next Lamport time.
     pub(crate) fn fire(&mut self, name: Str, payload: Bytes) -> UserEvent {
         UserEvent { ltime: self.clock, name, payload }
     }
 
-    /// Another member's clock; `joining`: what was fired before is not for us.
+    /// Advances the clock to a peer's. When `joining`, all earlier events are ignored.
     pub(crate) fn witness(&mut self, clock: u64, joining: bool) {
         if clock < CLOCK_MAX {
             self.clock = self.clock.max(clock);
@@ -70,7 +70,7 @@ impl UserEvents {
         }
     }
 
-    /// Takes an event; answers whether it is news.
+    /// Records an event, and returns whether it is new.
     pub(crate) fn take(&mut self, event: &UserEvent) -> bool {
         let UserEvent { ltime, name, payload } = event;
         if *ltime >= CLOCK_MAX || name.len() + payload.len() > USER_EVENT_BYTES_MAX {
@@ -96,7 +96,7 @@ impl UserEvents {
         true
     }
 
-    /// What is told to members that may have missed it, oldest first.
+    /// The recent events to include in push/pull, oldest first.
     pub(crate) fn recent(&self) -> impl Iterator<Item = (u64, &Str, &Bytes)> {
         self.recent.iter().flat_map(|(ltime, events)| events.iter().map(|(n, p)| (*ltime, n, p)))
     }
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn each_event_is_news_once() {
+    fn each_event_is_delivered_once() {
         let mut events = UserEvents::default();
         let own = events.fire("a".into(), Bytes::new());
         assert_eq!(own.ltime, 1);
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn who_joins_does_not_replay() {
+    fn a_joining_member_ignores_earlier_events() {
         let mut events = UserEvents::default();
         events.witness(50, true);
         assert!(!events.take(&event(49, "old")) && events.take(&event(50, "new")));

@@ -1,6 +1,6 @@
-//! Where this member is in the network: Vivaldi (Dabek, Cox, Kaashoek, Morris: Vivaldi, a decentralized network coordinate
-//! system, 2004) with height, an adjustment that follows the last errors, and a little gravity so that the pool as a whole
-//! does not drift. Each answered probe pulls or pushes the coordinate by what the space got wrong.
+//! Vivaldi network coordinates (Dabek, Cox, Kaashoek, Morris: Vivaldi, a decentralized network coordinate system, 2004), with height,
+//! an adjustment term from recent errors, and gravity against drift. Each acked probe moves the coordinate in proportion to its
+//! prediction error.
 
 use crate::NodeId;
 use rand::Rng;
@@ -10,38 +10,38 @@ use std::{
 };
 use types::coordinate::{Coordinate, DIMENSIONS, ERROR_MAX, HEIGHT_MIN};
 
-/// Weight of one observation for the error.
+/// Weight of one observation in the error estimate.
 const CE: f64 = 0.25;
-/// Weight of one observation for the place.
+/// Weight of one observation in the coordinate.
 const CC: f64 = 0.25;
-/// Observations that the adjustment looks back on.
+/// Number of observations averaged for the adjustment term.
 const ADJUSTMENT_WINDOW: usize = 20;
-/// Round trips to one member whose median is taken.
+/// Size of the median filter over each peer's round-trip times.
 const LATENCY_FILTER: usize = 3;
-/// The larger, the weaker gravity.
+/// The gravity constant. Larger values weaken the pull toward the origin.
 const GRAVITY_RHO: f64 = 150.0;
-/// What counts as no distance at all, seconds.
+/// Distances below this many seconds count as zero.
 const ZERO: f64 = 1.0e-6;
-/// A round trip beyond this says nothing of the network.
+/// Longer round trips are discarded as outliers.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(10);
-/// Members whose round trips are remembered.
+/// Maximum peers whose round trips are tracked.
 const PEERS_MAX: usize = 65_536;
 
-/// What is known of another member.
+/// A peer's coordinate and recent round-trip times.
 #[derive(Clone, Debug)]
 struct Peer {
     coordinate: Coordinate,
     round_trips: VecDeque<f64>,
 }
 
-/// The coordinate of one member, and what it has seen of others.
+/// The local coordinate and the observations of peers.
 #[derive(Debug)]
 pub(crate) struct Vivaldi {
     own: Coordinate,
     peers: BTreeMap<NodeId, Peer>,
     errors: [f64; ADJUSTMENT_WINDOW],
     next_error: usize,
-    /// How often it had to begin anew.
+    /// How often the coordinate became invalid and was reset.
     pub(crate) resets: u64,
 }
 
@@ -62,7 +62,7 @@ impl Vivaldi {
         &self.own
     }
 
-    /// Where another member was when it answered last.
+    /// The coordinate in a peer's last ack.
     pub(crate) fn of(&self, id: &NodeId) -> Option<&Coordinate> {
         self.peers.get(id).map(|p| &p.coordinate)
     }
@@ -71,7 +71,7 @@ impl Vivaldi {
         self.peers.remove(id);
     }
 
-    /// `id`, which is at `other`, answered a probe after `round_trip`. What makes no sense changes nothing.
+    /// Updates the coordinate from a `round_trip` to the peer `id` at `other`. Invalid samples are ignored.
     pub(crate) fn observe(
         &mut self,
         id: NodeId,
@@ -102,7 +102,7 @@ impl Vivaldi {
         self.adjust(other, round_trip);
         let origin = Coordinate::default();
         let gravity = -(origin.distance(&self.own) / GRAVITY_RHO).powi(2);
-        self.own = pushed(&self.own, gravity, &origin, rng);
+        self.own = apply_force(&self.own, gravity, &origin, rng);
         if !self.own.is_valid() {
             self.resets += 1;
             self.own = Coordinate::default();
@@ -113,10 +113,10 @@ impl Vivaldi {
     fn pull(&mut self, other: &Coordinate, round_trip: f64, rng: &mut impl Rng) {
         let round_trip = round_trip.max(ZERO);
         let distance = self.own.distance(other);
-        let wrongness = (distance - round_trip).abs() / round_trip;
+        let relative_error = (distance - round_trip).abs() / round_trip;
         let weight = self.own.error / (self.own.error + other.error).max(ZERO);
-        self.own.error = (CE * weight * wrongness + self.own.error * (1.0 - CE * weight)).min(ERROR_MAX);
-        self.own = pushed(&self.own, CC * weight * (round_trip - distance), other, rng);
+        self.own.error = (CE * weight * relative_error + self.own.error * (1.0 - CE * weight)).min(ERROR_MAX);
+        self.own = apply_force(&self.own, CC * weight * (round_trip - distance), other, rng);
     }
 
     fn adjust(&mut self, other: &Coordinate, round_trip: f64) {
@@ -126,12 +126,12 @@ impl Vivaldi {
     }
 }
 
-/// `at` moved away from `from` by `force` seconds.
-fn pushed(at: &Coordinate, force: f64, from: &Coordinate, rng: &mut impl Rng) -> Coordinate {
+/// Returns `at`, moved away from `from` by `force` seconds.
+fn apply_force(at: &Coordinate, force: f64, from: &Coordinate, rng: &mut impl Rng) -> Coordinate {
     let mut out = *at;
     let (direction, length) = direction(&at.vec, &from.vec, rng);
-    for (place, step) in out.vec.iter_mut().zip(direction) {
-        *place += step * force;
+    for (component, step) in out.vec.iter_mut().zip(direction) {
+        *component += step * force;
     }
     if length > ZERO {
         out.height = ((at.height + from.height) * force / length + at.height).max(HEIGHT_MIN);
@@ -139,7 +139,7 @@ fn pushed(at: &Coordinate, force: f64, from: &Coordinate, rng: &mut impl Rng) ->
     out
 }
 
-/// Unit vector from `b` to `a`, and how far it is. Two in one place part in any direction.
+/// The unit vector from `b` to `a`, and their distance. Coincident points get a random direction.
 fn direction(a: &[f64; DIMENSIONS], b: &[f64; DIMENSIONS], rng: &mut impl Rng) -> ([f64; DIMENSIONS], f64) {
     let mut between = std::array::from_fn(|i| a[i] - b[i]);
     let length = norm(&between);
@@ -171,7 +171,7 @@ mod tests {
         NodeId::new(([10, 0, 0, 1], 1000 + n as u16).into(), &Str::from(format!("n{n}")), 1)
     }
 
-    /// Mean relative error of all pairs after `rounds` of probes over the round trips `truth`.
+    /// The mean relative error over all pairs after `rounds` of probes, where `truth` gives the real round-trip times.
     fn settle(n: usize, rounds: usize, truth: impl Fn(usize, usize) -> f64) -> f64 {
         let mut rng = ChaCha8Rng::seed_from_u64(7);
         let mut all: Vec<Vivaldi> = (0..n).map(|_| Vivaldi::default()).collect();
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_and_a_star_and_two_sites_are_found() {
+    fn converges_on_line_star_and_two_site_topologies() {
         let line = settle(10, 1500, |i, j| 0.010 * i.abs_diff(j) as f64);
         assert!(line < 0.10, "{line}");
         let star = settle(8, 1500, |_, _| 0.010);
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_changes_nothing_and_a_single_slow_packet_little() {
+    fn invalid_samples_are_ignored_and_outliers_are_damped() {
         let mut rng = ChaCha8Rng::seed_from_u64(1);
         let mut v = Vivaldi::default();
         let mut bad = Coordinate::default();

@@ -5,19 +5,19 @@ use bytes::{Buf, BufMut};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use types::Str;
 
-/// Why bytes from outside were refused. Nothing was changed.
+/// A wire encoding or decoding error. Nothing was changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum WireError {
     /// The message ends too early.
     #[error("message is truncated")]
     Truncated,
-    /// A field has a value that no member sends.
+    /// A field has an invalid value.
     #[error("message is malformed: {0}")]
     Malformed(&'static str),
     /// Bytes were left over.
     #[error("message has bytes after its end")]
     Trailing,
-    /// The buffer is too small for what should be written.
+    /// The output buffer is too small.
     #[error("message does not fit")]
     Full,
 }
@@ -60,12 +60,12 @@ impl<'a> Reader<'a> {
     pub(crate) fn end(&self) -> Result<(), WireError> {
         if self.0.is_empty() { Ok(()) } else { Err(WireError::Trailing) }
     }
-    /// A text with a length byte.
+    /// Reads a string with a one-byte length prefix.
     pub(crate) fn text(&mut self) -> Result<Str, WireError> {
         let n = usize::from(self.u8()?);
         self.text_of(n)
     }
-    /// A text of `n` bytes.
+    /// Reads a string of `n` bytes.
     pub(crate) fn text_of(&mut self, n: usize) -> Result<Str, WireError> {
         let text =
             std::str::from_utf8(self.bytes(n)?).ok().ok_or(WireError::Malformed("text is not UTF-8"))?;
@@ -108,7 +108,7 @@ pub(crate) fn node_len(id: &NodeId) -> usize {
     1 + if id.addr().is_ipv4() { 4 } else { 16 } + 2 + 6 + 4
 }
 
-/// Writes an identity; the caller has made sure of the room.
+/// Writes an identity. The caller must ensure that `out` has room.
 pub(crate) fn put_node(out: &mut impl BufMut, id: &NodeId) {
     match id.addr().ip() {
         IpAddr::V4(ip) => {

@@ -258,7 +258,7 @@ fn small_pools_of_encrypted_members_leave_rejoin_and_move() {
     let ring = Keyring::new(Key::from_bytes(&[7; 16]).unwrap());
     let mut sim = Sim::new(4, Timing::lan(), Some(ring));
     form(&mut sim, 5, MINUTE).expect("all see all");
-    // Leaves.
+    // The member leaves.
     let now = sim.now;
     sim.cores[4].leave(now);
     sim.drain(4);
@@ -266,13 +266,13 @@ fn small_pools_of_encrypted_members_leave_rejoin_and_move() {
         .expect("seen as left");
     assert!(sim.failures.is_empty(), "{:?}", sim.failures);
     sim.crash(4);
-    // Comes back under its old address, without files.
+    // The member returns at its old address, without saved state.
     let back = sim.start_as(&Sim::name(4), Sim::addr(4), 2);
     sim.join(back, 0);
     sim.run_until(MINUTE, |s| s.all_see(5)).expect("back");
     assert!(sim.cores[back].id().bump() > 1000, "it learned that there was a later run");
     assert!(sim.failures.is_empty(), "its return is no failure: {:?}", sim.failures);
-    // Crashes, and comes back elsewhere under the same name.
+    // The member crashes, and returns at a new address under the same name.
     sim.crash(back);
     sim.run_until(MINUTE, |s| s.all_see(4)).expect("failed");
     let moved = sim.start_as(&Sim::name(4), Sim::addr(77), 3);
@@ -282,7 +282,7 @@ fn small_pools_of_encrypted_members_leave_rejoin_and_move() {
         let member = sim.cores[i].members().into_iter().find(|m| m.name == Sim::name(4)).unwrap();
         assert_eq!(member.addr, Sim::addr(77));
     }
-    // Is forced out when it has failed, and forgotten.
+    // The member fails, and is force-left and pruned.
     sim.crash(moved);
     sim.run_until(MINUTE, |s| s.all_see(4)).expect("failed again");
     let now = sim.now;
@@ -325,7 +325,7 @@ fn a_name_conflict_is_reported_on_both_sides() {
     .expect("the other one has it now");
 }
 
-/// A clone of member 1 joins, returns the name or not, and one of the two ends, at any time.
+/// A clone of member 1 joins and may yield the name. Then either of the two stops, at varying times.
 #[test]
 fn the_survivor_of_a_member_and_its_clone_has_the_name() {
     for seed in 0..24 {
@@ -399,22 +399,22 @@ fn a_user_event_reaches_all_once_and_those_who_missed_it_but_nobody_who_joins_la
     sim.loss = 0.2;
     sim.side[7] = 1;
     sim.fire(3, "deploy");
-    let took = sim.run_until(MINUTE, |s| s.told("deploy").0 == nodes - 1).expect("all are told");
+    let took = sim.run_until(MINUTE, |s| s.deliveries("deploy").0 == nodes - 1).expect("all are told");
     println!("{nodes} nodes told in {took:?} at 20 % loss");
-    assert_eq!(sim.told("deploy").1, nodes - 1, "once each");
-    // What gossip does not repeat any more comes with the full state.
+    assert_eq!(sim.deliveries("deploy").1, nodes - 1, "once each");
+    // Once gossip stops retransmitting an event, push/pull delivers it.
     sim.run(MINUTE);
     sim.side[7] = 0;
-    sim.run_until(MINUTE * 5, |s| s.told("deploy").0 == nodes).expect("whoever was away is told, too");
+    sim.run_until(MINUTE * 5, |s| s.deliveries("deploy").0 == nodes).expect("whoever was away is told, too");
     let new = sim.start();
     sim.join(new, 50);
     sim.run_until(MINUTE, |s| s.all_see(nodes + 1)).expect("the new one is seen");
     sim.run(MINUTE * 2);
-    assert_eq!(sim.told("deploy"), (nodes, nodes), "the new one does not hear of old events");
+    assert_eq!(sim.deliveries("deploy"), (nodes, nodes), "the new one does not hear of old events");
     sim.fire(50, "second");
-    sim.run_until(MINUTE, |s| s.told("second").0 == nodes + 1).expect("but of new ones");
+    sim.run_until(MINUTE, |s| s.deliveries("second").0 == nodes + 1).expect("but of new ones");
     sim.fire(new, "third");
-    sim.run_until(MINUTE, |s| s.told("third").0 == nodes + 1).expect("and is heard");
+    sim.run_until(MINUTE, |s| s.deliveries("third").0 == nodes + 1).expect("and is heard");
 }
 
 #[test]
@@ -445,7 +445,7 @@ fn coordinates_tell_sites_apart() {
     assert!(sim.cores[0].coordinate_of(other).is_some(), "who was probed is known");
 }
 
-/// The next agent on the machine of `i`, after that one was killed.
+/// Kills member `i`, and starts another agent at its address.
 fn restart_as(sim: &mut Sim, i: usize, name: &str, with_its_id: bool) -> usize {
     let (addr, tags) = (sim.cores[i].id().addr(), sim.cores[i].local_member().tags);
     sim.crash(i);
@@ -503,7 +503,7 @@ fn a_name_that_waits_is_given_when_the_holder_loses_its_address() {
 }
 
 #[test]
-fn a_copied_machine_of_the_same_name_is_told_of_by_all() {
+fn all_members_report_a_cloned_machine_with_the_same_name() {
     let mut sim = Sim::new(8, Timing::lan(), None);
     form(&mut sim, 4, MINUTE).expect("all see all");
     let copy = sim.start_as(&Sim::name(3), Sim::addr(9), 2000);
@@ -519,7 +519,7 @@ fn a_copied_machine_of_the_same_name_is_told_of_by_all() {
 fn a_restarted_member_gives_a_name_to_the_one_that_the_others_do() {
     let mut sim = Sim::new(9, Timing::lan(), None);
     form(&mut sim, 4, MINUTE).expect("all see all");
-    // The name is that of the one at the higher address; the other one comes later.
+    // The member with the higher address starts first, and so holds the name.
     let first = sim.start_as("twice", Sim::addr(99), 1000);
     sim.join(first, 0);
     sim.run(Duration::from_secs(5));

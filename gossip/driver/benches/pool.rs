@@ -1,6 +1,7 @@
-//! `cargo bench -p gossip-driver --bench pool -- --agents 63 --kill 5`: starts agents at once on this machine,
-//! all joining the first ones by retry, encrypted, and prints the seconds until all see all, and, after some are
-//! killed at once, until all others see exactly these failed.
+//! `cargo bench -p gossip-driver --bench pool -- --agents 63 --kill 5`
+//!
+//! Starts local agents concurrently, with encryption and retry join. Prints the time to full convergence, then kills some agents and
+//! prints the time until all survivors report exactly those as failed.
 
 use gossip_driver::{DriverConfig, GossipHandle, Key, Keyring, Pool, RetryJoin};
 use runtime::{RngSeed, Shutdown, SystemClock, Tasks, TokioNet};

@@ -4,7 +4,7 @@ use crate::driver::Driver;
 use gossip::{Core, NodeId};
 use std::sync::Arc;
 
-/// Probes each earlier run of this member until it is down, and leaves it the name once it has answered.
+/// Probes each earlier run of this member until it is down, and yields the name to it if it responds.
 pub(crate) async fn watch(driver: Arc<Driver>) {
     let watching = async {
         loop {

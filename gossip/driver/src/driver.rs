@@ -1,4 +1,4 @@
-//! What the tasks of a pool share.
+//! State shared by a pool's tasks.
 
 use crate::{
     DriverConfig, ExchangeError, Participation, Pool, SaveKeysError, SharedPort,
@@ -29,29 +29,29 @@ use tokio::{
 };
 use types::member::{Member, MemberStatus};
 
-/// Limit of one exchange on a stream.
+/// Timeout of one request and response on a stream.
 pub(crate) const STREAM_LIMIT: Duration = Duration::from_secs(10);
-/// Streams that are served at a time.
+/// Maximum concurrent inbound streams.
 const STREAMS_IN_MAX: usize = 64;
-/// Exchanges and probes of our own at a time; joins and keyring requests are bounded where they are made.
+/// Maximum concurrent outbound push/pulls and TCP probes. Joins and keyring requests are limited by their callers.
 const STREAMS_OUT_MAX: usize = 8;
-/// Packets that wait for the socket.
+/// Capacity of the outbound packet queue.
 pub(crate) const PACKETS_MAX: usize = 4096;
-/// Up to this many members, each change is published at once.
-const PUBLISH_AT_ONCE_MAX: usize = 128;
-/// Every reader goes through the whole list, so a larger pool publishes at most once in this time for each member.
+/// Up to this pool size, each change is published immediately.
+const PUBLISH_IMMEDIATELY_MAX: usize = 128;
+/// Larger pools wait this long per member between publications, because every reader scans the whole list.
 const PUBLISH_PAUSE_EACH: Duration = Duration::from_micros(500);
 const PUBLISH_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Least time between two log lines about other clusters.
+/// Minimum interval between log lines about rejected clusters.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Why a state exchange is made.
+/// The reason for a push/pull state exchange.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Occasion {
-    /// The protocol asks for it.
+    /// The protocol core requested the exchange.
     Periodic,
-    /// The address is that of a former member.
+    /// Rejoining a member known from an earlier run.
     Rejoin,
     /// An operator or the configuration named the address.
     Join,
@@ -60,18 +60,18 @@ pub(crate) enum Occasion {
 /// Why a state exchange failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SyncError {
-    /// It is not counted or logged yet; see [`Driver::refused`].
+    /// The peer belongs to another cluster. The caller counts and logs this with [`Driver::refused`].
     #[error("{0}")]
     OtherCluster(Box<Refusal>),
     #[error("{0}")]
     Failed(String),
 }
 
-/// The core and what waits to be told of it.
+/// The protocol core and its unpublished events.
 struct State {
     core: Core,
     published: u64,
-    /// Changes are not published before this.
+    /// The earliest time of the next publication.
     next_publish: Duration,
     events: VecDeque<MemberEvent>,
     next_refusal_log: Duration,
@@ -80,7 +80,7 @@ struct State {
 /// A running pool.
 pub(crate) struct Driver {
     pub(crate) config: DriverConfig,
-    /// What its packets and requests start with.
+    /// The pool ID that prefixes this pool's packets and stream requests.
     pub(crate) id: Option<PoolId>,
     pub(crate) local_addr: SocketAddr,
     port: SharedPort,
@@ -97,13 +97,13 @@ pub(crate) struct Driver {
     packets: mpsc::Sender<(SocketAddr, Vec<u8>)>,
     pub(crate) streams_in: Semaphore,
     streams_out: Semaphore,
-    /// Writes of the pool's files. Keys change only within a turn.
+    /// Serializes writes of the pool's files. Keys change only while holding a turn of this queue.
     disk: disk::Queue,
-    /// Notified when keys are in use that the keyring file lacks.
+    /// Notified when the keys in use are not yet saved to the keyring file.
     pub(crate) keys_unsaved: Notify,
     /// Notified when another run with this member's name and node ID seems to be running.
     pub(crate) name_contested: Notify,
-    /// Rung when the next deadline may have moved.
+    /// Notified when the next deadline may have changed.
     pub(crate) timers: Notify,
     this: std::sync::Weak<Self>,
 }
@@ -112,7 +112,7 @@ fn is_server(member: &Member) -> bool {
     member.tag("role") == "consul"
 }
 
-/// The one line about what happened to a member. Alerts are made of these words.
+/// Logs a member event. Operators' alerts match these messages.
 fn log_event(config: &DriverConfig, event: &MemberEvent) {
     let (member, addr) = (&event.member().name, event.member().addr);
     let text = match event {
@@ -201,7 +201,7 @@ impl Driver {
         self.state.lock().core.local_member()
     }
 
-    /// Lets the core do something, and does what it asks for. Never waits: packets and events go to bounded queues.
+    /// Runs `f` on the core and processes its outputs. Never blocks: packets and events go to bounded queues.
     pub(crate) fn with_core<R>(&self, f: impl FnOnce(&mut Core, Duration) -> R) -> R {
         let mut state = self.state.lock();
         let (deadline, now) = (self.deadline(&state), self.now());
@@ -212,7 +212,7 @@ impl Driver {
             if let Some(old) = cluster {
                 tracing::warn!(cluster = pool, %cluster_id, %old, "the servers were replaced: moved to their cluster");
             }
-            // The snapshot file holds it.
+            // Wake the snapshot task to persist the new cluster ID.
             self.changes.send_modify(|_| ());
         }
         while let Some(output) = state.core.poll_output() {
@@ -221,7 +221,7 @@ impl Driver {
                     if let Some(id) = self.id {
                         packet = [id.as_bytes(), &packet].concat();
                     }
-                    if !self.send_at_once(to, &packet) && self.packets.try_send((to, packet)).is_err() {
+                    if !self.send_immediately(to, &packet) && self.packets.try_send((to, packet)).is_err() {
                         state.core.counters_mut().dropped_full += 1;
                     }
                 }
@@ -235,7 +235,7 @@ impl Driver {
                     }
                 }
                 Output::User(event) => {
-                    // Events promise nothing: who reads too slowly misses some.
+                    // User events are best effort, so a slow consumer loses some.
                     if self.user_events.try_send(event).is_err() {
                         state.core.counters_mut().dropped_full += 1;
                     }
@@ -250,7 +250,7 @@ impl Driver {
                     if c.ours {
                         tracing::error!(cluster, name = %c.name, mine = %c.holder, theirs = %c.other, "another member claims the name of this one; give one of them another node_name");
                     } else {
-                        tracing::warn!(cluster, name = %c.name, holder = %c.holder, other = %c.other, "two living members claim one name");
+                        tracing::warn!(cluster, name = %c.name, holder = %c.holder, other = %c.other, "two live members claim the same name");
                     }
                 }
                 Output::Refused(refusal) => self.log_refusal(&mut state, &refusal),
@@ -267,15 +267,15 @@ impl Driver {
             }
         }
         self.publish(&mut state, now);
-        // Also when it moved away, as after each answered probe: that saves waking a thread for nothing.
+        // Notify even if the deadline moved later, as after each acked probe, to avoid a spurious wakeup at the old one.
         if self.deadline(&state) != deadline {
             self.timers.notify_one();
         }
         result
     }
 
-    /// Sends a packet if the socket takes it without waiting. Leaving it to the sending task would often wake a second thread.
-    fn send_at_once(&self, to: SocketAddr, packet: &[u8]) -> bool {
+    /// Tries a non-blocking send, which avoids waking the sender task on another thread.
+    fn send_immediately(&self, to: SocketAddr, packet: &[u8]) -> bool {
         let sends = self.config.participation != Participation::Observer && !self.shutdown().is_triggered();
         let Some(socket) = self.port.socket().filter(|_| sends) else { return false };
         let sent = socket.send_to(packet, to).now_or_never();
@@ -285,7 +285,7 @@ impl Driver {
         sent.is_some()
     }
 
-    /// Counts and logs a refusal.
+    /// Counts and logs the rejection of another cluster.
     pub(crate) fn refused(&self, refusal: &Refusal) {
         self.log_refusal(&mut self.state.lock(), refusal);
     }
@@ -298,7 +298,7 @@ impl Driver {
         }
     }
 
-    /// Shows changes to readers, and only then tells of them.
+    /// Publishes the member list, then sends its events, so that readers never see an event before its change.
     fn publish(&self, state: &mut State, now: Duration) {
         let version = state.core.version();
         if version != state.published {
@@ -313,7 +313,7 @@ impl Driver {
             if concerns_servers {
                 *self.servers.lock() = Arc::new(members.iter().filter(|m| is_server(m)).cloned().collect());
             }
-            if members.len() > PUBLISH_AT_ONCE_MAX {
+            if members.len() > PUBLISH_IMMEDIATELY_MAX {
                 state.next_publish = now + (PUBLISH_PAUSE_EACH * members.len() as u32).min(PUBLISH_PAUSE_MAX);
             }
             drop(members);
@@ -322,16 +322,16 @@ impl Driver {
         }
         while let Some(event) = state.events.pop_front() {
             if self.events.try_send(event).is_err() {
-                // The receiver is slow or gone; it compares lists when it comes back.
+                // The receiver is slow or closed. It must resync from the full member list.
                 self.resync.store(true, Ordering::Release);
             }
         }
     }
 
-    /// When the core's timers are due or changes are to be published.
+    /// The next deadline for the core's timers or a pending publication.
     fn deadline(&self, state: &State) -> Option<Duration> {
         let core = &state.core;
-        // A server has many pools of partitions, so those in which it is alone sleep.
+        // A server has many partition pools, so suspend the timers of those without other members.
         let asleep = self.id.is_some() && core.is_alone() && !core.is_leaving();
         let publish = (core.version() != state.published).then_some(state.next_publish);
         core.next_deadline().filter(|_| !asleep).into_iter().chain(publish).min()
@@ -342,33 +342,33 @@ impl Driver {
         self.deadline(&self.state.lock()).map(|at| self.origin + at)
     }
 
-    /// One request and its answer.
+    /// Sends a request on a new stream and reads the response.
     pub(crate) async fn exchange(
         &self,
         to: SocketAddr,
         body: &[u8],
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Vec<u8>, ExchangeError> {
-        self.exchange_or(to, body, limit, |_| ()).await
+        self.exchange_or(to, body, timeout, |_| ()).await
     }
 
-    /// As [`Self::exchange`]; `unreachable` is told why no connection came about.
+    /// Like [`Self::exchange`], and calls `unreachable` with the error if connecting fails.
     async fn exchange_or(
         &self,
         to: SocketAddr,
         body: &[u8],
-        limit: Duration,
+        timeout: Duration,
         unreachable: impl FnOnce(&io::Error),
     ) -> Result<Vec<u8>, ExchangeError> {
         let work = async {
             let local = Some(self.local_addr.ip()).filter(|ip| !ip.is_unspecified());
-            let connected = self.port.net().connect(local, to, limit).await;
+            let connected = self.port.net().connect(local, to, timeout).await;
             let mut stream =
                 connected.inspect_err(unreachable).map_err(|error| ExchangeError::Dial { to, error })?;
             let binding = stream::write(self, &mut *stream, self.id, body, StreamBinding::REQUEST).await?;
             Ok(stream::read(self, &mut *stream, binding, None).await?.0)
         };
-        tokio::time::timeout(limit, work).await.unwrap_or(Err(ExchangeError::Timeout(to)))
+        tokio::time::timeout(timeout, work).await.unwrap_or(Err(ExchangeError::Timeout(to)))
     }
 
     /// Exchanges the full state with `to`. `former` names the member that had the address.
@@ -381,28 +381,28 @@ impl Driver {
         if let Some(former) = former.filter(|_| self.pool() == Pool::Wan) {
             self.check_datacenter(to, former).await.map_err(SyncError::Failed)?;
         }
-        let mut repeats = true;
+        let mut may_retry = true;
         loop {
             let body = self.with_core(|core, now| core.sync_request(now, occasion == Occasion::Join));
-            let answer =
+            let response =
                 self.exchange(to, &body, STREAM_LIMIT).await.map_err(|e| SyncError::Failed(e.to_string()))?;
             return match self.with_core(|core, now| match occasion {
-                Occasion::Periodic => core.sync_answered(now, &answer),
-                Occasion::Rejoin | Occasion::Join => core.join_answered(now, &answer),
+                Occasion::Periodic => core.sync_answered(now, &response),
+                Occasion::Rejoin | Occasion::Join => core.join_answered(now, &response),
             }) {
-                Err(StreamError::Repeat) if std::mem::take(&mut repeats) => continue,
+                Err(StreamError::Repeat) if std::mem::take(&mut may_retry) => continue,
                 Err(StreamError::OtherCluster(refusal)) => Err(SyncError::OtherCluster(refusal)),
                 outcome => outcome.map_err(|error| SyncError::Failed(error.to_string())),
             };
         }
     }
 
-    /// Checks that `to` is still a server in the datacenter of the WAN member `former`. No cluster ID keeps out a server of an
-    /// unrelated datacenter that has been given the address.
+    /// Checks that `to` is still a server in the datacenter of the WAN member `former`. Cluster IDs do not protect against a server
+    /// of an unrelated datacenter that reuses the address.
     async fn check_datacenter(&self, to: SocketAddr, former: &str) -> Result<(), String> {
-        let answer =
+        let response =
             self.exchange(to, &Core::peek_request(false), STREAM_LIMIT).await.map_err(|e| e.to_string())?;
-        let members = Core::peek_answered(&answer).map_err(|e| e.to_string())?;
+        let members = Core::peek_answered(&response).map_err(|e| e.to_string())?;
         let datacenter = |name: &str| name.rsplit_once('.').map(|(_, dc)| types::names::fold(dc));
         match members.first() {
             Some(found) if datacenter(&found.name) == datacenter(former) => Ok(()),
@@ -426,16 +426,16 @@ impl Driver {
     fn spawn_ping(&self, id: NodeId, number: u8) {
         self.spawn_stream(move |driver| async move {
             let body = driver.with_core(|core, _| core.ping_request(id));
-            let limit = driver.config.timing.probe_interval;
+            let timeout = driver.config.timing.probe_interval;
             let unreachable = |e: &io::Error| {
-                // In the WAN pool, a refusal may come from a mesh gateway on the way.
+                // LAN only: on the WAN, a mesh gateway may have refused the connection.
                 if e.kind() == io::ErrorKind::ConnectionRefused && driver.pool() == Pool::Lan {
                     driver.with_core(|core, now| core.ping_refused(now, id, number));
                 }
             };
-            match driver.exchange_or(id.addr(), &body, limit, unreachable).await {
-                Ok(answer) => {
-                    if let Err(error) = driver.with_core(|core, now| core.ping_answered(now, number, &answer))
+            match driver.exchange_or(id.addr(), &body, timeout, unreachable).await {
+                Ok(response) => {
+                    if let Err(error) = driver.with_core(|core, now| core.ping_answered(now, number, &response))
                     {
                         tracing::debug!(to = %id.addr(), %error, "probe over a stream failed");
                     }
@@ -448,7 +448,7 @@ impl Driver {
         });
     }
 
-    /// Runs work on a stream of ours, unless too many are running: both kinds are made again later.
+    /// Spawns an outbound push/pull or probe. It is skipped at the concurrency limit, since both recur.
     fn spawn_stream<F>(&self, work: impl FnOnce(Arc<Self>) -> F + Send + 'static)
     where
         F: Future<Output = ()> + Send,
@@ -457,7 +457,7 @@ impl Driver {
         self.tasks.spawn("gossip stream", async move {
             let Ok(_permit) = driver.streams_out.try_acquire() else { return };
             let shutdown = driver.shutdown().clone();
-            // Dropping the work midway closes the stream, which the other side takes for a failed exchange.
+            // Cancelling closes the stream, which the peer treats as a failed exchange.
             tokio::select! {
                 biased;
                 () = shutdown.wait() => {}
@@ -466,22 +466,22 @@ impl Driver {
         });
     }
 
-    /// Serves one stream of another member, whose first record has `header`.
+    /// Serves an inbound stream. `header` is the header of its first record.
     pub(crate) async fn serve(&self, stream: &mut dyn Stream, header: [u8; 4]) -> Result<(), ExchangeError> {
         let (body, binding) = stream::read(self, stream, StreamBinding::REQUEST, Some(header)).await?;
-        if let Some(answer) = self.pool_keys(&body) {
-            return stream::write(self, stream, None, &answer, binding).await.map(drop);
+        if let Some(response) = self.pool_keys(&body) {
+            return stream::write(self, stream, None, &response, binding).await.map(drop);
         }
         let handled = self.change_keys(|core, now| {
-            let answer = core.handle_request(now, &body);
-            let keys_changed = answer.as_ref().is_ok_and(|answer| answer.keys_changed);
-            (answer, keys_changed)
+            let response = core.handle_request(now, &body);
+            let keys_changed = response.as_ref().is_ok_and(|response| response.keys_changed);
+            (response, keys_changed)
         });
-        let answer = match handled.await {
-            Ok(answer) => answer?.body,
-            Err(why) => self.with_core(|core, _| core.keys_refused(&why.to_string())),
+        let response = match handled.await {
+            Ok(response) => response?.body,
+            Err(error) => self.with_core(|core, _| core.keys_refused(&error.to_string())),
         };
-        stream::write(self, stream, None, &answer, binding).await.map(drop)
+        stream::write(self, stream, None, &response, binding).await.map(drop)
     }
 
     /// Answers a request for the keys of another pool on this port, which only holders of the default LAN pool's key may make.
@@ -497,26 +497,26 @@ impl Driver {
         })
     }
 
-    /// Replaces our own keys, if there are any.
+    /// Replaces the local keyring, if encryption is enabled.
     pub(crate) async fn set_keys(&self, ring: Keyring) -> Result<(), SaveKeysError> {
         if self.with_core(|core, _| core.keyring() == Some(&ring)) {
             return Ok(());
         }
-        // Without them this member would be cut off, so they are used even if the disk hangs.
+        // Install the keys even if the disk hangs, because this member cannot communicate without them.
         let turn = self.disk.turn().await;
         self.with_core(|core, _| core.restore_keyring(ring));
         drop(turn);
         self.save_keys().await.inspect_err(|_| self.keys_unsaved.notify_one()).map_err(SaveKeysError::Write)
     }
 
-    /// Does something with our own keys.
+    /// Applies a keyring operation locally.
     pub(crate) async fn keyring_locally(&self, action: KeyringAction, key: &str) -> KeysAnswer {
-        let answer = self.change_keys(|core, _| core.keyring_action(action, key)).await;
-        answer.unwrap_or_else(|why| KeysAnswer { error: why.to_string(), keys: Vec::new() })
+        let response = self.change_keys(|core, _| core.keyring_action(action, key)).await;
+        response.unwrap_or_else(|e| KeysAnswer { error: e.to_string(), keys: Vec::new() })
     }
 
-    /// Runs `request`, which says whether it changed the keys. New keys are used only once they are saved, and no other request
-    /// waits for the disk.
+    /// Runs `request`, which returns whether it changed the keys. Changed keys take effect only once saved. Requests that change no
+    /// keys never wait for the disk.
     async fn change_keys<T>(
         &self,
         request: impl Fn(&mut Core, Duration) -> (T, bool),
@@ -555,8 +555,8 @@ impl Driver {
         key: &str,
     ) -> Result<KeysAnswer, ExchangeError> {
         let body = self.with_core(|core, _| core.keyring_request(action, key));
-        let answer = self.exchange(to, &body, STREAM_LIMIT).await?;
-        self.with_core(|core, _| core.keyring_answered(&answer)).map_err(ExchangeError::Message)
+        let response = self.exchange(to, &body, STREAM_LIMIT).await?;
+        self.with_core(|core, _| core.keyring_answered(&response)).map_err(ExchangeError::Message)
     }
 
     /// Saves the keys that are in use.
@@ -572,7 +572,7 @@ impl Driver {
         self.disk.run(move |_| snapshot.save(&path)).await
     }
 
-    /// Whom to write down for the next run.
+    /// The members to persist for rejoining after a restart.
     pub(crate) fn snapshot(&self) -> Snapshot {
         let (own, leaving, cluster) =
             self.with_core(|core, _| (core.id(), core.is_leaving(), core.cluster()));
@@ -615,7 +615,7 @@ impl Driver {
     }
 
     /// Whether another member is alive.
-    pub(crate) fn has_company(&self) -> bool {
+    pub(crate) fn has_live_peers(&self) -> bool {
         self.state.lock().core.count(MemberStatus::Alive) > 1
     }
 

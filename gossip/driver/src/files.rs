@@ -1,4 +1,4 @@
-//! The two files of a pool: its keys, and whom it knew.
+//! A pool's persisted files: the keyring and the member snapshot.
 
 use disk::{Transaction, Waiter};
 use gossip::Keyring;
@@ -8,22 +8,22 @@ use std::{fs, io, net::SocketAddr, path::Path};
 use types::Str;
 
 const FORMAT: u32 = 1;
-/// Most members that are written down.
+/// Maximum members in a snapshot.
 const MEMBERS_MAX: usize = 10_000;
 /// Largest file that is read.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// Whom a pool knew.
+/// A pool's known members, persisted for rejoining.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Snapshot {
     format: u32,
-    /// Bump of the last run; the next one takes a higher one.
+    /// The identity counter (`bump`) of the last run. The next run uses a higher value.
     pub(crate) bump: u64,
     /// Whether the last run ended with a graceful leave.
     pub(crate) left: bool,
-    /// The others that were alive.
+    /// The other members that were alive or failed.
     pub(crate) members: Vec<Former>,
-    /// The ID of their cluster. Earlier releases ignore it.
+    /// The cluster ID. Earlier releases ignore it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) cluster: Option<String>,
 }
@@ -41,25 +41,24 @@ impl Snapshot {
         Self { format: FORMAT, bump, left, members, cluster: None }
     }
 
-    /// Reads a snapshot. One that is damaged or unknown is worth no more than none: it is said, and the pool starts
-    /// without.
+    /// Reads a snapshot. If it is corrupt or in an unknown format, logs a warning and returns an empty one.
     pub(crate) fn load(path: &Path) -> Self {
         let text = match read(path) {
             Ok(Some(text)) => text,
             Ok(None) => return Self::default(),
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "former members cannot be read, starting without");
+                tracing::warn!(path = %path.display(), %error, "cannot read the member snapshot; starting without it");
                 return Self::default();
             }
         };
         match serde_json::from_slice::<Self>(&text) {
             Ok(snapshot) if snapshot.format == FORMAT => snapshot,
             Ok(other) => {
-                tracing::warn!(path = %path.display(), format = other.format, "former members are in an unknown format, starting without");
+                tracing::warn!(path = %path.display(), format = other.format, "the member snapshot has an unknown format; starting without it");
                 Self::default()
             }
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "former members are damaged, starting without");
+                tracing::warn!(path = %path.display(), %error, "the member snapshot is corrupt; starting without it");
                 Self::default()
             }
         }
@@ -100,9 +99,9 @@ fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     fs::read(path).map(Some)
 }
 
-/// Puts a whole file in the place of another: after a crash there is the old one or the new one.
+/// Replaces a file atomically.
 fn replace(path: &Path, content: Vec<u8>, mode: u32, waiter: &Waiter) -> io::Result<()> {
-    // One writer at a time: two would rename each other's temporary file away.
+    // Serialize writers, because they would share one temporary file.
     static WRITER: Mutex<()> = Mutex::new(());
     let _writer = WRITER.lock();
     Transaction::new(mode).set(path, Some(content)).commit(waiter)
@@ -115,7 +114,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     #[test]
-    fn files_come_back_and_bad_ones_do_no_harm() {
+    fn snapshots_round_trip_and_corrupt_ones_are_ignored() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("serf/local.snapshot");
         assert_eq!(Snapshot::load(&path), Snapshot::default());

@@ -1,8 +1,8 @@
-//! Words for what the network said.
+//! Formats network errors.
 
 use std::io;
 
-/// Without the number that the standard library appends.
+/// Formats an error without the OS error number.
 pub(crate) fn plain(e: &io::Error) -> String {
     match e.kind() {
         io::ErrorKind::AddrInUse => "address already in use".to_owned(),
@@ -17,17 +17,17 @@ pub(crate) fn plain(e: &io::Error) -> String {
     }
 }
 
-/// Why a connection did not come about.
+/// Formats a connect error.
 pub(crate) fn dial(to: std::net::SocketAddr, e: &io::Error) -> String {
     match e.kind() {
         io::ErrorKind::TimedOut => format!("dial tcp {to}: i/o timeout"),
-        // Its text says all: what was tried on the way and why it failed.
+        // A custom error already describes what was tried and why it failed.
         io::ErrorKind::Other => e.to_string(),
         _ => format!("dial tcp {to}: connect: {}", plain(e)),
     }
 }
 
-/// Why no message arrived.
+/// Formats a read error.
 pub(crate) fn read(e: &io::Error) -> String {
     match e.kind() {
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {

@@ -24,16 +24,16 @@ use tokio::{
 };
 use types::net::Cidr;
 
-/// How often a free TCP port may turn out to be taken for UDP.
+/// Maximum attempts to find an ephemeral port that is free for both TCP and UDP.
 const PORT_TRIES: u32 = 16;
 /// Pause after an error of a socket, so that a broken one does not spin.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Accepted streams that have not named their pool yet.
+/// Maximum accepted streams that have not sent their pool ID yet.
 const UNROUTED_MAX: usize = 256;
-/// Streams that all pools of partitions serve together. They cannot use up those of the default pool.
+/// Maximum inbound streams across all partition pools. The default pool has a separate limit.
 const PARTITION_STREAMS_MAX: usize = 512;
 
-/// A bound port on which pools are started. Cloning shares it; it closes with the tasks that it was bound with.
+/// A bound port that hosts gossip pools. Clones share the port, which closes when its tasks shut down.
 #[derive(Clone)]
 pub struct SharedPort(Arc<Port>);
 
@@ -108,7 +108,7 @@ impl SharedPort {
         self.0.pools.read().get(&id).and_then(running)
     }
 
-    /// Counts what reached no pool, in the first one.
+    /// Counts unroutable traffic in the first pool's counters.
     fn count(&self, count: impl FnOnce(&mut gossip::Counters)) {
         let first = self.0.pools.read().values().find_map(running);
         if let Some(pool) = first {
@@ -128,7 +128,7 @@ impl SharedPort {
     async fn receive(self, socket: Arc<dyn Datagram>, shutdown: Shutdown) {
         let mut buf = vec![0; 2048];
         loop {
-            // Both sides are cancel safe.
+            // Both branches are cancel safe.
             let received = tokio::select! {
                 biased;
                 () = shutdown.wait() => return,
@@ -143,7 +143,7 @@ impl SharedPort {
                     }
                 }
                 Ok(_) => {}
-                // A pause would let any sender delay the probes.
+                // Do not back off after an oversized datagram, or any sender could delay the probes.
                 Err(error) if platform::socket::is_truncated(&error) => {
                     self.count(|c| c.dropped_malformed += 1);
                 }
@@ -206,7 +206,7 @@ impl SharedPort {
     ) -> Result<(), ExchangeError> {
         let (id, header) = read_head(stream).await.map_err(ExchangeError::Read)?;
         drop(unrouted);
-        // Routine while servers start a pool one after another, and while a client looks for its own.
+        // An unknown pool is expected while servers are still starting it, or while a client searches for its pool.
         let Some(pool) = self.pool(id) else {
             tracing::debug!("gossip stream for a pool that this agent is not in");
             return Ok(());
@@ -238,7 +238,7 @@ async fn read_head(stream: &mut dyn Stream) -> io::Result<(Option<PoolId>, [u8; 
     Ok((PoolId::split(&id).0, header))
 }
 
-/// UDP and TCP on one port.
+/// Binds UDP and TCP on the same port.
 async fn bind(
     net: &dyn Net,
     addr: SocketAddr,

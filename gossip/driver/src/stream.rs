@@ -1,11 +1,11 @@
-//! One message on a stream: sealed records behind their lengths.
+//! Stream framing: a message is a sequence of length-prefixed, sealed records.
 
 use crate::{ExchangeError, driver::Driver};
 use gossip::{PoolId, StreamBinding, StreamReader};
 use runtime::Stream;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-/// Reads one message, whose first header the caller may have read. Not cancel safe: close the stream when it does not end.
+/// Reads one message. The caller may pass its first header if already read. Not cancel safe: close the stream after cancellation.
 pub(crate) async fn read(
     driver: &Driver,
     stream: &mut dyn Stream,
@@ -28,7 +28,7 @@ pub(crate) async fn read(
     }
 }
 
-/// Seals and writes one message behind `id`; answers what the reply must be bound to.
+/// Seals and writes one message, prefixed with `id`. Returns the binding that authenticates the reply.
 pub(crate) async fn write(
     driver: &Driver,
     stream: &mut dyn Stream,

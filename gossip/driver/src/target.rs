@@ -1,13 +1,13 @@
-//! What to join: `host`, `host:port`, `ip`, `[v6]`, `[v6]:port`, each perhaps as `name/address`.
+//! Join targets: `host`, `host:port`, `ip`, `[v6]` or `[v6]:port`, optionally prefixed with `name/`.
 
 use std::{
     net::{IpAddr, SocketAddr},
     time::Duration,
 };
 
-/// How long names may take.
-const LOOKUP_LIMIT: Duration = Duration::from_secs(5);
-/// Most addresses of one name that are tried.
+/// DNS lookup timeout.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum addresses to try per host name.
 const ADDRS_MAX: usize = 64;
 
 /// Host and port of a target.
@@ -17,13 +17,13 @@ pub(crate) enum Target {
     Name(String, u16),
 }
 
-/// A target that has no address.
+/// A join target could not be resolved.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("Failed to resolve {target}: {reason}")]
 pub struct ResolveError {
     /// The target as it was given.
     pub target: String,
-    /// Why.
+    /// The cause.
     pub reason: TargetError,
 }
 
@@ -33,16 +33,16 @@ impl ResolveError {
     }
 }
 
-/// Why a target has no address.
+/// Why a join target could not be resolved.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TargetError {
-    /// It is empty.
+    /// The target is empty.
     #[error("empty address")]
     Empty,
     /// This port is not a number from 0 to 65535.
     #[error("invalid port \"{0}\"")]
     Port(String),
-    /// It is neither `host:port` nor an IPv6 address.
+    /// The target is neither `host:port` nor an IPv6 address.
     #[error("too many colons in address")]
     TooManyColons,
     /// This name does not resolve.
@@ -56,9 +56,9 @@ pub enum TargetError {
     Timeout(String),
 }
 
-/// Takes a target apart. The default port is this agent's own.
+/// Parses a join target. The default port is this agent's gossip port.
 pub(crate) fn parse(text: &str, default_port: u16) -> Result<Target, TargetError> {
-    // Before a slash stands the node's name, which only routing through gateways needs.
+    // Strip the `name/` prefix, which only routing through gateways needs.
     let text = text.rsplit_once('/').map_or(text, |(_, addr)| addr).trim();
     if text.is_empty() {
         return Err(TargetError::Empty);
@@ -80,16 +80,16 @@ pub(crate) fn parse(text: &str, default_port: u16) -> Result<Target, TargetError
     }
 }
 
-/// The addresses of a target.
+/// Resolves a join target to addresses.
 ///
 /// # Errors
-/// It is malformed, or its name does not resolve.
+/// The target is malformed, or its name does not resolve.
 pub async fn resolve(text: &str, default_port: u16) -> Result<Vec<SocketAddr>, ResolveError> {
     let failed = |reason| ResolveError::new(text, reason);
     match parse(text, default_port).map_err(failed)? {
         Target::Addr(addr) => Ok(vec![addr]),
         Target::Name(host, port) => {
-            let found = tokio::time::timeout(LOOKUP_LIMIT, runtime::resolver::lookup(&host, port)).await;
+            let found = tokio::time::timeout(LOOKUP_TIMEOUT, runtime::resolver::lookup(&host, port)).await;
             let mut addrs: Vec<SocketAddr> = match found {
                 Ok(Ok(addrs)) => addrs,
                 Ok(Err(cause)) if runtime::resolver::is_resolver_failure(&cause) => {

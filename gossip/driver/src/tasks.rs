@@ -16,9 +16,9 @@ use std::{
 use tokio::sync::{mpsc, watch};
 use types::member::{ClusterId, MemberStatus};
 
-/// Changes are gathered this long before the members are written down.
+/// Minimum debounce delay before the member snapshot is written.
 const SNAPSHOT_AFTER: Duration = Duration::from_secs(1);
-/// A file with many members finds the pool again even when it is stale, and costs more to write. The wait is at least this for each.
+/// Debounce delay per member. A large snapshot costs more to write, and allows a rejoin even when stale.
 const SNAPSHOT_AFTER_EACH: Duration = Duration::from_millis(50);
 const SNAPSHOT_AFTER_MAX: Duration = Duration::from_secs(60);
 
@@ -29,7 +29,7 @@ pub(crate) async fn send(
     mut packets: mpsc::Receiver<(SocketAddr, Vec<u8>)>,
 ) {
     loop {
-        // Dropping the receive loses nothing: what is queued is not worth sending once we shut down.
+        // Queued packets are discarded on shutdown.
         let packet = tokio::select! {
             biased;
             () = driver.shutdown().wait() => return,
@@ -42,7 +42,7 @@ pub(crate) async fn send(
     }
 }
 
-/// Time.
+/// Drives the core's timers.
 pub(crate) async fn tick(driver: Arc<Driver>) {
     loop {
         let deadline = driver.next_deadline();
@@ -52,7 +52,7 @@ pub(crate) async fn tick(driver: Arc<Driver>) {
                 None => std::future::pending().await,
             }
         };
-        // A dropped sleep is made anew from the deadline; a dropped notification keeps its permit.
+        // Cancel safe: the sleep is recreated from the deadline, and `Notify` keeps its permit.
         tokio::select! {
             biased;
             () = driver.shutdown().wait() => return,
@@ -62,7 +62,7 @@ pub(crate) async fn tick(driver: Arc<Driver>) {
     }
 }
 
-/// The members, written down for the next run. `written` is what the file should hold; after a failed write, it is retried.
+/// Persists the member snapshot on changes, and retries failed writes. `written` is the file's intended content.
 pub(crate) async fn persist(
     driver: Arc<Driver>,
     path: PathBuf,
@@ -89,7 +89,7 @@ pub(crate) async fn persist(
         }
         let mut snapshot = driver.snapshot();
         if snapshot.members.is_empty() && !snapshot.left {
-            // Whoever found nobody yet must not forget whom to look for, except those who have left.
+            // No member is known yet, so keep the previous ones for rejoining, except those that have left.
             let members = driver.members();
             let left: BTreeSet<_> =
                 members.iter().filter(|m| m.status == MemberStatus::Left).map(|m| &m.name).collect();
@@ -121,7 +121,7 @@ pub(crate) fn note_write(path: &Path, was_failing: bool, result: io::Result<()>)
     result.is_err()
 }
 
-/// Saves keys that are in use although their file could not be written.
+/// Retries saving active keys after a failed write of the keyring file.
 pub(crate) async fn save_keys(driver: Arc<Driver>, path: PathBuf) {
     let saving = async {
         loop {
@@ -148,18 +148,18 @@ pub(crate) async fn await_cluster(driver: Arc<Driver>, mut cluster: watch::Recei
     }
 }
 
-/// Finds the pool again that an earlier run was in.
+/// Rejoins the pool through the members saved by the previous run.
 pub(crate) async fn rejoin(driver: Arc<Driver>, former: Vec<Former>) {
     let cluster = driver.pool().as_str();
     tracing::info!(cluster, members = former.len(), "rejoining former members");
     let mut wait = Duration::from_millis(500);
     loop {
         for Former { name, addr: to } in &former {
-            if driver.shutdown().is_triggered() || driver.has_company() {
+            if driver.shutdown().is_triggered() || driver.has_live_peers() {
                 return;
             }
             match driver.sync(*to, Occasion::Rejoin, Some(name)).await {
-                Ok(_) if driver.has_company() => {
+                Ok(_) if driver.has_live_peers() => {
                     tracing::info!(cluster, %to, "rejoined");
                     return;
                 }

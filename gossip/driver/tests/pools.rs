@@ -1,4 +1,4 @@
-//! Pools of real sockets on this machine.
+//! Tests of gossip pools over real local sockets.
 
 use gossip_driver::{
     DriverConfig, GossipHandle, Key, Keyring, KeyringOp, MemberEvent, Pool, RetryJoin, RetryJoinError,
@@ -48,7 +48,7 @@ impl Agent {
     async fn join(&self, other: &Self) {
         assert_eq!(self.handle.join(&[other.addr().to_string()]).await, Ok(1));
     }
-    /// Waits until the members are as wanted.
+    /// Waits until the member list satisfies `wanted`.
     async fn until(&self, what: &str, wanted: impl Fn(&[Member]) -> bool) {
         let mut changes = self.handle.member_changes();
         let seen = tokio::time::timeout(DEADLINE, async {
@@ -68,7 +68,7 @@ impl Agent {
         self.until(&format!("{name} {status:?}"), |m| m.iter().any(|m| m.name == name && m.status == status))
             .await;
     }
-    /// Ends it without a word.
+    /// Stops the agent without a graceful leave.
     async fn kill(self) {
         self.tasks.shutdown().trigger();
         assert!(self.tasks.join(DEADLINE).await);
@@ -162,7 +162,7 @@ async fn a_restart_finds_the_pool_again_unless_it_left() {
     assert_eq!(b.handle.former(), [], "and does not look for other datacenters");
     b.handle.leave().await;
     b.kill().await;
-    // The list was empty by then: join, leave, and come back on purpose.
+    // The saved member list is empty at this point, so join and leave again before testing a deliberate rejoin.
     let b = Agent::start("b", |c| file(c, dir.path())).await;
     b.join(&a).await;
     b.until_alive(2).await;
@@ -234,7 +234,7 @@ async fn keys_rotate_while_the_pool_runs() {
         x.until_alive(4).await;
     }
     assert_eq!(Keyring::from_json(&std::fs::read_to_string(&path).unwrap()).unwrap(), Keyring::new(key(2)));
-    // A file wins over the configured key.
+    // The keyring file overrides the configured key.
     let addr = a.addr();
     a.kill().await;
     let a = Agent::start("a", |c| {
@@ -297,7 +297,7 @@ async fn a_wrong_key_or_datacenter_cannot_join_read_or_crash() {
         let error = stranger.handle.join(&[a.addr().to_string()]).await.unwrap_err();
         assert!(error.to_string().contains(&format!("Failed to join {}: ", a.addr())), "{error}");
         assert_eq!(stranger.handle.members().len(), 1);
-        // The other way round as well.
+        // Joining in the other direction fails too.
         assert!(a.handle.join(&[stranger.addr().to_string()]).await.is_err());
     }
     assert_eq!(a.handle.members().len(), 2);
@@ -332,11 +332,11 @@ async fn garbage_on_both_sockets_is_counted_and_survived() {
         s.write_all(bytes).await.unwrap();
         s.shutdown().await.unwrap();
         let mut answer = Vec::new();
-        // Refused with a closed or reset connection, and never a byte of state.
+        // The connection is closed or reset without leaking any state.
         let _ = tokio::time::timeout(DEADLINE, s.read_to_end(&mut answer)).await.expect("closed");
         assert!(answer.is_empty());
     }
-    // A whole record that no key opens.
+    // A complete record that no key decrypts.
     let mut s = TcpStream::connect(a.addr()).await.unwrap();
     let mut record = vec![0x80, 0, 4, 0];
     record.extend([0x11; 1024]);
@@ -501,13 +501,13 @@ async fn three_pools_share_a_port_each_with_its_own_key() {
         pools.push((host, guest));
     }
     assert!(matches!(host(Some("a"), 2), Err(StartError::Duplicate)));
-    // Another pool's key, and a pool that is not there.
+    // Try another pool's key, and a pool that does not exist.
     for (partition, n) in [(Some("a"), 3), (None, 2), (Some("c"), 1)] {
         let stranger = Agent::start("stranger", in_pool(partition, n)).await;
         assert!(stranger.handle.join(&[port.local_addr().to_string()]).await.is_err());
     }
     for (host, guest) in &pools {
-        // New tags travel in packets.
+        // Tag updates propagate over UDP.
         guest.handle.set_tags([("at".into(), guest.addr().to_string().into())].into()).await.unwrap();
         host.until("its guest alone", |m| m.len() == 2 && m[0].tag("at") == guest.addr().to_string()).await;
         assert!(host.handle.counters().packets_in > 0);

@@ -1,7 +1,7 @@
-//! What a member does when it turns out to be a clone: an earlier run with its name and node ID is still running elsewhere.
+//! Clone handling: an earlier run with this member's name and node ID is still running elsewhere.
 //!
-//! The others cannot tell a clone from a member that has moved, and give the name to the later run. So the later run probes the
-//! earlier one, and if that answers, returns the name by setting [`CLONE_TAG`]. It gets the name when the original is gone.
+//! Other members cannot distinguish a clone from a moved member, and give the name to the later run. The later run therefore probes
+//! the earlier one and, if it responds, yields the name by setting [`CLONE_TAG`]. It reclaims the name once the original is down.
 
 use super::Core;
 use crate::{MemberError, NodeId, meta::CLONE_TAG, sync::StreamMessage};
@@ -19,10 +19,10 @@ impl Core {
         matches!(StreamMessage::decode(body), Ok(StreamMessage::Pong { src, .. }) if src == id)
     }
 
-    /// Leaves the name to the original at this address, or with `None` claims it again.
+    /// Yields the name to the original at this address, or reclaims it if `None`.
     ///
     /// # Errors
-    /// The tags have no room.
+    /// The tags would exceed the size limit.
     pub fn set_original(&mut self, original: Option<SocketAddr>) -> Result<(), MemberError> {
         let mut tags = self.tags.clone();
         tags.remove(CLONE_TAG);

@@ -1,10 +1,11 @@
 //! Keeps the pools of different clusters apart, even if they share a datacenter name and a key.
 //!
-//! Servers take their cluster from Raft, and other members from the pool that they join first. A state exchange between different
-//! clusters merges nothing. Packets name no cluster, so a foreign member that is heard of anyway is excluded when its record arrives.
+//! Servers get their cluster ID from Raft, and other members from the first pool that they join. A state exchange between different
+//! clusters merges nothing. Packets carry no cluster ID, so a foreign member learned from a packet is excluded when its record
+//! arrives.
 //!
-//! A member without a log moves to another cluster only while its own has no live server, and only if it is told to join that
-//! cluster, a live member moves there, or one of its servers returns as part of it. That is how clients survive the replacement of
+//! A member without a Raft log can switch clusters while its own has no live server. It does so if it is told to join the other
+//! cluster, if a live member switches, or if one of its servers returns as part of it. This lets clients survive the replacement of
 //! all servers.
 
 use super::{Core, Leave, Output};
@@ -39,12 +40,13 @@ impl Core {
         self.claim.map(|claim| claim.cluster)
     }
 
-    /// This member is a server with the Raft log of `cluster`.
+    /// Marks this member as a server that holds the Raft log of `cluster`.
     pub fn set_cluster(&mut self, now: Duration, cluster: ClusterId) {
         self.set_claim(now, Claim { cluster, has_log: true });
     }
 
-    /// Makes `cluster` this member's, unless it has a log or a live server of another one. Returns whether it is.
+    /// Switches to `cluster`, unless this member has a Raft log or its current cluster has a live server. Returns whether it is in
+    /// `cluster` afterwards.
     pub fn move_to(&mut self, now: Duration, cluster: ClusterId) -> bool {
         if self.cluster() != Some(cluster) && self.is_unbound(&[]) {
             self.set_claim(now, Claim { cluster, has_log: false });
@@ -52,7 +54,8 @@ impl Core {
         self.cluster() == Some(cluster)
     }
 
-    /// Moves to the cluster that refused a join, if that has a live server and this member's own has none. Returns whether it is there.
+    /// Switches to the cluster that rejected a join, if that has a live server and the current one has none. Returns whether this
+    /// member is in that cluster afterwards.
     pub fn follow(&mut self, now: Duration, refusal: &Refusal) -> bool {
         refusal.has_servers
             && refusal.datacenter == self.meta.datacenter()
@@ -64,19 +67,20 @@ impl Core {
             return;
         }
         if self.claim.replace(claim).is_some_and(|old| old.cluster != claim.cluster) {
-            // The old cluster's dead are not contacted again. A new run ends this member there, and its exclusion in the new cluster.
+            // Reap the old cluster's dead members, so that they are not contacted again. A new identity then removes this member
+            // from the old cluster and lifts its exclusion from the new one.
             self.roster.reap(now, Duration::ZERO, Duration::ZERO);
             self.rumoured_bump = self.rumoured_bump.max(self.id().bump() + 1);
-            self.outrun_rumours(now);
+            self.supersede_reported_identity(now);
             self.exclude_old_cluster(now);
         } else if self.publish(self.tags.clone(), false).is_ok() && self.is_alone() {
-            // The join will carry the record.
+            // No broadcast is needed, because the upcoming join carries the record.
             self.broadcasts.cancel(Item::Meta(self.meta.encoded()).key());
         }
-        self.tell();
+        self.flush_notifications();
     }
 
-    /// After a move, excludes the members of a cluster that still has a live server, since they will not follow.
+    /// After a switch, excludes the members of a cluster that still has a live server, since they will not switch too.
     fn exclude_old_cluster(&mut self, now: Duration) {
         let live =
             self.roster.nodes().filter(|n| n.active).filter_map(|n| n.meta.as_ref().filter(|m| m.id == n.id));
@@ -89,7 +93,7 @@ impl Core {
         }
     }
 
-    /// The live servers in the roster, except those of which `newer` has a later run.
+    /// The live servers in the roster, except those superseded by a later run in `newer`.
     fn servers(&self, newer: &[SyncEntry<'_>]) -> Vec<Server> {
         let current =
             self.roster.nodes().filter(|n| n.active).filter_map(|n| n.meta.as_ref().filter(|m| m.id == n.id));
@@ -98,7 +102,7 @@ impl Core {
         current.filter_map(Server::of).filter(|s| !is_replaced(s)).collect()
     }
 
-    /// The live servers in another member's state, except those of which the roster has a later run.
+    /// The live servers in another member's state, except those superseded by a later run in the roster.
     fn servers_in(&self, entries: &[SyncEntry<'_>]) -> Vec<Server> {
         let live = entries.iter().filter(|e| matches!(e.state, SyncState::Alive | SyncState::Suspect));
         let current = live.filter_map(|e| Meta::decode(e.record).ok().filter(|meta| meta.id == e.id));
@@ -107,7 +111,7 @@ impl Core {
         current.filter_map(|meta| Server::of(&meta)).filter(|s| !is_replaced(s)).collect()
     }
 
-    /// Whether nothing ties this member to its cluster: it has no log, and knows no live server of it.
+    /// Whether this member may switch clusters: it has no Raft log, and knows no live server of its cluster.
     fn is_unbound(&self, newer: &[SyncEntry<'_>]) -> bool {
         self.claim
             .is_none_or(|own| !own.has_log && self.servers(newer).iter().all(|s| s.cluster != own.cluster))
@@ -119,8 +123,8 @@ impl Core {
         known.is_some_and(|n| n.meta.as_ref().is_some_and(|m| n.active || m.claim.is_some_and(|c| c.has_log)))
     }
 
-    /// This side's cluster of `datacenter`, if it is known and is not `theirs`.
-    fn rival(&self, datacenter: &Str, theirs: ClusterId, newer: &[SyncEntry<'_>]) -> Option<ClusterId> {
+    /// The locally known cluster ID of `datacenter`, if it differs from `theirs`.
+    fn conflicting_cluster(&self, datacenter: &Str, theirs: ClusterId, newer: &[SyncEntry<'_>]) -> Option<ClusterId> {
         if *datacenter == self.meta.datacenter() {
             return self.cluster().filter(|ours| *ours != theirs);
         }
@@ -129,12 +133,12 @@ impl Core {
         servers.first().map(|s| s.cluster).filter(|_| servers.iter().all(|s| s.cluster != theirs))
     }
 
-    /// The refusal of the member that `meta` describes, if it belongs to another cluster.
+    /// Returns a refusal if the member described by `meta` belongs to another cluster.
     pub(super) fn refusal_of(&self, meta: &Meta, newer: &[SyncEntry<'_>]) -> Option<Refusal> {
         let claim = meta.claim.filter(|claim| Some(claim.cluster) != self.cluster())?;
         let datacenter = meta.datacenter();
-        // In another datacenter, a server without a log may still change its cluster.
-        let ours = self.rival(&datacenter, claim.cluster, newer)?;
+        // A server of another datacenter may still switch clusters while it has no Raft log.
+        let ours = self.conflicting_cluster(&datacenter, claim.cluster, newer)?;
         (claim.has_log || datacenter == self.meta.datacenter()).then(|| Refusal {
             name: meta.name.clone(),
             addr: meta.id.addr(),
@@ -145,7 +149,7 @@ impl Core {
         })
     }
 
-    /// Decides on a new record. This member may take over its cluster, or exclude it.
+    /// Returns whether to accept a new record. May adopt the record's cluster ID, or exclude its member.
     pub(super) fn admits(&mut self, meta: &Meta) -> bool {
         let Some(claim) = meta.claim.filter(|claim| Some(claim.cluster) != self.cluster()) else {
             return true;
@@ -166,19 +170,19 @@ impl Core {
         false
     }
 
-    /// Ends a run of another cluster's member, and ignores its packets. Returns whether that is new.
+    /// Marks another cluster's member as down and ignores its packets. Returns whether this is a new exclusion.
     pub(super) fn exclude(&mut self, now: Duration, id: &NodeId) -> bool {
         self.forget_run(id);
         let was_alive = self.roster.exclude(id, now);
         if was_alive {
-            // The record makes it exclude this member, too.
+            // Send our record, so that the other member excludes us too.
             let own = self.meta.clone();
             self.send(id.addr(), &Packet::Tell { records: vec![own.encoded()] });
         }
         was_alive
     }
 
-    /// Decides whether the state of another member may be merged. `joins` says that it was told to join this member.
+    /// Checks whether another member's state may be merged. `joins` is set if that member is joining explicitly.
     ///
     /// # Errors
     /// The two sides have different clusters under one datacenter name.
@@ -200,12 +204,12 @@ impl Core {
         if theirs == self.cluster() {
             return Ok(());
         }
-        // Earlier releases name no cluster, but their servers may.
+        // Earlier releases send no cluster ID, but the servers in their state may have one.
         let servers = self.servers_in(entries);
         let claims = theirs.filter(|_| is_local).map(|cluster| (&datacenter, cluster));
         let conflict = claims.into_iter().chain(servers.iter().map(|s| (&s.datacenter, s.cluster))).find_map(
             |(name, theirs)| {
-                let ours = self.rival(name, theirs, entries)?;
+                let ours = self.conflicting_cluster(name, theirs, entries)?;
                 let shared = claims.is_none() && servers.iter().any(|s| s.cluster == ours);
                 (!shared).then(|| (name.clone(), ours, theirs))
             },
@@ -219,7 +223,7 @@ impl Core {
         }
         if has_servers && claims.is_some() {
             self.exclude(now, &peer.id);
-            self.tell();
+            self.flush_notifications();
         }
         Err(Box::new(Refusal {
             name: peer.name.clone(),

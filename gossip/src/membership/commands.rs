@@ -1,18 +1,18 @@
-//! What the agent asks for.
+//! Commands from the agent: set tags, leave and force-leave.
 
 use super::{Core, Leave, Output};
 use crate::{MemberError, NodeId, meta::CLONE_TAG, packet::Item};
 use std::{collections::BTreeMap, time::Duration};
 use types::{Str, member::MemberStatus};
 
-/// Pruned members that are remembered.
+/// Maximum number of pruned members to remember.
 const PRUNED_MAX: usize = 4096;
 
 impl Core {
-    /// Replaces the tags of this member, except for [`CLONE_TAG`].
+    /// Replaces this member's tags, except for [`CLONE_TAG`].
     ///
     /// # Errors
-    /// What is too large, in words for the operator; the old tags stay.
+    /// The tags are too large. The old ones are kept.
     pub fn set_tags(&mut self, mut tags: BTreeMap<Str, Str>) -> Result<(), MemberError> {
         tags.remove(CLONE_TAG);
         tags.extend(self.tags.get_key_value(CLONE_TAG).map(|(key, value)| (key.clone(), value.clone())));
@@ -26,13 +26,13 @@ impl Core {
         self.publish(tags, self.leave != Leave::No)
     }
 
-    /// Starts to leave; [`Output::Left`] says when that has spread. Asking again changes nothing.
+    /// Starts a graceful leave. [`Output::Left`] signals that it has been disseminated. Idempotent.
     pub fn leave(&mut self, now: Duration) {
         if self.leave != Leave::No {
             return;
         }
         self.leave = Leave::Announcing { until: now + self.timing.leave_propagate };
-        // The same tags fitted before.
+        // Cannot fail, because the same tags fit before.
         let _ = self.publish(self.tags.clone(), true);
     }
 
@@ -53,13 +53,13 @@ impl Core {
                 self.roster.down(&own, now);
                 self.output(Output::Left);
             }
-            // Gossip repeats it meanwhile, in case the first packets are lost.
+            // Keep gossiping the leave for a few rounds, in case the first packets are lost.
             Leave::Spreading { rounds } => self.leave = Leave::Spreading { rounds: rounds - 1 },
         }
     }
 
-    /// Turns a failed member into one that left; with `prune` it is forgotten at once. A living one refutes it.
-    /// Answers whether there is such a member.
+    /// Marks a failed member as left and, with `prune`, removes it immediately. A live member refutes this. Returns whether the
+    /// member exists.
     pub fn force_leave(&mut self, now: Duration, name: &str, prune: bool) -> bool {
         let Some(record) = self.roster.by_name(name) else { return false };
         let target = record.id();
@@ -70,13 +70,13 @@ impl Core {
         }
         self.force(now, &target, version, prune);
         self.broadcast(&item);
-        self.tell();
+        self.flush_notifications();
         true
     }
 
-    /// Answers whether that was news.
+    /// Applies a force-leave, and returns whether it changed anything.
     pub(super) fn force(&mut self, now: Duration, target: &NodeId, version: u32, prune: bool) -> bool {
-        let mut news = self.roster.force(target, version);
+        let mut changed = self.roster.force(target, version);
         if prune {
             let name = self
                 .roster
@@ -90,9 +90,9 @@ impl Core {
                 if self.pruned.len() > PRUNED_MAX {
                     self.pruned.pop_first();
                 }
-                news = true;
+                changed = true;
             }
         }
-        news
+        changed
     }
 }

@@ -1,4 +1,4 @@
-//! Datagrams.
+//! Handling of incoming datagrams.
 
 use super::{CONTENT_BYTES_MAX, Core, Leave, joins::Via};
 use crate::{
@@ -13,7 +13,7 @@ use std::{net::SocketAddr, time::Duration};
 use types::coordinate::Coordinate;
 
 impl Core {
-    /// A datagram arrived.
+    /// Handles an incoming datagram.
     pub fn handle_datagram(&mut self, now: Duration, from: SocketAddr, datagram: &[u8]) {
         self.counters.packets_in += 1;
         self.counters.bytes_in += datagram.len() as u64;
@@ -33,14 +33,14 @@ impl Core {
                 return;
             }
         };
-        (self.roster.clock, self.last_heard) = (now, now);
+        (self.roster.clock, self.last_received) = (now, now);
         match packet {
             Packet::Swim { digest, bytes } => self.swim(now, from, digest, None, bytes),
             Packet::Placed { digest, coordinate, bytes } => {
                 self.swim(now, from, digest, Some(&coordinate), bytes);
             }
-            Packet::Ask { src, wanted } => self.answer_ask(src, &wanted),
-            Packet::Tell { records } => self.by_chance(|core| {
+            Packet::Ask { src, wanted } => self.send_records(src, &wanted),
+            Packet::Tell { records } => self.incidentally(|core| {
                 for record in records {
                     core.learn(record);
                 }
@@ -55,7 +55,7 @@ impl Core {
             Packet::Alive { src, dst, incarnation } => {
                 if dst == self.id() && self.is_active(&src) {
                     if let Some(s) = self.suspicions.get_mut(&src) {
-                        s.asked_until = None;
+                        s.ping_deadline = None;
                     }
                     self.update(now, &Member::new(src, incarnation, State::Alive), true);
                 }
@@ -117,13 +117,13 @@ impl Core {
             return;
         }
         self.informant = Some(src);
-        self.by_chance(|core| {
-            core.hear_update(now, &Member::new(src, src_incarnation, State::Alive), Via::Chance);
+        self.incidentally(|core| {
+            core.receive_update(now, &Member::new(src, src_incarnation, State::Alive), Via::Incidental);
         });
         let trusted = self.is_active(&src);
         if trusted {
             for update in &swim.updates {
-                self.hear_update(now, update, Via::Gossip);
+                self.receive_update(now, update, Via::Gossip);
             }
             for item in &swim.items {
                 match Item::decode(item) {
@@ -138,18 +138,18 @@ impl Core {
             _ if trusted => self.with_foca(now, |foca, sink| foca.handle_data(swim.head, sink)),
             _ => {}
         }
-        // What a dead member says is stale. It is told, so that it comes back as a new run.
+        // The sender is marked dead, so its message is stale. Notify it, so that it rejoins with a new identity.
         if !trusted && self.roster.node(&src.key()).is_some() {
             self.send_message(src, Message::TurnUndead);
         }
         self.informant = None;
-        self.outrun_rumours(now);
+        self.supersede_reported_identity(now);
     }
 
     fn handle_item(&mut self, now: Duration, item: &Item<'_>) {
         match *item {
             Item::User { ltime, ref name, payload } => {
-                if self.hear(ltime, name.clone(), payload) {
+                if self.receive_event(ltime, name.clone(), payload) {
                     self.broadcast(item);
                 }
             }
@@ -168,9 +168,9 @@ impl Core {
             }
             Item::ForceLeave { target, version, prune } => {
                 if target == self.id() {
-                    // Whoever says so is wrong; a newer record takes the mark off again.
+                    // Refute the force-leave by publishing a newer record.
                     if self.leave == Leave::No && version >= self.meta.version {
-                        // The tags fitted before.
+                        // Cannot fail, because the same tags fit before.
                         let _ = self.publish(self.tags.clone(), false);
                     }
                 } else if self.force(now, &target, version, prune) {
@@ -180,7 +180,7 @@ impl Core {
         }
     }
 
-    /// Takes a record. Answers whether it was news.
+    /// Applies an encoded member record, and returns whether it was new.
     pub(super) fn learn(&mut self, record: &[u8]) -> bool {
         self.decode_new(record).is_some_and(|meta| self.learn_decoded(meta))
     }
@@ -202,14 +202,14 @@ impl Core {
             return false;
         }
         let id = meta.id;
-        let news = self.admits(&meta) && self.roster.learn(meta);
-        if news {
+        let is_new = self.admits(&meta) && self.roster.learn(meta);
+        if is_new {
             self.wants.remove(&id);
         }
-        news
+        is_new
     }
 
-    fn answer_ask(&mut self, src: NodeId, wanted: &[NodeId]) {
+    fn send_records(&mut self, src: NodeId, wanted: &[NodeId]) {
         let mut batches: Vec<Vec<Vec<u8>>> = vec![Vec::new()];
         let mut room = CONTENT_BYTES_MAX - 1;
         for id in wanted {

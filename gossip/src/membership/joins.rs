@@ -1,9 +1,9 @@
-//! How a large pool hears of new members.
+//! Dissemination of joins in a large pool.
 //!
-//! Gossiping each join like a failure costs every member packets for as long as members arrive. So the member that was joined, the
-//! *contact*, releases joins in batches. Every other member fetches the records of a batch and then passes it on once, to its successor
-//! and to random members; probes repeat it for those who lost it. A batch that is too large for datagrams is replaced by an
-//! *invitation* to exchange the full state, which spreads in the same way.
+//! Gossiping each join separately would keep every member sending for as long as members arrive. So the member that was joined, the
+//! *contact*, releases joins in batches. Every other member fetches a batch's records and then relays it once, to its successor and
+//! to random members. Probes repeat it to cover packet loss. A batch that is too large for datagrams is replaced by an *invitation*
+//! to exchange the full state, which spreads in the same way.
 //!
 //! Batches are ordinary gossip messages, and an invitation is an empty `Feed`, so earlier releases take part.
 
@@ -12,24 +12,24 @@ use crate::{NodeId, codec::WireCodec, queue::Queue, wire::Reader};
 use foca::{Codec as _, Member, Message, State};
 use std::{collections::BTreeSet, mem::take, time::Duration};
 
-/// The records of a larger batch could overflow a socket's buffer.
+/// Maximum joins per batch. The records of a larger one could overflow a socket's buffer.
 const BATCH_MAX: usize = 256;
-/// A member passes an invitation on if it learned this many members by accepting it.
-const INVITATION_NEWS_MIN: usize = BATCH_MAX / 4;
+/// A member relays an invitation if accepting it added at least this many members.
+const INVITATION_ADDED_MIN: usize = BATCH_MAX / 4;
 /// Gossip intervals for which a batch waits for its records.
 const RECORDS_WAIT: u32 = 5;
-/// While joins go on, each pause between two releases is this many times the one before.
+/// Backoff multiplier between batch releases while joins keep arriving.
 const PAUSE_GROWTH: u32 = 5;
 
-/// How this member heard that another one is alive.
+/// How this member learned that another one is alive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Via {
-    /// In an update that is going around.
+    /// From a gossiped update.
     Gossip,
-    /// From a stranger that exchanged its state with this member.
+    /// From a state exchange started by a previously unknown member.
     Introduction,
-    /// In a packet's header or a routine exchange. Announcing a join is then left to the contact.
-    Chance,
+    /// Incidentally, from a packet header or a routine exchange. The join's contact is responsible for announcing it.
+    Incidental,
 }
 
 /// An invitation that was not accepted yet.
@@ -43,26 +43,26 @@ struct Invitation {
 /// The joins that this member has yet to pass on.
 #[derive(Default)]
 pub(super) struct Joins {
-    /// Introduced to this member, and not released yet.
+    /// Members that joined through this one, and are not yet released in a batch.
     held: BTreeSet<NodeId>,
-    /// More were introduced than a batch holds.
+    /// More members joined than fit in a batch.
     overflow: bool,
     release_at: Option<Duration>,
-    /// The last release, and the pause after it.
+    /// The time of the last release, and the backoff after it.
     released: Option<(Duration, Duration)>,
-    /// The members of the last release. Not everybody knows them yet.
+    /// The members of the last released batch, which some members do not know yet.
     newcomers: BTreeSet<NodeId>,
-    /// Known by chance. They are passed on with their batch, which would otherwise skip the successor.
+    /// Members learned incidentally before their batch arrived. They are still relayed with it, or the successor would miss them.
     early: BTreeSet<NodeId>,
-    /// To be passed on once their records are here, or else at `batch_at`.
+    /// Joins to relay once their records arrive, or at `batch_at` at the latest.
     batch: BTreeSet<NodeId>,
     batch_at: Option<Duration>,
     next_batch: Duration,
     invitation: Option<Invitation>,
-    /// Whose invitation was accepted last.
+    /// The sender of the last accepted invitation.
     inviter: Option<NodeId>,
     next_accept: Duration,
-    /// Sent with other messages only.
+    /// Recently relayed joins, which are only piggybacked on other messages.
     pub(super) repeats: Queue,
 }
 
@@ -78,17 +78,17 @@ impl Joins {
 }
 
 impl Core {
-    /// Applies `update`, and passes it on if it is news.
-    pub(super) fn hear_update(&mut self, now: Duration, update: &Member<NodeId>, via: Via) {
+    /// Applies `update`, and gossips it if it is new.
+    pub(super) fn receive_update(&mut self, now: Duration, update: &Member<NodeId>, via: Via) {
         if self.is_large(0) {
-            self.hear_batched(now, update, via);
+            self.receive_batched(now, update, via);
         } else {
             self.update(now, update, true);
         }
     }
 
-    /// As [`Self::hear_update`], in a large pool.
-    pub(super) fn hear_batched(&mut self, now: Duration, update: &Member<NodeId>, via: Via) {
+    /// As [`Self::receive_update`], in a large pool.
+    pub(super) fn receive_batched(&mut self, now: Duration, update: &Member<NodeId>, via: Via) {
         let id = *update.id();
         if update.state() != State::Alive {
             return self.update(now, update, true);
@@ -115,12 +115,12 @@ impl Core {
                 }
                 joins.release_at.get_or_insert(joins.released.map_or(now, |(at, pause)| at + pause));
             }
-            Via::Chance if is_new && joins.early.len() < BATCH_MAX => drop(joins.early.insert(id)),
-            Via::Introduction | Via::Chance => {}
+            Via::Incidental if is_new && joins.early.len() < BATCH_MAX => drop(joins.early.insert(id)),
+            Via::Introduction | Via::Incidental => {}
         }
     }
 
-    /// A member has changed its record before its join was released. Those who do not know it yet would drop the record.
+    /// Announces a held join immediately if the member changes its record, because peers drop the records of unknown members.
     pub(super) fn announce_early(&mut self, record: &[u8]) {
         let Ok(id) = Reader::new(record).node() else { return };
         let unannounced = self.joins.early.remove(&id) || self.joins.held.contains(&id);
@@ -131,7 +131,7 @@ impl Core {
         }
     }
 
-    /// Sends what is due.
+    /// Sends the join batches and invitations that are due.
     pub(super) fn pass_on_joins(&mut self, now: Duration) {
         if self.leave == Leave::Done {
             return;
@@ -179,7 +179,7 @@ impl Core {
     fn send_batch(&mut self, now: Duration) {
         self.joins.next_batch = now + self.timing.gossip_interval;
         let batch = take(&mut self.joins.batch);
-        // Those whose batch has passed unseen would fill it for good.
+        // Clear a full set, or entries whose batch never arrived would fill it permanently.
         if self.joins.early.len() >= BATCH_MAX {
             self.joins.early.clear();
         }
@@ -208,7 +208,8 @@ impl Core {
         }
     }
 
-    /// The successor and random members, as many as a gossip round has. The members of `batch` are served by their contact.
+    /// Picks relay targets: the successor, and as many random members as in a gossip round. Members in `batch` get it from their
+    /// contact.
     fn relay_peers(&mut self, now: Duration, batch: &BTreeSet<NodeId>) -> Vec<NodeId> {
         let own = self.id();
         let after = self.roster.ring().after(&own.key()).take(BATCH_MAX + super::spread::SUCCESSORS_MAX);
@@ -231,7 +232,7 @@ impl Core {
         }
     }
 
-    /// `from`, whose view has `digest`, knows more new members than it can gossip.
+    /// Handles an invitation: `from`, whose view has `digest`, has too many new members to gossip.
     pub(super) fn invited(&mut self, now: Duration, from: NodeId, digest: u64) {
         if digest != self.roster.digest() && self.is_active(&from) {
             let due = match self.joins.invitation {
@@ -242,9 +243,9 @@ impl Core {
         }
     }
 
-    /// An exchange that this member began with `peer` has added `news` members.
-    pub(super) fn exchanged(&mut self, now: Duration, peer: NodeId, news: usize) {
-        if self.joins.inviter.take_if(|inviter| *inviter == peer).is_some() && news >= INVITATION_NEWS_MIN {
+    /// Records that a state exchange started with `peer` has added `news` members.
+    pub(super) fn exchanged(&mut self, now: Duration, peer: NodeId, added: usize) {
+        if self.joins.inviter.take_if(|inviter| *inviter == peer).is_some() && added >= INVITATION_ADDED_MIN {
             self.invite(now);
         }
     }

@@ -1,4 +1,4 @@
-//! Questions from an agent that is not a member: who is in the pool, and the keys of another pool on the same port.
+//! Requests from non-members: listing the pool's members, and fetching the keys of another pool on the same port.
 
 use super::{Core, KeysAnswer, StreamError};
 use crate::{
@@ -8,13 +8,13 @@ use crate::{
 use types::member::{Member, MemberStatus};
 
 impl Core {
-    /// Asks for the other side's members without joining: a state exchange that names nobody, which every release answers.
+    /// Builds a request for the member list without joining. It is a state exchange with no entries, which every release supports.
     /// Earlier releases ignore `servers_only`.
     pub fn peek_request(servers_only: bool) -> Vec<u8> {
         StreamMessage::Sync { join: servers_only, clock: 0, events: Vec::new(), entries: Vec::new() }.encode()
     }
 
-    /// The members in the answer to [`Self::peek_request`].
+    /// Decodes the members in the response to [`Self::peek_request`].
     ///
     /// # Errors
     /// [`StreamError`]
@@ -25,7 +25,8 @@ impl Core {
         Ok(entries.iter().filter_map(member).collect())
     }
 
-    /// Asks a server, in the default pool, for the keys of its pool of `partition`. [`Self::keyring_answered`] reads the answer.
+    /// Builds a request, sent to a server in the default pool, for the keys of `partition`'s pool. [`Self::keyring_answered`] decodes
+    /// the response.
     pub fn pool_keys_request(partition: &str) -> Vec<u8> {
         StreamMessage::PoolKeys { partition: partition.to_owned() }.encode()
     }
@@ -38,7 +39,7 @@ impl Core {
         }
     }
 
-    /// Encodes the answer to [`Self::pool_keys_request`].
+    /// Encodes the response to [`Self::pool_keys_request`].
     pub fn pool_keys_answer(answer: KeysAnswer) -> Vec<u8> {
         StreamMessage::Keys { error: answer.error, keys: answer.keys }.encode()
     }

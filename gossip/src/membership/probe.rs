@@ -1,16 +1,16 @@
-//! Probes and our own health.
+//! Failure detector probes and local health.
 
 use super::{Core, Output};
 use crate::{NodeId, packet::Packet, sink::Note};
 use foca::{Codec as _, Header, Incarnation, Member, Message, State, Timer, TimerToken};
 use std::time::Duration;
 
-/// Probes that we make for others at a time.
+/// Maximum concurrent indirect probes on behalf of other members.
 const RELAYS_MAX: usize = 256;
-/// Probe intervals between two sweeps that others' suspicions cause.
+/// Minimum probe intervals between sweeps (extra probes) triggered by other members' suspicions.
 const SWEEP_INTERVALS: u32 = 4;
 
-/// The probe that foca is at.
+/// The probe in progress.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Probe {
     pub(super) number: u8,
@@ -18,17 +18,17 @@ pub(super) struct Probe {
     pub(super) sent: Option<(NodeId, Duration)>,
     /// The target and its incarnation at the start.
     target: Option<(NodeId, Incarnation)>,
-    /// No answer has arrived on any path.
+    /// No ack has arrived on any path.
     pending: bool,
     answered_directly: bool,
     /// The target's host refused the TCP fallback.
     refused: bool,
-    /// Answers on all paths, and whether one came over TCP.
+    /// The number of acks on all paths, and whether one came over TCP.
     acks: u8,
     answered_by_tcp: bool,
-    asked: u32,
+    ping_reqs: u32,
     nacks: u32,
-    /// When other members are asked to probe, and foca's timer for that.
+    /// When to start indirect probes, and foca's timer for them.
     indirect: Option<(Duration, Timer<NodeId>)>,
     fails_at: Duration,
 }
@@ -36,16 +36,16 @@ pub(super) struct Probe {
 /// When to probe next.
 #[derive(Default, Debug)]
 pub(super) struct Schedule {
-    /// Of foca's probe timer, which changes when the cycle restarts.
+    /// The token of foca's probe timer, which changes when the cycle restarts.
     token: Option<TimerToken>,
     armed: bool,
     next_round: Duration,
-    /// An extra probe of the successor is due. Members often fail together, and this finds the others at once.
+    /// An extra probe of the successor is due. Failures are often correlated, and this detects them sooner.
     sweep: bool,
     next_sweep: Duration,
 }
 
-/// A probe that we make for another.
+/// An indirect probe on behalf of another member.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Relay {
     origin: NodeId,
@@ -67,7 +67,7 @@ impl Core {
         });
     }
 
-    /// foca probes while its view is not empty, which must be while we have peers.
+    /// Keeps foca's view nonempty exactly while there are peers, because foca probes only then.
     pub(super) fn start_or_stop_probing(&mut self, now: Duration) {
         if (self.members_alive() > 1) != (self.foca.num_members() > 0) {
             let peer = self.random_peers(1, None);
@@ -75,7 +75,7 @@ impl Core {
         }
     }
 
-    /// foca wants `timer` back after a while.
+    /// Schedules a timer that foca requested.
     pub(super) fn schedule(&mut self, now: Duration, timer: Timer<NodeId>, after: Duration) {
         let at = now + after * self.awareness.factor() + self.lag.slack();
         match timer {
@@ -84,14 +84,14 @@ impl Core {
                 self.probe.fails_at = at;
                 if self.rounds.token.replace(token) != Some(token) {
                     self.probe = Probe::default();
-                    // A first probe at a random moment keeps members that started together apart.
+                    // Jitter the first probe, to desynchronize members that started together.
                     self.rounds.next_round = now + self.jitter(after);
                 } else if now >= self.rounds.next_round {
                     self.rounds.next_round = at;
                 }
             }
             Timer::SendIndirectProbe { .. } => self.probe.indirect = Some((at, timer)),
-            // Suspicions are timed here, and foca's periodic tasks are off.
+            // Ignore other timers: this crate times suspicions, and foca's periodic tasks are disabled.
             _ => {}
         }
     }
@@ -105,7 +105,7 @@ impl Core {
         })
     }
 
-    /// Asks others to probe a target that is silent, or ends the probe and starts the next.
+    /// Starts indirect probes of an unresponsive target, or ends the current probe and starts the next.
     pub(super) fn probe_step(&mut self, now: Duration) {
         let pending = self.probe.target.filter(|_| self.probe.pending).map(|(id, _)| id);
         if let Some((_, timer)) = self.probe.indirect.take() {
@@ -114,11 +114,11 @@ impl Core {
                 view.push(id);
                 self.stage(now, &view);
                 self.output(Output::Ping { id, number: self.probe.number });
-                // If this process was stalled, the answers still get their time.
+                // Allow the full time for acks, even if this process was stalled.
                 let wait = self.timing.probe_interval.saturating_sub(self.timing.probe_timeout);
                 self.probe.fails_at = self.probe.fails_at.max(now + wait + self.lag.slack());
             } else if pending.is_some() {
-                // The target is down by now. Out of foca's view, it is not probed further.
+                // The target is already down. Removing it from foca's view stops the probe.
                 self.probe.pending = false;
                 let view = self.random_peers(1, None);
                 self.stage(now, &view);
@@ -144,7 +144,7 @@ impl Core {
         self.roster.ring().probe_target(&self.id().key(), round as u64).map(|node| node.id)
     }
 
-    /// A new suspicion was heard of. A member that doubts its own health adds no probes.
+    /// Schedules an extra probe after a new suspicion, unless local health is degraded.
     pub(super) fn plan_sweep(&mut self, now: Duration) {
         if now >= self.rounds.next_sweep && self.awareness.score() == 0 && self.lag.slack().is_zero() {
             self.rounds.sweep = true;
@@ -170,7 +170,7 @@ impl Core {
                     }
                 }
             }
-            Note::PingReqSent => self.probe.asked += 1,
+            Note::PingReqSent => self.probe.ping_reqs += 1,
             Note::ProbeFailed => self.probe_failed(now),
             Note::PingReqReceived { origin, target } => {
                 if self.relays.len() < RELAYS_MAX {
@@ -184,7 +184,7 @@ impl Core {
         }
     }
 
-    /// Looks at how the last probe was answered. A late answer over UDP has had its time by now.
+    /// Checks whether the previous probe was acked over TCP only. Any late UDP ack has arrived by now.
     fn check_udp(&mut self, now: Duration) {
         let Some((target, _)) = self.probe.target.filter(|_| self.probe.acks > 0) else { return };
         let tcp_only = self.probe.answered_by_tcp && self.probe.acks == 1;
@@ -201,10 +201,11 @@ impl Core {
     fn probe_failed(&mut self, now: Duration) {
         let Some((id, incarnation)) = self.probe.target.filter(|_| self.probe.pending) else { return };
         self.counters.probes_failed += 1;
-        // Helpers that are well say so even if the target is not; their silence speaks against our own link. A refusal shows that it works.
+        // Healthy relays send a nack when the target is silent, so missing nacks suggest a local fault. A refused connection proves
+        // that our link works.
         if !self.probe.refused {
-            let Probe { asked, nacks, .. } = self.probe;
-            self.awareness.worse(if asked > 0 { asked.saturating_sub(nacks) } else { 1 });
+            let Probe { ping_reqs, nacks, .. } = self.probe;
+            self.awareness.worse(if ping_reqs > 0 { ping_reqs.saturating_sub(nacks) } else { 1 });
         }
         if !self.is_active(&id) {
             return;
@@ -221,12 +222,12 @@ impl Core {
         }
     }
 
-    /// A helper is well, and got no answer from `target` either.
+    /// Handles a nack: a relay is reachable, but got no ack from `target` either.
     pub(super) fn nacked(&mut self, target: NodeId) {
         self.probe.nacks += u32::from(self.is_probing(target, self.probe.number));
     }
 
-    /// Tells those we probe for that their target is silent.
+    /// Sends nacks for indirect probes that have timed out.
     pub(super) fn send_nacks(&mut self, now: Duration) {
         let src = self.id();
         let due = self.relays.partition_point(|relay| relay.due <= now);
@@ -235,7 +236,7 @@ impl Core {
         }
     }
 
-    /// The stream message that asks `id` whether it is there.
+    /// Builds the TCP fallback ping for `id`.
     pub fn ping_request(&self, id: NodeId) -> Vec<u8> {
         crate::sync::StreamMessage::Ping { dst: id }.encode()
     }
@@ -251,7 +252,7 @@ impl Core {
         }
     }
 
-    /// A member answered on a stream to the probe `number`: as good as an answer by datagram.
+    /// Handles a TCP ack for probe `number`, which counts like a UDP ack.
     pub(super) fn pong(&mut self, now: Duration, id: NodeId, incarnation: Incarnation, number: u8) {
         if number != self.probe.number || !self.is_active(&id) {
             return;

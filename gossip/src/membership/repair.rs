@@ -1,5 +1,4 @@
-//! Finds members whose view differs from ours although nothing has changed for a while. Gossip has missed one of us, and a full exchange
-//! repairs that before the next periodic one.
+//! Detects persistent differences between membership views, which indicate missed gossip, and repairs them with an early push/pull.
 
 use super::{Core, Leave, Output};
 use crate::NodeId;
@@ -20,7 +19,7 @@ pub(super) struct Repair {
 }
 
 impl Core {
-    /// Compares views with a member that we just heard from.
+    /// Compares our view's digest with that of a packet's sender.
     pub(super) fn compare(&mut self, now: Duration, src: NodeId, digest: u64) {
         let ours = self.roster.digest();
         if ours != self.repair.digest {
@@ -29,11 +28,11 @@ impl Core {
         if digest == ours {
             return;
         }
-        // News needs a moment to get around, so only a view that has settled is worth comparing.
+        // Updates take time to propagate, so compare only once the view is stable.
         let members = self.members_alive();
         let moment =
             self.timing.exchange_pause(members).max(self.timing.join_pause(members) * 2) + self.lag.slack();
-        // A contact and its new members are ahead of the others until the next batch, so a difference has to last.
+        // Require a persistent difference, because a join's contact and its new members are ahead of the rest until the next batch.
         if self.is_large(0) && self.repair.differed.replace(now).is_none_or(|at| now > at + moment * 2) {
             self.repair.since = now;
         }
@@ -47,9 +46,9 @@ impl Core {
         }
     }
 
-    /// Runs `learn`, whose changes do not count as gossip in a large pool. Otherwise a member that has missed many joins, and meets
-    /// those members one by one, would never find its view settled.
-    pub(super) fn by_chance(&mut self, learn: impl FnOnce(&mut Self)) {
+    /// Runs `learn` without counting its changes as view churn in a large pool. Otherwise a member that missed many joins, and
+    /// discovers them one by one, would never consider its view stable.
+    pub(super) fn incidentally(&mut self, learn: impl FnOnce(&mut Self)) {
         let is_current = self.repair.digest == self.roster.digest();
         learn(self);
         if is_current && self.is_large(0) {

@@ -1,4 +1,4 @@
-//! What lets one process simulate 10,000 members.
+//! Memory sharing that lets one process simulate 10,000 members.
 
 use super::Core;
 use crate::{meta::Meta, roster::Roster, wire::WireError};
@@ -40,10 +40,10 @@ impl Core {
         let mut roster = Roster::default();
         for core in &*cores {
             roster.up(core.id(), now);
-            roster.heard(&core.id(), core.sink.incarnation);
+            roster.observe_incarnation(&core.id(), core.sink.incarnation);
             roster.learn(core.meta.clone());
         }
-        roster.told.clear();
+        roster.notifications.clear();
         for core in cores {
             core.roster = roster.shared_with(&core.roster);
             core.start_or_stop_probing(now);

@@ -1,4 +1,4 @@
-//! Dissemination: what is queued, and the packets that carry it.
+//! Dissemination: the gossip queues and packet assembly.
 
 use super::{CONTENT_BYTES_MAX, Core};
 use crate::{
@@ -9,19 +9,19 @@ use crate::{
 use foca::{Codec as _, Header, Member, Message, State};
 use std::time::Duration;
 
-/// Broadcasts that wait to be sent.
+/// Capacity of the broadcast queue.
 const BROADCASTS_MAX: usize = 8_192;
 /// Room for header, updates and broadcasts, after the packet's kind and digest.
 pub(super) const SWIM_BYTES_MAX: usize = CONTENT_BYTES_MAX - 9;
-/// The header of a gossip message between IPv6 members, with its count of updates.
+/// Size of a gossip message's header between IPv6 members, including the update count.
 const HEADER_BYTES_MAX: usize = 63;
 /// With more suspects than this, a large pool sends confirmations less often.
 const FEW_SUSPECTS: usize = 8;
 /// Size of an update about an IPv4 member.
 const UPDATE_BYTES: usize = 20;
-/// Members in the answer to an announcement; that many fit with IPv6.
+/// Members per `Feed` response to an announcement: the most that fit with IPv6 addresses.
 const FEED_MEMBERS: usize = 38;
-/// How many suspects in a row the search for a successor passes over.
+/// Maximum consecutive suspects to skip when searching for the successor.
 pub(super) const SUCCESSORS_MAX: usize = 8;
 
 impl Core {
@@ -43,7 +43,8 @@ impl Core {
             return;
         }
         let bytes = item.encode();
-        // Confirmations are most of a mass failure's traffic. They need not reach everybody: the first verdict is gossiped to all.
+        // Confirmations dominate the traffic of a mass failure. They need not reach every member, because the resulting down update
+        // does.
         let is_one_of_many = matches!(item, Item::Suspect { .. }) && self.suspicions.len() > FEW_SUSPECTS;
         let sends_max =
             if is_one_of_many && self.is_large(0) { self.timing.few_transmissions() } else { u8::MAX };
@@ -52,7 +53,7 @@ impl Core {
         self.fresh = true;
     }
 
-    /// When the next gossip round is due. After a quiet interval that is at once.
+    /// When the next gossip round is due. After an idle interval, it is due immediately.
     pub(super) fn gossip_deadline(&self) -> Option<Duration> {
         (self.has_backlog() && self.members_alive() > 1).then_some(self.next_gossip)
     }
@@ -64,7 +65,7 @@ impl Core {
     pub(super) fn gossip(&mut self, now: Duration) {
         self.next_gossip = now + self.timing.gossip_interval;
         let mut peers = self.random_peers(self.timing.gossip_nodes.max(1), None);
-        // Random peers alone miss a member now and then. Passing news to the successor as well reaches all.
+        // Random fanout occasionally misses a member. Also sending new updates to the ring successor reaches all.
         if std::mem::take(&mut self.fresh)
             && let Some(successor) = self.successor(None).filter(|id| !peers.contains(id))
         {
@@ -74,7 +75,7 @@ impl Core {
             peers.insert(0, successor);
         }
         for peer in peers {
-            // Broadcasts get the room that updates leave. Under churn that is none, so they get packets of their own.
+            // Under churn, updates leave no room for broadcasts, so send those in separate packets.
             if self.updates.len() * UPDATE_BYTES > CONTENT_BYTES_MAX / 2 && !self.broadcasts.is_empty() {
                 self.send_message(peer, Message::Broadcast);
             }
@@ -84,7 +85,7 @@ impl Core {
         }
     }
 
-    /// Up to `count` living members other than this one and `except`.
+    /// Up to `count` random live members other than this one and `except`.
     pub(super) fn random_peers(&mut self, count: usize, except: Option<NodeId>) -> Vec<NodeId> {
         let own = self.id();
         let ids = self.roster.ring().sample(&mut self.rng, count.saturating_add(2)).map(|node| node.id);
@@ -125,17 +126,17 @@ impl Core {
             self.broadcasts.fill(&mut bytes, SWIM_BYTES_MAX, transmissions);
         }
         let (digest, bytes) = (self.roster.digest(), &bytes[..]);
-        // A coordinate rides along where there is room; under churn the updates come first.
-        let placed =
+        // Piggyback the coordinate if it fits. Updates take priority.
+        let with_coordinate =
             matches!(header.message, Message::Ack(_)) && bytes.len() + COORDINATE_BYTES <= SWIM_BYTES_MAX;
-        let packet = match self.coordinate().filter(|_| placed) {
+        let packet = match self.coordinate().filter(|_| with_coordinate) {
             Some(&coordinate) => Packet::Placed { digest, coordinate, bytes },
             None => Packet::Swim { digest, bytes },
         };
         self.send(header.dst.addr(), &packet);
     }
 
-    /// Appends joins that were passed on lately, if nothing else needs the room, and returns how many.
+    /// Fills spare room with recently relayed joins, and returns how many were added.
     fn repeat_joins(&mut self, out: &mut Vec<u8>) -> u16 {
         if !self.broadcasts.is_empty() {
             return 0;
@@ -162,7 +163,7 @@ impl Core {
         }
     }
 
-    /// Appends some living members for one that announced itself, and returns how many.
+    /// Appends a sample of live members in response to an announcement, and returns how many.
     fn feed(&mut self, to: NodeId, out: &mut Vec<u8>) -> u16 {
         let mut count = 0;
         for id in self.random_peers(FEED_MEMBERS, Some(to)) {

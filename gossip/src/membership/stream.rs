@@ -17,22 +17,22 @@ use zeroize::Zeroizing;
 /// Why a message on a stream was refused. Nothing was changed; close the stream.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum StreamError {
-    /// It could not be opened.
+    /// The message could not be authenticated or decrypted.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// It is malformed.
+    /// The message is malformed.
     #[error(transparent)]
     Wire(#[from] WireError),
     /// A message of another kind was expected here.
     #[error("unexpected message")]
     Unexpected,
-    /// The other side refused.
+    /// The peer rejected the request.
     #[error("{0}")]
     Refused(String),
     /// The other side belongs to another cluster.
     #[error("{0}")]
     OtherCluster(Box<Refusal>),
-    /// The other side merged nothing, because the request named no cluster or another one than this member has now. Send it again.
+    /// The peer merged nothing, because the request's cluster ID was missing or is outdated. Retry the request.
     #[error("the member refuses the cluster of this agent")]
     Repeat,
     /// This member has left.
@@ -40,21 +40,21 @@ pub enum StreamError {
     Left,
 }
 
-/// What became of an incoming request.
+/// The result of handling a stream request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StreamAnswer {
-    /// The answer to seal and send.
+    /// The response to seal and send.
     pub body: Vec<u8>,
-    /// Whether the keys changed and are to be written down.
+    /// Whether the keyring changed and must be persisted.
     pub keys_changed: bool,
 }
 
-/// Keys of a member, or what it complained of.
+/// A member's response to a keyring request.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KeysAnswer {
-    /// Empty when all went well.
+    /// The error message, or empty on success.
     pub error: String,
-    /// Base64, primary first.
+    /// The base64-encoded keys, primary first.
     pub keys: Vec<Zeroizing<String>>,
 }
 
@@ -65,15 +65,15 @@ impl std::fmt::Debug for KeysAnswer {
 }
 
 impl Core {
-    /// Seals a message for a stream. Also answers what the reply must be bound to.
+    /// Seals a message for a stream. Also returns the binding that authenticates the reply.
     pub fn seal_stream(&mut self, body: &[u8], bound_to: StreamBinding) -> (Vec<u8>, StreamBinding) {
         self.seal.seal_stream(body, bound_to)
     }
 
-    /// Opens one record of a stream; answers whether the message is complete.
+    /// Opens one record of a stream, and returns whether the message is complete.
     ///
     /// # Errors
-    /// [`OpenError`]; close the stream then.
+    /// [`OpenError`]. The caller must close the stream.
     pub fn open_record(
         &mut self,
         reader: &mut StreamReader,
@@ -87,7 +87,7 @@ impl Core {
         opened
     }
 
-    /// Our full state, to be sent first on a stream.
+    /// Builds a push/pull request with the full local state.
     pub fn sync_request(&self, now: Duration, join: bool) -> Vec<u8> {
         self.state(join, self.entries(now))
     }
@@ -96,9 +96,9 @@ impl Core {
         self.entries_beyond(now, &[])
     }
 
-    /// This member, the servers, and every other entry that `theirs` does not have in the same form.
+    /// The entries for a push/pull response: this member, the servers, and all that are missing from `theirs` or differ.
     fn entries_beyond(&self, now: Duration, theirs: &[SyncEntry<'_>]) -> Vec<SyncEntry<'_>> {
-        // After the sender, they are in the order of our table. If not, fewer are left out.
+        // After the sender's own entry, `theirs` is sorted like our table. Unsorted input only makes the response larger.
         let mut theirs = theirs.iter().skip(1).peekable();
         let own = self.id();
         let state = if self.leave == Leave::No { SyncState::Alive } else { SyncState::Left };
@@ -124,7 +124,7 @@ impl Core {
             let is_known = theirs.peek().is_some_and(|e| {
                 (e.id, e.incarnation, e.state) == (node.id, node.incarnation, state) && e.record == record
             });
-            // The other side checks the cluster by its servers.
+            // Always include servers, because the peer uses them to check the cluster ID.
             if is_known && !node.meta.as_ref().and_then(|m| m.claim).is_some_and(|claim| claim.has_log) {
                 continue;
             }
@@ -146,10 +146,10 @@ impl Core {
         StreamMessage::Sync { join, clock: self.user.clock(), events: events.collect(), entries }.encode()
     }
 
-    /// Another member opened a stream with this request.
+    /// Handles the request on an inbound stream.
     ///
     /// # Errors
-    /// [`StreamError`]; close the stream then.
+    /// [`StreamError`]. The caller must close the stream.
     pub fn handle_request(&mut self, now: Duration, body: &[u8]) -> Result<StreamAnswer, StreamError> {
         if self.leave == Leave::Done {
             return Err(StreamError::Left);
@@ -165,26 +165,26 @@ impl Core {
                 StreamMessage::Sync { join: false, clock: 0, events: Vec::new(), entries }.encode()
             }
             StreamMessage::Sync { join, clock, events, entries } => {
-                if let Some(body) = self.turn_away(now, &entries, join) {
+                if let Some(body) = self.reject_state(now, &entries, join) {
                     return Ok(StreamAnswer { body, keys_changed });
                 }
-                // The answer is made first: it need not repeat what the other side just said.
-                let answer = self.state(false, self.entries_beyond(now, &entries));
+                // Build the response before merging, so that it does not echo the peer's entries.
+                let response = self.state(false, self.entries_beyond(now, &entries));
                 let is_stranger = entries.first().is_some_and(|peer| !self.is_active(&peer.id));
-                self.merge(now, &entries, Some(if is_stranger { Via::Introduction } else { Via::Chance }));
+                self.merge(now, &entries, Some(if is_stranger { Via::Introduction } else { Via::Incidental }));
                 self.catch_up(clock, &events, false);
-                answer
+                response
             }
             StreamMessage::Ping { dst } if dst == self.id() => {
                 StreamMessage::Pong { src: dst, incarnation: self.sink.incarnation }.encode()
             }
             StreamMessage::Ping { .. } => {
-                StreamMessage::Refused { why: "another member lives here".to_owned() }.encode()
+                StreamMessage::Refused { why: "another member has this address".to_owned() }.encode()
             }
             StreamMessage::Keyring { action, key } => {
-                let (answer, changed) = self.keyring_action(action, &key);
+                let (response, changed) = self.keyring_action(action, &key);
                 keys_changed = changed;
-                StreamMessage::Keys { error: answer.error, keys: answer.keys }.encode()
+                StreamMessage::Keys { error: response.error, keys: response.keys }.encode()
             }
             StreamMessage::Pong { .. }
             | StreamMessage::Keys { .. }
@@ -197,10 +197,10 @@ impl Core {
         Ok(StreamAnswer { body, keys_changed })
     }
 
-    /// The answer to a state that must not be merged, or not yet.
-    fn turn_away(&mut self, now: Duration, entries: &[SyncEntry<'_>], join: bool) -> Option<Vec<u8>> {
+    /// Returns a rejection if the peer's state must not be merged, or not yet.
+    fn reject_state(&mut self, now: Duration, entries: &[SyncEntry<'_>], join: bool) -> Option<Vec<u8>> {
         let peer = Meta::decode(entries.first()?.record).ok()?;
-        // A stranger that looks for the former owner of this address must not draw this member into its pool.
+        // An unknown peer that is reconnecting to this address's previous owner must not pull this member into its pool.
         let own = self.id();
         let seeks_another = entries.iter().any(|e| e.id.key() == own.key() && !e.id.same_member(&own));
         let shares_cluster = self.claim.is_some() && self.cluster() == peer.claim.map(|claim| claim.cluster);
@@ -210,11 +210,11 @@ impl Core {
             && !self.roster.knows(&peer.id)
             && !faults::on(Fault::ForeignClusterAccepted)
         {
-            return Some(StreamMessage::Refused { why: "another member lives here".to_owned() }.encode());
+            return Some(StreamMessage::Refused { why: "another member has this address".to_owned() }.encode());
         }
         let knows_clusters = peer.format() >= CLUSTER_FORMAT;
         match self.check_cluster(now, entries, join) {
-            // It chooses its cluster first, so that joining two at once does not make it a member of both.
+            // The peer must adopt a cluster ID before merging, so that concurrent joins cannot put it in two clusters.
             Ok(()) => {
                 let is_new = knows_clusters && peer.claim.is_none() && self.claim.is_some();
                 (is_new && peer.datacenter() == self.meta.datacenter()).then_some(())?;
@@ -227,7 +227,7 @@ impl Core {
                     theirs: refusal.ours,
                     ..(*refusal).clone()
                 };
-                // A member without servers may be about to move here.
+                // Report the refusal only if the peer's cluster has servers. Otherwise the peer may be about to switch to ours.
                 if refusal.has_servers {
                     self.output(Output::Refused(refusal));
                 }
@@ -243,7 +243,7 @@ impl Core {
         Some(StreamMessage::Cluster { entries }.encode())
     }
 
-    /// The answer to [`Self::sync_request`]. Answers who it was.
+    /// Handles the response to [`Self::sync_request`], and returns the peer's identity.
     ///
     /// # Errors
     /// [`StreamError`].
@@ -251,7 +251,7 @@ impl Core {
         self.answered(now, body, false)
     }
 
-    /// As [`Self::sync_answered`], for a request that joins the pool: user events that were fired before are not for us.
+    /// Like [`Self::sync_answered`], for a join. User events fired before the join are ignored.
     ///
     /// # Errors
     /// [`StreamError`].
@@ -264,10 +264,10 @@ impl Core {
             StreamMessage::Sync { clock, events, entries, .. } => {
                 let first = entries.first().ok_or(StreamError::Unexpected)?.id;
                 self.check_cluster(now, &entries, false).map_err(StreamError::OtherCluster)?;
-                // Whoever comes alone tells the pool nothing new about the pool.
+                // A member that joins alone need not gossip what it learns, because the pool already knows it.
                 let before = self.members_alive();
                 let meets = || entries.iter().all(|e| e.id == self.id() || !self.is_active(&e.id));
-                let via = (before > 1).then(|| if meets() { Via::Introduction } else { Via::Chance });
+                let via = (before > 1).then(|| if meets() { Via::Introduction } else { Via::Incidental });
                 self.merge(now, &entries, via);
                 self.exchanged(now, first, self.members_alive().saturating_sub(before));
                 self.catch_up(clock, &events, joining);
@@ -282,7 +282,7 @@ impl Core {
         }
     }
 
-    /// The answer to [`Self::ping_request`] of the probe `number`.
+    /// Handles the response to [`Self::ping_request`] for probe `number`.
     ///
     /// # Errors
     /// [`StreamError`].
@@ -297,7 +297,7 @@ impl Core {
         }
     }
 
-    /// Takes over another member's state. Without `via`, the news in it is not passed on.
+    /// Merges another member's state. Changes are gossiped only if `via` is set.
     fn merge(&mut self, now: Duration, entries: &[SyncEntry<'_>], via: Option<Via>) {
         self.counters.syncs += 1;
         self.roster.clock = now;
@@ -328,7 +328,7 @@ impl Core {
             let same = known == Some(e.id);
             match e.state {
                 SyncState::Alive if same && active && e.incarnation <= here => {}
-                // Dead to us, alive to them: only a new run of it can settle that, so it has to hear of it.
+                // We consider it dead and the peer does not. Notify the member, because only a new identity resolves that.
                 SyncState::Alive | SyncState::Suspect if same && !active => dead.push(e.id),
                 SyncState::Alive => updates.push(Member::new(e.id, e.incarnation, State::Alive)),
                 SyncState::Suspect => updates.push(Member::new(e.id, e.incarnation, State::Suspect)),
@@ -337,7 +337,7 @@ impl Core {
                     updates.push(Member::new(e.id, e.incarnation, State::Down));
                 }
                 SyncState::Left if same => self.roster.mark_left(&e.id),
-                // One side's word is a suspicion, not a death.
+                // Treat a failure reported by one peer as a suspicion.
                 SyncState::Failed if same && active => {
                     updates.push(Member::new(e.id, e.incarnation.max(here), State::Suspect));
                 }
@@ -360,7 +360,7 @@ impl Core {
         let batched = via.filter(|_| self.is_large(entries.len()));
         for update in &updates {
             match batched {
-                Some(via) => self.hear_batched(now, update, via),
+                Some(via) => self.receive_batched(now, update, via),
                 None => self.update(now, update, via.is_some()),
             }
         }
@@ -384,16 +384,16 @@ impl Core {
             self.declared_dead(now);
         }
         self.informant = None;
-        self.outrun_rumours(now);
+        self.supersede_reported_identity(now);
         self.finish(now);
     }
 
-    /// A request to do something with the keys of another member.
+    /// Builds a keyring request for another member.
     pub fn keyring_request(&self, action: KeyringAction, key: &str) -> Vec<u8> {
         StreamMessage::Keyring { action, key: Zeroizing::new(key.to_owned()) }.encode()
     }
 
-    /// The answer to [`Self::keyring_request`].
+    /// Decodes the response to [`Self::keyring_request`].
     ///
     /// # Errors
     /// [`StreamError`].
@@ -405,7 +405,7 @@ impl Core {
         }
     }
 
-    /// Does something with our own keys. Also answers whether they changed.
+    /// Applies a keyring operation locally. Also returns whether the keys changed.
     pub fn keyring_action(&mut self, action: KeyringAction, key: &str) -> (KeysAnswer, bool) {
         let Some(ring) = self.seal.keyring_mut() else {
             let error = match action {
@@ -430,12 +430,12 @@ impl Core {
         (KeysAnswer { error, keys }, changed)
     }
 
-    /// The answer to a keyring request that could not be carried out.
+    /// Encodes the error response to a keyring request.
     pub fn keys_refused(&self, why: &str) -> Vec<u8> {
         StreamMessage::Keys { error: why.to_owned(), keys: Vec::new() }.encode()
     }
 
-    /// Puts the keys back after they could not be written down.
+    /// Replaces the keyring, for example to undo a change that is not persisted.
     pub fn restore_keyring(&mut self, ring: crate::Keyring) {
         if let Some(current) = self.seal.keyring_mut() {
             *current = ring;

@@ -1,4 +1,4 @@
-//! Time.
+//! Timers and periodic tasks.
 
 use super::{Core, Leave, Output};
 use crate::{
@@ -11,14 +11,14 @@ use rand::Rng as _;
 use std::{collections::BTreeMap, time::Duration};
 
 const REAP_EVERY: Duration = Duration::from_secs(1);
-/// After this many requests a record is asked for no more until the next full exchange.
+/// Maximum requests for a missing record. After that, it is left to the next push/pull.
 const TRIES_MAX: u32 = 12;
-/// With more records than this missing, one member is asked for all of them in the first tries, instead of each for its own.
-const ASKED_SINGLY_MAX: usize = 4;
-const TRIES_TOGETHER: u32 = 4;
+/// If more records than this are missing, the first attempts request them all from one member instead of each from its owner.
+const SINGLE_REQUESTS_MAX: usize = 4;
+const BULK_TRIES: u32 = 4;
 
 impl Core {
-    /// When [`Self::handle_timers`] wants to be called next, which may be in the past. An idle member wakes only to probe.
+    /// When to call [`Self::handle_timers`] next, which may be in the past. An idle member wakes only to probe.
     pub fn next_deadline(&self) -> Option<Duration> {
         let deadlines = [
             self.probe_deadline(),
@@ -32,7 +32,7 @@ impl Core {
         deadlines.into_iter().flatten().min().filter(|_| self.leave != Leave::Done)
     }
 
-    /// Does what is due. Call it when [`Self::next_deadline`] has come; being late is harmless.
+    /// Runs all due timers. Call it at [`Self::next_deadline`]. A late call is harmless.
     pub fn handle_timers(&mut self, now: Duration) {
         if self.leave == Leave::Done {
             return;
@@ -45,10 +45,10 @@ impl Core {
         }
         self.send_nacks(now);
         if due(self.tick_deadline()) {
-            let late = now.saturating_sub(self.next_tick.max(self.next_judgment)) > self.timing.probe_timeout;
+            let late = now.saturating_sub(self.next_tick.max(self.next_suspicion_check)) > self.timing.probe_timeout;
             self.next_tick = now + self.timing.gossip_interval;
-            self.judge_suspects(now, late);
-            self.ask(now);
+            self.check_suspicions(now, late);
+            self.request_records(now);
             self.leave_step(now);
         }
         if self.leave != Leave::Done {
@@ -73,7 +73,7 @@ impl Core {
         if !self.wants.is_empty() || self.is_leaving() {
             return Some(self.next_tick);
         }
-        (!self.suspicions.is_empty()).then_some(self.next_tick.max(self.next_judgment))
+        (!self.suspicions.is_empty()).then_some(self.next_tick.max(self.next_suspicion_check))
     }
 
     fn reap_deadline(&self) -> Option<Duration> {
@@ -83,7 +83,8 @@ impl Core {
 
     fn sync_due(&mut self, now: Duration) {
         let every = self.timing.push_pull_every(self.members_alive());
-        // The first one was timed before the pool's size was known. Members that start together spread theirs over the whole period.
+        // The first push/pull was scheduled before the pool's size was known. Jitter it over the scaled period, to spread out
+        // members that started together.
         if std::mem::take(&mut self.first_sync) && every > self.timing.push_pull_interval {
             self.next_sync = now + self.jitter(every);
             return;
@@ -97,12 +98,12 @@ impl Core {
     fn reconnect_due(&mut self, now: Duration) {
         let every = self.timing.reconnect_interval;
         self.next_reconnect = now + every.mul_f64(0.75) + self.jitter(every / 2);
-        let memory = self.reconnect_timeout;
-        self.pruned.retain(|_, at| now.saturating_sub(*at) < memory);
+        let retention = self.reconnect_timeout;
+        self.pruned.retain(|_, at| now.saturating_sub(*at) < retention);
         if self.is_leaving() || self.roster.gone_count() == 0 {
             return;
         }
-        // The address of a member that left may belong to anyone by now.
+        // Skip members that left, because their addresses may have been reused.
         let contacts_left = faults::on(Fault::ForeignClusterAccepted);
         let failed: Vec<NodeId> =
             self.roster.nodes().filter(|n| !n.active && (!n.left || contacts_left)).map(|n| n.id).collect();
@@ -111,11 +112,11 @@ impl Core {
         }
         let alone = self.members_alive() == 1;
         if !alone {
-            // A member answers an announcement even in a new run.
+            // A member responds to an announcement even if it has restarted with a new identity.
             let chosen = failed[self.rng.random_range(0..failed.len())];
             self.send_message(chosen, Message::Announce);
         }
-        // The more have failed the more often one is tried, so that a large half is found again as soon as a small one.
+        // Scale the reconnect probability with the fraction of failed members, so that large and small partitions heal equally fast.
         let share = failed.len() as f64 / (self.members_alive() + failed.len()) as f64;
         if alone || self.rng.random_range(0.0..1.0) < (share * 4.0).max(0.1) {
             let chosen = failed[self.rng.random_range(0..failed.len())];
@@ -123,15 +124,15 @@ impl Core {
         }
     }
 
-    /// Asks for records: in turn whoever told us of the member, and the member.
-    pub(super) fn ask(&mut self, now: Duration) {
+    /// Requests missing records, alternating between the member that mentioned each one and its owner.
+    pub(super) fn request_records(&mut self, now: Duration) {
         let own = self.id();
-        let mut asks: BTreeMap<NodeId, Vec<NodeId>> = BTreeMap::new();
+        let mut requests: BTreeMap<NodeId, Vec<NodeId>> = BTreeMap::new();
         let mut done = Vec::new();
-        let together = self.wants.len() > ASKED_SINGLY_MAX && self.is_large(0);
-        let anybody = together.then(|| self.random_peers(1, None).pop()).flatten();
-        // The answer is many packets, and a late one is a sign of overload.
-        let patience = self.timing.gossip_interval * if together { 3 } else { 1 } + self.lag.slack();
+        let is_bulk = self.wants.len() > SINGLE_REQUESTS_MAX && self.is_large(0);
+        let bulk_peer = is_bulk.then(|| self.random_peers(1, None).pop()).flatten();
+        // Wait longer for a bulk request: its response is many packets, and a delay indicates overload.
+        let timeout = self.timing.gossip_interval * if is_bulk { 3 } else { 1 } + self.lag.slack();
         for (id, want) in &mut self.wants {
             if want.next > now {
                 continue;
@@ -140,20 +141,20 @@ impl Core {
                 done.push(*id);
                 continue;
             }
-            let whom = match want.informant {
+            let target = match want.informant {
                 Some(informant) if want.tries % 2 == 0 && informant != own => informant,
-                _ => anybody.filter(|_| want.tries < TRIES_TOGETHER).unwrap_or(*id),
+                _ => bulk_peer.filter(|_| want.tries < BULK_TRIES).unwrap_or(*id),
             };
-            want.next = now + (patience * (1 << want.tries.min(5))).min(self.timing.gossip_interval * 32);
+            want.next = now + (timeout * (1 << want.tries.min(5))).min(self.timing.gossip_interval * 32);
             want.tries += 1;
-            asks.entry(whom).or_default().push(*id);
+            requests.entry(target).or_default().push(*id);
         }
         for id in done {
             self.wants.remove(&id);
         }
-        for (whom, wanted) in asks {
+        for (target, wanted) in requests {
             for part in wanted.chunks(WANTED_MAX) {
-                self.send(whom.addr(), &Packet::Ask { src: own, wanted: part.to_vec() });
+                self.send(target.addr(), &Packet::Ask { src: own, wanted: part.to_vec() });
             }
         }
     }

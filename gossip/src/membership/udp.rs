@@ -3,9 +3,9 @@
 use crate::NodeId;
 use std::{collections::BTreeMap, time::Duration};
 
-/// Consecutive probes, of one member or of all, that lead to a warning.
+/// Number of consecutive TCP-only probes, of one member or overall, that triggers a warning.
 const STREAK: u8 = 3;
-/// Members whose streaks are tracked.
+/// Maximum members whose streaks are tracked.
 const TRACKED_MAX: usize = 64;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 

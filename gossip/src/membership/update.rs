@@ -6,11 +6,11 @@ use foca::{Identity as _, Incarnation, Member, State};
 use rand::Rng as _;
 use std::time::Duration;
 
-/// With more suspects than this, confirmations would arrive too late to matter, and only double the traffic. They are not passed on then.
+/// With more suspects than this, confirmations are not gossiped: they would arrive too late to matter, and double the traffic.
 const CONFIRMED_SUSPECTS_MAX: usize = 256;
-/// About this many members ask a suspect again just before they declare it failed.
+/// About this many members send final pings ("last calls") to a suspect before declaring it failed.
 const LAST_CALLERS: usize = 64;
-/// How often each of them asks, one probe timeout apart.
+/// Number of final pings per member, one probe timeout apart.
 const LAST_CALLS: u32 = 3;
 
 impl Core {
@@ -30,7 +30,7 @@ impl Core {
             return;
         }
         let known = self.roster.node(&id.key()).map(|n| (n.id, n.active, n.incarnation));
-        let news = match (known, state) {
+        let is_new = match (known, state) {
             (None, State::Down) => !self.pruned.contains_key(&id),
             (None, _) => true,
             (Some((other, ..)), _) if other != id => id.win_addr_conflict(&other),
@@ -39,12 +39,12 @@ impl Core {
             (Some((.., held)), State::Suspect) => incarnation >= held,
             (Some((.., held)), State::Alive) => incarnation > held,
         };
-        if !news {
+        if !is_new {
             return;
         }
         if let Some((old, was_active, _)) = known.filter(|(old, ..)| *old != id) {
             self.forget_run(&old);
-            // A member that returns is replaced by `up`. In two steps, it would be reported as failed in between.
+            // Leave a returning member to `up` below. Replacing its identity here would briefly report it as failed.
             if was_active || state == State::Down {
                 self.roster.renamed(id, now);
             }
@@ -66,7 +66,7 @@ impl Core {
         if self.roster.run(&id).is_none() {
             return;
         }
-        self.roster.heard(&id, incarnation);
+        self.roster.observe_incarnation(&id, incarnation);
         if state == State::Suspect {
             self.start_suspicion(now, id, incarnation);
         }
@@ -76,7 +76,7 @@ impl Core {
     }
 
     pub(super) fn forget_run(&mut self, id: &NodeId) {
-        self.displaced(id);
+        self.forget_coordinate(id);
         self.end_suspicion(id);
         self.wants.remove(id);
     }
@@ -84,9 +84,10 @@ impl Core {
     fn start_suspicion(&mut self, now: Duration, id: NodeId, incarnation: Incarnation) {
         let members = self.members_alive();
         let mut suspicion = Suspicion::new(incarnation, now, &self.timing, members);
-        // About three times as many members ask the suspect as it takes to confirm. That tells it, and silence is a confirmation.
+        // About three times as many members as are needed to confirm ping the suspect. The ping notifies it, and a timeout confirms
+        // the suspicion.
         if self.rng.random_range(0..members.max(1)) < 3 * (Suspicion::wanted(&self.timing, members) + 1) {
-            suspicion.asked_until =
+            suspicion.ping_deadline =
                 Some(now + self.timing.probe_timeout * self.awareness.factor() + self.lag.slack());
             self.poke(id, incarnation);
         }
@@ -94,7 +95,7 @@ impl Core {
         if self.rng.random_range(0..members.max(1)) < LAST_CALLERS {
             suspicion.last_call = Some(self.timing.probe_timeout * LAST_CALLS);
         }
-        self.next_judgment = self.next_judgment.min(suspicion.due());
+        self.next_suspicion_check = self.next_suspicion_check.min(suspicion.due());
         self.suspicions.insert(id, suspicion);
         self.plan_sweep(now);
     }
@@ -115,49 +116,49 @@ impl Core {
         self.send(dst.addr(), &Packet::Poke { src: self.id(), dst, incarnation });
     }
 
-    /// `from` suspects `target` independently of others. Passes that on if it shortens the suspicion.
+    /// Records an independent confirmation by `from`, and gossips it if it shortens the suspicion timeout.
     pub(super) fn confirm(&mut self, target: NodeId, incarnation: Incarnation, from: NodeId) {
         let members = self.members_alive();
         let current = self.suspicions.get_mut(&target).filter(|s| s.incarnation == incarnation);
         let Some(suspicion) = current else { return };
-        let news = suspicion.confirm(&from, &self.timing, members);
-        self.next_judgment = self.next_judgment.min(suspicion.due());
-        self.counters.suspicions_raised += u64::from(news && from == self.id());
-        if news && self.suspicions.len() <= CONFIRMED_SUSPECTS_MAX {
+        let is_new = suspicion.confirm(&from, &self.timing, members);
+        self.next_suspicion_check = self.next_suspicion_check.min(suspicion.due());
+        self.counters.suspicions_raised += u64::from(is_new && from == self.id());
+        if is_new && self.suspicions.len() <= CONFIRMED_SUSPECTS_MAX {
             self.broadcast(&Item::Suspect { target, incarnation, from });
         }
     }
 
-    /// Confirms the suspects that did not answer us, and declares those failed whose time is up.
-    pub(super) fn judge_suspects(&mut self, now: Duration, late: bool) {
-        if self.next_judgment > now {
+    /// Confirms suspicions whose ping timed out, and declares suspects failed once their suspicion expires.
+    pub(super) fn check_suspicions(&mut self, now: Duration, late: bool) {
+        if self.next_suspicion_check > now {
             return;
         }
         let due = self.suspicions.iter().filter(|(_, s)| s.due() <= now);
         let mut due: Vec<_> = due.map(|(id, s)| (*id, s.incarnation, s.deadline() <= now)).collect();
-        // The order of a hash map would make simulations unrepeatable.
+        // Sort, because hash map order would make simulations nondeterministic.
         due.sort_unstable();
         // After a stall of this process, the refutation may be waiting in the socket. It gets one tick to be read.
         self.judgment_deferred = late && !due.is_empty() && !self.judgment_deferred;
         if self.judgment_deferred {
             return;
         }
-        for (id, incarnation, over) in due {
+        for (id, incarnation, expired) in due {
             let grace = self.lag.slack() * 2;
-            if over && self.suspicions.get_mut(&id).is_some_and(|s| s.excuse(now, grace)) {
+            if expired && self.suspicions.get_mut(&id).is_some_and(|s| s.excuse(now, grace)) {
                 continue;
             }
-            if over && self.doubts(now, &id) {
+            if expired && self.is_likely_local_fault(now, &id) {
                 if let Some(suspicion) = self.suspicions.get_mut(&id) {
                     suspicion.postpone(now + self.timing.probe_timeout);
                 }
                 self.poke(id, incarnation);
-            } else if over {
-                // A last call that is overdue is skipped: waiting for its answer would exceed the configured timeout.
+            } else if expired {
+                // Skip any overdue final ping, because waiting for its ack would exceed the configured timeout.
                 self.update(now, &Member::new(id, incarnation, State::Down), true);
                 self.send_message(id, foca::Message::TurnUndead);
             } else if let Some(suspicion) = self.suspicions.get_mut(&id) {
-                let silent = suspicion.asked_until.take_if(|at| *at <= now).is_some();
+                let silent = suspicion.ping_deadline.take_if(|at| *at <= now).is_some();
                 if suspicion.take_call(now, self.timing.probe_timeout) {
                     self.poke(id, incarnation);
                 }
@@ -166,45 +167,45 @@ impl Core {
                 }
             }
         }
-        self.next_judgment = self.suspicions.values().map(Suspicion::due).min().unwrap_or(Duration::MAX);
+        self.next_suspicion_check = self.suspicions.values().map(Suspicion::due).min().unwrap_or(Duration::MAX);
     }
 
-    /// Whether the suspicion of `id` more likely shows a fault of our own link: we hear the pool, yet nobody agrees, and our probes
-    /// fail. Such a suspicion lasts longer by the local health factor.
-    fn doubts(&self, now: Duration, id: &NodeId) -> bool {
+    /// Whether suspecting `id` more likely indicates a local fault: packets arrive, but our probes fail and no member confirms. The
+    /// timeout is then scaled by the local health factor.
+    fn is_likely_local_fault(&self, now: Duration, id: &NodeId) -> bool {
         let longest = self.timing.suspicion_bounds(self.members_alive()).0 * self.awareness.factor();
         self.suspicions.len() <= CONFIRMED_SUSPECTS_MAX
             && self.suspicions.get(id).is_some_and(|s| {
-                s.rests_on(&self.id()) && self.last_heard > s.start() && now < s.start() + longest
+                s.rests_on(&self.id()) && self.last_received > s.start() && now < s.start() + longest
             })
     }
 
-    /// We are suspected: foca refutes it if it is not an old story.
+    /// Handles a suspicion of this member. foca refutes it unless its incarnation is stale.
     pub(super) fn suspected(&mut self, now: Duration, incarnation: Incarnation) {
         let (own, before) = (self.id(), self.sink.incarnation);
-        self.about_us(now, Member::new(own, incarnation, State::Suspect));
+        self.apply_self_update(now, Member::new(own, incarnation, State::Suspect));
         if self.id() == own && self.sink.incarnation > before {
             self.counters.suspicions_refuted += 1;
-            // We were suspected without reason, so perhaps we were slow.
+            // A false suspicion suggests that this member is slow, so degrade its local health.
             self.awareness.worse(1);
             self.spread(&Member::new(own, self.sink.incarnation, State::Alive));
         }
     }
 
-    /// Others count us among the dead: come back as a new run.
+    /// Handles being declared dead by rejoining with a new identity.
     pub(super) fn declared_dead(&mut self, now: Duration) {
-        self.about_us(now, Member::down(self.id()));
+        self.apply_self_update(now, Member::down(self.id()));
     }
 
-    fn about_us(&mut self, now: Duration, update: Member<NodeId>) {
-        // Once we have said that we are down, there is nothing to refute.
+    fn apply_self_update(&mut self, now: Duration, update: Member<NodeId>) {
+        // After announcing our own leave as a down update, there is nothing to refute.
         if matches!(self.leave, Leave::No | Leave::Announcing { .. }) {
             self.with_foca(now, |foca, sink| foca.apply_many(std::iter::once(update), false, sink));
         }
     }
 
-    /// A rumour of a later run at our address (our clock went back, or our files were lost): be later still.
-    pub(super) fn outrun_rumours(&mut self, now: Duration) {
+    /// Moves to a higher generation if the pool knows a later one at our address, as after a clock rollback or data loss.
+    pub(super) fn supersede_reported_identity(&mut self, now: Duration) {
         let own = self.id();
         if self.rumoured_bump > own.bump()
             && let Some(next) = own.after(self.rumoured_bump)
@@ -251,14 +252,14 @@ mod tests {
     #[test]
     fn a_suspect_is_asked_again_before_it_is_declared_failed() {
         let mut core = suspecting(1);
-        core.judge_suspects(Duration::from_secs(2), false);
+        core.check_suspicions(Duration::from_secs(2), false);
         assert_eq!(core.poll_output(), None);
         for ms in [2500, 3000, 3500] {
-            core.judge_suspects(Duration::from_millis(ms), false);
+            core.check_suspicions(Duration::from_millis(ms), false);
             assert!(matches!(core.poll_output(), Some(Output::Send { to, .. }) if to == id(0).addr()));
         }
         assert!(core.is_active(&id(0)));
-        core.judge_suspects(Duration::from_secs(4), false);
+        core.check_suspicions(Duration::from_secs(4), false);
         assert!(!core.is_active(&id(0)));
     }
 
@@ -269,10 +270,10 @@ mod tests {
         {
             let mut core = suspecting(1);
             core.awareness.worse(health);
-            core.last_heard = Duration::from_secs(hears.into());
+            core.last_received = Duration::from_secs(hears.into());
             core.confirm(id(0), 0, if confirmed { id(1) } else { core.id() });
             let failed_at = (1..60).find(|s| {
-                core.judge_suspects(Duration::from_secs(*s), false);
+                core.check_suspicions(Duration::from_secs(*s), false);
                 !core.is_active(&id(0))
             });
             assert_eq!(failed_at, Some(seconds), "{health} {hears} {confirmed}");

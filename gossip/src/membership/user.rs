@@ -13,10 +13,10 @@ use std::{net::SocketAddr, time::Duration};
 use types::{Str, coordinate::Coordinate};
 
 impl Core {
-    /// Tells all members of the pool, this one included; answers the Lamport time of the event.
+    /// Broadcasts a user event to all members, including this one, and returns its Lamport time.
     ///
     /// # Errors
-    /// The event is too large; nothing was sent then.
+    /// The event is too large. Nothing was sent.
     pub fn fire_event(&mut self, name: Str, payload: Bytes) -> Result<u64, EventTooLarge> {
         if name.len() > usize::from(u8::MAX) || name.len() + payload.len() > USER_EVENT_BYTES_MAX {
             return Err(EventTooLarge);
@@ -24,7 +24,7 @@ impl Core {
         let event = self.user.fire(name, payload);
         let ltime = event.ltime;
         self.broadcast(&Item::User { ltime, name: event.name.clone(), payload: &event.payload });
-        self.news(event);
+        self.deliver_event(event);
         Ok(ltime)
     }
 
@@ -33,53 +33,53 @@ impl Core {
         self.user.clock()
     }
 
-    /// Takes an event that others told; answers whether it was news.
-    pub(super) fn hear(&mut self, ltime: u64, name: Str, payload: &[u8]) -> bool {
-        self.news(UserEvent { ltime, name, payload: Bytes::copy_from_slice(payload) })
+    /// Handles a gossiped user event, and returns whether it was new.
+    pub(super) fn receive_event(&mut self, ltime: u64, name: Str, payload: &[u8]) -> bool {
+        self.deliver_event(UserEvent { ltime, name, payload: Bytes::copy_from_slice(payload) })
     }
 
-    fn news(&mut self, event: UserEvent) -> bool {
-        let news = self.user.take(&event);
-        if news {
+    fn deliver_event(&mut self, event: UserEvent) -> bool {
+        let is_new = self.user.take(&event);
+        if is_new {
             self.counters.user_events += 1;
             self.output(Output::User(event));
         }
-        news
+        is_new
     }
 
-    /// What another member remembers; `joining`: only its clock is for us.
+    /// Merges a peer's event clock and recent events. When `joining`, events before that clock are ignored.
     pub(super) fn catch_up(&mut self, clock: u64, events: &[SyncEvent<'_>], joining: bool) {
         self.user.witness(clock, joining);
         for e in events {
-            self.hear(e.ltime, e.name.clone(), e.payload);
+            self.receive_event(e.ltime, e.name.clone(), e.payload);
         }
     }
 
-    /// An answer to a direct probe that says where the other is.
+    /// Updates the local coordinate from a direct probe's ack, which carries the peer's coordinate.
     pub(super) fn observe(&mut self, now: Duration, src: NodeId, number: u8, coordinate: &Coordinate) {
         let Some((_, sent)) = self.probe.sent.filter(|(to, _)| *to == src && number == self.probe.number)
         else {
             return;
         };
-        // One answer is one measurement, however often it arrives.
+        // Count each probe's round trip once, even if its ack is duplicated.
         self.probe.sent = None;
         if let Some(vivaldi) = &mut self.vivaldi {
             vivaldi.observe(src, coordinate, now.saturating_sub(sent), &mut self.rng);
         }
     }
 
-    pub(super) fn displaced(&mut self, id: &NodeId) {
+    pub(super) fn forget_coordinate(&mut self, id: &NodeId) {
         if let Some(vivaldi) = &mut self.vivaldi {
             vivaldi.forget(id);
         }
     }
 
-    /// Where this member is; `None` when coordinates are off.
+    /// This member's coordinate, or `None` if coordinates are disabled.
     pub fn coordinate(&self) -> Option<&Coordinate> {
         self.vivaldi.as_ref().map(|v| v.own())
     }
 
-    /// Where the member at `addr` was when it answered a probe of ours last; our own place for our own address.
+    /// The coordinate in the last ack from `addr`, or the local coordinate for our own address.
     pub fn coordinate_of(&self, addr: SocketAddr) -> Option<&Coordinate> {
         let vivaldi = self.vivaldi.as_ref()?;
         if addr == self.id().addr() {
@@ -89,7 +89,7 @@ impl Core {
         vivaldi.of(&id)
     }
 
-    /// How often the coordinate made no sense and began anew.
+    /// How often the coordinate became invalid and was reset.
     pub fn coordinate_resets(&self) -> u64 {
         self.vivaldi.as_ref().map_or(0, |v| v.resets)
     }

@@ -1,4 +1,4 @@
-//! Fault scenarios in a pool of 63 members: how soon dead members are detected, and whether healthy ones are spared.
+//! Fault scenarios in a pool of 63 members, measuring detection time and false positives.
 
 use super::{Sim, form};
 use gossip::Timing;
@@ -20,12 +20,12 @@ pub fn pool(seed: u64, timing: Timing, skew: Duration) -> Sim {
     sim
 }
 
-/// How a failure became known.
+/// Failure detection times.
 #[derive(Clone, Copy, Debug)]
 pub struct Detection {
-    /// Until every dead member was declared failed by someone.
+    /// Time until each dead member was declared failed by at least one survivor.
     pub declared: Duration,
-    /// Until every survivor knew of all.
+    /// Time until every survivor knew of all failures.
     pub known: Duration,
 }
 
@@ -40,7 +40,7 @@ pub fn detect(mut sim: Sim, count: usize, apart: usize, stop: fn(&mut Sim, usize
     Detection { declared: dead.filter_map(first).max().unwrap_or_default(), known }
 }
 
-/// Trouble that leaves every member running.
+/// A fault that leaves every member running.
 #[derive(Clone, Copy, Debug)]
 pub enum Trouble {
     /// One host freezes for this long.
@@ -49,7 +49,7 @@ pub enum Trouble {
     LossyHost(f64),
     /// As `LossyHost`, behind a firewall that rejects TCP.
     LossyHostWithoutTcp(f64),
-    /// The whole network loses this share.
+    /// The whole network loses this fraction of packets.
     LossyNetwork(f64),
     /// The packets of one host are delayed by up to this in each direction.
     SlowHost(Duration),
@@ -57,14 +57,14 @@ pub enum Trouble {
     Saturated(Duration),
 }
 
-/// The role of the troubled host in a false alarm.
+/// The faulty host's role in a false positive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Alarm {
-    /// It was declared failed.
+    /// The faulty host was declared failed.
     Accused,
-    /// It declared another member failed.
+    /// The faulty host declared another member failed.
     Accuser,
-    /// It was neither.
+    /// The faulty host was not involved.
     Bystander,
 }
 

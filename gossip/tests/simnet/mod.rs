@@ -1,4 +1,4 @@
-//! A network and a clock made of one event queue: many cores, one thread, one seed.
+//! A deterministic, single-threaded discrete-event simulation of many gossip cores.
 
 #![allow(dead_code, reason = "the tests and each example use a different part")]
 
@@ -15,9 +15,9 @@ use std::{
 };
 use types::{Str, member::MemberStatus};
 
-/// What travels or rings.
+/// A scheduled message delivery or timer.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Happening {
+enum SimEvent {
     Wake(usize),
     Packet { from: usize, to: usize, bytes: Vec<u8> },
     Request { from: usize, to: usize, body: Vec<u8>, join: bool },
@@ -27,7 +27,7 @@ enum Happening {
     Refused { to: usize, id: NodeId, number: u8 },
 }
 
-impl Happening {
+impl SimEvent {
     fn receiver(&self) -> usize {
         match *self {
             Self::Wake(to)
@@ -58,15 +58,15 @@ pub struct Sim {
     pub now: Duration,
     pub cores: Vec<Core>,
     pub crashed: Vec<bool>,
-    /// Side of the split that each node is on; nodes of different sides do not hear each other.
+    /// Each node's side of the network partition. Different sides cannot communicate.
     pub side: Vec<u8>,
     /// Share of datagrams that are lost.
     pub loss: f64,
-    /// Failures that were reported, by (who says so, of whom).
+    /// Reported failures: time, reporter and failed member.
     pub failures: Vec<(Duration, usize, Str)>,
     /// Name conflicts that were reported, and by whom.
     pub conflicts: Vec<(usize, NameConflict)>,
-    /// User events that were told, and to whom.
+    /// Delivered user events: recipient and event name.
     pub events: Vec<(usize, Str)>,
     /// Hash over everything that was delivered, in order.
     pub trace: u64,
@@ -86,7 +86,7 @@ pub struct Sim {
     pub records: Option<SharedRecords>,
     /// Timer wakeups of all members.
     pub wakeups: u64,
-    queue: BinaryHeap<Reverse<(Duration, u64, Happening)>>,
+    queue: BinaryHeap<Reverse<(Duration, u64, SimEvent)>>,
     sequence: u64,
     wake: Vec<Duration>,
     by_addr: HashMap<SocketAddr, usize>,
@@ -134,12 +134,12 @@ impl Sim {
         format!("node-{i:05}")
     }
 
-    /// Starts a node at address `i` under `name`; answers its index.
+    /// Starts a node at `addr` under `name`, and returns its index.
     pub fn start_as(&mut self, name: &str, addr: SocketAddr, bump: u64) -> usize {
         self.start_with_id(name, addr, bump, self.cores.len())
     }
 
-    /// The same, with the node ID that the node `id` got.
+    /// Like `start_as`, but reuses the node ID of node `id`.
     pub fn start_with_id(&mut self, name: &str, addr: SocketAddr, bump: u64, id: usize) -> usize {
         let i = self.cores.len();
         let tags = BTreeMap::from([
@@ -196,7 +196,7 @@ impl Sim {
         let delay = self.latency() * 3;
         self.stream_bytes += body.len() as u64;
         self.exchanges += 1;
-        self.push(self.now + delay, Happening::Request { from, to, body, join });
+        self.push(self.now + delay, SimEvent::Request { from, to, body, join });
     }
 
     /// The host goes silent.
@@ -227,10 +227,10 @@ impl Sim {
         };
         let at = self.now + self.latency_between(from, to) + self.latency_between(to, from);
         if self.hosts[to].refuses {
-            self.push(at, Happening::Refused { to: from, id, number });
+            self.push(at, SimEvent::Refused { to: from, id, number });
         } else if self.stream_pings && !(0..4).any(|_| self.lost(from, to)) {
             let at = at + self.latency_between(from, to) + self.latency_between(to, from);
-            self.push(at, Happening::StreamPing { from, to, id, number });
+            self.push(at, SimEvent::StreamPing { from, to, id, number });
         }
     }
 
@@ -238,25 +238,25 @@ impl Sim {
         Duration::from_micros(self.rng.random_range(200..1200))
     }
 
-    /// Time of a datagram: members of different sites are farther apart.
+    /// A datagram's latency, which is higher between sites.
     fn latency_between(&mut self, a: usize, b: usize) -> Duration {
         let far = if a % self.sites == b % self.sites { Duration::ZERO } else { Duration::from_millis(20) };
         self.latency() + far + self.up_to(self.hosts[a].delay + self.hosts[b].delay)
     }
 
-    /// Tells the pool of an event.
+    /// Fires a user event from member `i`.
     pub fn fire(&mut self, i: usize, name: &str) {
         self.cores[i].fire_event(Str::new(name), b"x".as_slice().into()).expect("a small event");
         self.drain(i);
     }
 
-    /// How many members were told of an event, and how often in all.
-    pub fn told(&self, name: &str) -> (usize, usize) {
+    /// The number of members that received an event, and the total number of deliveries.
+    pub fn deliveries(&self, name: &str) -> (usize, usize) {
         let all: Vec<usize> = self.events.iter().filter(|(_, n)| *n == name).map(|(i, _)| *i).collect();
         (all.iter().collect::<std::collections::BTreeSet<_>>().len(), all.len())
     }
 
-    fn push(&mut self, at: Duration, what: Happening) {
+    fn push(&mut self, at: Duration, what: SimEvent) {
         self.sequence += 1;
         self.queue.push(Reverse((at, self.sequence, what)));
     }
@@ -273,7 +273,7 @@ impl Sim {
                     let Some(&to) = self.by_addr.get(&to) else { continue };
                     if self.connected(i, to) && !self.lost(i, to) {
                         let at = self.now + self.latency_between(i, to);
-                        self.push(at, Happening::Packet { from: i, to, bytes: packet });
+                        self.push(at, SimEvent::Packet { from: i, to, bytes: packet });
                     }
                 }
                 Output::Event(MemberEvent::Failed(m)) => self.failures.push((self.now, i, m.name)),
@@ -296,7 +296,7 @@ impl Sim {
             && at != self.wake[i]
         {
             self.wake[i] = at;
-            self.push(at, Happening::Wake(i));
+            self.push(at, SimEvent::Wake(i));
         }
     }
 
@@ -304,7 +304,7 @@ impl Sim {
         self.trace = (self.trace ^ n).wrapping_mul(0x0100_0000_01b3);
     }
 
-    /// Lets one thing happen; answers whether there was one before `until`.
+    /// Processes the next event before `until`, and returns whether there was one.
     pub fn step(&mut self, until: Duration) -> bool {
         if self.queue.peek().is_none_or(|Reverse((at, ..))| *at > until) {
             self.now = until;
@@ -315,8 +315,8 @@ impl Sim {
         let resumes = self.hosts[what.receiver()].paused_until;
         if resumes > at {
             match what {
-                Happening::Wake(i) if self.wake[i] != at => {}
-                Happening::Wake(i) => {
+                SimEvent::Wake(i) if self.wake[i] != at => {}
+                SimEvent::Wake(i) => {
                     self.wake[i] = resumes;
                     self.push(resumes, what);
                 }
@@ -326,26 +326,26 @@ impl Sim {
             return true;
         }
         match what {
-            Happening::StreamPing { from, to, id, number } => {
+            SimEvent::StreamPing { from, to, id, number } => {
                 let request = self.cores[from].ping_request(id);
                 if self.connected(from, to)
                     && let Ok(answer) = self.cores[to].handle_request(at, &request)
                 {
-                    self.push(at, Happening::StreamPong { to: from, number, body: answer.body });
+                    self.push(at, SimEvent::StreamPong { to: from, number, body: answer.body });
                 }
             }
-            Happening::StreamPong { to, number, body } => {
+            SimEvent::StreamPong { to, number, body } => {
                 if !self.crashed[to] && self.cores[to].ping_answered(at, number, &body).is_ok() {
                     self.drain(to);
                 }
             }
-            Happening::Refused { to, id, number } => {
+            SimEvent::Refused { to, id, number } => {
                 if !self.crashed[to] {
                     self.cores[to].ping_refused(at, id, number);
                     self.drain(to);
                 }
             }
-            Happening::Wake(i) => {
+            SimEvent::Wake(i) => {
                 if self.wake[i] == at {
                     self.wake[i] = Duration::MAX;
                     if !self.crashed[i] {
@@ -355,7 +355,7 @@ impl Sim {
                     }
                 }
             }
-            Happening::Packet { from, to, bytes } => {
+            SimEvent::Packet { from, to, bytes } => {
                 if self.connected(from, to) {
                     self.mix(at.as_nanos() as u64 ^ ((to as u64) << 40) ^ bytes.len() as u64);
                     let from = self.cores[from].id().addr();
@@ -363,17 +363,17 @@ impl Sim {
                     self.drain(to);
                 }
             }
-            Happening::Request { from, to, body, join } => {
+            SimEvent::Request { from, to, body, join } => {
                 if self.connected(from, to)
                     && let Ok(answer) = self.cores[to].handle_request(at, &body)
                 {
                     let delay = self.latency();
                     self.stream_bytes += answer.body.len() as u64;
-                    self.push(at + delay, Happening::Answer { from: to, to: from, body: answer.body, join });
+                    self.push(at + delay, SimEvent::Answer { from: to, to: from, body: answer.body, join });
                     self.drain(to);
                 }
             }
-            Happening::Answer { from, to, body, join } => {
+            SimEvent::Answer { from, to, body, join } => {
                 if self.connected(from, to) {
                     let core = &mut self.cores[to];
                     let taken =
@@ -386,7 +386,7 @@ impl Sim {
         true
     }
 
-    /// Runs until `done` holds, asked every 50 ms of simulated time; `None` when it does not within `limit`.
+    /// Runs until `done` holds, checking every 50 ms of simulated time. Returns `None` if `limit` passes first.
     pub fn run_until(&mut self, limit: Duration, mut done: impl FnMut(&Self) -> bool) -> Option<Duration> {
         let (start, end) = (self.now, self.now + limit);
         while self.now < end {
@@ -425,12 +425,12 @@ pub fn converged(sim: &mut Sim, nodes: usize) {
     (0..nodes).for_each(|i| sim.drain(i));
 }
 
-/// Nodes join the first three in the course of a second. Answers the time until all see all.
+/// Joins all nodes to the first three within one second, and returns the time to convergence.
 pub fn form(sim: &mut Sim, nodes: usize, limit: Duration) -> Option<Duration> {
     form_within(sim, nodes, Duration::from_secs(1), limit)
 }
 
-/// As [`form`], in the course of `span`.
+/// Like [`form`], with the joins spread over `span`.
 pub fn form_within(sim: &mut Sim, nodes: usize, span: Duration, limit: Duration) -> Option<Duration> {
     let start = sim.now;
     let gap = span / nodes as u32;

@@ -206,7 +206,7 @@ fn a_member_that_left_is_not_contacted() {
 fn the_address_of_a_failed_member_does_not_lead_into_another_cluster() {
     for name in ["green4", "blue3"] {
         let mut net = Net::blue_and_green();
-        // Without its server, a client still stays.
+        // A client stays in its cluster even after losing its server.
         net.cores.retain(|port, _| ![1, 3].contains(port));
         net.run(20);
         net.start(3, name, None);
