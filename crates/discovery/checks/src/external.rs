@@ -1,7 +1,7 @@
-//! Runs this agent's share of the checks of external nodes.
+//! Runs the external node checks that are assigned to this agent.
 //!
-//! Every second it asks the servers for its share, and reports the results that differ from the catalog. A report is also the
-//! heartbeat, so a checker that cannot read its share or write results loses it.
+//! Every second the checker fetches its assignment from the servers, and reports the results that differ from the catalog. Reports
+//! double as heartbeats, so a checker that cannot read or write loses its assignment.
 
 use crate::{CHECK_OUTPUT_MAX_SIZE_DEFAULT, Ports, probe::probe_confined};
 use local::{
@@ -34,7 +34,7 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 /// First probes are spread over at most this time, so that a takeover is quick.
 const FIRST_PROBE_DELAY: Duration = Duration::from_secs(5);
 const RUNNING_MAX: usize = 2048;
-/// A probe that waits longer for its turn fails, so that no result stays passing on an overloaded checker.
+/// A probe that is queued for longer fails, so that no result stays passing on an overloaded checker.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The settings of a checker.
@@ -43,11 +43,11 @@ pub struct Settings {
     pub node: Str,
     /// The agent's partition.
     pub partition: Str,
-    /// Where probes may connect.
+    /// The networks that probes may connect to.
     pub allowed_networks: Vec<Cidr>,
     /// Additional successes before a check passes.
     pub passing_threshold: u32,
-    /// Additional failures before it fails.
+    /// Additional failures before a check becomes critical.
     pub critical_threshold: u32,
     /// Returns the current token.
     pub token: Box<dyn Fn() -> SecretToken + Send + Sync>,
@@ -88,7 +88,7 @@ async fn until(stop: Shutdown, work: impl Future<Output = ()>) {
     }
 }
 
-/// A check whose task ends with it.
+/// A running check. Dropping it stops its task.
 struct Running {
     check: Arc<Mutex<ExternalCheck>>,
     stop: Shutdown,
@@ -189,7 +189,7 @@ impl Checker {
     fn spawn(&mut self, row: &Arc<HealthCheck>) -> Option<Running> {
         let (kind, definition) = probe_of(row)?;
         let mut pause = definition.interval.min(FIRST_PROBE_DELAY).mul_f64(self.rng.random());
-        // The second pause spreads the checks of one takeover over their whole interval.
+        // Randomize the second delay, to spread checks that were assigned together over their whole interval.
         let mut next_pause = definition.interval.mul_f64(self.rng.random());
         let running = Running {
             check: Arc::new(Mutex::new(ExternalCheck::new(row.clone()))),
@@ -210,7 +210,7 @@ impl Checker {
     }
 }
 
-/// What the tasks of all checks share.
+/// State shared by all check tasks.
 struct Probes {
     environment: Environment,
     allowed: AllowList,

@@ -1,4 +1,4 @@
-//! Definitions of files, and what was persisted, at start and reload.
+//! Loads configured definitions and persisted registrations at startup and on reload.
 
 use crate::{
     LocalConfig,
@@ -27,7 +27,7 @@ pub struct FileDefinitions {
     pub services: Vec<ServiceDefinition>,
     /// Top-level checks.
     pub checks: Vec<CheckDefinition>,
-    /// The registration token, for those that have none of their own.
+    /// The registration token for definitions that specify none.
     pub token: SecretToken,
 }
 
@@ -49,8 +49,8 @@ fn failed(what: &str, quoted: impl std::fmt::Display, e: &LocalError) -> LocalEr
     LocalError::Internal(Str::from(format!("Failed to register {what} {quoted}: {e}")))
 }
 
-/// Makes the registry hold exactly `files` beside what came over HTTP: all of it, or, when a definition is refused, nothing.
-/// Checks that stay keep their state.
+/// Atomically replaces the file-defined registrations with `files`, keeping those made through the API. Retained checks keep their
+/// state.
 pub(crate) async fn reload(inner: &Arc<Inner>, files: FileDefinitions) -> Result<(), LocalError> {
     load(inner, files, &PersistedPorts::default(), &[]).await
 }
@@ -87,7 +87,7 @@ async fn load(
         Ok(change)
     })?;
     inner.persist_ports().await;
-    // What a file defines wins over what was registered before under the same id: that form is removed.
+    // A file definition overrides an API registration with the same ID, so remove the persisted copy.
     inner.persist(&change).await;
     Ok(())
 }
@@ -112,32 +112,32 @@ fn replace(next: &mut Registry, files: &FileDefinitions, now_ms: u64) -> Result<
     Ok(all)
 }
 
-/// Takes back what was registered over HTTP before the agent stopped.
+/// Restores the persisted API registrations.
 async fn restore(inner: &Arc<Inner>, persistence: &Persistence) -> Result<(), LocalError> {
     let store = &persistence.store;
     for (path, mut p) in store.services().await.map_err(unreadable)? {
-        let Some(path) = at_home(inner, path, &mut p.service.tenancy, &p.service.id).await else { continue };
-        let taken = inner.change(|r| r.restore_service(p));
-        settle(inner, &path, taken).await;
+        let Some(path) = move_to_partition(inner, path, &mut p.service.tenancy, &p.service.id).await else { continue };
+        let result = inner.change(|r| r.restore_service(p));
+        finish_restore(inner, &path, result).await;
     }
     for (path, mut p) in store.checks().await.map_err(unreadable)? {
-        let Some(path) = at_home(inner, path, &mut p.check.tenancy, &p.check.check_id).await else {
+        let Some(path) = move_to_partition(inner, path, &mut p.check.tenancy, &p.check.check_id).await else {
             continue;
         };
         let now = inner.now_ms();
-        let taken = inner.change(|r| r.restore_check(p, now));
-        settle(inner, &path, taken).await;
+        let result = inner.change(|r| r.restore_check(p, now));
+        finish_restore(inner, &path, result).await;
     }
     Ok(())
 }
 
-/// Takes back the last reports of TTL checks. No check becomes better than it was reported, whatever its initial status.
+/// Restores the last reports of TTL checks. A check never starts healthier than its last report, whatever its initial status.
 async fn restore_reports(inner: &Arc<Inner>, persistence: &Persistence) -> Result<(), LocalError> {
     let (unix_ms, now) = (inner.ports.clock.unix_ms(), inner.now_ms());
     let (states, mut lost) = persistence.store.states().await.map_err(unreadable)?;
     for (path, mut state) in states {
         let Key { tenancy, id } = &mut state.key;
-        let Some(path) = at_home(inner, path, tenancy, id).await else { continue };
+        let Some(path) = move_to_partition(inner, path, tenancy, id).await else { continue };
         if inner.change(|r| r.restore_state(&state, unix_ms, now)) {
             continue;
         }
@@ -163,20 +163,20 @@ async fn restore_reports(inner: &Arc<Inner>, persistence: &Persistence) -> Resul
     Ok(())
 }
 
-/// Puts what was kept into the partition that the agent is in now, and its file where it is looked for from now on. `None` when the
-/// agent has another one of that id there, which counts.
-async fn at_home(inner: &Arc<Inner>, path: PathBuf, tenancy: &mut Tenancy, id: &str) -> Option<PathBuf> {
+/// Moves a persisted registration into the agent's current partition, and renames its file to match. Returns `None` if the ID is
+/// already in use there.
+async fn move_to_partition(inner: &Arc<Inner>, path: PathBuf, tenancy: &mut Tenancy, id: &str) -> Option<PathBuf> {
     *tenancy = inner.registry.lock().settings().node.tenancy.named("", tenancy.namespace());
-    let home = path.with_file_name(file_name(&Key::new(tenancy, id)));
-    if home == path {
+    let new_path = path.with_file_name(file_name(&Key::new(tenancy, id)));
+    if new_path == path {
         return Some(path);
     }
-    if tokio::fs::try_exists(&home).await.unwrap_or(true) {
-        tracing::warn!(path = %path.display(), id, "a registration of another partition is not taken back: its id is in use here");
+    if tokio::fs::try_exists(&new_path).await.unwrap_or(true) {
+        tracing::warn!(path = %path.display(), id, "a registration from another partition is not restored: its id is in use here");
         return None;
     }
-    match tokio::fs::rename(&path, &home).await {
-        Ok(()) => Some(home),
+    match tokio::fs::rename(&path, &new_path).await {
+        Ok(()) => Some(new_path),
         Err(error) => {
             tracing::warn!(path = %path.display(), %error, "cannot rename a registration");
             Some(path)
@@ -184,12 +184,12 @@ async fn at_home(inner: &Arc<Inner>, path: PathBuf, tenancy: &mut Tenancy, id: &
     }
 }
 
-async fn settle(inner: &Arc<Inner>, path: &Path, taken: Result<Option<Change>, LocalError>) {
-    match taken {
+async fn finish_restore(inner: &Arc<Inner>, path: &Path, result: Result<Option<Change>, LocalError>) {
+    match result {
         Ok(Some(change)) => inner.apply_runners(&inner.registry.lock(), &change),
         Ok(None) => discard(path).await,
         Err(error) => {
-            tracing::warn!(path = %path.display(), %error, "a persisted registration is not taken back");
+            tracing::warn!(path = %path.display(), %error, "failed to restore a persisted registration");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What the handle, the runners and the sync loop share.
+//! State shared by the handle, the check runners and the sync loop.
 
 use crate::{
     Environment, LocalConfig,
@@ -21,26 +21,26 @@ use std::sync::{
 use tokio::{sync::watch, time::Instant};
 use types::{NodeName, SecretToken, Str, command::Command, record::status};
 
-/// What the local state reaches the rest of the world through.
+/// The external dependencies of the local state.
 #[derive(Clone)]
 pub struct Ports {
     /// Writes to the catalog.
     pub submit: Arc<dyn rpc::Writer>,
     /// Reads of the catalog.
     pub query: Arc<dyn rpc::Reader>,
-    /// Number of members of the LAN pool, by which full syncs are spread.
+    /// Returns the size of the LAN pool, which scales the full sync interval.
     pub cluster_size: Arc<dyn Fn() -> usize + Send + Sync>,
-    /// Names under which other living agents have the node id of this one: its machine was copied, or it was renamed and moved.
+    /// Returns the names of other live agents with this agent's node ID, as after a machine was cloned, or renamed and moved.
     pub twins: Arc<dyn Fn() -> Vec<NodeName> + Send + Sync>,
-    /// Counts what access control keeps out of the catalog, by the name of its metric.
+    /// Increments the named metric when ACLs block a catalog write.
     pub blocked: Arc<dyn Fn(&'static str) + Send + Sync>,
     /// Wall time, for persisted TTL states.
     pub clock: Arc<dyn WallClock>,
-    /// Proxies and authorities of the environment.
+    /// HTTP proxy and CA settings from the environment.
     pub environment: Environment,
-    /// Jitter.
+    /// Seed for jitter.
     pub seed: RngSeed,
-    /// Owner of runners and loops.
+    /// Owns the check runners and background loops.
     pub tasks: Tasks,
 }
 
@@ -52,7 +52,7 @@ pub(crate) struct Inner {
     pub(crate) prober: Prober,
     pub(crate) signal: SyncSignal,
     pub(crate) changed: watch::Sender<u64>,
-    /// Like `changed`, without check results.
+    /// Like `changed`, but not notified by check results.
     pub(crate) registrations: watch::Sender<u64>,
     pub(crate) aliases: Aliases,
     revision: AtomicU64,
@@ -92,12 +92,12 @@ impl Inner {
         self.started + std::time::Duration::from_millis(ms)
     }
 
-    /// A number in 0..1.
+    /// A random number in `0..1`.
     pub(crate) fn jitter(&self) -> f64 {
         self.rng.lock().random()
     }
 
-    /// Changes the registry and tells those who wait for changes.
+    /// Modifies the registry and notifies watchers.
     pub(crate) fn change<T>(&self, f: impl FnOnce(&mut Registry) -> T) -> T {
         let mut registry = self.registry.lock();
         let out = f(&mut registry);
@@ -111,7 +111,7 @@ impl Inner {
         }
     }
 
-    /// Wakes whatever depends on check results; returns whether the revision moved.
+    /// Notifies watchers of check results, and returns whether the revision advanced.
     fn publish_health(&self, registry: &mut Registry) -> bool {
         let revision = registry.revision();
         self.revision.store(revision, Ordering::Release);
@@ -119,7 +119,7 @@ impl Inner {
         self.changed.send_if_modified(|seen| std::mem::replace(seen, revision) != revision)
     }
 
-    /// Changes the registry and, in the same breath, the runners, so that both always agree.
+    /// Updates the registry and the check runners atomically.
     pub(crate) fn register(
         self: &Arc<Self>,
         f: impl FnOnce(&mut Registry, u64) -> Result<Change, LocalError>,
@@ -137,7 +137,7 @@ impl Inner {
 
     pub(crate) fn apply_runners(self: &Arc<Self>, registry: &Registry, change: &Change) {
         for check in &change.without_port {
-            tracing::warn!(check = %check.id, "no port is left at which its proxy could let a check through: raise ports.expose_max_port");
+            tracing::warn!(check = %check.id, "no port is left for the proxy to expose this check: raise ports.expose_max_port");
         }
         for key in &change.removed_checks {
             self.runners.stop(key);
@@ -150,7 +150,7 @@ impl Inner {
         }
     }
 
-    /// Saves and applies a client's write, or does neither. It may touch only `service`, its sidecar, their checks, and `check`.
+    /// Persists and applies a client's write atomically. It may touch only `service`, its sidecar, their checks, and `check`.
     pub(crate) async fn write(
         self: &Arc<Self>,
         service: Option<&Key>,
@@ -170,7 +170,7 @@ impl Inner {
         }
     }
 
-    /// The same for the ports of the sidecars that files define.
+    /// Saves the ports of file-defined sidecars, now or as soon as the disk allows.
     pub(crate) async fn persist_ports(&self) {
         if let Some(persistence) = &self.persistence {
             persistence.mark([File::Ports]);
@@ -200,7 +200,7 @@ impl Inner {
         self.views.get(self.revision.load(Ordering::Acquire), || Views::of(&self.registry.lock()))
     }
 
-    /// One result of a probe; the registry decides when it counts.
+    /// Records a probe result. The registry applies the success and failure thresholds.
     pub(crate) fn observe(&self, key: &Key, status: &'static str, output: &str) {
         let (now, jitter) = (self.now_ms(), self.jitter());
         let mut is_tolerated = false;
@@ -214,20 +214,20 @@ impl Inner {
         }
     }
 
-    /// A status that needs no confirmation, as that of an alias check.
+    /// Sets a check's status without applying thresholds, as for an alias check.
     pub(crate) fn set_status(&self, key: &Key, status: &str, output: &str) {
         let (now, jitter) = (self.now_ms(), self.jitter());
         self.update(key, "Check is now critical", |r| r.update_check(key, status, output, now, jitter));
     }
 
-    /// The application behind a TTL check has fallen silent.
+    /// Marks a TTL check as expired.
     pub(crate) fn expire(&self, key: &Key, output: &str) {
         let (now, jitter) = (self.now_ms(), self.jitter());
         let text = "Check missed TTL, is now critical";
         self.update(key, text, |r| r.update_check(key, status::CRITICAL, output, now, jitter));
     }
 
-    /// Changes a check, and logs its status when that is new or the first; `critical` is the text for the worst one.
+    /// Updates a check, and logs its first status and each change. `critical` is the log message for the critical status.
     fn update(&self, key: &Key, critical: &'static str, f: impl FnOnce(&mut Registry) -> bool) {
         let row = |r: &Registry| r.check(key).map(|c| Arc::clone(&c.row));
         let mut registry = self.registry.lock();
@@ -250,8 +250,8 @@ impl Inner {
         }
     }
 
-    /// The token that an operation is written with. The node's own row is the agent's affair; so are removals, whose tokens may be
-    /// gone by now.
+    /// Returns the token for a sync operation. Node updates use the agent token, as do deregistrations, whose original token may have
+    /// been deleted.
     pub(crate) fn token_of(&self, operation: &Operation) -> SecretToken {
         let own = match operation.command() {
             Command::Deregister(_) => true,
@@ -261,12 +261,12 @@ impl Inner {
         if own { self.agent_token() } else { self.given_or_default(operation.token()) }
     }
 
-    /// The token that something was registered with, else the default one.
+    /// Returns `token`, or the default token if it is empty.
     pub(crate) fn given_or_default(&self, token: &SecretToken) -> SecretToken {
         if token.is_empty() { self.config.lock().default_token.clone() } else { token.clone() }
     }
 
-    /// The token of the agent's own work.
+    /// The token for the agent's own requests.
     pub(crate) fn agent_token(&self) -> SecretToken {
         self.config.lock().agent_token.clone()
     }

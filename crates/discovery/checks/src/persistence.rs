@@ -1,6 +1,7 @@
-//! Keeps the data directory in line with the registry, on a disk that may be full, read-only or hung.
+//! Keeps the data directory in sync with the registry, on a disk that may be full, read-only or hung.
 //!
-//! A client's write is saved before it takes effect. Any other change marks its files as dirty, and they are written until that succeeds.
+//! A client's write is saved before it takes effect. Any other change marks its files as dirty, and their writes are retried until
+//! they succeed.
 
 use crate::{
     inner::Inner,
@@ -13,7 +14,7 @@ use std::{collections::BTreeMap, io, sync::Arc};
 use tokio::sync::Notify;
 use types::{Str, record::status};
 
-/// The status of a check, from the best to the worst.
+/// Check statuses, ordered from healthiest to least healthy.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Severity {
     #[default]
@@ -36,14 +37,14 @@ impl Severity {
 struct TtlState {
     /// The last report since the start.
     report: Option<PersistedCheckState>,
-    /// The best status that a restart could bring back.
+    /// The healthiest status that a restart could restore.
     on_disk: Severity,
 }
 
 #[derive(Default)]
 struct Ledger {
-    /// The files that may be out of date, each with the number of its last change. Removing a file that does not exist always
-    /// succeeds, so the size of the registry and the files on disk bound this.
+    /// Files that may be stale, each with the sequence number of its last change. The map is bounded by the registry plus the files
+    /// on disk, because removing a missing file always succeeds.
     dirty: BTreeMap<File, u64>,
     changes: u64,
     ttl: BTreeMap<Key, TtlState>,
@@ -88,7 +89,7 @@ impl Persistence {
             .map(|file| file.content(&preview).map(|content| (file, content)))
             .collect::<io::Result<_>>()
             .map_err(failed)?;
-        // If this fails or is cancelled, the files are brought back in line with the unchanged registry.
+        // Mark the files dirty first, so that a failed or cancelled write is rolled back to the unchanged registry.
         self.mark(planned.keys().filter(|file| !matches!(file, File::State(_))).cloned());
         let transaction = self.store.transaction(planned.clone());
         turn.run(|waiter| transaction.commit(waiter)).await.map_err(failed)?;
@@ -106,7 +107,7 @@ impl Persistence {
         Ok(())
     }
 
-    /// Marks the files of a change that has taken effect, and returns them.
+    /// Marks the files of an applied change as dirty, and returns them.
     pub(crate) fn changed(&self, change: &Change) -> Vec<File> {
         for key in &change.removed_checks {
             self.ledger.lock().ttl.remove(key);
@@ -124,12 +125,12 @@ impl Persistence {
         self.dirtied.notify_one();
     }
 
-    /// Records the status with which a TTL check has come back.
+    /// Records the status with which a TTL check was restored.
     pub(crate) fn restored(&self, key: Key, status: &str) {
         self.ledger.lock().ttl.insert(key, TtlState { report: None, on_disk: Severity::of(status) });
     }
 
-    /// Records a report of a TTL check. The caller holds the registry, so that reports are recorded in the order of their effect.
+    /// Records a TTL check's report. The caller holds the registry lock, so reports are recorded in the order they were applied.
     pub(crate) fn reported(&self, report: PersistedCheckState) {
         let key = report.key.clone();
         self.ledger.lock().ttl.entry(key.clone()).or_default().report = Some(report);
@@ -139,7 +140,7 @@ impl Persistence {
     /// Saves the last report of a check.
     ///
     /// # Errors
-    /// It cannot be saved, and a restart could bring back a better status than `status`.
+    /// Saving failed, and a restart could restore a healthier status than `status`.
     pub(crate) async fn save_report(&self, inner: &Inner, key: &Key, status: &str) -> io::Result<()> {
         self.flush_file(inner, &File::State(key.clone())).await.or_else(|error| {
             let on_disk = self.ledger.lock().ttl.get(key).map(|state| state.on_disk);
@@ -147,7 +148,7 @@ impl Persistence {
         })
     }
 
-    /// Writes those of `files` that are dirty. What fails is retried by [`Self::run`].
+    /// Writes the dirty files among `files`. [`Self::run`] retries failures.
     pub(crate) async fn flush(&self, inner: &Inner, files: Vec<File>) {
         for file in files {
             if self.flush_file(inner, &file).await.is_err_and(|e| e.kind() == io::ErrorKind::TimedOut) {
@@ -187,7 +188,7 @@ impl Persistence {
         let turn = self.queue.turn().await?;
         let Some(number) = self.ledger.lock().dirty.get(file).copied() else { return Ok(()) };
         let mut content = file.content(&inner.registry.lock())?;
-        // The check with its reported status, and whether the disk holds a better one.
+        // The check, its reported status, and whether the status on disk is healthier.
         let mut report = None;
         if let File::State(key) = file
             && let Some(TtlState { report: Some(last), on_disk }) = self.ledger.lock().ttl.get_mut(key)
@@ -199,7 +200,7 @@ impl Persistence {
         }
         let is_worse = report.is_some_and(|(.., is_worse)| is_worse);
         let transaction = self.store.transaction([(file.clone(), content)]).durable(is_worse);
-        // Unlike a client's write, this has taken effect already, so it is not undone if it ends late.
+        // Unlike a client's write, this change is already applied, so it is not rolled back if the write finishes after the timeout.
         let written = turn.run(|_| transaction.commit(&Waiter::default())).await;
         let mut saved = report.map(|(key, severity, _)| (key, severity));
         match &written {

@@ -1,4 +1,4 @@
-//! One look at a target.
+//! Runs a single health check probe.
 
 mod docker;
 mod grpc;
@@ -24,15 +24,15 @@ use tokio::{
 };
 use types::definition::CheckDefinition;
 
-/// Most probes at one time; others wait for their turn.
+/// Maximum concurrent probes. Further probes are queued.
 const RUNNING_MAX: usize = 256;
 const TIMEOUT: Duration = Duration::from_secs(10);
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Silent check targets must not delay the agent's other lookups.
+/// A dedicated resolver, so that hanging lookups of check targets do not delay the agent's other lookups.
 static RESOLVER: Resolver = Resolver::system();
 
-/// What probes share.
+/// Clients shared by all probes.
 struct Shared {
     client: Client,
     docker: docker::Engine,
@@ -54,21 +54,21 @@ impl Prober {
         }
     }
 
-    /// A reload: authorities that the host has learned to trust since then count from now on.
+    /// Rebuilds the clients on reload, picking up changes to the host's trusted CAs.
     pub(crate) fn reconfigure(&self, config: &LocalConfig) {
         let environment = self.environment.with_reloaded_cas();
         self.shared.store(Arc::new(Shared::new(config, &environment)));
     }
 
-    /// Runs one probe to its end or its deadline. Cancel safe: dropping the future ends the probe and what it started.
+    /// Runs one probe until it completes or times out. Cancel safe: dropping the future stops the probe and anything it started.
     pub(crate) async fn probe(&self, kind: ProbeKind, c: &CheckDefinition, limit: usize) -> Outcome {
         // The semaphore is never closed.
-        let _turn = self.running.acquire().await;
+        let _permit = self.running.acquire().await;
         self.shared.load_full().probe(kind, c, limit).await
     }
 }
 
-/// Probes a target that the catalog names. Returns `Err` if the outcome says nothing about the target.
+/// Probes an external check's target, within the `allowed` networks. Returns `Err` if the outcome is inconclusive.
 pub(crate) async fn probe_confined(
     environment: &Environment,
     allowed: &AllowList,
@@ -96,14 +96,14 @@ fn timeout_or(definition: &CheckDefinition, default: Duration) -> Duration {
 
 impl Shared {
     async fn probe(&self, kind: ProbeKind, c: &CheckDefinition, limit: usize) -> Outcome {
-        let network = timeout_or(c, TIMEOUT);
-        let found = async {
+        let network_timeout = timeout_or(c, TIMEOUT);
+        let attempt = async {
             match kind {
-                ProbeKind::Http => http::probe(c, &self.client, limit, network).await,
+                ProbeKind::Http => http::probe(c, &self.client, limit, network_timeout).await,
                 ProbeKind::Tcp => tcp::probe(c, self.client.dialer()).await,
                 ProbeKind::Grpc => grpc::probe(c, self.client.dialer()).await,
                 ProbeKind::H2Ping => h2ping::probe(c, self.client.dialer()).await,
-                ProbeKind::Udp => udp::probe(c, network).await,
+                ProbeKind::Udp => udp::probe(c, network_timeout).await,
                 ProbeKind::Script => return script::probe(c, timeout_or(c, SCRIPT_TIMEOUT), limit).await,
                 ProbeKind::Docker => return self.docker.probe(c, limit).await,
                 ProbeKind::OsService => os_service::probe(&c.os_service).await,
@@ -111,15 +111,15 @@ impl Shared {
             }
         };
         match kind {
-            // They know their deadline themselves.
-            ProbeKind::Http | ProbeKind::Script | ProbeKind::Udp => found.await,
+            // These probes enforce their own timeout.
+            ProbeKind::Http | ProbeKind::Script | ProbeKind::Udp => attempt.await,
             _ => {
                 let wait = if matches!(kind, ProbeKind::Docker | ProbeKind::OsService) {
                     timeout_or(c, SCRIPT_TIMEOUT)
                 } else {
-                    network
+                    network_timeout
                 };
-                timeout(wait, found).await.unwrap_or_else(|_elapsed| timed_out(kind, c, wait))
+                timeout(wait, attempt).await.unwrap_or_else(|_elapsed| timed_out(kind, c, wait))
             }
         }
     }

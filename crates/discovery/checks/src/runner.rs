@@ -1,4 +1,4 @@
-//! The life of one check: when it runs, and what becomes of its results.
+//! Check runners: one task per check schedules its probes and records their results.
 
 mod alias;
 mod ttl;
@@ -18,7 +18,7 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 struct Handle {
     stop: Shutdown,
-    /// Of TTL checks: when the application must have spoken.
+    /// For a TTL check, the deadline for the next report.
     deadline: Option<watch::Sender<Instant>>,
 }
 
@@ -28,7 +28,7 @@ impl Drop for Handle {
     }
 }
 
-/// The running checks. Each is a task that ends with its handle.
+/// The running checks. Dropping a handle stops its task.
 #[derive(Default)]
 pub(crate) struct Runners(Mutex<HashMap<Key, Handle>>);
 
@@ -37,7 +37,7 @@ impl Runners {
         self.0.lock().remove(key);
     }
 
-    /// Starts a check, in place of one that may run under the same key.
+    /// Starts a check, replacing any that runs under the same key.
     pub(crate) fn start(&self, inner: &Arc<Inner>, key: &Key, definition: Arc<CheckDefinition>) {
         let Some(kind) = ProbeKind::of(&definition) else { return self.stop(key) };
         let tasks = &inner.ports.tasks;
@@ -56,7 +56,7 @@ impl Runners {
         self.0.lock().insert(key.clone(), Handle { stop, deadline });
     }
 
-    /// An application has spoken: its TTL begins anew.
+    /// Resets a TTL check's deadline after a report.
     pub(crate) fn extend_ttl(&self, key: &Key, ttl: Duration) {
         if let Some(sender) = self.0.lock().get(key).and_then(|h| h.deadline.as_ref()) {
             sender.send_replace(Instant::now() + ttl);
@@ -64,7 +64,7 @@ impl Runners {
     }
 }
 
-/// What the task of a check works with.
+/// The context of a check's task.
 struct Run {
     inner: Arc<Inner>,
     key: Key,
@@ -75,7 +75,7 @@ struct Run {
 impl Run {
     async fn probe_forever(self, kind: ProbeKind) {
         let interval = self.definition.interval.max(INTERVAL_MIN);
-        // The first run is at a random point, so that many checks do not run together.
+        // Jitter the first probe, so that checks do not run in lockstep.
         let mut next = Instant::now() + interval.mul_f64(self.inner.jitter());
         loop {
             tokio::select! {

@@ -12,14 +12,14 @@ use std::{
 };
 use tokio::fs;
 
-/// Largest file that is read back, bytes.
+/// Maximum size in bytes of a file to load.
 const FILE_SIZE_MAX: u64 = 4 << 20;
-/// Registrations hold tokens.
+/// Owner-only permissions, because registrations contain tokens.
 const MODE: u32 = 0o600;
 /// Ports of the sidecars that files define.
 const PORTS_FILE: &str = "sidecar-ports.json";
 
-/// The directories. Writes go through one owner at a time (the caller's lock).
+/// The persistence directories. The caller's lock serializes writes.
 #[derive(Clone, Debug)]
 pub(crate) struct Store {
     root: PathBuf,
@@ -43,7 +43,7 @@ pub(crate) enum File {
 }
 
 impl File {
-    /// What it holds for this registry; `None` if it should not exist. The registry knows no reports.
+    /// The file's content for `registry`, or `None` if it should not exist. TTL reports are not in the registry.
     pub(crate) fn content(&self, registry: &Registry) -> io::Result<Option<Vec<u8>>> {
         let content = match self {
             Self::Service(key) => registry.persisted_service(key).map(|service| service.to_bytes()),
@@ -88,7 +88,7 @@ impl Store {
         }
     }
 
-    /// Gives these files these contents, without a sync.
+    /// Builds a transaction that writes these files, without fsync.
     pub(crate) fn transaction(
         &self,
         files: impl IntoIterator<Item = (File, Option<Vec<u8>>)>,
@@ -99,7 +99,7 @@ impl Store {
             .fold(empty, |transaction, (file, content)| transaction.set(self.path(&file), content))
     }
 
-    /// Leaves an empty file in place of a report, which needs no room and is read as critical. It blocks.
+    /// Truncates a report's file, which works on a full disk. An empty report is read as critical. Blocking.
     pub(crate) fn invalidate(&self, file: &File) -> io::Result<()> {
         platform::fs::create(self.path(file), Existing::Truncate, MODE)?.sync_all()?;
         platform::fs::sync_dir(&self.folder(Folder::States))
@@ -137,7 +137,7 @@ impl Store {
             }
             out.push((path.clone(), fs::read(&path).await?));
         }
-        // The order of a directory is the file system's; ours is that of names.
+        // Sort by name, because directory order depends on the file system.
         out.sort();
         Ok(out)
     }
@@ -150,7 +150,7 @@ impl Store {
         Ok(parse(self.read_all(Folder::Checks).await?, PersistedCheck::from_bytes))
     }
 
-    /// The reports, and the files of those that are lost: empty or damaged.
+    /// Returns the saved TTL reports, and the paths of empty or corrupt report files.
     pub(crate) async fn states(
         &self,
     ) -> io::Result<(Vec<(PathBuf, PersistedCheckState)>, BTreeSet<PathBuf>)> {

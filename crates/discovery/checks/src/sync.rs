@@ -1,4 +1,4 @@
-//! The anti-entropy loop: changed rows at once, everything now and then, again and again until it succeeds.
+//! The anti-entropy loop: syncs changes immediately, runs a full sync periodically, and retries failures.
 
 use crate::inner::Inner;
 use local::{Operation, full_sync_delay};
@@ -20,27 +20,27 @@ use types::{
     record::Node,
 };
 
-/// Most writes in one entry of the log.
+/// Maximum writes per Raft log entry.
 const BATCH_MAX: usize = 64;
-/// First wait after a failure; doubles up to the largest.
+/// Initial backoff after a failure. It doubles up to the maximum.
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(15);
-/// A name that another machine has is tried again within this time, so that this one is found soon after that one is dead.
+/// Maximum backoff while another node holds this node's name, so that this agent registers soon after the other one dies.
 const REFUSED_RETRY_MAX: Duration = Duration::from_secs(5);
-/// How often an agent whose node another one has looks whether it still has it.
-const TWIN_RETRY: Duration = Duration::from_secs(2);
-/// How long a registration waits for its sync before it answers.
-const ANSWER_WAIT: Duration = Duration::from_secs(2);
-/// How often services are looked for that have been critical for too long.
+/// Recheck interval while another live agent is registered with this node ID.
+const DUPLICATE_ID_RETRY: Duration = Duration::from_secs(2);
+/// How long a registration waits for its sync before responding.
+const SYNC_WAIT: Duration = Duration::from_secs(2);
+/// Interval between scans for services that have been critical for too long.
 const REAP_INTERVAL: Duration = Duration::from_secs(30);
-/// Full syncs asked for from outside are spread over this time.
+/// Maximum jitter for an externally triggered full sync.
 const FULL_SOON_SPREAD: Duration = Duration::from_secs(2);
 /// How long a write whose outcome is unknown may still reach the catalog, and undo what was written after it.
 const LATE_WRITE_WINDOW: Duration = Duration::from_secs(120);
-/// Mean time between two comparisons meanwhile.
+/// Mean interval between full syncs during `LATE_WRITE_WINDOW`.
 const LATE_WRITE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How others wake the loop and learn that it has been round.
+/// Wakes the sync loop, and signals its completed rounds.
 #[derive(Default)]
 pub(crate) struct SyncSignal {
     work: Notify,
@@ -52,7 +52,7 @@ pub(crate) struct SyncSignal {
 }
 
 impl SyncSignal {
-    /// Something changed.
+    /// Wakes the loop after a change.
     pub(crate) fn wake(&self) {
         self.work.notify_one();
     }
@@ -72,7 +72,7 @@ impl SyncSignal {
     }
 
     pub(crate) fn resume(&self) {
-        // A resume without pause changes nothing.
+        // Resuming when not paused is a no-op.
         let _ = self.paused.fetch_update(Ordering::AcqRel, Ordering::Acquire, |n| n.checked_sub(1));
         self.work.notify_one();
     }
@@ -81,7 +81,7 @@ impl SyncSignal {
         self.paused.load(Ordering::Acquire) > 0
     }
 
-    /// Waits until a round that began after this call is over, well or not, at most [`ANSWER_WAIT`].
+    /// Waits up to [`SYNC_WAIT`] for a new sync round to finish, successfully or not.
     pub(crate) async fn round(&self) {
         if self.is_paused() {
             return;
@@ -89,8 +89,8 @@ impl SyncSignal {
         let mine = self.wanted.fetch_add(1, Ordering::AcqRel) + 1;
         let mut done = self.done.subscribe();
         self.work.notify_one();
-        // Too late is no failure: the loop goes on without us.
-        let _ = timeout(ANSWER_WAIT, done.wait_for(|n| *n >= mine)).await;
+        // A timeout is not an error, because the sync continues in the background.
+        let _ = timeout(SYNC_WAIT, done.wait_for(|n| *n >= mine)).await;
     }
 }
 
@@ -100,13 +100,13 @@ struct Loop {
     retry_at: Option<Instant>,
     retry_wait: Duration,
     reap_at: Instant,
-    /// Name of the node that the catalog has under this agent's id while another agent lives there.
+    /// The name of another live agent that is registered in the catalog with this agent's node ID.
     twin: Option<NodeName>,
-    /// Until when an earlier write may still arrive; `None` before the first comparison.
+    /// The time until which an earlier write may still arrive. `None` before the first full sync.
     late_writes_until: Option<Instant>,
 }
 
-/// Logs what the catalog now has, as the agent's own doing.
+/// Logs a successfully synced command.
 fn report(command: &Command) {
     match command {
         Command::Register(r) if r.service.is_none() && r.checks.is_empty() => {
@@ -130,9 +130,9 @@ fn report(command: &Command) {
     }
 }
 
-/// The write with the node's row in it, so that it is refused when another living machine has the name: services and checks
-/// would else turn up on that one's node. A row that is stored already is not written again.
-fn as_owner(command: &Command) -> Command {
+/// Includes the node in the write, so that it is rejected if another live node holds the name. Otherwise the services and checks
+/// would be registered on that node. An unchanged node is not rewritten.
+fn with_node_update(command: &Command) -> Command {
     match command {
         Command::Register(r) => {
             let mut register = r.clone();
@@ -193,12 +193,12 @@ impl Loop {
             self.full_at = self.full_at.min(now + FULL_SOON_SPREAD.mul_f64(inner.jitter()));
         }
         if inner.signal.server_added.swap(false, Ordering::AcqRel) && self.retry_at.is_some() {
-            // The outage may be over. The comparison that failed, or that follows a failed write, comes first.
+            // The outage may be over, so reset the backoff. The retry starts with the pending full sync.
             self.retry_wait = RETRY_MIN;
             self.full_at = now;
         }
         if inner.signal.is_paused() {
-            // The resume wakes us again; nothing else is due before.
+            // Nothing is due while paused, and resuming wakes the loop.
             self.full_at = self.full_at.max(now + RETRY_MIN);
             self.retry_at = None;
             return;
@@ -215,13 +215,13 @@ impl Loop {
             self.full_at = Instant::now() + delay;
         }
         if outcome.is_ok() {
-            // After the comparison, which waits for a server: before that the other members are not known.
-            outcome = self.look_for_twin().await;
+            // Check after the full sync, which waits for a server, because other members are unknown until then.
+            outcome = self.check_duplicate_id().await;
         }
         if self.twin.is_some() {
-            // Whatever was written would take the other one's node away.
-            self.retry_at = Some(Instant::now() + TWIN_RETRY);
-            self.full_at = Instant::now() + TWIN_RETRY;
+            // Write nothing, because any write would take over the other agent's node.
+            self.retry_at = Some(Instant::now() + DUPLICATE_ID_RETRY);
+            self.full_at = Instant::now() + DUPLICATE_ID_RETRY;
         } else {
             if outcome.is_ok() {
                 outcome = self.write().await;
@@ -253,16 +253,16 @@ impl Loop {
                 }
                 let at = Instant::now() + wait;
                 self.retry_at = Some(at);
-                // What failed may have been the comparison, or the catalog may have become another one meanwhile.
+                // Retry with a full sync: the sync itself may have failed, or the catalog may have been replaced.
                 self.full_at = self.full_at.min(at);
                 self.retry_wait = (self.retry_wait * 2).min(RETRY_MAX);
             }
         }
     }
 
-    /// The catalog has one node for an id. While another agent lives that has this one's id and its node, this one keeps silent;
-    /// else the two would take the node from each other, with all that is registered on it.
-    async fn look_for_twin(&mut self) -> Result<(), RequestError> {
+    /// Detects another live agent that is registered with this node ID. This agent then suspends its writes, or the two would keep
+    /// overwriting each other's node, services and checks.
+    async fn check_duplicate_id(&mut self) -> Result<(), RequestError> {
         let own_id = self.inner.config.lock().node.id.clone();
         let mut found = None;
         for name in (self.inner.ports.twins)() {
@@ -275,7 +275,7 @@ impl Loop {
         if found != self.twin {
             match &found {
                 Some(node) => {
-                    tracing::error!(%node, id = %own_id, "another living agent is registered with the node id of this one: nothing is registered from here. Each needs its own; remove node-id from the data directory of the copy");
+                    tracing::error!(%node, id = %own_id, "another live agent is registered with the node id of this one, so syncing is suspended. Each agent needs its own id; remove node-id from the data directory of the copy");
                 }
                 None => {
                     tracing::info!("the node id is free, registering");
@@ -297,13 +297,13 @@ impl Loop {
         }
     }
 
-    /// Reads what the catalog has of this node and marks what differs.
+    /// Reads this node's catalog entries and marks those that are out of sync.
     async fn compare(&mut self) -> Result<(), RequestError> {
         let name = self.inner.config.lock().node.name.clone();
         let remote = self.node_state(name).await?;
         if self.late_writes_until.is_none() {
-            // An earlier run of this agent may have had a write in flight. A row that the leader made from gossip lacks
-            // some of the agent's tagged addresses.
+            // An earlier run of this agent may have had a write in flight. Detect such a run by the node's tagged addresses: a node
+            // that the leader registered from gossip lacks some of them.
             let own = &self.inner.config.lock().node.tagged_addresses;
             let has =
                 |node: &Node, key: &str| node.tagged_addresses.as_ref().is_some_and(|t| t.contains_key(key));
@@ -315,7 +315,7 @@ impl Loop {
         Ok(())
     }
 
-    /// Writes what is not in line. What succeeded is kept even if something after it fails.
+    /// Writes the out-of-sync entries. Successful writes are kept even if a later one fails.
     async fn write(&self) -> Result<(), RequestError> {
         let operations = self.inner.registry.lock().plan();
         if operations.is_empty() {
@@ -323,7 +323,7 @@ impl Loop {
         }
         let mut rest = operations.as_slice();
         if rest.iter().any(|op| matches!(op.command(), Command::Deregister(_))) {
-            // A removal names the node alone. If that is another machine's by now, so is what would be removed.
+            // A deregistration identifies the node only by name, so first check that another machine has not taken that name.
             match self.claim().await {
                 Ok(()) | Err(RequestError::PermissionDenied(_)) => {}
                 Err(e) => return Err(e),
@@ -359,7 +359,7 @@ impl Loop {
         failed.map_or(Ok(()), Err)
     }
 
-    /// Writes the node's own row, which is refused while the name is that of another living machine.
+    /// Registers the node. This is rejected while another live node holds the name.
     async fn claim(&self) -> Result<(), RequestError> {
         let node = local::register_node(&self.inner.config.lock().node);
         let token = self.inner.agent_token();
@@ -377,10 +377,10 @@ impl Loop {
         }
     }
 
-    /// A token for a service alone may not change the node's row, which the leader has made of what gossip tells when this agent has
-    /// no token of its own. Then the service goes on that row as it is.
+    /// Retries a write that ACLs denied. A service's token may lack `node:write`, so the service is registered without updating the
+    /// node, which the leader creates from gossip if the agent has no token.
     ///
-    /// A deregistration that the agent token may not write is retried with the token of the registration.
+    /// A deregistration that was denied to the agent token is retried with the registration's token.
     async fn retry_denied(&self, op: &Operation, error: RequestError) -> Result<(), RequestError> {
         let retry = match op.command() {
             Command::Register(r) if r.service.is_some() || !r.checks.is_empty() => {
@@ -412,7 +412,7 @@ impl Loop {
         Ok(())
     }
 
-    /// Trying again would not help: the row waits for the next full sync.
+    /// Handles an ACL denial. Retrying would not help, so the entry waits for the next full sync.
     fn forbidden(&self, op: &Operation, error: &RequestError) {
         let (what, metric) = match op.command() {
             Command::Deregister(d) if d.service_id.is_empty() => {
@@ -436,8 +436,8 @@ impl Loop {
         let Some(first) = operations.first() else { return Ok(()) };
         let token = self.inner.token_of(first);
         let command = match operations {
-            [op] => as_owner(op.command()),
-            several => Command::Batch(several.iter().map(|op| as_owner(op.command())).collect()),
+            [op] => with_node_update(op.command()),
+            several => Command::Batch(several.iter().map(|op| with_node_update(op.command())).collect()),
         };
         let (_, response) = self.inner.ports.submit.submit(None, &token, command).await?;
         let mut refused = None;

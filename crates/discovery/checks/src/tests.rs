@@ -16,7 +16,7 @@ use types::{
     record::{HealthCheck, Node, NodeService},
 };
 
-/// A catalog of one node behind both ports, which can be made to fail.
+/// A fake single-node catalog that serves reads and writes, with injectable failures.
 #[derive(Default)]
 pub(crate) struct Catalog {
     pub(crate) node: Option<Arc<Node>>,
@@ -149,7 +149,7 @@ pub(crate) async fn start_with(config: LocalConfig, files: FileDefinitions, serv
     start_among(config, files, servers, Arc::new(Vec::new)).await
 }
 
-/// As [`start_with`], where other agents have the id of this one.
+/// Like [`start_with`], with other agents that share this node ID.
 pub(crate) async fn start_among(
     config: LocalConfig,
     files: FileDefinitions,
@@ -178,7 +178,7 @@ pub(crate) async fn start() -> Agent {
 }
 
 impl Agent {
-    /// Waits until `f` holds; the local state says when to look again.
+    /// Waits until `f` holds, rechecking on each change of the local state.
     pub(crate) async fn until(&self, mut f: impl FnMut(&LocalState) -> bool) {
         let mut changed = self.state.changed();
         while !f(&self.state) {

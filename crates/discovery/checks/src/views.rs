@@ -1,4 +1,4 @@
-//! Snapshots for readers.
+//! Immutable snapshots of the registry for readers.
 
 use arc_swap::ArcSwap;
 use local::Registry;
@@ -10,7 +10,7 @@ use types::{
 
 type ById<T> = Arc<BTreeMap<Str, Arc<T>>>;
 
-/// What the registry showed at one revision.
+/// A snapshot of the registry at one revision.
 #[derive(Default)]
 pub(crate) struct RegistryView {
     revision: Option<u64>,
@@ -52,12 +52,12 @@ impl RegistryView {
     }
 }
 
-/// The latest snapshot, made when somebody asks for it and not at each change.
+/// Caches the latest snapshot, which is built on demand.
 #[derive(Default)]
 pub(crate) struct Views(ArcSwap<RegistryView>);
 
 impl Views {
-    /// The snapshot of `revision`; `registry` is asked only when it is not there yet.
+    /// Returns the snapshot for `revision`, calling `registry` only on a cache miss.
     pub(crate) fn get(
         &self,
         revision: u64,

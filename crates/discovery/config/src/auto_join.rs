@@ -1,7 +1,7 @@
 //! Auto-join queries: `provider=NAME key=value …` or `exec=COMMAND` in place of an address.
 //!
-//! A query may hold credentials, and in a malformed one any word may be part of one. Errors therefore never quote a value, and
-//! only [`redact`] may show an entry.
+//! A query may contain credentials, and any word of a malformed query may be part of a secret. Errors therefore never quote a value,
+//! and entries are displayed only through [`redact`].
 
 mod pairs;
 #[cfg(test)]
@@ -11,7 +11,7 @@ use crate::RuntimeConfig;
 use pairs::{Pairs, is_name, is_sensitive};
 use types::{SecretToken, Str};
 
-/// What to look up, and where.
+/// A parsed auto-join query.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Query {
     /// `provider=aws`
@@ -31,7 +31,7 @@ pub enum Query {
 pub struct Exec {
     /// A path, or a name on `PATH`.
     pub program: String,
-    /// Any of them may be a credential.
+    /// The arguments, treated as secrets because any may be a credential.
     pub arguments: Vec<SecretToken>,
 }
 
@@ -40,7 +40,7 @@ pub struct Exec {
 pub struct Aws {
     /// `tag_key` and `tag_value`.
     pub tag: (String, String),
-    /// What to list.
+    /// The resource type to list.
     pub resource: AwsResource,
     /// The region; by default the host's.
     pub region: Option<String>,
@@ -48,13 +48,13 @@ pub struct Aws {
     pub endpoint: Option<String>,
     /// A static access key ID, or empty.
     pub access_key_id: SecretToken,
-    /// Its secret.
+    /// The static secret access key.
     pub secret_access_key: SecretToken,
-    /// Its session token.
+    /// The session token for the static credentials.
     pub session_token: SecretToken,
 }
 
-/// The `service` of an AWS query, with its own keys.
+/// The `service` of an AWS query, with its service-specific options.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum AwsResource {
     /// `ec2`
@@ -79,10 +79,10 @@ pub enum AddressType {
     PublicV6,
 }
 
-/// Azure network interfaces. The environment supplies what is unset.
+/// A query for Azure network interfaces. Unset fields default to environment variables.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Azure {
-    /// Which ones.
+    /// The interface selector.
     pub interfaces: AzureInterfaces,
     /// The subscription to search.
     pub subscription_id: Option<String>,
@@ -196,7 +196,7 @@ const CONSUL_ONLY: [&str; 12] = [
     "vsphere",
 ];
 
-/// A query that cannot be used. An agent starts nevertheless, and skips it.
+/// An unusable query. The agent still starts, and skips it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Problem {
     /// Names the setting and the cause, but no value.
@@ -218,7 +218,7 @@ fn queries(config: &RuntimeConfig) -> impl Iterator<Item = (&'static str, &Str)>
     entries.filter(|(_, entry)| is_query(entry))
 }
 
-/// What the usable queries set without effect. No value is quoted.
+/// Warnings about ineffective keys in valid queries. They never quote a value.
 pub(crate) fn warnings(config: &RuntimeConfig) -> impl Iterator<Item = String> {
     queries(config).flat_map(|(key, entry)| {
         let warnings = Query::read(entry).map(|(_, warnings)| warnings).unwrap_or_default();
@@ -279,7 +279,7 @@ impl Query {
     }
 }
 
-/// What follows `exec=`.
+/// Returns the command after `exec=`.
 fn command_line(entry: &str) -> Option<&str> {
     let (key, line) = entry.split_once('=')?;
     key.trim().eq_ignore_ascii_case("exec").then_some(line)

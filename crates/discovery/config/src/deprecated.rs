@@ -1,4 +1,4 @@
-//! Older spellings, rewritten in each source before sources merge, and what a source is told about its keys.
+//! Rewrites deprecated keys in each source before merging, and warns about deprecated or ineffective keys.
 
 use crate::{
     merge::{Settings, Value},
@@ -6,7 +6,7 @@ use crate::{
 };
 use types::Str;
 
-/// Old key, new key: the value moves as it is.
+/// Renamed keys as `(old, new)`. The value is unchanged.
 const MOVED: &[(&str, &str)] = &[
     ("acl_agent_master_token", "acl.tokens.agent_recovery"),
     ("acl.tokens.agent_master", "acl.tokens.agent_recovery"),
@@ -34,17 +34,17 @@ const MOVED: &[(&str, &str)] = &[
     ("verify_server_hostname", "tls.internal_rpc.verify_server_hostname"),
 ];
 
-/// Old lists that are appended to the new ones.
+/// Deprecated list keys, whose values are appended to their replacements.
 const APPENDED: &[(&str, &str)] = &[("start_join", "retry_join"), ("start_join_wan", "retry_join_wan")];
 
-/// Old keys that stay until all sources are merged.
+/// Deprecated keys that are rewritten only after all sources are merged.
 const AFTER_MERGE: &[(&str, &str)] = &[
     ("ui", "ui_config.enabled"),
     ("ui_dir", "ui_config.dir"),
     ("ui_content_path", "ui_config.content_path"),
 ];
 
-/// Older spellings and what each stands for now.
+/// Deprecated keys and their replacements.
 pub fn older_spellings() -> impl Iterator<Item = (&'static str, &'static str)> {
     MOVED.iter().chain(APPENDED).chain(AFTER_MERGE).copied().chain([
         ("non_voting_server", "read_replica"),
@@ -54,11 +54,11 @@ pub fn older_spellings() -> impl Iterator<Item = (&'static str, &'static str)> {
     ])
 }
 
-fn moved(old: &str, new: &str) -> String {
+fn deprecation_warning(old: &str, new: &str) -> String {
     format!("The '{old}' field is deprecated. Use the '{new}' field instead.")
 }
 
-/// Rewrites the older spellings of one source and tells what it should know.
+/// Rewrites one source's deprecated keys, and adds warnings.
 pub fn rewrite(s: &mut Settings, warnings: &mut Vec<String>) {
     let acl_datacenter = s.get("acl_datacenter").is_some();
     let replication_token = s.get("acl_replication_token").is_some();
@@ -66,7 +66,7 @@ pub fn rewrite(s: &mut Settings, warnings: &mut Vec<String>) {
     flat_tls_version(s, warnings);
     for (old, new) in MOVED {
         if let Some(v) = s.take(old) {
-            warnings.push(moved(old, new));
+            warnings.push(deprecation_warning(old, new));
             if s.get(new).is_none() {
                 s.set(new, v);
             }
@@ -78,13 +78,13 @@ pub fn rewrite(s: &mut Settings, warnings: &mut Vec<String>) {
     if replication_token {
         s.set("acl.enable_token_replication", Value::Bool(true));
     }
-    // gRPC never demanded client certificates under the flat key.
+    // The deprecated top-level `verify_incoming` does not apply to gRPC.
     if flat_verify_incoming && s.get("tls.grpc.verify_incoming").is_none() {
         s.set("tls.grpc.verify_incoming", Value::Bool(false));
     }
     for (old, new) in APPENDED {
         if let Some(Value::List(more)) = s.take(old) {
-            warnings.push(moved(old, new));
+            warnings.push(deprecation_warning(old, new));
             let mut list = match s.take(new) {
                 Some(Value::List(l)) => l,
                 _ => Vec::new(),
@@ -95,11 +95,11 @@ pub fn rewrite(s: &mut Settings, warnings: &mut Vec<String>) {
     }
     for (old, new) in AFTER_MERGE {
         if s.get(old).is_some() {
-            warnings.push(moved(old, new));
+            warnings.push(deprecation_warning(old, new));
         }
     }
     if let Some(Value::Map(mut old)) = s.take("raft_boltdb") {
-        warnings.push(moved("raft_boltdb", "raft_logstore.boltdb"));
+        warnings.push(deprecation_warning("raft_boltdb", "raft_logstore.boltdb"));
         if let (Some(v), None) = (old.take("NoFreelistSync"), s.get("raft_logstore.boltdb.no_freelist_sync"))
         {
             s.set("raft_logstore.boltdb.no_freelist_sync", v);
@@ -143,7 +143,7 @@ fn sets_expose_port(service: &Value) -> bool {
         || service.get("connect.sidecar_service").is_some_and(sets_expose_port)
 }
 
-/// The flat key knows further spellings of versions.
+/// Translates the legacy version names that the top-level `tls_min_version` accepts.
 fn flat_tls_version(s: &mut Settings, warnings: &mut Vec<String>) {
     let Some(Value::Text(old)) = s.get("tls_min_version") else { return };
     let new = match old.as_str() {
@@ -158,7 +158,7 @@ fn flat_tls_version(s: &mut Settings, warnings: &mut Vec<String>) {
     s.set("tls_min_version", Value::Text(Str::new_static(new)));
 }
 
-/// `service` joins this source's `services`, after them; likewise `check`.
+/// Appends `service` to this source's `services`, and `check` to `checks`.
 fn one_service_block(s: &mut Settings) {
     for (one, many) in [("service", "services"), ("check", "checks")] {
         let Some(block) = s.take(one) else { continue };
@@ -171,7 +171,7 @@ fn one_service_block(s: &mut Settings) {
     }
 }
 
-/// Tells about Enterprise keys and drops what users cannot set.
+/// Warns about Enterprise keys, and drops internal keys that users cannot set.
 fn walk(s: &mut Settings, path: &mut String, fields: &[Field], warnings: &mut Vec<String>) {
     for field in fields {
         let Some(v) = s.0.get_mut(field.name) else { continue };
@@ -194,26 +194,26 @@ fn walk(s: &mut Settings, path: &mut String, fields: &[Field], warnings: &mut Ve
     }
 }
 
-/// Whether a value asks for nothing.
+/// Whether a value is empty or disabled.
 fn is_empty(v: &Value) -> bool {
     match v {
         Value::Map(m) => m.0.values().all(is_empty),
         Value::List(l) => l.is_empty(),
         Value::Any(serde_json::Value::Object(o)) => o.is_empty(),
         Value::Bool(b) => !b,
-        // A port or limit that is off.
+        // Zero or less disables a port or limit.
         Value::Int(n) => *n <= 0,
         _ => false,
     }
 }
 
-/// Whether a key is an older spelling.
+/// Whether a key is deprecated.
 #[cfg(test)]
 pub(crate) fn is_old(path: &str) -> bool {
     older_spellings().any(|(old, _)| old == path) || path.starts_with("raft_boltdb")
 }
 
-/// What waits until all sources are merged: the new key wins if any source set it.
+/// Rewrites the remaining deprecated keys after merging. The new key wins if any source set it.
 pub fn rewrite_merged(s: &mut Settings) {
     for (old, new) in AFTER_MERGE {
         if let Some(v) = s.take(old)
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_effect_is_said_once() {
+    fn ineffective_keys_warn_once() {
         let (_, w) = read("telemetry { circonus_check_id = \"1\" }\nsnapshot_agent { a = 1 }");
         assert_eq!(w.iter().filter(|w| w.contains("no effect yet")).count(), 2, "{w:?}");
     }

@@ -1,4 +1,4 @@
-//! What a reload changes, by the settings as they were written.
+//! Compares the raw settings before and after a reload.
 
 use crate::{
     merge::{Settings, Value},

@@ -1,10 +1,10 @@
 //! The gossip key of `encrypt`: standard base64 of 16, 24 or 32 bytes.
 
-/// Where a text stops being base64.
+/// The offset of the first invalid base64 byte.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NotBase64(pub usize);
 
-/// Why a key cannot be used.
+/// An invalid gossip key.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum KeyError {
     /// Not base64.
@@ -19,7 +19,7 @@ pub enum KeyError {
     Length,
 }
 
-/// The bytes of a key; an empty text is no key.
+/// Decodes a gossip key. Returns `None` for an empty string.
 ///
 /// # Errors
 /// [`KeyError`].
@@ -42,11 +42,11 @@ fn value(b: u8) -> Option<u32> {
     }))
 }
 
-/// Decodes standard padded base64; line ends are skipped. The position in the error is part of the message that
-/// users know, which is why a library's decoder does not serve.
+/// Decodes standard padded base64, skipping line breaks. No library decoder is used, because the error offset must match Consul's
+/// message.
 ///
 /// # Errors
-/// The byte at which it stops being base64.
+/// The offset of the first invalid byte.
 pub fn decode(text: &str) -> Result<Vec<u8>, NotBase64> {
     let src: Vec<(usize, u8)> =
         text.bytes().enumerate().filter(|(_, b)| !matches!(b, b'\n' | b'\r')).collect();
@@ -112,7 +112,7 @@ mod tests {
         fn agrees_with_the_library(bytes in proptest::collection::vec(any::<u8>(), 0..70), text in "[A-Za-z0-9+/=]{0,12}") {
             let standard = base64::engine::general_purpose::STANDARD;
             prop_assert_eq!(decode(&standard.encode(&bytes)).unwrap(), bytes);
-            // The library also refuses set bits after the last byte.
+            // The library is stricter: it rejects nonzero trailing bits.
             if let Ok(read) = standard.decode(&text) {
                 prop_assert_eq!(decode(&text).unwrap(), read);
             }

@@ -1,8 +1,8 @@
-//! Help that follows the fixed text of an error.
+//! Hints appended to error messages.
 
 use std::net::{IpAddr, SocketAddr};
 
-/// How a duration is written.
+/// A hint on duration syntax.
 pub(crate) const DURATION: &str = "write a number and a unit (ms, s, m or h) in quotes, such as \"10s\"";
 
 /// Lists the valid words, and suggests the nearest.
@@ -16,7 +16,7 @@ pub(crate) fn suggestion(written: &str, valid: &[&str]) -> String {
     nearest.map(|word| format!("; did you mean {word}?")).unwrap_or_default()
 }
 
-/// What to write instead of something that is no IP address.
+/// A hint for an invalid IP address.
 pub(crate) fn ip_address(written: &str) -> String {
     if let Ok(address) = written.parse::<SocketAddr>() {
         format!("write {} without a port, and set the port in the ports block", address.ip())

@@ -1,10 +1,10 @@
-//! Files of older versions and files that servers and clients share: settings that would be refused, though it is plain what they
-//! are to do here. Looked at when all sources are merged.
+//! Accepts otherwise invalid settings whose intent is clear, from legacy files or files shared by servers and clients. Runs after all
+//! sources are merged.
 
 use crate::merge::{Settings, Value};
 
-/// What only servers do. A client that says so itself (`server = false`) has them from a file that it shares with servers.
-const OF_SERVERS: &[&str] = &[
+/// Server-only keys. With an explicit `server = false`, they are assumed to come from a file shared with servers.
+const SERVER_ONLY: &[&str] = &[
     "bootstrap",
     "bootstrap_expect",
     "primary_gateways",
@@ -12,29 +12,29 @@ const OF_SERVERS: &[&str] = &[
     "auto_encrypt.allow_tls",
 ];
 
-/// Leaves out what does not concern a client, and tells of it.
+/// Drops server-only keys on a client, with a warning.
 pub(crate) fn client(s: &mut Settings, warnings: &mut Vec<String>) {
     if s.get("server") != Some(&Value::Bool(false)) {
         return;
     }
-    for key in OF_SERVERS {
-        let asks = match s.take(key) {
+    for key in SERVER_ONLY {
+        let is_enabled = match s.take(key) {
             None | Some(Value::Bool(false) | Value::Int(0)) => false,
             Some(Value::List(list)) => !list.is_empty(),
             Some(_) => true,
         };
-        if asks {
+        if is_enabled {
             warnings.push(format!("'{key}' is ignored: this agent is a client (server = false)"));
         }
     }
 }
 
-/// `ports.grpc` served TLS wherever there was a certificate, until `ports.grpc_tls` came. A file without the latter still means that.
+/// Keeps the legacy behavior: if `ports.grpc_tls` is unset and a certificate is configured, `ports.grpc` serves TLS.
 pub(crate) fn grpc_over_tls(s: &mut Settings, warnings: &mut Vec<String>) {
     let Some(Value::Int(port @ 1..)) = s.get("ports.grpc").cloned() else { return };
     let certificate = s.get("tls.grpc.cert_file").or_else(|| s.get("tls.defaults.cert_file"));
-    let has_one = matches!(certificate, Some(Value::Text(file)) if !file.is_empty());
-    if !has_one || s.get("ports.grpc_tls").is_some() {
+    let has_certificate = matches!(certificate, Some(Value::Text(file)) if !file.is_empty());
+    if !has_certificate || s.get("ports.grpc_tls").is_some() {
         return;
     }
     for (old, new) in [("ports.grpc", "ports.grpc_tls"), ("addresses.grpc", "addresses.grpc_tls")] {
@@ -64,12 +64,12 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_says_so_ignores_what_servers_do() {
+    fn an_explicit_client_ignores_server_only_keys() {
         let all = "bootstrap_expect = 3\nprimary_gateways = [\"10.0.0.1:8443\"]\nauto_encrypt { allow_tls = true }\nconnect { enabled = true enable_mesh_gateway_wan_federation = true }";
         let (s, warnings) = read(&format!("server = false\n{all}"));
         assert_eq!(warnings.len(), 4, "{warnings:?}");
         assert_eq!(warnings[0], "'bootstrap_expect' is ignored: this agent is a client (server = false)");
-        assert!(OF_SERVERS.iter().all(|key| s.get(key).is_none()));
+        assert!(SERVER_ONLY.iter().all(|key| s.get(key).is_none()));
         assert_eq!(s.get("connect.enabled"), Some(&Value::Bool(true)));
         for other in ["", "server = true\n"] {
             let (s, warnings) = read(&format!("{other}{all}"));
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn grpc_with_a_certificate_is_what_it_was() {
+    fn legacy_grpc_port_with_a_certificate_serves_tls() {
         let ports = |text: &str| {
             let (s, warnings) = read(text);
             let port = |key: &str| match s.get(key) {

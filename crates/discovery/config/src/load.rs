@@ -1,4 +1,4 @@
-//! The machine outside: files, host name, interfaces. Everything else in this crate takes what this module reads.
+//! Reads configuration files, the host name and network interfaces. The rest of this crate does no I/O.
 
 use crate::{
     flags::AgentFlags,
@@ -12,13 +12,13 @@ use std::{fs, io, path::Path};
 /// Files larger than this are refused.
 const FILE_SIZE_MAX: u64 = 32 << 20;
 
-/// Why sources could not be read. `Display` is the outward text.
+/// A failure to read configuration sources. `Display` is the user-facing message.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// A `-config-format` that does not exist.
+    /// An unknown `-config-format`.
     #[error("config: -config-format must be either 'hcl' or 'json'")]
     Format,
-    /// A named file with another suffix.
+    /// An explicitly named file has an unsupported extension.
     #[error("file {0} has unknown extension; must be .hcl or .json, or config format must be set")]
     Extension(String),
     /// A path that cannot be opened.
@@ -26,7 +26,7 @@ pub enum LoadError {
     Open {
         /// The path.
         path: String,
-        /// What happened.
+        /// The cause.
         error: String,
     },
     /// A directory that cannot be listed.
@@ -34,7 +34,7 @@ pub enum LoadError {
     ReadDir {
         /// The path.
         path: String,
-        /// What happened.
+        /// The cause.
         error: String,
     },
     /// A file that cannot be read.
@@ -42,7 +42,7 @@ pub enum LoadError {
     Read {
         /// The path.
         path: String,
-        /// What happened.
+        /// The cause.
         error: String,
     },
 }
@@ -53,10 +53,10 @@ pub enum Error {
     /// The sources could not be read.
     #[error(transparent)]
     Load(#[from] LoadError),
-    /// They are refused.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// Arguments that are no flags.
+    /// Unexpected positional arguments.
     #[error("Unexpected extra arguments: [{}]; {}", crate::auto_join::redact(&.0.join(" ")), extra_hint(.0))]
     ExtraArguments(Vec<String>),
 }
@@ -68,7 +68,7 @@ fn extra_hint(extra: &[String]) -> &'static str {
     }
 }
 
-/// Loads the configuration of an agent: everything at once, at start and at each reload.
+/// Reads, merges and validates an agent's configuration, at startup and on each reload.
 ///
 /// # Errors
 /// [`Error`], whose text is for the operator.
@@ -88,7 +88,7 @@ pub fn load_over(received: &[(&str, Value)], flags: &AgentFlags) -> Result<Built
     Ok(crate::resolve::build_over(received, &sources, &env(std::env::var("CONSUL_INTRO_TOKEN").ok()))?)
 }
 
-/// The text of an I/O error, as it has always been shown.
+/// Formats common I/O errors in Go's wording.
 fn reason(e: &io::Error) -> String {
     match e.kind() {
         io::ErrorKind::NotFound => "no such file or directory".to_owned(),
@@ -120,7 +120,7 @@ pub fn format_of_name(name: &str) -> Result<Format, LoadError> {
     }
 }
 
-/// Texts of files and directories in order, and remarks about what was skipped.
+/// Reads the files and directories in order. Also returns warnings about skipped files.
 ///
 /// # Errors
 /// The first [`LoadError`].
@@ -146,7 +146,7 @@ pub fn read_paths(
     Ok((files, warnings))
 }
 
-/// Suffixes count in any case: some systems and people write names in capitals.
+/// Detects the format from the file extension, case-insensitively.
 fn format_of_path(path: &str) -> Option<Format> {
     let (_, suffix) = path.rsplit_once('.')?;
     [("hcl", Format::Hcl), ("json", Format::Json)]
@@ -169,7 +169,7 @@ fn read_dir(
     for name in names {
         let path = Path::new(dir).join(&name);
         let shown = path.display().to_string();
-        // A link counts as what it points to, its name included.
+        // Follow symlinks. The target's extension determines the format.
         let (target, meta) = match fs::canonicalize(&path).and_then(|t| fs::metadata(&t).map(|m| (t, m))) {
             Ok(found) => found,
             Err(e) => {
@@ -217,7 +217,7 @@ impl Disk for RealDisk {
     }
 }
 
-/// What this machine says of itself; the environment variable comes from the caller.
+/// Collects the host's properties. The caller supplies the intro token from the environment.
 pub fn env(intro_token: Option<String>) -> Env<'static> {
     let open_files = platform::process::open_files_limit();
     Env {
@@ -250,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_known_by_their_suffix_in_any_case() {
+    fn extensions_are_case_insensitive() {
         assert_eq!(format_of_path("/d/web.hcl"), Some(Format::Hcl));
         assert_eq!(format_of_path("/D/WEB.JSON"), Some(Format::Json));
         assert_eq!(format_of_path("Web.Hcl"), Some(Format::Hcl));

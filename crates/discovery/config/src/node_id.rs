@@ -1,19 +1,19 @@
-//! Rules for the node id; making and storing one is the agent's work.
+//! Node ID validation. The agent generates and stores the ID.
 
 use types::Str;
 
-/// Why an id is refused. `Display` is the outward text.
+/// An invalid node ID. `Display` is the user-facing message.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NodeIdError {
-    /// From the configuration.
+    /// The configured ID is invalid.
     #[error("failed to setup node ID: specified NodeID is invalid: {0}")]
     Configured(&'static str),
-    /// From the data directory.
+    /// The ID in the data directory is invalid.
     #[error("failed to setup node ID: NodeID in {path} is invalid: {why}")]
     Stored {
         /// The file.
         path: String,
-        /// What is wrong.
+        /// The reason.
         why: &'static str,
     },
 }
@@ -49,7 +49,7 @@ pub fn stored(path: &str, content: &str) -> Result<Str, NodeIdError> {
     uuid(content.trim()).map_err(|why| NodeIdError::Stored { path: path.to_owned(), why })
 }
 
-/// The id derived from 64 bytes of SHA-512 over the lower-cased host id: the first 16 as a UUID.
+/// Derives a node ID from the SHA-512 digest of the lowercased host ID, by formatting its first 16 bytes as a UUID.
 pub fn from_host_digest(digest: &[u8; 64]) -> Str {
     let mut id = [0; 16];
     id.copy_from_slice(&digest[..16]);

@@ -1,4 +1,4 @@
-//! Where a setting was written.
+//! Source locations of settings.
 
 use std::fmt;
 use types::Str;
@@ -16,16 +16,16 @@ impl fmt::Display for Origin {
     }
 }
 
-/// The origins of a block and of its keys. What a flag has set has none.
+/// The source locations of a block and its keys. Values set by flags have none.
 #[derive(Clone, Default)]
 pub(crate) struct Origins {
     pub(crate) block: Option<Origin>,
-    /// Not a map, whose smallest node takes 500 bytes: an agent may keep thousands of blocks with a few keys each.
+    /// A `Vec`, because a map's smallest node takes 500 bytes, and an agent may keep thousands of small blocks.
     pub(crate) keys: Vec<(&'static str, Origin)>,
 }
 
 impl Origins {
-    /// The last occurrence of a repeated key counts.
+    /// Returns the origin of a key's last occurrence.
     pub(crate) fn of_key(&self, key: &str) -> Option<&Origin> {
         self.keys.iter().rfind(|(name, _)| *name == key).map(|(_, origin)| origin)
     }

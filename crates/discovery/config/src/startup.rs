@@ -9,10 +9,10 @@ pub fn is_log_level(level: &str) -> bool {
     LEVELS.iter().any(|l| l.eq_ignore_ascii_case(level))
 }
 
-/// Whether the log level is one.
+/// Validates the log level.
 ///
 /// # Errors
-/// The text for the operator.
+/// A message for the operator.
 pub fn log_level(c: &RuntimeConfig) -> Result<(), String> {
     let level = c.log.level.as_str();
     if is_log_level(level) {
@@ -27,10 +27,10 @@ pub fn log_level(c: &RuntimeConfig) -> Result<(), String> {
     Err(located(text, c.written.origin("log_level")))
 }
 
-/// Everything that can be said before anything is opened, in the order in which an agent meets it.
+/// Runs the startup checks that need no I/O, in startup order.
 ///
 /// # Errors
-/// The text for the operator.
+/// A message for the operator.
 pub fn check(c: &RuntimeConfig) -> Result<(), String> {
     let at = |path: &str, text: String| located(text, c.written.origin(path));
     log_level(c)?;

@@ -1,4 +1,4 @@
-//! `dns_config.use_cache`: results from the servers, each kept current by a blocking query and kept while no server answers.
+//! `dns_config.use_cache`: caches lookup results, refreshes them with blocking queries, and serves them while no server is reachable.
 
 use dns::Lookup;
 use lru::LruCache;
@@ -12,11 +12,11 @@ use types::{
     query::{Consistency, Query, QueryResponse, QueryResult},
 };
 
-/// Lookups, each of which is a blocking query on a server.
+/// Maximum cached lookups. Each holds a blocking query on a server.
 const LOOKUPS_MAX: usize = 1024;
-/// Rows in all results together.
+/// Maximum total rows across all cached results.
 const ROWS_MAX: usize = 100_000;
-/// A result that nobody has used for this long is dropped.
+/// An entry that is unused for this long is evicted.
 const UNUSED_MAX: Duration = Duration::from_secs(3600);
 /// Time between two executions of a prepared query, which cannot block on its instances.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -27,7 +27,7 @@ const PACE: Pace = Pace {
     gap: Duration::from_millis(100),
 };
 
-/// What makes two lookups the same. A result is never shared between tokens.
+/// The cache key. Results are never shared between tokens.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Key {
     query: Query,
@@ -49,10 +49,10 @@ impl Key {
 
 struct Entry {
     result: Arc<QueryResult>,
-    /// Since when it may be out of date; `None` while a blocking query follows it.
+    /// The time since which the result may be stale. `None` while a blocking query keeps it current.
     unconfirmed: Option<Instant>,
     used: Instant,
-    /// Ends its task.
+    /// Stops the entry's refresh task.
     stop: Shutdown,
 }
 
@@ -93,7 +93,7 @@ impl Entries {
         }
     }
 
-    /// Takes what the servers have answered for an entry. Removing it ends its task.
+    /// Updates an entry from a server response. Removing the entry stops its refresh task.
     fn update(&mut self, key: &Key, answer: Result<QueryResult, RequestError>) {
         let Some(entry) = self.by_key.peek_mut(key) else { return };
         match answer {
@@ -104,7 +104,7 @@ impl Entries {
                     (Arc::new(result), is_polled(&key.query).then(Instant::now));
                 self.trim();
             }
-            // The servers have answered: the token is gone, for example.
+            // A definitive error from the servers, such as a deleted token.
             Err(
                 RequestError::PermissionDenied(_)
                 | RequestError::Refused(_)
@@ -117,7 +117,7 @@ impl Entries {
     }
 }
 
-/// The results of lookups that this agent cannot answer from a state of its own. The least recently used leave first.
+/// An LRU cache of lookups that this agent cannot serve from local state.
 pub(crate) struct AgentCache {
     entries: Arc<Mutex<Entries>>,
     query: Arc<dyn Reader>,
@@ -140,7 +140,7 @@ impl AgentCache {
         is_fresh.then(|| entry.result.clone())
     }
 
-    /// Keeps a response of the servers, and follows it from now on. `seed` spreads the retries.
+    /// Caches a response and starts watching it for changes. `seed` provides the retry jitter.
     pub(crate) fn insert(&self, lookup: &Lookup, response: &QueryResponse, seed: u64) {
         let (key, stop, now) = (Key::of(lookup), self.tasks.shutdown().child(), Instant::now());
         let (result, unconfirmed) = (Arc::new(response.result.clone()), is_polled(&key.query).then_some(now));

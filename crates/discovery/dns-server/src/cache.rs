@@ -1,18 +1,18 @@
-//! Digested record sets by name, valid as long as the catalog says that the rows have not changed. One for each loop, so
-//! that no lock is needed.
+//! Caches prepared record sets by name, until the catalog's version of their rows changes. Each loop has its own cache, so no lock is
+//! needed.
 
 use dns::{Lookup, Request, View, rtype};
 use lru::LruCache;
 use rpc::Version;
 use std::num::NonZeroUsize;
 
-/// Names.
+/// Maximum cached names.
 const ENTRIES_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("not zero");
-/// Rows in all views together; about 200 bytes each.
+/// Maximum total rows across all views, at about 200 bytes each.
 const ROWS_MAX: usize = 100_000;
 const KEY_INLINE_BYTES: usize = 64;
 
-/// Lower-cased name and the group of types that are looked up alike.
+/// The lowercased name, and the class of record types that share a lookup.
 pub(crate) type Key = smallvec::SmallVec<[u8; KEY_INLINE_BYTES]>;
 
 pub(crate) fn key(request: &Request<'_>) -> Key {

@@ -1,4 +1,4 @@
-//! The synchronous path: a packet in, an answer out, without waiting for anything.
+//! The synchronous fast path, which answers a DNS query without awaiting.
 
 use crate::{
     cache::{Cache, Entry, key},
@@ -13,18 +13,18 @@ use rpc::{Version, limits::REFUSAL_INTERVAL};
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 use tokio::time::Instant;
 
-/// What became of a packet.
+/// The outcome of handling a packet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Done {
     /// The answer is in the buffer.
     Answered,
-    /// Nothing to say.
+    /// The packet gets no response.
     Dropped,
-    /// Someone else has to be asked first.
+    /// The query needs the asynchronous slow path.
     Wait,
 }
 
-/// What one loop owns.
+/// Per-loop state of the fast path.
 pub(crate) struct Hot {
     shared: Arc<Shared>,
     config: Arc<DnsConfig>,
@@ -32,20 +32,20 @@ pub(crate) struct Hot {
     names: Compressor,
     rng: SmallRng,
     /// When the batch began.
-    begun: Instant,
-    /// When a datagram above a limit last got a response.
+    batch_start: Instant,
+    /// When a rate-limited datagram last got a response.
     refused: Option<Instant>,
     pub counts: Counts,
 }
 
-/// Counted here, added to the shared totals once a batch.
+/// Per-loop counters, added to the shared totals once per batch.
 #[derive(Default)]
 pub(crate) struct Counts {
     queries: u64,
     ptr: u64,
     malformed: u64,
     hits: u64,
-    /// Questions that have to wait, and the reverse ones among them: their time is not that of the batch.
+    /// Queries sent to the slow path, and the PTR queries among them. They are timed separately from the batch.
     waiting: u64,
     waiting_ptr: u64,
 }
@@ -59,15 +59,15 @@ impl Hot {
             cache: Cache::new(),
             names: Compressor::default(),
             rng: SmallRng::seed_from_u64(seed),
-            begun: Instant::now(),
+            batch_start: Instant::now(),
             refused: None,
             counts: Counts::default(),
         }
     }
 
-    /// To be called before a batch: takes up new settings, which may change every view.
+    /// Picks up reloaded settings, which invalidate the cached views. Call before each batch.
     pub fn refresh(&mut self) {
-        self.begun = Instant::now();
+        self.batch_start = Instant::now();
         let current = self.shared.config.load();
         if !Arc::ptr_eq(&current, &self.config) {
             self.config = Arc::clone(&current);
@@ -75,13 +75,13 @@ impl Hot {
         }
     }
 
-    /// Ends a batch: adds what was counted to the totals, and its time to the times.
+    /// Ends a batch, and flushes its counts and latency to the shared metrics.
     pub fn flush_counts(&mut self, transport: Transport) {
         let n = std::mem::take(&mut self.counts);
         let c = &self.shared.counters;
         if let Some(times) = c.times.get() {
             let ptr = n.ptr - n.waiting_ptr;
-            times.record(self.begun.elapsed(), n.queries - n.waiting - ptr, ptr);
+            times.record(self.batch_start.elapsed(), n.queries - n.waiting - ptr, ptr);
         }
         let queries = if transport == Transport::Udp { &c.udp_queries } else { &c.tcp_queries };
         for (total, n) in [
@@ -152,9 +152,9 @@ impl Hot {
         }
     }
 
-    /// The view with the lookup and version that it depends on; `None` if a server has to be asked.
+    /// Builds a view from local state, and returns it with its lookup and version. `None` if a server must be queried.
     fn look_up(&self, lookup: Lookup) -> Option<(Lookup, Option<Version>, View)> {
-        // Read before the rows: if they change in between, the view is only renewed once too often.
+        // Read the version before the rows, so that a concurrent change causes at worst one extra refresh.
         let version = self.shared.query.version_now(&lookup.query, &lookup.options);
         let result = self.shared.query.query_now(&lookup.query, &lookup.options)?;
         let view = View::new(&lookup, result.map(|r| r.result), &self.shared.zone, &self.config);
@@ -172,18 +172,18 @@ impl Hot {
         finish(request, view, &ctx, &mut self.names, out)
     }
 
-    /// Writes `SERVFAIL`, for a question that cannot even wait.
+    /// Writes `SERVFAIL` for a query that the slow path has no capacity for.
     pub fn overloaded(&mut self, packet: &[u8], transport: Transport, out: &mut Vec<u8>) -> Done {
         self.shared.counters.refused_overload.fetch_add(1, Relaxed);
         self.fail(packet, transport, out)
     }
 
-    /// Refuses a datagram above its source's limit. Most get no response, so that a flood gets nothing to react to.
+    /// Rejects a datagram over its source's rate limit. Most are dropped silently, so that a flood gets no responses to react to.
     pub fn limited(&mut self, packet: &[u8], out: &mut Vec<u8>) -> Done {
-        if self.refused.is_some_and(|at| self.begun.saturating_duration_since(at) < REFUSAL_INTERVAL) {
+        if self.refused.is_some_and(|at| self.batch_start.saturating_duration_since(at) < REFUSAL_INTERVAL) {
             return Done::Dropped;
         }
-        self.refused = Some(self.begun);
+        self.refused = Some(self.batch_start);
         self.fail(packet, Transport::Udp, out)
     }
 
@@ -195,7 +195,7 @@ impl Hot {
         Done::Answered
     }
 
-    /// A seed for a question that has to wait.
+    /// Returns a random seed for a slow-path query.
     pub fn seed(&mut self) -> u64 {
         self.rng.next_u64()
     }

@@ -1,4 +1,4 @@
-//! Questions to other DNS servers.
+//! Queries to upstream DNS recursors.
 
 use dns::{DnsConfig, HEADER_BYTES, Name, OwnedData, OwnedRecord, RecursorStrategy, Transport, rcode};
 use hickory_proto::{op::Message, rr::RData};
@@ -18,7 +18,7 @@ use tokio::{
 const TRUNCATED: u8 = 0x02;
 const DNS_PORT: u16 = 53;
 const REPLY_BYTES_MAX: usize = 65_535;
-/// Records taken from one reply to a host name question.
+/// Maximum records used from one reply to a host name lookup.
 const RECORDS_MAX: usize = 64;
 
 /// A recursor that cannot be used.
@@ -29,11 +29,11 @@ pub struct InvalidRecursor {
     source: io::Error,
 }
 
-/// Turns the configured `recursors` into addresses: an IP, `[v6]:port` or `host:port`; port 53 is added. Host names are
-/// resolved here, once.
+/// Resolves the configured `recursors` (an IP, `[v6]:port` or `host:port`) to addresses. The default port is 53. Host names are
+/// resolved only once, here.
 ///
 /// # Errors
-/// The first that cannot be read or resolved.
+/// The first recursor that cannot be parsed or resolved.
 pub async fn resolve_recursors<S: AsRef<str>>(list: &[S]) -> Result<Vec<SocketAddr>, InvalidRecursor> {
     let mut out = Vec::with_capacity(list.len());
     for text in list.iter().map(AsRef::as_ref) {
@@ -52,7 +52,7 @@ pub async fn resolve_recursors<S: AsRef<str>>(list: &[S]) -> Result<Vec<SocketAd
     Ok(out)
 }
 
-/// Recursors in the order in which this question tries them.
+/// The order in which one query tries the recursors.
 fn order(config: &DnsConfig, rng: &mut SmallRng) -> Vec<SocketAddr> {
     let mut list = config.recursors.clone();
     if config.recursor_strategy == RecursorStrategy::Random {
@@ -61,7 +61,7 @@ fn order(config: &DnsConfig, rng: &mut SmallRng) -> Vec<SocketAddr> {
     list
 }
 
-/// Passes a client's question on, over the transport it came by. `None`: no recursor gave an answer to pass back.
+/// Forwards a client's query over the transport it arrived on. Returns `None` if no recursor gave a usable reply.
 pub(crate) async fn forward(
     net: &dyn Net,
     packet: &[u8],
@@ -131,7 +131,7 @@ fn records(reply: &[u8]) -> Option<Vec<OwnedRecord>> {
     Some(message.answers.iter().filter_map(record).take(RECORDS_MAX).collect())
 }
 
-/// One question, one reply, under a fresh id; the reply carries the id of `packet`.
+/// Sends a query under a fresh ID, and returns the reply with the ID of `packet` restored.
 async fn exchange(
     net: &dyn Net,
     packet: &[u8],
@@ -154,8 +154,8 @@ async fn exchange(
     Ok(reply)
 }
 
-/// Whether `reply` is an answer to `question`: id, response bit, and the same question if it repeats one.
-fn belongs(reply: &[u8], question: &[u8]) -> bool {
+/// Whether `reply` matches `question` by ID, QR bit and, if present, question section.
+fn is_reply_to(reply: &[u8], question: &[u8]) -> bool {
     if reply.len() < HEADER_BYTES || reply[..2] != question[..2] || reply[2] & 0x80 == 0 {
         return false;
     }
@@ -188,7 +188,7 @@ async fn over_udp(net: &dyn Net, question: &[u8], to: SocketAddr) -> io::Result<
     let mut buf = vec![0; REPLY_BYTES_MAX];
     loop {
         let (n, from) = socket.recv_from(&mut buf).await?;
-        if from.ip() == to.ip() && from.port() == to.port() && belongs(&buf[..n], question) {
+        if from.ip() == to.ip() && from.port() == to.port() && is_reply_to(&buf[..n], question) {
             buf.truncate(n);
             buf.shrink_to_fit();
             return Ok(buf);
@@ -202,5 +202,5 @@ async fn over_tcp(net: &dyn Net, question: &[u8], to: SocketAddr, limit: Duratio
     stream.write_all(&[&len.to_be_bytes()[..], question].concat()).await?;
     let mut reply = vec![0; usize::from(stream.read_u16().await?)];
     stream.read_exact(&mut reply).await?;
-    if belongs(&reply, question) { Ok(reply) } else { Err(io::ErrorKind::InvalidData.into()) }
+    if is_reply_to(&reply, question) { Ok(reply) } else { Err(io::ErrorKind::InvalidData.into()) }
 }

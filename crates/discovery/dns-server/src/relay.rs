@@ -9,20 +9,20 @@ use types::SecretToken;
 pub struct Relayed<'a> {
     /// The DNS message.
     pub packet: &'a [u8],
-    /// How the proxy received it.
+    /// The transport on which the proxy received the query.
     pub transport: Transport,
     /// The caller's ACL token.
     pub token: SecretToken,
-    /// The partition of names that have none.
+    /// The default partition for names that specify none.
     pub partition: &'a str,
-    /// The namespace of names that have none.
+    /// The default namespace for names that specify none.
     pub namespace: &'a str,
 }
 
 /// Why a relayed message has no DNS response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RelayError {
-    /// It is a response, or has an impossible length.
+    /// The message is a response, or has an invalid length.
     NotAQuery,
     /// Too many queries are in progress.
     Overloaded,

@@ -1,4 +1,4 @@
-//! The asynchronous path: questions that need another server, a host name, or a recursor.
+//! The asynchronous slow path, for queries that need an RPC, a host name lookup or a recursor.
 
 use crate::{recursor, server::Shared};
 use dns::{
@@ -13,12 +13,12 @@ use std::{
 };
 use tokio::time::{Instant, timeout};
 
-/// Names that an alias may lead through.
+/// Maximum length of a CNAME chain to follow.
 const CHASE_DEPTH_MAX: usize = 3;
-/// Longest time for one question to the catalog; clients give up earlier.
-const LOOKUP: Duration = Duration::from_secs(10);
+/// Timeout of a catalog query. DNS clients give up earlier.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The answer to a packet, `None` if it deserves none.
+/// Resolves a query. Returns `None` if the packet should be dropped.
 pub(crate) async fn resolve(
     shared: &Arc<Shared>,
     packet: &[u8],
@@ -89,7 +89,8 @@ fn write(
 async fn forward(shared: &Arc<Shared>, packet: &[u8], request: &Request<'_>, ctx: &Context<'_>) -> Vec<u8> {
     shared.counters.recursed.fetch_add(1, Relaxed);
     match recursor::forward(shared.net.as_ref(), packet, request.transport(), ctx.config, ctx.seed).await {
-        // The recursor does not know the catalog's addresses below this name.
+        // Replace NXDOMAIN for a reverse zone prefix, because the catalog may have PTR records below it that the recursor does not
+        // know.
         Some(reply) if reply[3] & 0x0f == dns::rcode::NXDOMAIN && request.is_reverse_prefix() => {
             write(shared, request, Source::Plan(&Plan::NonTerminal), ctx).0
         }
@@ -117,8 +118,8 @@ async fn look_up_once(shared: &Shared, lookup: &Lookup, config: &DnsConfig) -> V
     {
         Ok(Arc::unwrap_or_clone(cached))
     } else {
-        let asked = shared.query.query(lookup.query.clone(), lookup.options.clone());
-        let Ok(result) = timeout(LOOKUP, asked).await else { return View::Failed };
+        let pending = shared.query.query(lookup.query.clone(), lookup.options.clone());
+        let Ok(result) = timeout(LOOKUP_TIMEOUT, pending).await else { return View::Failed };
         if config.use_cache
             && let Ok(response) = &result
         {
@@ -132,7 +133,7 @@ async fn look_up_once(shared: &Shared, lookup: &Lookup, config: &DnsConfig) -> V
     View::new(lookup, result, &shared.zone, config)
 }
 
-/// Records that a host name leads to; failures leave the alias alone.
+/// Resolves a CNAME's target. On failure, the response contains only the CNAME.
 fn chase<'a>(
     shared: &'a Arc<Shared>,
     config: &'a DnsConfig,

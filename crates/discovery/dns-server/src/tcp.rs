@@ -20,17 +20,17 @@ use tokio::{
 
 /// A connection on which nothing arrives for this long is closed.
 const IDLE: Duration = Duration::from_secs(10);
-/// A message must have arrived, or an answer been taken, within this time.
-const TRANSFER: Duration = Duration::from_secs(5);
+/// Timeout for reading a message or writing a response.
+const IO_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a failed accept (usually: no file descriptors left).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Answers are gathered up to this size before they are written.
-const GATHER_BYTES: usize = 32 << 10;
+/// Responses are buffered up to this size before they are written.
+const WRITE_BUFFER_BYTES: usize = 32 << 10;
 
 pub(crate) async fn run(listener: TcpListener, shared: Arc<Shared>) {
     let stop = shared.tasks.shutdown().clone();
     loop {
-        // Accepting is cancel safe, and so is the wait for the end.
+        // Both `accept` and the shutdown signal are cancel safe.
         let accepted = tokio::select! {
             biased;
             () = stop.wait() => return,
@@ -51,7 +51,7 @@ pub(crate) async fn run(listener: TcpListener, shared: Arc<Shared>) {
         let (owner, shared, stop) = (shared.tasks.clone(), Arc::clone(&shared), stop.clone());
         owner.spawn("dns-connection", async move {
             let _permit = permit;
-            // At the end of the agent the connection is simply dropped.
+            // Drop the connection on shutdown.
             tokio::select! {
                 biased;
                 () = stop.wait() => {}
@@ -70,7 +70,7 @@ async fn serve(stream: TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
     let mut read = BufReader::with_capacity(4096, read);
     let mut packet = Vec::new();
     let mut out = Vec::with_capacity(1024);
-    let mut gathered = Vec::new();
+    let mut responses = Vec::new();
     loop {
         let Ok(len) = timeout(IDLE, read.read_u16()).await else { return Ok(()) };
         let len = match len {
@@ -79,7 +79,7 @@ async fn serve(stream: TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
             Err(e) => return Err(e),
         };
         packet.resize(len, 0);
-        timeout(TRANSFER, read.read_exact(&mut packet)).await??;
+        timeout(IO_TIMEOUT, read.read_exact(&mut packet)).await??;
         let now = shared.now();
         let exceeded = shared.limits().filter(|limits| exceeds(limits, source));
         if let Some(limits) = exceeded {
@@ -94,21 +94,21 @@ async fn serve(stream: TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
             done
         });
         match done {
-            Done::Answered => gather(&mut gathered, &out),
-            // Not a question: there is no sense in reading on.
+            Done::Answered => gather(&mut responses, &out),
+            // Close the connection after a message that is not a query.
             Done::Dropped => return Ok(()),
             Done::Wait => {
                 shared.counters.deferred.fetch_add(1, Relaxed);
                 match resolve::resolve(shared, &packet, Transport::Tcp, shared.seed()).await {
-                    Some(bytes) => gather(&mut gathered, &bytes),
+                    Some(bytes) => gather(&mut responses, &bytes),
                     None => return Ok(()),
                 }
             }
         }
-        // Further questions that are here already are answered in the same write.
-        if exceeded.is_some() || !holds_message(read.buffer()) || gathered.len() > GATHER_BYTES {
-            timeout(TRANSFER, write.write_all(&gathered)).await??;
-            gathered.clear();
+        // Responses to already buffered queries are coalesced into one write.
+        if exceeded.is_some() || !holds_message(read.buffer()) || responses.len() > WRITE_BUFFER_BYTES {
+            timeout(IO_TIMEOUT, write.write_all(&responses)).await??;
+            responses.clear();
         }
     }
 }

@@ -27,7 +27,7 @@ use types::{
 struct Mock {
     instances: AtomicUsize,
     version: AtomicU64,
-    /// Answers only to the asynchronous question, as on a client agent.
+    /// If set, only asynchronous queries are served, as on a client agent.
     remote: AtomicBool,
     asked: AtomicU64,
 }
@@ -140,7 +140,7 @@ async fn views_are_kept_until_the_rows_change() {
     w.mock.version.store(1, SeqCst);
     assert_eq!(w.ask("web.service.consul").await.answers.len(), 3);
     assert_eq!(w.mock.asked.load(SeqCst), 2);
-    // New settings take effect with the next question.
+    // New settings take effect with the next query.
     w.config.store(Arc::new(DnsConfig { udp_answer_limit: 1, ..DnsConfig::default() }));
     assert_eq!(w.ask("web.service.consul").await.answers.len(), 1);
     assert_eq!(u16::from(w.ask("ghost.service.consul").await.metadata.response_code), 3);
@@ -185,7 +185,7 @@ async fn malformed_packets_get_an_error_or_nothing() {
     assert_eq!(w.server.counters().read().malformed, 2);
 }
 
-/// Answers each question with its own bytes as a response with one A record, after one that is not for us.
+/// A recursor that first sends a mismatched reply, then echoes the query as a response with one A record.
 async fn recursor() -> SocketAddr {
     let s = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let addr = s.local_addr().unwrap();

@@ -1,4 +1,4 @@
-//! One UDP socket's loop: takes what has arrived, answers what can be answered at once, hands on the rest.
+//! The receive loop of one UDP socket. It answers batches on the fast path, and spawns tasks for slow-path queries.
 
 use crate::{
     hot::{Done, Hot},
@@ -15,9 +15,9 @@ use std::{
 };
 use tokio::net::UdpSocket;
 
-/// Batches between two turns of other tasks.
+/// Batches to process before yielding to other tasks.
 const BATCHES_PER_TURN: usize = 8;
-/// Errors in a row after which the loop rests, and for how long: one that stays must not cost a core.
+/// The loop pauses after this many consecutive errors, so that a persistent error does not spin a core.
 const ERRORS_MAX: u32 = 8;
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
 
@@ -29,7 +29,7 @@ pub(crate) async fn run(socket: Arc<UdpSocket>, mut hot: Hot, shared: Arc<Shared
     let mut outs: Vec<Vec<u8>> = (0..BATCH).map(|_| Vec::with_capacity(1024)).collect();
     let mut errors = 0;
     loop {
-        // Both branches only wait; dropping either loses nothing.
+        // Both branches are cancel safe.
         tokio::select! {
             biased;
             () = &mut stop => return,
@@ -42,7 +42,7 @@ pub(crate) async fn run(socket: Arc<UdpSocket>, mut hot: Hot, shared: Arc<Shared
             let n = match batch.receive(&socket) {
                 Ok(n) => n,
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
-                // An earlier answer could not be delivered; the socket goes on.
+                // An earlier response was undeliverable. The socket is still usable.
                 Err(error) => {
                     tracing::debug!(%error, "DNS receive failed");
                     errors += 1;
@@ -63,7 +63,7 @@ pub(crate) async fn run(socket: Arc<UdpSocket>, mut hot: Hot, shared: Arc<Shared
                     _ => hot.handle(packet, Transport::Udp, now, out),
                 };
                 if done == Done::Wait {
-                    done = wait(packet, peer, &socket, &mut hot, &shared, out);
+                    done = spawn_slow_path(packet, peer, &socket, &mut hot, &shared, out);
                 }
                 if done == Done::Answered {
                     answered.push((peer, i));
@@ -84,14 +84,14 @@ pub(crate) async fn run(socket: Arc<UdpSocket>, mut hot: Hot, shared: Arc<Shared
 async fn send_all(socket: &UdpSocket, mut answers: &[(Peer, &[u8])]) {
     while !answers.is_empty() {
         let sent = batch::send(socket, answers).await;
-        // An error concerns the first answer (its client is gone, or it is too long): go on with the next.
+        // An error applies only to the first response (unreachable client or oversized datagram), so skip that one.
         let n = sent.unwrap_or(1).max(1);
         answers = answers.get(n..).unwrap_or_default();
     }
 }
 
-/// Starts a task for the question, if there is room for one.
-fn wait(
+/// Spawns a slow-path task for the query, or writes `SERVFAIL` if too many are running.
+fn spawn_slow_path(
     packet: &[u8],
     peer: Peer,
     socket: &Arc<UdpSocket>,

@@ -1,10 +1,10 @@
-//! A copy of the few rows that one write can touch. The write is tried on it, so that its files can be saved before it takes effect.
+//! A partial copy of the registry for dry-running a write, so that its files can be saved before it takes effect.
 
 use crate::{Key, Registry, SIDECAR_SUFFIX};
 
 impl Registry {
-    /// A registry with only `service`, its sidecar, their checks, and `check`. A write of those has the same result on it, except
-    /// for the limits on the number of rows and the ports of exposed checks, which are not saved.
+    /// Returns a registry with only `service`, its sidecar, their checks, and `check`. Writing these gives the same result as on the
+    /// full registry, except for row limits and exposed check ports, which are not persisted.
     #[must_use]
     pub fn excerpt(&self, service: Option<&Key>, check: Option<&Key>) -> Self {
         let mut excerpt = Self::new(self.settings.clone());
@@ -21,7 +21,7 @@ impl Registry {
             excerpt.insert_check(key.clone(), entry.clone());
         }
         if let Some(range) = self.settings.sidecar_ports.as_ref().filter(|_| service.is_some()) {
-            // From one port below, because keys have no least value.
+            // Start one port lower, because `Key` has no minimum value to use as a bound.
             let from = self.index.ports.range((i64::from(*range.start()) - 1, Key::from(""))..);
             excerpt
                 .index

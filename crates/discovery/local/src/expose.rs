@@ -1,4 +1,4 @@
-//! Checks of applications that only their proxy reaches: it opens a port for each, to this agent alone (`expose.checks`).
+//! `expose.checks`: for an application that is reachable only through its proxy, the proxy opens one port per check for this agent.
 
 use crate::{Change, Key, ProbeKind, Registry, registry::Sync};
 use std::{collections::BTreeMap, sync::Arc};
@@ -11,22 +11,22 @@ use types::{
 const LOOPBACK: &str = "127.0.0.1";
 const GRPC_HEALTH: &str = "/grpc.health.v1.Health/Check";
 
-/// Who opens ports, and which are taken.
+/// The proxies that expose checks, and the ports in use.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Exposure {
-    /// Proxies by the service that they stand for.
+    /// Proxies by destination service.
     proxies: BTreeMap<Key, Key>,
     ports: BTreeMap<i64, Key>,
 }
 
-/// Where a check goes: port and path, and the protocol of a proxy's listener.
+/// A check's target port and path, and the protocol of the proxy's listener.
 struct Target<'a> {
     port: i64,
     path: &'a str,
     protocol: &'static str,
 }
 
-/// The target of a check that a proxy can pass on; TLS is between agent and application alone.
+/// Returns a check's target if a proxy can expose it. TLS checks connect to the application directly.
 fn target(check: &CheckDefinition) -> Option<Target<'_>> {
     let port = |authority: &str, default: i64| match authority.rsplit_once(':') {
         Some((_, port)) if !port.ends_with(']') => port.parse().ok(),
@@ -48,7 +48,7 @@ fn target(check: &CheckDefinition) -> Option<Target<'_>> {
     }
 }
 
-/// The service whose checks a proxy lets through.
+/// The service whose checks this proxy exposes.
 fn exposes(row: &NodeService) -> Option<Key> {
     let proxy = row.proxy.as_deref().filter(|_| row.kind == ServiceKind::ConnectProxy)?;
     let wanted = proxy.expose.checks && !proxy.destination_service_id.is_empty();
@@ -56,7 +56,7 @@ fn exposes(row: &NodeService) -> Option<Key> {
 }
 
 impl Registry {
-    /// What the proxy of a service opens for its checks.
+    /// The paths that a service's proxy exposes for its checks.
     pub fn exposed(&self, service: &Key) -> Vec<ExposePath> {
         if !self.exposure.proxies.contains_key(service) {
             return Vec::new();
@@ -76,7 +76,7 @@ impl Registry {
         self.checks_of(service).iter().filter_map(of_check).collect()
     }
 
-    /// How a check is made: through the proxy if that lets it through.
+    /// The definition to probe, redirected through the proxy if the check is exposed.
     pub fn probed(&self, key: &Key) -> Option<Arc<CheckDefinition>> {
         let entry = self.checks.get(key)?;
         let definition = entry.definition.clone()?;
@@ -87,22 +87,22 @@ impl Registry {
         let service = Key::new(&key.tenancy, &entry.row.service_id);
         let proxy = self.exposure.proxies.get(&service).and_then(|proxy| self.services.get(proxy));
         let address = proxy.map(|p| p.row.address.as_str()).filter(|a| !a.is_empty()).unwrap_or(LOOPBACK);
-        let place =
+        let host_port =
             if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") };
         let mut out = CheckDefinition::clone(&definition);
         if !out.http.is_empty() {
             let rest = &definition.http["http://".len()..];
             let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
-            out.http = Str::from(format!("http://{place}{}", &rest[end..]));
+            out.http = Str::from(format!("http://{host_port}{}", &rest[end..]));
         }
         if !out.grpc.is_empty() {
             let service = definition.grpc.find('/').map_or("", |at| &definition.grpc[at..]);
-            out.grpc = Str::from(format!("{place}{service}"));
+            out.grpc = Str::from(format!("{host_port}{service}"));
         }
         Some(Arc::new(out))
     }
 
-    /// Takes note of a service that was put in place of another form of it, or is gone.
+    /// Updates check exposure after a service was replaced or removed.
     pub(crate) fn note_proxy(
         &mut self,
         key: &Key,
@@ -114,7 +114,7 @@ impl Registry {
         let moved = address(before) != address(now);
         let (before, after) = (before.and_then(exposes), now.and_then(exposes));
         if before == after {
-            // Its checks follow it to where it is now.
+            // If the proxy's address has changed, its exposed checks must use the new one.
             for check in after.filter(|_| moved).iter().flat_map(|service| self.checks_of(service)) {
                 if self.checks[&check].row.exposed_port > 0 && !change.restart.contains(&check) {
                     change.restart.push(check);
@@ -132,7 +132,7 @@ impl Registry {
         }
     }
 
-    /// Gives each check of a service the port that it should have.
+    /// Assigns or releases the exposed port of each of a service's checks.
     pub(crate) fn expose_checks(&mut self, service: &Key, change: &mut Change) {
         let exposed = self.exposure.proxies.contains_key(service);
         for key in self.checks_of(service) {
@@ -167,14 +167,14 @@ impl Registry {
         }
     }
 
-    /// Exposes the checks of a service that has such a proxy.
+    /// Exposes a service's checks if its proxy has `expose.checks`.
     pub(crate) fn note_checks(&mut self, service: &Key, change: &mut Change) {
         if self.exposure.proxies.contains_key(service) {
             self.expose_checks(service, change);
         }
     }
 
-    /// Frees the port of a check that is gone.
+    /// Frees the exposed port of a removed check.
     pub(crate) fn free_port(&mut self, port: i64) {
         self.exposure.ports.remove(&port);
     }
@@ -233,13 +233,13 @@ mod tests {
             assert_eq!(probed(&r, "service:web:2"), "127.0.0.1:21501/db");
             assert_eq!(probed(&r, "service:web:3"), "https://localhost/x");
             let paths = r.exposed(&key("web"));
-            let told: Vec<_> = paths
+            let actual: Vec<_> = paths
                 .iter()
                 .map(|p| (p.listener_port, p.path.as_str(), p.local_path_port, p.protocol.as_str()))
                 .collect();
-            assert_eq!(told, [(21500, "/health", 80, "http"), (21501, GRPC_HEALTH, 90, "http2")]);
+            assert_eq!(actual, [(21500, "/health", 80, "http"), (21501, GRPC_HEALTH, 90, "http2")]);
 
-            // The same registration again changes nothing; one that exposes no checks takes them back, and frees their ports.
+            // Repeating the registration is a no-op. Turning `expose.checks` off reverts the checks and frees their ports.
             assert!(put(&mut r, &with_checks()).restart.is_empty());
             put(&mut r, &sidecar(false));
             assert_eq!(
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn checks_without_a_port_left_are_told() {
+    fn checks_without_a_free_port_are_reported() {
         let mut r = registry();
         r.settings.expose_ports = Some(21500..=21500);
         put(&mut r, &with_checks());

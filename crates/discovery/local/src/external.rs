@@ -16,10 +16,10 @@ const INTERVAL_DEFAULT: Duration = Duration::from_secs(30);
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
-/// How long a change of the output alone is held back.
+/// How long an output-only change is deferred.
 const OUTPUT_INTERVAL: Duration = Duration::from_secs(300);
 
-/// The probe of a catalog row. Only the fields of network probes are copied, so no row can make an agent run a program.
+/// Builds the probe for a catalog check. Only network probe fields are copied, so a catalog row cannot make an agent run a program.
 pub fn probe_of(check: &HealthCheck) -> Option<(ProbeKind, CheckDefinition)> {
     let row = *check.definition.clone()?;
     let targets = [(ProbeKind::Http, &row.http), (ProbeKind::Tcp, &row.tcp), (ProbeKind::Grpc, &row.grpc)];
@@ -44,31 +44,31 @@ pub fn probe_of(check: &HealthCheck) -> Option<(ProbeKind, CheckDefinition)> {
     Some((kind, definition))
 }
 
-/// How many additional results it takes to change the status. A result that agrees with the status cancels one.
+/// The additional results needed to change the status. A result that matches the current status decrements the count.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct FlapThresholds {
-    /// To become passing.
+    /// Additional successes needed to become passing.
     pub passing: u32,
-    /// To become warning or critical.
+    /// Additional failures needed to become warning or critical.
     pub critical: u32,
 }
 
 /// The result of one probe.
 #[derive(Clone, Debug)]
 pub struct Observation {
-    /// Its status.
+    /// The probe's status.
     pub status: &'static str,
-    /// Its output.
+    /// The probe's output.
     pub output: Str,
     /// False if the checker did not try the target. Such a failure never deregisters a service.
     pub is_conclusive: bool,
 }
 
-/// One check. Times are durations since any fixed instant.
+/// The state of one external check. Times are offsets from an arbitrary fixed instant.
 #[derive(Debug)]
 pub struct ExternalCheck {
     stored: Arc<HealthCheck>,
-    /// What the catalog should say.
+    /// The result to report to the catalog.
     verdict: Option<Observation>,
     disagreements: u32,
     critical_since: Option<Duration>,
@@ -77,7 +77,7 @@ pub struct ExternalCheck {
 }
 
 impl ExternalCheck {
-    /// Before the first probe.
+    /// Creates the state of a check that has not been probed yet.
     pub fn new(stored: Arc<HealthCheck>) -> Self {
         Self {
             stored,
@@ -89,18 +89,18 @@ impl ExternalCheck {
         }
     }
 
-    /// Takes the catalog's current row. Returns false if the results so far do not apply to it.
+    /// Updates the cached catalog row. Returns false if earlier results do not apply to the new row.
     pub fn update(&mut self, row: &Arc<HealthCheck>, now: Duration) -> bool {
         let old = std::mem::replace(&mut self.stored, row.clone());
         if old.output != row.output {
-            // A repeated registration erases the output.
+            // Re-registration clears the output, so do not defer rewriting it.
             self.output_held_until = if row.output.is_empty() { now } else { now + OUTPUT_INTERVAL };
         }
         (old.index.create, &old.service_id, &old.definition)
             == (row.index.create, &row.service_id, &row.definition)
     }
 
-    /// Takes the result of a probe.
+    /// Records a probe result.
     pub fn observe(&mut self, seen: Observation, thresholds: FlapThresholds, now: Duration) {
         let has_failed = seen.status == CRITICAL && seen.is_conclusive;
         let status = self.verdict.as_ref().map_or(self.stored.status.as_str(), |verdict| verdict.status);
@@ -123,12 +123,12 @@ impl ExternalCheck {
             && self.critical_since.is_some_and(|since| now.saturating_sub(since) >= limit);
     }
 
-    /// Restarts the time until deregistration. A checker that cannot reach the servers may be the one that is cut off.
+    /// Resets the deregistration timer, because a checker that cannot reach the servers may itself be partitioned.
     pub fn suspend_deregistration(&mut self) {
         (self.critical_since, self.deregisters) = (None, false);
     }
 
-    /// What to write to the catalog, if that differs.
+    /// The result to write, if it differs from the catalog.
     pub fn pending(&self, now: Duration) -> Option<CheckResult> {
         let (verdict, stored) = (self.verdict.as_ref()?, &self.stored);
         let is_due = self.deregisters
@@ -151,7 +151,8 @@ mod tests {
     use super::*;
     use types::record::HealthCheckDefinition;
 
-    /// One probe a second: `p`asses, `f`ails or `i`s inconclusive. After each: nothing to write (`.`), `c`ritical or `d`eregister.
+    /// Runs one probe per second: `p` passes, `f` fails, `i` is inconclusive. Returns the write after each: `.` none, `c` critical,
+    /// `d` deregister.
     fn writes(probes: &str, critical: u32) -> String {
         let definition = HealthCheckDefinition {
             deregister_critical_service_after: Duration::from_secs(2),

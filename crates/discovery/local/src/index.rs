@@ -1,4 +1,4 @@
-//! Secondary indexes, so that a change to one service costs the same on an agent with thousands.
+//! Secondary indexes, so that changing one service stays cheap on an agent with thousands.
 
 use crate::{CheckEntry, Key, Registry, ServiceEntry};
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,7 +41,7 @@ fn service_of(key: &Key, entry: &CheckEntry) -> Option<Key> {
 }
 
 impl CheckEntry {
-    /// Whether it mirrors another service or node.
+    /// Whether this is an alias check.
     pub fn is_alias(&self) -> bool {
         self.definition.as_ref().is_some_and(|d| !d.alias_service.is_empty() || !d.alias_node.is_empty())
     }

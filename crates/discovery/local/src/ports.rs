@@ -53,13 +53,13 @@ impl Registry {
         PersistedPorts { ports: sidecars.map(|(key, s)| (key.clone(), s.row.port)).collect() }
     }
 
-    /// Fills in the missing sidecar ports of all definitions from files. A sidecar keeps its previous port unless a definition now names
-    /// it or it is outside the range; the others get the lowest free ports in file order.
+    /// Assigns missing sidecar ports in file definitions. A sidecar keeps its previous port, unless another definition claims it or
+    /// it is out of range. The rest get the lowest free ports in file order.
     ///
     /// At startup the registry is empty: `saved` has the ports of the last run, and `restoring` those of persisted API registrations.
     ///
     /// # Errors
-    /// The name of the service for whose sidecar no port is left, and the error.
+    /// No port is left. Returns the service's name and the error.
     pub fn assign_sidecar_ports(
         &self,
         services: &mut [ServiceDefinition],

@@ -1,11 +1,11 @@
-//! Blanks in JSON. Members keep their order and numbers their digits, which going through a value would not promise.
+//! Reformats JSON whitespace. Unlike a parse and re-encode, this preserves member order and number formatting.
 
-/// JSON without blanks.
+/// Removes insignificant whitespace.
 pub fn compact(json: &str) -> String {
     write(json, None)
 }
 
-/// JSON with a line for each value, `width` blanks deeper in each object or list. Empty ones stay on their line.
+/// Pretty-prints with an indent of `width` spaces. Empty objects and arrays stay on one line.
 pub fn indent(json: &str, width: usize) -> String {
     write(json, Some(width))
 }
@@ -33,7 +33,7 @@ fn write(json: &str, width: Option<usize>) -> String {
             depth = depth.saturating_sub(1);
         }
         if opened != closes {
-            // The first value inside, or the end after the last one.
+            // Break the line before a container's first value and before its closing bracket.
             line(&mut out, depth);
         }
         opened = matches!(c, '{' | '[');
@@ -56,7 +56,7 @@ mod tests {
     const RAW: &str = r#"{ "b":[ ],"a" :[1, {"x":"q\" {,"}],"o":{} , "n":1.50}"#;
 
     #[test]
-    fn blanks_go_and_come() {
+    fn compacts_and_indents() {
         assert_eq!(compact(RAW), r#"{"b":[],"a":[1,{"x":"q\" {,"}],"o":{},"n":1.50}"#);
         let shown = "{\n  \"b\": [],\n  \"a\": [\n    1,\n    {\n      \"x\": \"q\\\" {,\"\n    }\n  ],\n  \"o\": {},\n  \"n\": 1.50\n}";
         assert_eq!(indent(RAW, 2), shown);

@@ -1,8 +1,8 @@
-//! Watches: what they ask, when they call their handler, and how long they wait after a failure.
+//! Watch logic without I/O: which request to send, when to call the handler, and how long to back off.
 //!
-//! Pure: a shell asks [`request`] what to send, hands the answer to [`Progress::answered`], and calls the handler when that says
-//! so. The command `watch` and the watches of the agent's configuration are the two shells. What a watch may look at and its
-//! parameters are `config::watch`'s; this crate refuses to know sockets, processes and time.
+//! The caller sends what [`request`] returns, passes the response to [`Progress::answered`], and calls the handler if that reports a
+//! change. The callers are the `watch` command and the agent's configured watches. `config::watch` defines the targets and
+//! parameters.
 //!
 //! Start with [`Progress`].
 

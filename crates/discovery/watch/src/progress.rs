@@ -1,66 +1,66 @@
-//! How far a watch is.
+//! The state machine of a watch.
 
 use crate::{Request, replica::Replica, request, request::changes_path, result};
 use config::watch::{Plan, Target};
 use std::time::Duration;
 
-/// Wait after the first failure; it grows with the square of failures in a row.
+/// Initial backoff. It grows with the square of the number of consecutive failures.
 const RETRY: Duration = Duration::from_secs(5);
-/// Longest wait after a failure.
+/// Maximum backoff.
 const RETRY_MAX: Duration = Duration::from_secs(180);
 
-/// After what a watch waits for news.
+/// The index or hash on which the next query blocks.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum Position {
-    /// Nothing was seen yet.
+    /// No response yet, so the query does not block.
     #[default]
     Start,
-    /// An index of the API.
+    /// The index of the last response.
     Index(u64),
-    /// A hash of what was answered.
+    /// The content hash of the last response.
     Hash(String),
 }
 
-/// One watch.
+/// The state of one watch.
 #[derive(Debug)]
 pub struct Progress {
     plan: Plan,
     position: Position,
     last: Option<String>,
     failures: u32,
-    /// The last result, while change queries update it.
+    /// A copy of the listing that change queries keep up to date.
     replica: Option<Replica>,
-    /// The path of those queries. `None` once the agent, or a proxy in front of it, has refused one.
+    /// The change query's path. `None` once the agent, or a proxy in front of it, has rejected such a query.
     changes_path: Option<String>,
 }
 
-/// What an answer means.
+/// The action to take after a response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// Nothing new: ask again.
+    /// No change: query again.
     Quiet,
-    /// Something changed: call the handler, then ask again.
+    /// The result changed: call the handler, then query again.
     Fire {
         /// `CONSUL_INDEX` of the handler.
         index: String,
-        /// What it reads: compact JSON.
+        /// The handler's input, as compact JSON.
         json: String,
     },
 }
 
 impl Progress {
-    /// At the start.
+    /// Creates a watch in its initial state.
     pub fn new(plan: Plan) -> Self {
         let changes_path = changes_path(&plan.target);
         Self { plan, position: Position::Start, last: None, failures: 0, replica: None, changes_path }
     }
 
-    /// What is watched.
+    /// The watch's plan.
     pub fn plan(&self) -> &Plan {
         &self.plan
     }
 
-    /// What to ask next.
+    /// The next request to send.
     pub fn request(&self) -> Request {
         let (Some(replica), Some(path)) = (&self.replica, &self.changes_path) else {
             return request(&self.plan, &self.position);
@@ -70,18 +70,19 @@ impl Progress {
         Request { path: path.clone(), query, absent: &[403, 404] }
     }
 
-    /// Takes an answer: `index` of its header (0 if none), its hash, and the body, or `None` for a status in [`Request::absent`].
+    /// Processes a response: its `index` header (0 if absent), content hash and body. The body is `None` for a status in
+    /// [`Request::absent`].
     ///
     /// # Errors
-    /// The body is not what the API promises; counts as a failure, see [`Progress::failed`].
+    /// The body is malformed. This counts as a failure: see [`Progress::failed`].
     pub fn answered(&mut self, index: u64, hash: Option<&str>, body: Option<&str>) -> Result<Step, String> {
         if let Some(replica) = self.replica.take() {
-            return self.apply_changes(replica, body).map_err(result::wrong);
+            return self.apply_changes(replica, body).map_err(result::invalid_response);
         }
         let seen = if let Position::Index(seen) = self.position { seen } else { 0 };
         let json = result::of(&self.plan.target, body, seen)?;
         if self.changes_path.is_some() && index > 0 {
-            // A listing of another shape is followed as a whole.
+            // If the listing has an unexpected shape, keep fetching it in full.
             self.replica = Replica::new(&self.plan.target, &json, index).ok();
         }
         self.failures = 0;
@@ -92,13 +93,13 @@ impl Progress {
         if position == self.position {
             return Ok(Step::Quiet);
         }
-        let shown = match &position {
+        let handler_index = match &position {
             Position::Index(index) => index.to_string(),
             Position::Hash(hash) => hash.clone(),
             Position::Start => String::new(),
         };
-        // An index that went back, as after a restored snapshot, tells nothing: the next question is answered at once. The
-        // indexes of events are in no order.
+        // Reset if the index went backwards, as after a snapshot restore, so that the next query returns immediately. Event indexes
+        // are not monotonic.
         let backwards = index < seen && !matches!(self.plan.target, Target::Event(_));
         self.position = if backwards { Position::Start } else { position };
         let first = self.last.is_none();
@@ -109,13 +110,13 @@ impl Progress {
             return Ok(Step::Quiet);
         }
         self.last = Some(json.clone());
-        Ok(Step::Fire { index: shown, json })
+        Ok(Step::Fire { index: handler_index, json })
     }
 
     fn apply_changes(&mut self, mut replica: Replica, body: Option<&str>) -> serde_json::Result<Step> {
         let Some(body) = body else {
             self.changes_path = None;
-            // If the token was refused instead, the listing reports that at once.
+            // Relist without blocking, so that a rejected token is reported immediately.
             self.position = Position::Start;
             return Ok(Step::Quiet);
         };
@@ -132,9 +133,9 @@ impl Progress {
         Ok(Step::Fire { index: index.to_string(), json })
     }
 
-    /// Counts a failure; how long to wait before asking again.
+    /// Records a failure and returns the backoff before the next request.
     pub fn failed(&mut self) -> Duration {
-        // The cluster may have been recovered, or the agent upgraded.
+        // Start over with a full listing, because the cluster may have been recovered or the agent upgraded.
         if self.replica.take().is_some() {
             self.position = Position::Start;
         }
@@ -161,13 +162,13 @@ mod tests {
     fn fires_at_first_and_on_each_difference() {
         let mut w = watch(json!({"type": "services"}));
         assert!(fires(w.answered(5, None, Some("{}"))));
-        // The wait ran out.
+        // The blocking query timed out.
         assert!(!fires(w.answered(5, None, Some("{}"))));
         // Another row of the table changed.
         assert!(!fires(w.answered(6, None, Some("{ }"))));
         assert_eq!(w.request().query, [("index", "6".to_owned())]);
         assert!(fires(w.answered(7, None, Some(r#"{"a":[]}"#))));
-        // Restored: asks afresh, and tells what is new.
+        // After a restore, the watch resets its index and reports the changed result.
         assert!(fires(w.answered(3, None, Some("{}"))));
         assert_eq!(w.request().query, []);
         assert!(!fires(w.answered(3, None, Some("{}"))));
@@ -229,10 +230,10 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_key_is_told_once() {
+    fn a_missing_key_fires_once() {
         let mut w = watch(json!({"type": "key", "key": "k"}));
-        let told = w.answered(9, None, None).unwrap();
-        assert_eq!(told, Step::Fire { index: "9".into(), json: "null".into() });
+        let actual = w.answered(9, None, None).unwrap();
+        assert_eq!(actual, Step::Fire { index: "9".into(), json: "null".into() });
         assert!(!fires(w.answered(11, None, None)));
     }
 

@@ -1,20 +1,20 @@
-//! What a watch asks.
+//! Builds a watch's HTTP requests.
 
 use crate::progress::Position;
 use config::watch::{Plan, Target};
 
-/// A GET.
+/// An HTTP GET request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Request {
-    /// Path, not encoded.
+    /// The path, not yet URL-encoded.
     pub path: String,
-    /// Parameters, not encoded.
+    /// The query parameters, not yet URL-encoded.
     pub query: Vec<(&'static str, String)>,
-    /// The statuses that are an answer without a body: there is nothing, or the route is unavailable.
+    /// Status codes that count as an empty response: the data does not exist, or the route is unavailable.
     pub absent: &'static [u16],
 }
 
-/// What `plan` asks after `position`: at first at once, later when something changed.
+/// Builds the request for `plan`. It blocks on `position`, except at the start.
 pub fn request(plan: &Plan, position: &Position) -> Request {
     let mut query = Vec::new();
     let mut put = |name: &'static str, value: &str| {
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn asked(params: serde_json::Value, position: &Position) -> String {
+    fn request_for(params: serde_json::Value, position: &Position) -> String {
         let plan = config::watch::plan(params.as_object().unwrap().clone()).unwrap();
         let r = request(&plan, position);
         let pairs: Vec<String> = r.query.iter().map(|(n, v)| format!("{n}={v}")).collect();
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn each_type_asks_its_endpoint() {
+    fn each_type_queries_its_endpoint() {
         let start = Position::Start;
         for (params, expected) in [
             (json!({"type": "key", "key": "a/b"}), "/v1/kv/a/b?"),
@@ -103,10 +103,10 @@ mod tests {
             (json!({"type": "event", "name": "deploy"}), "/v1/event/list?name=deploy"),
             (json!({"type": "agent_service", "service_id": "w1"}), "/v1/agent/service/w1?"),
         ] {
-            assert_eq!(asked(params, &start), expected);
+            assert_eq!(request_for(params, &start), expected);
         }
-        assert_eq!(asked(json!({"type": "nodes"}), &Position::Index(7)), "/v1/catalog/nodes?index=7");
-        let hashed = asked(json!({"type": "agent_service", "service_id": "w"}), &Position::Hash("ab".into()));
+        assert_eq!(request_for(json!({"type": "nodes"}), &Position::Index(7)), "/v1/catalog/nodes?index=7");
+        let hashed = request_for(json!({"type": "agent_service", "service_id": "w"}), &Position::Hash("ab".into()));
         assert_eq!(hashed, "/v1/agent/service/w?hash=ab");
     }
 }

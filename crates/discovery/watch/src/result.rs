@@ -1,10 +1,10 @@
-//! An answer, as handlers see it.
+//! Converts API responses to handler input.
 
 use config::watch::Target;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-/// A key, in the order and with the members that handlers know; the API leaves some out.
+/// A KV pair with the fields and field order that handlers expect. The API omits some of them.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Pair {
@@ -28,26 +28,26 @@ struct Event {
     id: String,
 }
 
-/// The body of an answer in compact JSON; `None` is an answer that says there is nothing. Of events, those after `seen` remain.
+/// Converts a response body to compact JSON. `None` means not found. Only events after `seen` are kept.
 pub(crate) fn of(target: &Target, body: Option<&str>, seen: u64) -> Result<String, String> {
     let Some(body) = body else {
         return Ok(if matches!(target, Target::Key(_)) { "null" } else { "[]" }.to_owned());
     };
     match target {
         Target::Key(_) => {
-            let found: Option<Vec<Pair>> = serde_json::from_str(body).map_err(wrong)?;
+            let found: Option<Vec<Pair>> = serde_json::from_str(body).map_err(invalid_response)?;
             let first = found.unwrap_or_default().into_iter().next();
-            serde_json::to_string(&first).map_err(wrong)
+            serde_json::to_string(&first).map_err(invalid_response)
         }
         Target::KeyPrefix(_) => {
-            let found: Option<Vec<Pair>> = serde_json::from_str(body).map_err(wrong)?;
-            serde_json::to_string(&found.unwrap_or_default()).map_err(wrong)
+            let found: Option<Vec<Pair>> = serde_json::from_str(body).map_err(invalid_response)?;
+            serde_json::to_string(&found.unwrap_or_default()).map_err(invalid_response)
         }
         Target::Event(_) => {
-            let all: Option<Vec<&RawValue>> = serde_json::from_str(body).map_err(wrong)?;
+            let all: Option<Vec<&RawValue>> = serde_json::from_str(body).map_err(invalid_response)?;
             let mut fresh = Vec::new();
             for event in all.unwrap_or_default() {
-                let Event { id } = serde_json::from_str(event.get()).map_err(wrong)?;
+                let Event { id } = serde_json::from_str(event.get()).map_err(invalid_response)?;
                 if event_index(&id) == Some(seen) {
                     fresh.clear();
                 } else {
@@ -57,18 +57,18 @@ pub(crate) fn of(target: &Target, body: Option<&str>, seen: u64) -> Result<Strin
             Ok(format!("[{}]", fresh.join(",")))
         }
         _ => {
-            // Whatever is no JSON must not reach a handler.
-            let raw: &RawValue = serde_json::from_str(body).map_err(wrong)?;
+            // Invalid JSON must not reach a handler.
+            let raw: &RawValue = serde_json::from_str(body).map_err(invalid_response)?;
             Ok(crate::compact(raw.get()))
         }
     }
 }
 
-pub(crate) fn wrong(error: impl std::fmt::Display) -> String {
+pub(crate) fn invalid_response(error: impl std::fmt::Display) -> String {
     format!("cannot decode the agent's answer: {error}")
 }
 
-/// The index of an event list that ends with event `id`: both halves of the UUID, one over the other.
+/// The index of an event list that ends with event `id`: the XOR of the UUID's two halves.
 fn event_index(id: &str) -> Option<u64> {
     let hex: String = id.chars().filter(|c| *c != '-').collect();
     let number = u128::from_str_radix(&hex, 16).ok()?;

@@ -1,4 +1,4 @@
-//! A program inside a container, through the engine's HTTP API.
+//! The Docker check: runs a command in a container through the Engine API.
 
 use super::outcome::Outcome;
 use bytes::Bytes;
@@ -19,8 +19,8 @@ use types::definition::CheckDefinition;
 
 const SOCKET: &str = "/var/run/docker.sock";
 const PIPE: &str = "//./pipe/docker_engine";
-/// Largest answer that is not the output of a program, bytes.
-const ANSWER_MAX: usize = 4 << 20;
+/// Maximum size in bytes of an API response, other than command output.
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 enum Address {
     Unix(PathBuf),
@@ -29,11 +29,11 @@ enum Address {
     Unsupported(String),
 }
 
-/// Where the engine listens.
+/// A client for the Docker Engine API.
 pub(super) struct Engine(Address);
 
 impl Engine {
-    /// `host` is what `DOCKER_HOST` says: `unix://<path>`, `npipe://<name>` or `tcp://<host:port>`.
+    /// `host` is the value of `DOCKER_HOST`: `unix://<path>`, `npipe://<name>` or `tcp://<host:port>`.
     pub(super) fn new(host: Option<&str>) -> Self {
         Self(match host {
             None | Some("") if Os::CURRENT == Os::Windows => Address::Pipe(PIPE.into()),
@@ -72,8 +72,8 @@ impl Engine {
         let start = serde_json::json!({ "Detach": false, "Tty": false });
         let mut output = Output::new(limit);
         let (_connection, mut body) =
-            self.ask(Method::POST, &format!("/exec/{id}/start"), &start).await?.into_parts();
-        // The exit code counts, however the output ends.
+            self.send_request(Method::POST, &format!("/exec/{id}/start"), &start).await?.into_parts();
+        // Ignore stream errors, because only the exit code determines the status.
         while let Some(Ok(frame)) = body.frame().await {
             output.push(frame.data_ref().map_or(&[], |data| &data[..]));
         }
@@ -107,13 +107,13 @@ impl Engine {
     }
 
     async fn call(&self, method: Method, path: &str, body: &serde_json::Value) -> Result<Bytes, String> {
-        // The parts hold the connection: they stay until the body is read.
-        let (_connection, body) = self.ask(method, path, body).await?.into_parts();
-        let bytes = Limited::new(body, ANSWER_MAX).collect().await.map_err(|e| format!("docker: {e}"))?;
+        // The response parts own the connection, so keep them until the body is read.
+        let (_connection, body) = self.send_request(method, path, body).await?.into_parts();
+        let bytes = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(|e| format!("docker: {e}"))?;
         Ok(bytes.to_bytes())
     }
 
-    async fn ask(
+    async fn send_request(
         &self,
         method: Method,
         path: &str,
@@ -134,9 +134,9 @@ impl Engine {
             return Ok(response);
         }
         let (_connection, body) = response.into_parts();
-        let mut kept = Tail::new(512);
-        read(body, &mut kept).await;
-        let text = String::from_utf8_lossy(kept.bytes()).into_owned();
+        let mut tail = Tail::new(512);
+        read(body, &mut tail).await;
+        let text = String::from_utf8_lossy(tail.bytes()).into_owned();
         Err(match status {
             StatusCode::NOT_FOUND => format!("docker: no such container: {text}"),
             _ => format!("docker: {status}: {text}"),
@@ -144,25 +144,26 @@ impl Engine {
     }
 }
 
-/// The end of what a program writes. The engine sends it in frames: one byte of kind, three of nothing, four of length.
+/// Keeps the tail of a command's multiplexed output. Each frame header has a stream type byte, three padding bytes and a 4-byte
+/// length.
 struct Output {
-    kept: Tail,
-    /// What came of the head of a frame.
+    tail: Tail,
+    /// The partially received frame header.
     head: Vec<u8>,
-    /// Bytes of the frame that are still to come.
+    /// Payload bytes remaining in the current frame.
     left: usize,
 }
 
 impl Output {
     fn new(limit: usize) -> Self {
-        Self { kept: Tail::new(limit), head: Vec::new(), left: 0 }
+        Self { tail: Tail::new(limit), head: Vec::new(), left: 0 }
     }
 
     fn push(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             if self.left > 0 {
                 let (frame, rest) = bytes.split_at(self.left.min(bytes.len()));
-                self.kept.push(frame);
+                self.tail.push(frame);
                 self.left -= frame.len();
                 bytes = rest;
                 continue;
@@ -178,8 +179,8 @@ impl Output {
     }
 
     fn text(mut self) -> String {
-        let total = self.kept.total();
-        tail_output(self.kept.bytes(), total, String::from_utf8_lossy)
+        let total = self.tail.total();
+        tail_output(self.tail.bytes(), total, String::from_utf8_lossy)
     }
 }
 
@@ -188,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_are_joined_however_they_come() {
+    fn frames_are_reassembled_across_reads() {
         let sent = [1, 0, 0, 0, 0, 0, 0, 2, b'a', b'b', 2, 0, 0, 0, 0, 0, 0, 9, b'c'];
         for size in 1..=sent.len() {
             let mut output = Output::new(100);
@@ -198,7 +199,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_engine_is_said_plainly() {
+    async fn an_unreachable_engine_gives_a_clear_error() {
         let c = CheckDefinition {
             script_args: vec!["true".into()],
             docker_container_id: "x".into(),

@@ -123,7 +123,7 @@ async fn exchange(stream: Stream, mut request: Request<Body>) -> Result<Bytes, S
 
 fn describe(error: &(dyn Error + 'static)) -> String {
     if error.is::<LengthLimitError>() {
-        return "answer too large".to_owned();
+        return "response too large".to_owned();
     }
     // hyper's own message is only a category, such as "http2 error".
     error.source().unwrap_or(error).to_string()
@@ -183,7 +183,7 @@ mod tests {
         for body in [&[][..], &HEALTHY[..6], &[1, 0, 0, 0, 2, 8, 1], &[0, 255, 255, 255, 255]] {
             assert_eq!(decode(body).unwrap_err(), "malformed answer");
         }
-        assert_eq!(decode(&[0; RESPONSE_BYTES_MAX + 1]).unwrap_err(), "answer too large");
+        assert_eq!(decode(&[0; RESPONSE_BYTES_MAX + 1]).unwrap_err(), "response too large");
     }
 
     #[test]

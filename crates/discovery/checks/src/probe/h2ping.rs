@@ -27,7 +27,7 @@ async fn ping(c: &CheckDefinition, dialer: &Dialer) -> Result<(), String> {
         pong = &mut pong => return pong.map(|_| ()).map_err(failed),
         ended = &mut connection => ended,
     };
-    // The answer may have come right before the end.
+    // The pong may have arrived just before the connection closed.
     match (pong.now_or_never(), ended) {
         (Some(Ok(_)), _) => Ok(()),
         (_, Ok(())) => Err("HTTP2 ping failed: connection closed".into()),

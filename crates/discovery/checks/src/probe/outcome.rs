@@ -2,7 +2,7 @@
 
 use types::record::status::{CRITICAL, PASSING, WARNING};
 
-/// What a probe found.
+/// A probe's status and output.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Outcome {
     pub(crate) status: &'static str,

@@ -1,4 +1,4 @@
-//! A program: exit code 0 is passing, 1 a warning.
+//! The script check: exit code 0 is passing, 1 is a warning, anything else is critical.
 
 use super::outcome::Outcome;
 use local::{go_duration, tail_output};
@@ -15,10 +15,10 @@ use tokio::{
 };
 use types::definition::CheckDefinition;
 
-/// After the program has ended, how long something it left behind may go on writing.
-const LEFTOVER_WAIT: Duration = Duration::from_secs(1);
+/// How long to keep reading after the script exits, for output from its background processes.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) async fn probe(c: &CheckDefinition, patience: Duration, limit: usize) -> Outcome {
+pub(super) async fn probe(c: &CheckDefinition, script_timeout: Duration, limit: usize) -> Outcome {
     let (mut group, mut output) = match start(c).await {
         Ok(started) => started,
         Err(e) => return Outcome::critical(e.to_string()),
@@ -29,26 +29,26 @@ pub(super) async fn probe(c: &CheckDefinition, patience: Duration, limit: usize)
             status = group.wait() => status,
             Err(e) = tail.read(&mut output) => Err(e),
         };
-        // What is still in the pipe; a program that went to the background does not hold up the check.
-        let _ = timeout(LEFTOVER_WAIT, tail.read_to_end(&mut output)).await;
+        // Drain the pipe with a timeout, so that a background process does not block the check.
+        let _ = timeout(DRAIN_TIMEOUT, tail.read_to_end(&mut output)).await;
         status
     };
     let ended = tokio::select! {
         status = finished => Some(status),
-        () = sleep(patience) => None,
+        () = sleep(script_timeout) => None,
     };
     match ended {
-        Some(Ok(status)) => judge(status, tail.text()),
+        Some(Ok(status)) => exit_outcome(status, tail.text()),
         Some(Err(e)) => Outcome::critical(e.to_string()),
         None => {
             group.kill();
-            let text = format!("Timed out ({}) running check", go_duration(patience));
+            let text = format!("Timed out ({}) running check", go_duration(script_timeout));
             Outcome::critical(if tail.0.total() == 0 { text } else { format!("{text}\n{}", tail.text()) })
         }
     }
 }
 
-fn judge(status: ExitStatus, output: String) -> Outcome {
+fn exit_outcome(status: ExitStatus, output: String) -> Outcome {
     match status.code() {
         Some(0) => Outcome::passing(output),
         Some(1) => Outcome::warning(output),
@@ -68,11 +68,11 @@ async fn start(c: &CheckDefinition) -> io::Result<(Group, Pipe)> {
         .map_err(|e| io::Error::new(e.kind(), format!("failed to invoke {program:?}: {e}")))
 }
 
-/// The last bytes of what a program writes.
+/// The tail of a script's output.
 struct Output(Tail);
 
 impl Output {
-    /// Reads until the end, and then never answers: the end of the output is not the end of the program.
+    /// Reads to EOF and then stays pending, because EOF does not mean that the script has exited.
     async fn read(&mut self, from: &mut Pipe) -> io::Result<()> {
         self.read_to_end(from).await?;
         std::future::pending().await

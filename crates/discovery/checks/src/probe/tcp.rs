@@ -1,4 +1,4 @@
-//! A connection, perhaps with TLS, is all it takes.
+//! The TCP check: passes if a connection, optionally with TLS, can be established.
 
 use super::{Outcome, tls_options};
 use outbound::dial::Dialer;

@@ -13,13 +13,13 @@ use types::{
     },
 };
 
-/// How long one question to the catalog waits for a change.
+/// Wait time of each blocking query.
 const WAIT: Duration = Duration::from_secs(60);
-/// First and largest wait after a failed question.
+/// Initial and maximum backoff after a failed query.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
-/// Changes that come together are looked at together.
-const SETTLE: Duration = Duration::from_millis(20);
+/// Debounce interval for bursts of changes.
+const DEBOUNCE: Duration = Duration::from_millis(20);
 
 /// Wakes local alias checks, by the service that they mirror. Aliases of the node have an empty service ID.
 #[derive(Default)]
@@ -77,12 +77,12 @@ async fn local(run: &Run, service: &Key) {
         }
         tokio::select! {
             () = run.stop.wait() => return,
-            () = sleep(SETTLE) => {}
+            () = sleep(DEBOUNCE) => {}
         }
     }
 }
 
-/// `None` while nothing is known of what it mirrors.
+/// The status of a local alias, or `None` while its target's status is unknown.
 fn local_status(run: &Run, key: &Key) -> Option<(&'static str, String)> {
     let registry = run.inner.registry.lock();
     let service = &run.definition.alias_service;
@@ -90,7 +90,7 @@ fn local_status(run: &Run, key: &Key) -> Option<(&'static str, String)> {
         let node = registry.settings().node.name.to_string();
         return Some(missing(service, &node));
     }
-    // An alias of the node mirrors others as well: two of them would hold each other down for ever.
+    // Exclude other node aliases, because two of them would keep each other critical forever.
     let rows = registry
         .checks_affecting(key)
         .filter(|(k, c)| **k != run.key && !(c.row.service_id.is_empty() && c.is_alias()));
@@ -102,7 +102,7 @@ fn missing(service: &str, node: &str) -> (&'static str, String) {
     (CRITICAL, format!("Service {service} could not be found on node {node}"))
 }
 
-/// The first critical check, else the last warning, decides.
+/// Aggregates checks: returns the first critical one, or else the last warning.
 fn worst<'a>(rows: impl Iterator<Item = &'a HealthCheck>) -> (&'static str, String) {
     let mut out = None;
     let mut any = false;
@@ -128,19 +128,19 @@ async fn remote(run: Run) {
     let mut index = 0;
     let mut wait = RETRY_MIN;
     loop {
-        let asked = ask(&run, index);
+        let request = query_status(&run, index);
         let answer = tokio::select! {
             () = run.stop.wait() => return,
-            answer = asked => answer,
+            answer = request => answer,
         };
         match answer {
             Ok((new, status, output)) => {
-                // An index that falls belongs to another history: start over.
-                let fell = new < index;
-                index = if fell { 0 } else { new };
+                // Reset the index if it went backwards, because the state was replaced.
+                let went_backwards = new < index;
+                index = if went_backwards { 0 } else { new };
                 wait = RETRY_MIN;
                 run.inner.set_status(&run.key, status, &output);
-                if !fell && new > 0 {
+                if !went_backwards && new > 0 {
                     continue;
                 }
             }
@@ -159,7 +159,7 @@ async fn remote(run: Run) {
     }
 }
 
-async fn ask(run: &Run, min_index: u64) -> Result<(u64, &'static str, String), String> {
+async fn query_status(run: &Run, min_index: u64) -> Result<(u64, &'static str, String), String> {
     let (tenancy, node) = (run.key.tenancy.clone(), run.definition.alias_node.as_str());
     let mut token = run.definition.token.clone();
     if token.is_empty() {

@@ -1,4 +1,4 @@
-//! Checks whose application speaks by itself, until it falls silent.
+//! TTL checks, which become critical when the application stops reporting.
 
 use super::Run;
 use local::ttl_expired_output;
@@ -21,7 +21,7 @@ pub(super) async fn run(run: Run, mut deadline: watch::Receiver<Instant>) {
             () = sleep_until(at) => {}
         }
         expire(&run);
-        // Silent from here on: nothing to say until the application speaks again.
+        // The check stays expired until the next report.
         tokio::select! {
             () = run.stop.wait() => return,
             changed = deadline.changed() => {

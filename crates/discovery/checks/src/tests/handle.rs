@@ -176,11 +176,11 @@ async fn registrations_follow_their_agent_into_its_partition() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_two_registrations_with_one_id_that_of_the_own_partition_counts() {
+async fn the_agents_partition_wins_among_registrations_with_one_id() {
     let dir = tempfile::tempdir().unwrap();
     let on_disk = || LocalConfig { data_dir: Some(dir.path().into()), ..config() };
     {
-        // As an earlier version took them.
+        // Persist the registrations as an earlier release accepted them.
         let a = start_with(on_disk(), FileDefinitions::default(), Servers::default()).await;
         for (partition, port) in [("default", 80), ("a", 1), ("b", 2), ("c", 3)] {
             put(&a, ServiceDefinition { port, tenancy: Tenancy::new(partition, ""), ..web() }).await;

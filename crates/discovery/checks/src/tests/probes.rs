@@ -191,7 +191,7 @@ async fn a_script_is_killed_with_all_that_it_started() {
     assert!(begun.elapsed() < Duration::from_secs(60));
     let pid: i32 = std::fs::read_to_string(&pid).unwrap().trim().parse().unwrap();
     let pid = rustix::process::Pid::from_raw(pid).unwrap();
-    // Killed at once, but it is gone only when its new parent has looked.
+    // The process is killed immediately, but remains a zombie until its new parent reaps it.
     while rustix::process::test_kill_process(pid).is_ok() {
         let stat =
             std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).unwrap_or_default();

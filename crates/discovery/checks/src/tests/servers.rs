@@ -1,4 +1,4 @@
-//! Targets of probes on port 0.
+//! Test servers for probes, on ephemeral ports.
 
 use bytes::Bytes;
 use http_body_util::Full;
@@ -13,7 +13,7 @@ use tokio::{
     task::JoinSet,
 };
 
-/// A server that ends with this value.
+/// A test server that stops when dropped.
 pub(crate) struct Target {
     pub(crate) port: u16,
     _tasks: JoinSet<()>,
@@ -72,18 +72,19 @@ pub(crate) async fn web() -> Target {
     .await
 }
 
-/// Sends `answer`, after a request came unless it is `hasty`, and leaves the connection open if it is to `stay`.
-pub(crate) async fn raw(answer: &'static [u8], hasty: bool, stay: bool) -> Target {
+/// Sends `response` after a request arrives, or immediately if `respond_early` is set. With `keep_open`, it leaves the connection
+/// open.
+pub(crate) async fn raw(response: &'static [u8], respond_early: bool, keep_open: bool) -> Target {
     serve(move |mut stream| async move {
-        if !hasty {
+        if !respond_early {
             head(&mut stream).await;
         }
-        stream.write_all(answer).await.unwrap();
-        if stay {
+        stream.write_all(response).await.unwrap();
+        if keep_open {
             std::future::pending::<()>().await;
         }
         stream.shutdown().await.unwrap();
-        // Closing over a request that was not read would reset the connection.
+        // Drain the request, because closing with unread data would reset the connection.
         let _ = tokio::io::copy(&mut stream, &mut tokio::io::sink()).await;
     })
     .await
@@ -97,7 +98,7 @@ async fn head(stream: &mut TcpStream) -> String {
     String::from_utf8(head).unwrap()
 }
 
-/// A proxy that leads to `port` of this host, whatever it is asked for; what it was asked goes to `log`.
+/// A proxy that forwards every request to the local `port`, and records the requests in `log`.
 pub(crate) async fn proxy(port: u16, log: Arc<Mutex<Vec<String>>>) -> Target {
     serve(move |mut stream| {
         let log = Arc::clone(&log);
@@ -116,7 +117,7 @@ pub(crate) async fn proxy(port: u16, log: Arc<Mutex<Vec<String>>>) -> Target {
     .await
 }
 
-/// HTTP/2 alone, over TLS for `localhost`; it answers with the host that it is asked for. And its certificate.
+/// An HTTP/2-only TLS server for `localhost` that echoes the requested host. Also returns its certificate.
 pub(crate) async fn web2() -> (Target, String) {
     secure(&[b"h2"], |stream| async move {
         let answer = service_fn(|request: http::Request<hyper::body::Incoming>| async move {
@@ -164,7 +165,7 @@ where
     (target, pem)
 }
 
-/// HTTP/2 that answers health questions: `bad` is not serving, `none` unknown.
+/// A gRPC health server. The service `bad` is not serving, and `none` is unknown.
 pub(crate) async fn grpc() -> Target {
     serve(|stream| async move {
         let Ok(mut connection) = h2::server::handshake(stream).await else { return };

@@ -42,7 +42,7 @@ async fn a_server_that_comes_back_ends_the_backoff() {
     let a = start_with(config(), FileDefinitions::default(), servers).await;
     put(&a, web()).await;
     tokio::time::sleep(Duration::from_secs(120)).await;
-    // It has no leader yet, so the first retry fails.
+    // The new server has no leader yet, so the first retry fails.
     a.state.server_added();
     tokio::time::sleep(Duration::from_millis(1)).await;
     a.servers.0.lock().down = false;
@@ -51,7 +51,7 @@ async fn a_server_that_comes_back_ends_the_backoff() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_others_did_to_our_rows_is_repaired() {
+async fn external_changes_to_our_rows_are_repaired() {
     let a = start().await;
     put(&a, web()).await;
     {
@@ -122,7 +122,7 @@ async fn changed_metadata_of_the_node_is_synced() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_agent_whose_node_another_one_has_keeps_silent_until_that_one_is_gone() {
+async fn a_duplicate_node_id_suspends_syncing_until_the_other_agent_is_gone() {
     let servers = Servers::default();
     let node = Node { id: "a0".into(), name: "first".into(), ..Node::default() };
     servers.0.lock().node = Some(Arc::new(node));

@@ -1,4 +1,4 @@
-//! HTTP checks of servers as they are: hasty, sloppy, behind proxies.
+//! HTTP checks against servers that respond early, bend the protocol or sit behind proxies.
 
 use super::{config, servers};
 use crate::{Environment, probe::Prober};
@@ -17,13 +17,13 @@ fn http(url: String) -> CheckDefinition {
     CheckDefinition { http: url.into(), timeout: Duration::from_secs(20), ..Default::default() }
 }
 
-async fn judged(answer: &'static [u8], hasty: bool) -> (&'static str, String) {
+async fn check_result(answer: &'static [u8], hasty: bool) -> (&'static str, String) {
     let t = servers::raw(answer, hasty, false).await;
     run(&Environment::default(), &http(format!("http://127.0.0.1:{}/", t.port))).await
 }
 
 #[tokio::test]
-async fn the_status_counts_however_an_answer_is_made() {
+async fn the_status_decides_regardless_of_response_framing() {
     for answer in [
         &b"HTTP/1.0 200 OK\r\n\r\nok"[..],
         b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nok",
@@ -33,26 +33,26 @@ async fn the_status_counts_however_an_answer_is_made() {
         b"HTTP/1.1 200 OK\r\nX-A: a\r\n b\r\nx-b : 1\r\nno header\r\ncontent-length: 2\r\n\r\nok",
         b"HTTP/1.1 200 OK\nContent-Length: 2\n\nok",
     ] {
-        let (status, output) = judged(answer, false).await;
+        let (status, output) = check_result(answer, false).await;
         let sent = String::from_utf8_lossy(answer);
         assert!(status == "passing" && output.ends_with("200 OK Output: ok"), "{sent:?}: {output}");
-        assert_eq!(judged(answer, true).await.0, "passing", "before it is asked: {sent:?}");
+        assert_eq!(check_result(answer, true).await.0, "passing", "before it is asked: {sent:?}");
     }
-    assert_eq!(judged(b"HTTP/1.1 503 Busy\r\nContent-Length: 9\r\n\r\nno", false).await.0, "critical");
-    assert_eq!(judged(b"", false).await.0, "critical");
-    assert_eq!(judged(b"SSH-2.0-x\r\n", true).await.0, "critical");
+    assert_eq!(check_result(b"HTTP/1.1 503 Busy\r\nContent-Length: 9\r\n\r\nno", false).await.0, "critical");
+    assert_eq!(check_result(b"", false).await.0, "critical");
+    assert_eq!(check_result(b"SSH-2.0-x\r\n", true).await.0, "critical");
 }
 
 #[tokio::test]
 async fn long_heads_are_read() {
     let mut many = "HTTP/1.1 200 ".to_owned() + &"very ".repeat(4000) + "OK\r\n";
     (0..900).for_each(|i| many += &format!("X-{i}: 1\r\n"));
-    let (status, output) = judged((many + "\r\nok").leak().as_bytes(), false).await;
+    let (status, output) = check_result((many + "\r\nok").leak().as_bytes(), false).await;
     assert!(status == "passing" && output.ends_with("OK Output: ok"), "{status}");
 }
 
 #[tokio::test]
-async fn a_stream_that_goes_on_is_cut() {
+async fn an_endless_body_is_truncated() {
     let t = servers::raw(b"HTTP/1.1 200 OK\r\n\r\ndata: 1\n", false, true).await;
     let c = http(format!("http://127.0.0.1:{}/", t.port));
     let c = CheckDefinition { timeout: Duration::from_secs(2), ..c };
@@ -61,7 +61,7 @@ async fn a_stream_that_goes_on_is_cut() {
 }
 
 #[tokio::test]
-async fn a_whole_answer_is_taken_as_it_is_or_not_at_all() {
+async fn a_full_response_is_read_verbatim_or_rejected() {
     let (t, client) = (servers::web().await, Client::new(&Environment::default()));
     let get = |url: String| Request { url: url.into(), ..Request::default() };
     let url = |path: &str| get(format!("http://127.0.0.1:{}{path}", t.port));
@@ -71,13 +71,13 @@ async fn a_whole_answer_is_taken_as_it_is_or_not_at_all() {
     let why = |e: &str| format!("Get \"http://127.0.0.1:{}{e}", t.port);
     assert_eq!(
         client.fetch(&url("/long"), 9).await.unwrap_err(),
-        why("/long\": the answer is longer than 9 bytes")
+        why("/long\": the response is longer than 9 bytes")
     );
     let slow = Request { timeout: Duration::from_millis(20), ..url("/hang") };
     assert_eq!(client.fetch(&slow, 9).await.unwrap_err(), why("/hang\": context deadline exceeded"));
     for (sent, wanted) in [
-        (&b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nok"[..], "the answer ends too early"),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n\xff", "no text in UTF-8"),
+        (&b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nok"[..], "the response is truncated"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n\xff", "not valid UTF-8"),
     ] {
         let t = servers::raw(sent, false, false).await;
         let why = client.fetch(&get(format!("http://127.0.0.1:{}/", t.port)), 100).await.unwrap_err();
@@ -109,7 +109,7 @@ async fn passwords_are_sent_and_not_shown() {
 }
 
 #[tokio::test]
-async fn http2_is_spoken_where_nothing_else_is() {
+async fn http2_only_servers_are_supported() {
     let (t, _) = servers::web2().await;
     let mut c = http(format!("https://localhost:{}/x?y", t.port));
     c.tls_skip_verify = true;
@@ -143,7 +143,7 @@ async fn requests_go_through_the_proxies_of_the_environment() {
 
     let to_web2 = servers::proxy(web2.port, log.clone()).await;
     let c = http("https://app.invalid:8443/".into());
-    // The authority is one that SSL_CERT_FILE names; its certificate is for another name.
+    // The CA from `SSL_CERT_FILE` is trusted, but the certificate is for another name.
     assert_eq!(run(&with(to_web2.port), &c).await.0, "critical");
     let c = CheckDefinition { tls_server_name: "localhost".into(), ..c };
     let (status, output) = run(&with(to_web2.port), &c).await;
@@ -160,7 +160,7 @@ async fn requests_go_through_the_proxies_of_the_environment() {
     assert_eq!(found.output, "gRPC check app.invalid:50051: success");
     assert!(log.lock().pop().unwrap().starts_with("CONNECT app.invalid:50051 "));
 
-    // This host is asked itself.
+    // Requests to the local host bypass the proxy.
     log.lock().clear();
     let here = http(format!("http://localhost:{}/ok", web.port));
     assert_eq!(run(&with(1), &here).await.0, "passing");

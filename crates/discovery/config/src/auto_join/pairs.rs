@@ -1,9 +1,9 @@
 //! The syntax of a query: `key=value` or `key="value"`, separated by white space. Quoted values have Go's escapes.
 
-/// Most pairs in one query.
+/// Maximum pairs per query.
 const PAIRS_MAX: usize = 32;
 
-/// The keys, in lower case, and values of a query, in order.
+/// A query's key-value pairs in order, with lowercased keys.
 pub(super) struct Pairs(Vec<(String, String)>);
 
 /// Whether a word looks like the name of a key or provider, and not like a piece of a generated secret.
@@ -69,7 +69,7 @@ impl Pairs {
         keys.map(|key| self.get(key).map(str::to_owned))
     }
 
-    /// How errors refer to the key at a position: by name, unless it could be the rest of an unquoted secret.
+    /// Describes a key for an error message, by name unless it could be part of an unquoted secret.
     fn describe(&self, at: usize, key: &str) -> String {
         let follows_secret = self.0[..at].iter().any(|(previous, _)| is_sensitive(previous));
         if is_name(key) && !follows_secret {
@@ -113,7 +113,7 @@ fn unquote(mut rest: &str) -> Result<(String, &str), &'static str> {
     }
 }
 
-/// Appends what the escape at the start of `text`, after its backslash, stands for. Returns the rest.
+/// Decodes the escape sequence at the start of `text` (after the backslash) into `bytes`, and returns the rest.
 fn unescape<'a>(text: &'a str, bytes: &mut Vec<u8>) -> Option<&'a str> {
     let kind = *text.as_bytes().first()?;
     let (digits, radix) = match kind {

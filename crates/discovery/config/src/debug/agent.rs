@@ -1,4 +1,4 @@
-//! Node, process and mesh.
+//! Node, process and mesh settings in `DebugConfig`.
 
 use super::{dur, hidden, rate, secret, url, written};
 use crate::{
@@ -57,7 +57,7 @@ pub(super) fn node(c: &RuntimeConfig) -> Json {
             "ACLDefaultToken": secret(&c.acl.tokens.default),
             "ACLReplicationToken": secret(&c.acl.tokens.replication),
             "ACLDNSToken": secret(&c.acl.tokens.dns),
-            // The name in earlier releases.
+            // The field name that earlier releases used.
             "DNSToken": secret(&c.acl.tokens.dns),
             "DataDir": path(&c.data_dir),
             "EnablePersistence": c.acl.enable_token_persistence,

@@ -1,4 +1,4 @@
-//! The services and checks of the files. Whatever may hold a credential is hidden, because `agent:read` is enough to see the rest.
+//! Configured services and checks. Fields that may hold credentials are redacted, because this output requires only `agent:read`.
 
 use super::{dur, hidden, joined, secret, url};
 use crate::settings::RuntimeConfig;
@@ -137,7 +137,7 @@ fn upstream(u: &Upstream) -> Json {
     })
 }
 
-/// A free-form `config` can hold Envoy resources with private keys.
+/// Shows only the keys, because a free-form `config` can hold Envoy resources with private keys.
 fn keys_only(config: Option<&Opaque>) -> Map<String, Json> {
     match config.map(Opaque::to_json) {
         Some(Json::Object(fields)) => fields.into_iter().map(|(key, _)| (key, hidden(true))).collect(),

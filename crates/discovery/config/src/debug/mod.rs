@@ -10,7 +10,7 @@ use serde_json::{Map, Value as Json, json};
 use std::time::Duration;
 use types::SecretToken;
 
-/// All settings under the names that clients know.
+/// Renders all settings under Consul's `DebugConfig` field names.
 pub fn debug_config(c: &RuntimeConfig) -> Json {
     joined([
         agent::node(c),
@@ -35,12 +35,12 @@ fn joined(parts: impl IntoIterator<Item = Json>) -> Json {
     Json::Object(out)
 }
 
-/// A time in Go's notation.
+/// Formats a duration as Go does.
 fn dur(d: Duration) -> Json {
     Json::String(duration::format(d))
 }
 
-/// A time as it was written: negative ones act as zero but are shown, and unset ones show `unset`.
+/// Formats a duration as configured, even if negative (which acts as zero). Falls back to `unset`.
 fn written(c: &RuntimeConfig, path: &str, unset: Duration) -> Json {
     match c.written.get(path) {
         Some(Value::Text(s)) => Json::String(GoDuration(duration::parse_ns(s).unwrap_or(0)).to_string()),
@@ -48,22 +48,22 @@ fn written(c: &RuntimeConfig, path: &str, unset: Duration) -> Json {
     }
 }
 
-/// A port; -1 = off.
+/// Formats a port, or -1 if it is disabled.
 fn port(p: Option<u16>) -> Json {
     json!(p.map_or(-1, i64::from))
 }
 
-/// A rate; none is the largest number.
+/// Formats a rate limit. Unlimited is shown as the maximum value.
 fn rate(r: Option<f64>) -> Json {
     json!(r.unwrap_or(f64::MAX))
 }
 
-/// Whether there is a secret, and no more.
+/// Shows only whether a secret is set.
 fn secret(t: &SecretToken) -> Json {
     hidden(!t.is_empty())
 }
 
-/// A URL, unless it has a user or a query, which may be credentials.
+/// Shows a URL, unless it has userinfo or a query string, which may hold credentials.
 fn url(text: &str) -> Json {
     if text.contains(['@', '?']) { hidden(true) } else { json!(text) }
 }

@@ -1,4 +1,4 @@
-//! Addresses, timing, limits and answers.
+//! Address, timing, limit and response settings in `DebugConfig`.
 
 use super::{dur, hidden, port, rate, written};
 use crate::settings::{GossipTiming, ListenAddr, RequestLimitMode, RuntimeConfig};
@@ -139,7 +139,7 @@ fn hide(t: &SecretToken) -> Json {
     hidden(!t.is_empty())
 }
 
-/// Auto-join queries may hold credentials.
+/// Redacts join entries, because auto-join queries may hold credentials.
 fn join_targets(entries: &[types::Str]) -> Vec<String> {
     entries.iter().map(|entry| crate::auto_join::redact(entry)).collect()
 }

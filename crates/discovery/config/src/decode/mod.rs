@@ -1,4 +1,4 @@
-//! From a tree to settings: types are strict, unknown keys are errors, and both are collected, each with its line.
+//! Decodes a syntax tree into settings. All type errors and unknown keys are collected, with line numbers.
 
 mod nearest;
 mod remedy;
@@ -14,7 +14,7 @@ use crate::{
 };
 use types::{Str, validate::error_list};
 
-/// What is wrong with the shape of a source.
+/// Type errors and unknown keys in a configuration source.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{}", self.text())]
 pub struct DecodeError {
@@ -23,7 +23,7 @@ pub struct DecodeError {
 }
 
 impl DecodeError {
-    /// Wrong types hide unknown keys, as they always did.
+    /// Formats the error. Unknown keys are reported only if there are no type errors.
     fn text(&self) -> String {
         if self.types.is_empty() {
             return error_list(self.unknown.iter());
@@ -33,24 +33,24 @@ impl DecodeError {
     }
 }
 
-/// Settings of one source with what its author should know.
+/// The settings and warnings of one source.
 #[derive(Debug, Default)]
 pub struct Decoded {
     /// The settings.
     pub settings: Settings,
-    /// Remarks.
+    /// Warnings.
     pub warnings: Vec<String>,
 }
 
-/// Decodes a tree against the keys of a configuration file.
+/// Decodes a syntax tree against the configuration schema.
 ///
 /// # Errors
-/// Every wrong type, or else every unknown key.
+/// All type errors or, if there are none, all unknown keys.
 pub fn decode(root: &Node) -> Result<Decoded, DecodeError> {
     decode_file("", root)
 }
 
-/// As [`decode`], with the name that later messages give the file.
+/// Like [`decode`], and records the file name for later messages.
 pub(crate) fn decode_file(name: &str, root: &Node) -> Result<Decoded, DecodeError> {
     let mut d = Decoder { file: Str::new(name), ..Decoder::default() };
     let settings = d.stanza(root, &Path::default(), schema::TOP).unwrap_or_default();
@@ -61,7 +61,7 @@ pub(crate) fn decode_file(name: &str, root: &Node) -> Result<Decoded, DecodeErro
     }
 }
 
-/// Where a value stands: `service.checks[1].http`.
+/// The path of a value, such as `service.checks[1].http`.
 #[derive(Clone, Default)]
 struct Path(String);
 
@@ -83,7 +83,7 @@ struct Decoder {
 }
 
 impl Decoder {
-    /// The keys of an object; a list of one object stands for the object.
+    /// Decodes an object, or a list that contains a single object.
     fn stanza(&mut self, node: &Node, path: &Path, fields: &[Field]) -> Option<Settings> {
         let members = self.object(node, path)?;
         let mut out = Settings::default();
@@ -132,7 +132,7 @@ impl Decoder {
     }
 }
 
-/// A list of one element stands for the element where no list is expected.
+/// Unwraps single-element lists, for places where no list is expected.
 fn unwrap_single(node: &Node) -> &Node {
     let mut at = node;
     while let Data::List(items) = &at.data {

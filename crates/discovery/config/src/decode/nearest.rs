@@ -1,11 +1,11 @@
-//! The key that was probably meant.
+//! Suggestions for unknown keys.
 
 use crate::schema::{self, Field, Kind};
 
 /// How many blocks deep a misplaced key is searched for. The schema is recursive.
 const SEARCH_DEPTH: usize = 3;
 
-/// What to do about the unknown key `written` in the block at `path`, which has `fields`.
+/// Returns a hint for the unknown key `written` in the block at `path`, whose valid keys are `fields`.
 pub(super) fn hint(written: &str, path: &str, fields: &[Field]) -> Option<String> {
     if let Some((block, key)) = written.split_once('.')
         && schema::field(fields, block).is_some()
@@ -21,7 +21,7 @@ pub(super) fn hint(written: &str, path: &str, fields: &[Field]) -> Option<String
                 .to_owned(),
         );
     }
-    // The body of an API request, used as a file.
+    // Detect an API request body that is used as a configuration file.
     if path.is_empty()
         && schema::field_any_case(&schema::SERVICE[..], written).is_some()
         && !written.eq_ignore_ascii_case("token")

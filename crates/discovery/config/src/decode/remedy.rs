@@ -1,4 +1,4 @@
-//! What to write instead of a value of the wrong type.
+//! Hints for fixing a value of the wrong type.
 
 use crate::{hint, schema::Kind, text::Data};
 

@@ -1,4 +1,4 @@
-//! One value, by the kind that its key has.
+//! Decodes a value according to its key's schema type.
 
 use super::{Decoder, Path, remedy, unwrap_single};
 use crate::{
@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 use types::Str;
 
 impl Decoder {
-    /// `None` for `null` and for what was refused.
+    /// Decodes a value. Returns `None` if it is `null` or invalid.
     pub(super) fn value(&mut self, node: &Node, path: &Path, kind: Kind) -> Option<Value> {
         if matches!(node.data, Data::Null) {
             return None;
@@ -147,12 +147,12 @@ fn is_secret(path: &str) -> bool {
         .any(|s| path.contains(s))
 }
 
-/// A number cut to a whole one; what no 64 bits can hold becomes the smallest, as the platform of old did.
+/// Truncates to an integer. Out-of-range values become `i64::MIN`, as in Go on amd64.
 fn truncate(v: f64) -> i64 {
     if v.is_finite() && v > -9.3e18 && v < 9.2e18 { v as i64 } else { i64::MIN }
 }
 
-/// A free-form part: every list of one element, at any depth, is replaced by its element.
+/// Converts a free-form value to JSON, unwrapping single-element lists at any depth.
 pub(crate) fn free(node: &Node) -> Json {
     match &node.data {
         Data::Null => Json::Null,

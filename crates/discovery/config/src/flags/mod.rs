@@ -1,5 +1,4 @@
-//! Flags of the `agent` command, as data and in the notation of Go: `-x v`, `-x=v`, `--x=v`; a boolean takes a value
-//! only after `=`.
+//! Table-driven flags of the `agent` command, in Go's syntax: `-x v`, `-x=v`, `--x=v`. A boolean takes a value only after `=`.
 
 mod table;
 
@@ -9,18 +8,18 @@ use crate::merge::{Settings, Value};
 use std::fmt;
 use types::Str;
 
-/// What a flag takes.
+/// A flag's value type.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FlagKind {
     /// `true` or `false`.
     Bool,
-    /// Number.
+    /// An integer.
     Int,
-    /// Text.
+    /// A string.
     Text,
-    /// Text, may be repeated; set before files.
+    /// A repeatable string, listed before the values from files.
     List,
-    /// Text, may be repeated; appended after files.
+    /// A repeatable string, listed after the values from files.
     ListAfterFiles,
     /// `key:value`, may be repeated.
     Map,
@@ -39,9 +38,9 @@ pub enum FlagKind {
 pub struct Flag {
     /// Name without dash.
     pub name: &'static str,
-    /// Setting, dotted; empty if it is none.
+    /// The dotted configuration key, or empty if the flag has none.
     pub key: &'static str,
-    /// What it takes.
+    /// The value type.
     pub kind: FlagKind,
     /// One sentence of help.
     pub help: &'static str,
@@ -56,19 +55,19 @@ pub struct AgentFlags {
     pub config_format: Option<String>,
     /// `-dev`.
     pub dev: bool,
-    /// Lists, which come before those of files.
+    /// List flags, whose values precede those from files.
     pub before_files: Settings,
-    /// Everything else, which overrides files.
+    /// All other flags, which override files.
     pub after_files: Settings,
     /// `-hcl` in order.
     pub fragments: Vec<String>,
-    /// Remarks.
+    /// Warnings.
     pub warnings: Vec<String>,
-    /// What was left over.
+    /// Remaining positional arguments.
     pub extra: Vec<String>,
 }
 
-/// Values may be secrets.
+/// Omits values, which may be secrets.
 impl fmt::Debug for AgentFlags {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AgentFlags")
@@ -78,7 +77,7 @@ impl fmt::Debug for AgentFlags {
     }
 }
 
-/// Why flags are refused. `Display` is the outward text.
+/// A flag parsing error. `Display` is the user-facing message.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum FlagsError {
     /// `-h` or `-help`.
@@ -90,28 +89,28 @@ pub enum FlagsError {
     /// A dash without a name.
     #[error("error parsing flags: bad flag syntax: {0}")]
     Syntax(String),
-    /// A flag at the end that takes a value.
+    /// The last flag lacks its value.
     #[error("error parsing flags: flag needs an argument: -{0}")]
     NeedsArgument(String),
     /// Not a boolean.
     #[error("error parsing flags: invalid boolean value {} for -{name}: parse error; write true or false", crate::quote(.value))]
     Bool {
-        /// Flag.
+        /// The flag's name.
         name: String,
-        /// What was given.
+        /// The invalid value.
         value: String,
     },
     /// Not a number.
     #[error("error parsing flags: invalid value {} for flag -{name}: parse error; write a whole number", crate::quote(.value))]
     Value {
-        /// Flag.
+        /// The flag's name.
         name: String,
-        /// What was given.
+        /// The invalid value.
         value: String,
     },
 }
 
-/// Suggests the flag of the setting `written`, `-hcl` for a setting without one, or the nearest flag.
+/// If `written` is a configuration key, suggests its flag or `-hcl`. Otherwise suggests the most similar flag.
 fn suggestion(written: &str) -> String {
     let key = written.replace('-', "_");
     let of_setting = FLAGS.iter().find(|flag| flag.key == key).map(|flag| flag.name);
@@ -130,7 +129,7 @@ pub fn find(name: &str) -> Option<&'static Flag> {
     FLAGS.iter().find(|f| f.name == name)
 }
 
-/// Parses arguments; the first that is no flag ends the flags.
+/// Parses flags up to the first positional argument.
 ///
 /// # Errors
 /// The first [`FlagsError`].
@@ -235,7 +234,7 @@ fn boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// Decimal, or with a prefix `0x`, `0o`, `0b`, `0`.
+/// Parses a decimal integer, or one prefixed with `0x`, `0o`, `0b` or `0`.
 fn integer(text: &str) -> Option<i64> {
     let (sign, digits) = match text.strip_prefix('-') {
         Some(d) => ("-", d),

@@ -13,7 +13,7 @@ use std::{
 };
 use types::Str;
 
-/// Templates over the interfaces of this host.
+/// Expands go-sockaddr templates against this host's interfaces.
 pub(super) struct Expander<'a> {
     r: &'a Reader<'a>,
     interfaces: &'a [IfAddr],
@@ -24,13 +24,13 @@ impl<'a> Expander<'a> {
         Self { r, interfaces: &env.interfaces }
     }
 
-    /// The words of an expanded text.
+    /// Expands a template and splits the result into words.
     pub(super) fn words(&self, text: &str) -> Result<Vec<String>, sockaddr::TemplateError> {
         let expanded = sockaddr::expand(text, self.interfaces)?;
         Ok(expanded.split_whitespace().map(str::to_owned).collect())
     }
 
-    /// The words of the setting `key`; a bad template is noted.
+    /// Expands the setting `key` into words. Records an error if the template is invalid.
     fn words_of(&self, key: &str, text: &str) -> Vec<String> {
         self.words(text).unwrap_or_else(|e| {
             self.r.error(format!("{key}: error parsing {}: {e}", crate::quote(text)));
@@ -38,22 +38,22 @@ impl<'a> Expander<'a> {
         })
     }
 
-    /// Addresses and sockets of a setting; bad ones are noted.
-    fn listeners(&self, key: &str) -> Vec<Place> {
+    /// Parses a setting's IP addresses and Unix sockets, recording an error for each invalid one.
+    fn listeners(&self, key: &str) -> Vec<ListenTarget> {
         let words = self.words_of(key, self.r.text(key));
         words
             .iter()
             .filter_map(|w| {
-                let place = Place::parse(w);
-                if place.is_none() {
+                let listen_target = ListenTarget::parse(w);
+                if listen_target.is_none() {
                     self.r.error(format!("{key}: invalid ip address: {w}; {}", hint::ip_address(w)));
                 }
-                place
+                listen_target
             })
             .collect()
     }
 
-    /// The only address of a setting; `None` if unset or bad, the latter noted.
+    /// Parses a setting with a single address. Returns `None` if it is unset or invalid, and records an error for the latter.
     fn one(&self, key: &str) -> Option<IpAddr> {
         let words = self.words_of(key, self.r.text(key));
         let word = match words.as_slice() {
@@ -64,9 +64,9 @@ impl<'a> Expander<'a> {
                 return None;
             }
         };
-        match Place::parse(word) {
-            Some(Place::Ip(ip)) => Some(ip),
-            Some(Place::Unix(_)) => {
+        match ListenTarget::parse(word) {
+            Some(ListenTarget::Ip(ip)) => Some(ip),
+            Some(ListenTarget::Unix(_)) => {
                 self.r.error(format!("{key} cannot be a unix socket"));
                 None
             }
@@ -92,17 +92,17 @@ impl<'a> Expander<'a> {
 }
 
 #[derive(Clone)]
-enum Place {
+enum ListenTarget {
     Ip(IpAddr),
     Unix(PathBuf),
 }
 
-impl Place {
+impl ListenTarget {
     fn parse(word: &str) -> Option<Self> {
         if let Some(path) = word.strip_prefix("unix://") {
             return Some(Self::Unix(PathBuf::from(path)));
         }
-        // The one address that may stand in brackets.
+        // `[::]` is the only address that may be written in brackets.
         let word = if word == "[::]" { "::" } else { word };
         word.parse().ok().map(Self::Ip)
     }
@@ -114,7 +114,7 @@ impl Place {
     }
 }
 
-/// A port: `None` = off.
+/// Reads a port. `None` means disabled.
 fn port(r: &Reader<'_>, name: &str, default: i64) -> Option<u16> {
     let key = format!("ports.{name}");
     let n = r.int(&key, default);
@@ -137,7 +137,7 @@ fn range(r: &Reader<'_>, name: &str, min: i64, max: i64) -> Result<PortRange, Co
 }
 
 fn ports(r: &Reader<'_>, server: bool) -> Result<PortSettings, ConfigError> {
-    // A port above the range was noted; any number serves until then.
+    // An out-of-range port has already been recorded as an error, so any placeholder will do.
     let required = |name: &str, default: i64, text: &str| {
         if r.int(&format!("ports.{name}"), default) <= 0 {
             return Err(rule(text));
@@ -164,15 +164,15 @@ fn ports(r: &Reader<'_>, server: bool) -> Result<PortSettings, ConfigError> {
 
 fn bind_addr(x: &Expander<'_>) -> Result<IpAddr, ConfigError> {
     let refused = |text: String| rule(x.r.located("bind_addr", &text));
-    // Consul calls every unusable address empty, and scripts match those words.
+    // Consul reports every unusable address as "empty", and scripts match that text.
     let unusable = |why: String| refused(format!("bind_addr cannot be empty or invalid: {why}"));
     let written = x.r.text_or("bind_addr", "0.0.0.0");
     let words = x.words(written).map_err(|e| unusable(e.to_string()))?;
     match words.as_slice() {
         [] => Err(unusable(format!("{} gives no address on this host", crate::quote(written)))),
-        [one] => match Place::parse(one) {
-            Some(Place::Ip(ip)) => Ok(ip),
-            Some(Place::Unix(_)) => Err(rule("bind_addr cannot be a unix socket")),
+        [one] => match ListenTarget::parse(one) {
+            Some(ListenTarget::Ip(ip)) => Ok(ip),
+            Some(ListenTarget::Unix(_)) => Err(rule("bind_addr cannot be a unix socket")),
             None if one.parse::<SocketAddr>().is_ok() => Err(refused(format!(
                 "bind_addr must have no port: {} or with -serf-lan-port",
                 hint::ip_address(one)
@@ -185,9 +185,8 @@ fn bind_addr(x: &Expander<'_>) -> Result<IpAddr, ConfigError> {
     }
 }
 
-/// Whether an IPv4 address is one that moves between machines, as those of VRRP do: alone in its network, and beside the machine's
-/// own address in a larger one that has it, too.
-fn floats(address: &IfAddr, all: &[&IfAddr]) -> bool {
+/// Whether an IPv4 address is a floating IP, as with VRRP: a /32 within the subnet of another local address.
+fn is_floating(address: &IfAddr, all: &[&IfAddr]) -> bool {
     let network = |own: &IfAddr| Cidr::parse(&format!("{}/{}", own.ip, own.bits));
     let has_it = |own: &IfAddr| network(own).is_some_and(|n| n.contains_exactly(address.ip));
     address.ip.is_ipv4()
@@ -195,14 +194,14 @@ fn floats(address: &IfAddr, all: &[&IfAddr]) -> bool {
         && all.iter().any(|own| own.name == address.name && own.bits < 32 && has_it(own))
 }
 
-/// The address to advertise when none is configured and the listener takes all.
+/// Detects the advertise address when none is configured and the bind address is a wildcard.
 fn detect(env: &Env<'_>, v6: bool) -> Result<IpAddr, ConfigError> {
     let up = || env.interfaces.iter().filter(|i| i.up);
     let outer: Vec<&IfAddr> = up().filter(|i| !i.loopback).collect();
     let candidates: Vec<&IfAddr> = if outer.is_empty() { up().collect() } else { outer };
     let mut found: Vec<IpAddr> = candidates
         .iter()
-        .filter(|i| !floats(i, &candidates))
+        .filter(|i| !is_floating(i, &candidates))
         .map(|i| i.ip)
         .filter(|ip| if v6 { ip.is_ipv6() && !is_private(*ip) } else { ip.is_ipv4() && is_private(*ip) })
         .collect();
@@ -226,7 +225,7 @@ pub(super) fn net(r: &Reader<'_>, env: &Env<'_>, server: bool) -> Result<NetSett
     let advertise_lan = match x.one("advertise_addr") {
         Some(ip) => ip,
         None if !bind.is_unspecified() => bind,
-        // A bad value was noted already; what stands in for it is never used.
+        // The invalid value has already been recorded as an error, so this placeholder is never used.
         None if r.is_set("advertise_addr") && !r.text("advertise_addr").is_empty() => {
             Ipv4Addr::LOCALHOST.into()
         }
@@ -239,8 +238,8 @@ pub(super) fn net(r: &Reader<'_>, env: &Env<'_>, server: bool) -> Result<NetSett
         x.listeners("client_addr")
             .into_iter()
             .filter_map(|p| match p {
-                Place::Ip(ip) => Some(ip),
-                Place::Unix(_) => {
+                ListenTarget::Ip(ip) => Some(ip),
+                ListenTarget::Unix(_) => {
                     r.error("client_addr cannot be a unix socket");
                     None
                 }
@@ -261,11 +260,11 @@ pub(super) fn net(r: &Reader<'_>, env: &Env<'_>, server: bool) -> Result<NetSett
             own.iter().map(|p| p.at(port)).collect()
         }
     };
-    let dns_places = listen("addresses.dns", ports.dns);
+    let dns_targets = listen("addresses.dns", ports.dns);
     let mut dns = Vec::new();
     let mut dns_socket = false;
-    for place in dns_places {
-        match place {
+    for listen_target in dns_targets {
+        match listen_target {
             ListenAddr::Tcp(a) => dns.push(a),
             ListenAddr::Unix(_) => dns_socket = true,
         }
@@ -331,7 +330,7 @@ fn tagged_addresses(x: &Expander<'_>, lan: IpAddr, wan: IpAddr) -> Result<BTreeM
     Ok(out)
 }
 
-/// Recursors after expansion, each once.
+/// Returns the expanded, deduplicated recursors.
 pub(super) fn recursors(x: &Expander<'_>) -> Result<Vec<Str>, ConfigError> {
     let mut out: Vec<Str> = Vec::new();
     for item in x.r.texts("recursors") {
@@ -351,7 +350,7 @@ pub(super) fn recursors(x: &Expander<'_>) -> Result<Vec<Str>, ConfigError> {
     Ok(out)
 }
 
-/// Listeners that are told apart by network, address and port.
+/// Checks that no two listeners share a network, address and port.
 pub(super) fn unique(net: &NetSettings) -> Result<(), ConfigError> {
     let mut seen: BTreeMap<String, &'static str> = BTreeMap::new();
     let mut add = |key: String, shown: String, name: &'static str| {

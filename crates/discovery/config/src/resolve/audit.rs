@@ -1,4 +1,4 @@
-//! `audit`.
+//! The `audit` stanza.
 
 use super::Reader;
 use crate::{
@@ -8,28 +8,28 @@ use crate::{
 use std::{path::PathBuf, time::Duration};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// Only the agent's user may read what others did.
+/// Only the agent's user may read the audit log.
 const MODE: u32 = 0o600;
 
-/// Where the audit log goes. Without a sink it is kept in the data directory.
+/// Returns the audit sinks. The default is a file in the data directory.
 pub(super) fn sinks(r: &Reader<'_>) -> Vec<AuditSink> {
     let sinks = match r.get("audit.sink") {
         Some(Value::Map(sinks)) => sinks.0.iter().filter_map(|(name, sink)| match sink {
             Value::Map(sink) => Some(read(r, name, sink)),
             _ => None,
         }),
-        _ => return own(r),
+        _ => return default_sinks(r),
     };
     let sinks: Vec<_> = sinks.collect();
     if r.bool("audit.enabled", false) { sinks } else { Vec::new() }
 }
 
-fn own(r: &Reader<'_>) -> Vec<AuditSink> {
+fn default_sinks(r: &Reader<'_>) -> Vec<AuditSink> {
     if !r.bool("audit.enabled", false) {
         return Vec::new();
     }
     let Some(dir) = r.filled("data_dir") else {
-        r.error("audit.sink: needed where there is no data_dir");
+        r.error("audit.sink: required when data_dir is not set");
         return Vec::new();
     };
     vec![AuditSink {
@@ -42,7 +42,7 @@ fn own(r: &Reader<'_>) -> Vec<AuditSink> {
 }
 
 fn read(r: &Reader<'_>, name: &str, sink: &Settings) -> AuditSink {
-    let shown = |key: &str| format!("audit.sink[{}].{key}", crate::quote(name));
+    let key_path = |key: &str| format!("audit.sink[{}].{key}", crate::quote(name));
     let text = |key: &str| match sink.get(key) {
         Some(Value::Text(text)) => text.as_str(),
         _ => "",
@@ -54,22 +54,22 @@ fn read(r: &Reader<'_>, name: &str, sink: &Settings) -> AuditSink {
     for (key, only) in [("type", "file"), ("format", "json"), ("delivery_guarantee", "best-effort")] {
         let given = text(key);
         if !given.is_empty() && !given.eq_ignore_ascii_case(only) {
-            r.error(format!("{}: {} is unknown, only \"{only}\" is there", shown(key), crate::quote(given)));
+            r.error(format!("{}: {} is unknown, only \"{only}\" is supported", key_path(key), crate::quote(given)));
         }
     }
     if text("path").is_empty() {
-        r.error(format!("{}: must name a file", shown("path")));
+        r.error(format!("{}: must name a file", key_path("path")));
     }
     let mode = match text("mode") {
         "" => MODE,
         digits => u32::from_str_radix(digits, 8).ok().filter(|mode| *mode <= 0o777).unwrap_or_else(|| {
-            r.error(format!("{}: {} is no file mode such as \"0600\"", shown("mode"), crate::quote(digits)));
+            r.error(format!("{}: {} is not a file mode such as \"0600\"", key_path("mode"), crate::quote(digits)));
             MODE
         }),
     };
-    let not_below_zero = |key: &str| {
+    let non_negative = |key: &str| {
         u64::try_from(int(key)).unwrap_or_else(|_below| {
-            r.error(format!("{}: cannot be {}. Must be greater than or equal to zero", shown(key), int(key)));
+            r.error(format!("{}: cannot be {}. Must be greater than or equal to zero", key_path(key), int(key)));
             0
         })
     };
@@ -78,9 +78,9 @@ fn read(r: &Reader<'_>, name: &str, sink: &Settings) -> AuditSink {
         mode,
         rotate_duration: match text("rotate_duration") {
             "" => Duration::ZERO,
-            given => r.parse_duration(&shown("rotate_duration"), given),
+            given => r.parse_duration(&key_path("rotate_duration"), given),
         },
-        rotate_bytes: not_below_zero("rotate_bytes"),
+        rotate_bytes: non_negative("rotate_bytes"),
         rotate_max_files: int("rotate_max_files"),
     }
 }

@@ -43,7 +43,7 @@ pub(super) fn settings(r: &Reader<'_>, env: &Env<'_>, x: &Expander<'_>) -> AutoC
     settings
 }
 
-/// The server validates these when it starts, as it does an auth method.
+/// Builds the JWT settings. The server validates them at startup, like those of an auth method.
 fn jwt(r: &Reader<'_>) -> serde_json::Value {
     let text = |key: &str| r.text(&format!("{STATIC}.{key}"));
     let list = |key: &str| r.texts(&format!("{STATIC}.{key}"));
@@ -81,7 +81,7 @@ pub(super) fn fill_in(merged: &mut Settings, received: &[(&str, Value)]) {
     let is_local_tls = |key: &str| {
         ["defaults", "internal_rpc"].iter().any(|part| merged.get(&format!("tls.{part}.{key}")).is_some())
     };
-    // These two depend on each other, so they come from one side.
+    // The TLS version and cipher suites depend on each other, so both must be local or both received.
     let own_protocol = is_local_tls("tls_min_version") || is_local_tls("tls_cipher_suites");
     let overridden = |path: &str| match path.strip_prefix("tls.internal_rpc.") {
         Some("tls_min_version" | "tls_cipher_suites") => own_protocol,

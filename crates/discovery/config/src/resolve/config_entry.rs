@@ -1,4 +1,4 @@
-//! `config_entries.bootstrap`: entries that a leader creates. What is wrong with one alone is said at start.
+//! `config_entries.bootstrap`: entries that the leader creates. Each is validated individually at startup.
 
 use super::{ConfigError, Reader, rule};
 use crate::merge::Value;

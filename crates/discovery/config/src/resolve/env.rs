@@ -18,7 +18,7 @@ pub enum PathKind {
 
 /// File system access for validation.
 pub trait Disk {
-    /// What is at `path`.
+    /// Returns the type of the file at `path`.
     fn kind(&self, path: &Path) -> PathKind;
 }
 

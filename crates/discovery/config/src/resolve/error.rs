@@ -11,7 +11,7 @@ pub enum ConfigError {
     Syntax {
         /// Path or flag.
         name: String,
-        /// What is wrong.
+        /// The syntax error.
         error: text::SyntaxError,
     },
     /// A source has wrong types or unknown keys.
@@ -19,7 +19,7 @@ pub enum ConfigError {
     Decode {
         /// Path or flag.
         name: String,
-        /// What is wrong.
+        /// The decoding error.
         error: decode::DecodeError,
     },
     /// A validation rule is violated.

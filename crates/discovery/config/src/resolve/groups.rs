@@ -1,4 +1,4 @@
-//! Groups whose settings stand alone: gossip, joining, Raft, RPC, checks, tokens, logs, metrics, process.
+//! Resolves independent groups of settings: gossip, joining, Raft, RPC, checks, tokens, logs, metrics and process.
 
 use super::{Reader, addresses::Expander};
 use crate::merge::Value;
@@ -14,7 +14,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 pub(super) fn gossip(r: &Reader<'_>) -> GossipSettings {
     let (lan_allowed, _) = r.cidrs("serf_lan_allowed_cidrs");
     let (wan_allowed, _) = r.cidrs("serf_wan_allowed_cidrs");
-    // An unset or zero time keeps the built-in one.
+    // An unset or zero timeout selects the default.
     let reconnect = |key: &str| {
         let d = r.duration(key, Duration::ZERO);
         if d.is_zero() { Duration::from_secs(72 * 3600) } else { d }
@@ -39,7 +39,7 @@ pub(super) fn gossip(r: &Reader<'_>) -> GossipSettings {
 
 fn gossip_timing(r: &Reader<'_>, pool: &str, default: &GossipTiming) -> GossipTiming {
     let time = |key: &str, default: Duration| {
-        // The message has always had two dots.
+        // The double dot matches Consul's error message.
         r.duration_named(&format!("{pool}.{key}"), &format!("{pool}..{key}"), default)
     };
     GossipTiming {
@@ -69,10 +69,10 @@ pub(super) fn join(r: &Reader<'_>, x: &Expander<'_>) -> JoinSettings {
 
 pub(super) fn raft(r: &Reader<'_>, dev: bool) -> RaftSettings {
     let multiplier = r.u32("performance.raft_multiplier", 5);
-    // Dev mode elects itself at once; users cannot change these.
+    // Dev mode uses short timeouts for a fast election. The base values are not configurable.
     let base: [u64; 3] = if dev { [52, 35, 20] } else { [1000, 1000, 500] };
     let timer = |ms: u64| Duration::from_millis(ms) * multiplier;
-    // Zero keeps the built-in value.
+    // Zero selects the default.
     let or_default = |key: &str, default: u64| match r.unsigned(key, default) {
         0 => default,
         n => n,
@@ -238,7 +238,7 @@ pub(super) fn telemetry(r: &Reader<'_>) -> TelemetrySettings {
             _ => r.warn(format!("Filter rule must begin with either '+' or '-': {}", crate::quote(&rule))),
         }
     }
-    // Very many series; on only when named.
+    // This metric has high cardinality, so it must be enabled explicitly.
     let per_call = Str::from(format!("{prefix}.rpc.server.call"));
     if !allowed.contains(&per_call) && !blocked.contains(&per_call) {
         blocked.push(per_call);

@@ -1,4 +1,4 @@
-//! DNS, HTTP, sizes and rates.
+//! Resolves DNS and HTTP settings, and size and rate limits.
 
 use super::Reader;
 use crate::settings::{CacheSettings, DnsSettings, DnsSoa, HttpSettings, LimitSettings, RequestLimitMode};

@@ -1,7 +1,7 @@
-//! From sources to the checked configuration.
+//! Resolves sources into a validated configuration.
 //!
-//! Order: each source is read, decoded and rewritten; they merge; groups are built; then come the rules that look at
-//! several settings. Errors of structure end the work at once, bad values are collected.
+//! Each source is parsed, decoded and rewritten. The sources are then merged, the setting groups are built, and cross-field rules
+//! run. Structural errors abort immediately, whereas invalid values are collected.
 
 mod addresses;
 mod audit;
@@ -17,7 +17,7 @@ mod parts;
 mod reader;
 mod rules;
 mod services;
-mod slips;
+mod lints;
 mod tls;
 mod tolerated;
 mod ui;
@@ -56,16 +56,16 @@ pub struct Sources {
     pub files: Vec<SourceText>,
     /// Command-line flags.
     pub flags: AgentFlags,
-    /// Remarks of whoever found the files.
+    /// Warnings from loading the files.
     pub warnings: Vec<String>,
 }
 
-/// A checked configuration and what its author should know.
+/// A validated configuration and its warnings.
 #[derive(Clone, Debug)]
 pub struct Built {
     /// The configuration.
     pub config: RuntimeConfig,
-    /// Remarks in order.
+    /// Warnings, in order.
     pub warnings: Vec<String>,
 }
 
@@ -93,7 +93,7 @@ pub fn build_over(
     auto_config::fill_in(&mut merged, received);
     lenient::client(&mut merged, &mut warnings);
     if !sources.flags.dev {
-        // There both ports are open: the plain one comes from the mode, not from an old file.
+        // Skipped in dev mode, which opens both gRPC ports: its plaintext port is not a legacy setting.
         lenient::grpc_over_tls(&mut merged, &mut warnings);
     }
     let merged = std::sync::Arc::new(merged);
@@ -139,7 +139,7 @@ fn read_source(
     Ok(decoded.settings)
 }
 
-/// What `-dev` sets before everything else.
+/// The `-dev` defaults, which all other sources override.
 fn dev_settings() -> Settings {
     let mut s = Settings::default();
     for path in [

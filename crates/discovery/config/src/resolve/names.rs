@@ -1,4 +1,4 @@
-//! Names, metadata and place of this node.
+//! This node's name, metadata, datacenter and partition.
 
 use super::{ConfigError, Env, Reader, rule};
 use crate::settings::NodeSettings;
@@ -26,17 +26,17 @@ fn check_datacenter_name(key: &str, name: &str) -> Result<(), ConfigError> {
     )))
 }
 
-/// The partition that is asked for.
+/// The configured partition.
 pub(super) fn partition(r: &Reader<'_>) -> Tenancy {
     Tenancy::new(r.text("partition").trim(), "")
 }
 
-/// The owner of this node: servers are always in the default partition.
+/// This node's tenancy. Servers are always in the default partition.
 pub(super) fn owner(r: &Reader<'_>) -> Tenancy {
     if r.bool("server", false) { Tenancy::default() } else { partition(r) }
 }
 
-/// Name and datacenter; the rules that come later in the order are in [`check_meta`].
+/// Resolves the node name and datacenter. [`check_meta`] runs the remaining validation later.
 pub(super) fn node(r: &Reader<'_>, env: &Env<'_>) -> NodeSettings {
     let datacenter = r.text_or("datacenter", "dc1").to_lowercase();
     let primary = r.text("primary_datacenter").to_lowercase();
@@ -109,7 +109,7 @@ pub(super) fn check_meta(node: &NodeSettings) -> Result<(), ConfigError> {
     validate::metadata(&node.meta, false).map_err(|e| rule(format!("node_meta invalid: {e}")))
 }
 
-/// Words that a second domain must not begin with.
+/// Rejects an `alt_domain` that starts with a reserved label.
 pub(super) fn check_alt_domain(alt: &Str, datacenter: &str) -> Result<(), ConfigError> {
     let reserved = ["service", "connect", "node", "query", "addr", datacenter];
     let clash = reserved.iter().any(|w| alt.strip_prefix(*w).is_some_and(|rest| rest.starts_with('.')));

@@ -1,8 +1,8 @@
-//! The order in which a configuration is put together and checked; whoever meets two mistakes sees the same one first.
+//! Assembles and validates the configuration in a fixed order, which determines the error that is reported first.
 
 use super::{
     ConfigError, Env, Reader, addresses, audit, auto_config, config_entry, external_checks, groups, limits,
-    names, rules, services, slips, tls, tolerated, ui,
+    names, rules, services, lints, tls, tolerated, ui,
 };
 use crate::settings::{AutoEncryptSettings, RuntimeConfig};
 use std::{path::PathBuf, sync::Arc};
@@ -68,8 +68,8 @@ pub(super) fn config(
     services::validate(&config)?;
     rules::late(r, env, &config)?;
     tolerated::warn(r, &config);
-    slips::in_definitions(r);
-    slips::in_agent(r, &config);
+    lints::in_definitions(r);
+    lints::in_agent(r, &config);
     Ok(config)
 }
 

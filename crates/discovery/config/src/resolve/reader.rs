@@ -1,4 +1,4 @@
-//! Reading of merged settings: defaults are applied where a value is read, bad values are collected.
+//! Typed access to the merged settings. Applies defaults on read and collects errors.
 
 use crate::{
     hint,
@@ -15,12 +15,12 @@ use std::{
 };
 use types::Str;
 
-/// Reads values by dotted path and remembers what was wrong with them.
+/// Reads values by dotted path and collects errors.
 pub(super) struct Reader<'a> {
     settings: &'a Settings,
     errors: RefCell<Vec<String>>,
     warnings: RefCell<Vec<String>>,
-    /// What was asked for, so that a test can tell keys that nothing reads.
+    /// The paths read so far, so that a test can detect unused keys.
     read: RefCell<BTreeSet<String>>,
 }
 
@@ -45,7 +45,7 @@ impl<'a> Reader<'a> {
     pub(super) fn located(&self, path: &str, text: &str) -> String {
         located(text, self.settings.origin(path))
     }
-    /// Notes a bad value. A message of the form `path: problem` gets the origin of that setting.
+    /// Records an error. A message of the form `path: problem` gets that setting's file and line.
     pub(super) fn error(&self, text: impl Into<String>) {
         let text: String = text.into();
         let text = self.located(text.split(':').next().unwrap_or_default(), &text);
@@ -83,7 +83,7 @@ impl<'a> Reader<'a> {
             _ => default,
         }
     }
-    /// An integer of a setting that cannot be negative; a negative value becomes 0.
+    /// Reads an integer, clamping negative values to 0.
     pub(super) fn unsigned(&self, path: &str, default: u64) -> u64 {
         match self.get(path) {
             Some(Value::Int(n)) => u64::try_from(*n).unwrap_or(0),
@@ -93,7 +93,7 @@ impl<'a> Reader<'a> {
     pub(super) fn u32(&self, path: &str, default: u32) -> u32 {
         u32::try_from(self.unsigned(path, u64::from(default))).unwrap_or(u32::MAX)
     }
-    /// A rate; a negative one is none.
+    /// Reads a rate limit. A negative value means unlimited (`None`).
     pub(super) fn rate(&self, path: &str, default: Option<f64>) -> Option<f64> {
         match self.get(path) {
             Some(Value::Float(v)) => (*v >= 0.0).then_some(*v),
@@ -112,7 +112,7 @@ impl<'a> Reader<'a> {
     pub(super) fn str(&self, path: &str) -> Str {
         Str::new(self.text(path))
     }
-    /// The text, unless it is empty.
+    /// Reads a string, or `None` if it is empty.
     pub(super) fn filled(&self, path: &str) -> Option<&'a str> {
         Some(self.text(path)).filter(|s| !s.is_empty())
     }
@@ -146,7 +146,7 @@ impl<'a> Reader<'a> {
             _ => BTreeMap::new(),
         }
     }
-    /// IP addresses; a bad one is skipped with a warning that calls the setting `shown`.
+    /// Reads IP addresses. An invalid one is skipped with a warning that refers to the setting as `shown`.
     pub(super) fn ips(&self, path: &str, shown: &str) -> Vec<IpAddr> {
         let parse = |text: &Str| {
             let ip = text.parse().ok();
@@ -157,7 +157,7 @@ impl<'a> Reader<'a> {
         };
         self.texts(path).iter().filter_map(parse).collect()
     }
-    /// Networks; bad ones are returned as written.
+    /// Reads CIDR blocks, and returns the parsed ones and the invalid strings.
     pub(super) fn cidrs(&self, path: &str) -> (Vec<Cidr>, Vec<Str>) {
         let (mut good, mut bad) = (Vec::new(), Vec::new());
         for text in self.texts(path) {
@@ -170,7 +170,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The text of a bad duration.
+/// The error message for an invalid duration.
 pub(crate) fn invalid_duration(shown: &str, text: &str, e: &duration::DurationError) -> String {
     format!("{shown}: invalid duration: {}: {e}; {}", crate::quote(text), hint::DURATION)
 }

@@ -1,4 +1,4 @@
-//! Rules that look at several settings.
+//! Cross-field validation.
 
 use super::{ConfigError, Env, PathKind, Reader, addresses, names, rule, ui};
 use crate::{merge::Value, settings::RuntimeConfig};
@@ -44,7 +44,7 @@ pub(super) fn cache(r: &Reader<'_>) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// One expected server is bootstrap mode.
+/// Resolves the bootstrap settings. `bootstrap_expect = 1` is equivalent to `bootstrap`.
 pub(super) fn bootstrap(r: &Reader<'_>) -> (bool, i64) {
     let (bootstrap, expect) = (r.bool("bootstrap", false), r.int("bootstrap_expect", 0));
     if expect == 1 {
@@ -54,7 +54,7 @@ pub(super) fn bootstrap(r: &Reader<'_>) -> (bool, i64) {
     (bootstrap, expect)
 }
 
-/// Rules in their order, the first broken one ends it.
+/// Runs the rules in order, and stops at the first violation.
 pub(super) fn validate(
     r: &Reader<'_>,
     env: &Env<'_>,
@@ -179,7 +179,7 @@ fn bootstrap_rules(r: &Reader<'_>, c: &RuntimeConfig, expect: i64) -> Result<(),
     Ok(())
 }
 
-/// Federation through mesh gateways.
+/// Validates federation through mesh gateways.
 fn federation(c: &RuntimeConfig) -> Result<(), ConfigError> {
     if c.connect.mesh_gateway_wan_federation {
         let this = "'connect.enable_mesh_gateway_wan_federation = true'";
@@ -204,7 +204,7 @@ fn federation(c: &RuntimeConfig) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// What only servers keep on disk.
+/// Validates a server's storage settings, and rejects a legacy `mdb` directory.
 fn server_files(env: &Env<'_>, c: &RuntimeConfig, r: &Reader<'_>) -> Result<(), ConfigError> {
     if !c.server {
         return Ok(());
@@ -230,7 +230,7 @@ fn server_files(env: &Env<'_>, c: &RuntimeConfig, r: &Reader<'_>) -> Result<(), 
     Ok(())
 }
 
-/// What is looked at last.
+/// The final checks, which run after all other validation.
 pub(super) fn late(r: &Reader<'_>, env: &Env<'_>, c: &RuntimeConfig) -> Result<(), ConfigError> {
     let provider = c.connect.ca_provider.as_str();
     if c.connect.enabled && !matches!(provider, "" | "consul" | "vault" | "aws-pca") {

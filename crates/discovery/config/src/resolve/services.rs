@@ -1,6 +1,6 @@
-//! Services, checks and watches of files.
+//! Services, checks and watches defined in configuration files.
 
-use super::{ConfigError, Reader, names, reader::invalid_duration, rule, slips};
+use super::{ConfigError, Reader, names, reader::invalid_duration, rule, lints};
 use crate::{
     decode, hint,
     merge::{Settings, Value},
@@ -20,10 +20,10 @@ use types::{
     validate::{self, Violation},
 };
 
-/// Output that a check keeps when its definition does not say.
+/// The default `output_max_size` of a check.
 const OUTPUT_MAX_SIZE: i64 = 4096;
 
-/// One block, read with its errors collected in one place.
+/// Reads one block, and reports errors to the shared reader.
 struct Block<'a> {
     s: &'a Settings,
     errors: &'a dyn Fn(String),
@@ -84,7 +84,7 @@ impl<'a> Block<'a> {
             Duration::ZERO
         })
     }
-    /// Notes an error at the line of `key`, or else of the block.
+    /// Records an error at the line of `key`, or else of the block.
     fn error(&self, key: &str, text: impl std::fmt::Display) {
         (self.errors)(located(text, self.s.origin(key).or(self.s.start())));
     }
@@ -95,7 +95,7 @@ impl<'a> Block<'a> {
     }
 }
 
-/// A violation, whose text names the fields of the API, with the remedy in the terms of a file.
+/// Formats a violation, which uses API field names, and adds a hint in configuration file syntax.
 fn explained(violation: &Violation) -> String {
     let remedy: &str = match violation {
         Violation::ProxyMode(mode) => &hint::one_of(mode, &["direct", "transparent"]),
@@ -172,7 +172,7 @@ fn check(b: &Block<'_>) -> CheckDefinition {
     }
 }
 
-/// `None` for the mode that is written as nothing.
+/// Reads the mesh gateway mode, which is empty by default.
 fn mesh_gateway(b: &Block<'_>) -> MeshGatewayConfig {
     let mode = b.text("mesh_gateway.mode");
     b.noted("mesh_gateway.mode", validate::mesh_gateway_mode(&mode));
@@ -333,7 +333,7 @@ fn sidecar(b: &Block<'_>) -> ServiceDefinition {
 }
 
 impl<'a> Block<'a> {
-    /// The block under a key that may hold dots.
+    /// Returns the child block under `key`, without treating dots as path separators.
     fn named(&self, key: &str) -> Option<Self> {
         match self.s.0.get(key) {
             Some(Value::Map(s)) => Some(Block { s, errors: self.errors }),
@@ -342,7 +342,7 @@ impl<'a> Block<'a> {
     }
 }
 
-/// Who owns a definition of an agent: the partition is that of the node, whose services are all in one.
+/// A definition's tenancy. Its partition is always that of the node.
 fn owner(r: &Reader<'_>, b: &Block<'_>) -> Tenancy {
     let own = names::owner(r);
     let given = own.named(&b.text("partition"), &b.text("namespace"));
@@ -416,7 +416,7 @@ pub(super) fn watches(r: &Reader<'_>) -> Vec<WatchDefinition> {
         .collect()
 }
 
-/// The rules of definitions: of a service with `kind` and of all checks; of a sidecar block only the locality.
+/// Validates services that have a `kind`, all checks, and the locality of sidecar blocks.
 pub(super) fn validate(c: &RuntimeConfig) -> Result<(), ConfigError> {
     for (service, block) in c.services.iter().zip(c.written.blocks("services")) {
         validate_service(service, block).map_err(rule)?;
@@ -447,30 +447,30 @@ fn validate_service(s: &ServiceDefinition, block: &Settings) -> Result<(), Strin
     validate_checks(&s.checks, block).map_err(|e| format!("service {name}: {e}"))
 }
 
-/// What a file of definitions holds.
+/// A parsed service definition file.
 #[derive(Debug)]
 pub struct ServiceFile {
-    /// Its services, and where each begins.
+    /// The services, each with its source location.
     pub services: Vec<(ServiceDefinition, Option<Origin>)>,
     /// Likely mistakes.
     pub warnings: Vec<String>,
 }
 
-/// Why a file of definitions is refused.
+/// An invalid service definition file.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ServiceFileError {
-    /// Not a text of its format.
+    /// A syntax error.
     #[error("{0}")]
     Syntax(text::SyntaxError),
     /// Wrong types or unknown keys.
     #[error("{0}")]
     Decode(decode::DecodeError),
-    /// Bad values, all of them.
+    /// All invalid values.
     #[error("{}", types::validate::error_list(.0.iter()))]
     Values(Vec<String>),
 }
 
-/// The services of a file, as `services register` reads it: other keys of a configuration are allowed and ignored.
+/// Parses a file for `services register`. Configuration keys other than services are ignored.
 ///
 /// # Errors
 /// [`ServiceFileError`].
@@ -479,7 +479,7 @@ pub fn parse_service_file(name: &str, text: &str, format: Format) -> Result<Serv
     let mut settings = decode::decode_file(name, &root).map_err(ServiceFileError::Decode)?.settings;
     crate::deprecated::rewrite(&mut settings, &mut Vec::new());
     let r = Reader::new(&settings);
-    // Whether its partition is that of an agent, the agent says.
+    // Keep the partition as written. The agent validates it on registration.
     let list = services_of(&r, |_, b| Tenancy::new(&b.text("partition"), &b.text("namespace")));
     let mut errors = r.take_errors();
     let mut services = Vec::new();
@@ -493,7 +493,7 @@ pub fn parse_service_file(name: &str, text: &str, format: Format) -> Result<Serv
     if !errors.is_empty() {
         return Err(ServiceFileError::Values(errors));
     }
-    slips::in_definitions(&r);
+    lints::in_definitions(&r);
     for check in settings.blocks("checks") {
         r.warn(located(
             "a check outside a service is not registered; move it into the service's block",

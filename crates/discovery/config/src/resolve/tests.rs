@@ -47,7 +47,7 @@ fn dev_needs_nothing() {
 }
 
 #[test]
-fn a_read_replica_that_cannot_be_one_is_told() {
+fn an_ineffective_read_replica_warns() {
     let warnings = |more: &str| {
         let text = format!("{BASE}read_replica = true\n{more}");
         build(&sources(&[&text], &[]), &machine()).unwrap().warnings.join("\n")
@@ -219,7 +219,7 @@ fn a_tolerated_mistake_logs_a_warning() {
     }
 }
 
-/// Paths of all settings that a source may still hold when the configuration is built.
+/// Collects the paths of all settings that remain after deprecated keys are rewritten.
 fn paths(fields: &[Field], prefix: &str, out: &mut Vec<String>) {
     for f in fields.iter().filter(|f| !matches!(f.rule, Rule::Fixed | Rule::Enterprise)) {
         let name = if prefix.is_empty() { f.name.to_owned() } else { format!("{prefix}.{}", f.name) };
@@ -231,7 +231,7 @@ fn paths(fields: &[Field], prefix: &str, out: &mut Vec<String>) {
 }
 
 #[test]
-fn every_key_is_read_or_said_to_have_no_effect() {
+fn every_key_is_read_or_listed_as_ineffective() {
     let text = format!("{BASE}server = true\n");
     let merged = merge_sources(&sources(&[&text], &[]), &mut Vec::new()).unwrap();
     let r = Reader::new(&merged);

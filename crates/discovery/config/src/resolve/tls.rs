@@ -20,7 +20,7 @@ const SUITES: &[&str] = &[
     "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
 ];
 
-/// Keys written in a part where they mean nothing.
+/// Rejects keys in a `tls` stanza that does not support them.
 fn misplaced(r: &Reader<'_>) -> Result<(), ConfigError> {
     for part in ["defaults", "internal_rpc", "https"] {
         if r.is_set(&format!("tls.{part}.use_auto_cert")) {
@@ -40,7 +40,7 @@ fn misplaced(r: &Reader<'_>) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// The part in which `key` is set for `part`: its own or the defaults.
+/// The stanza that supplies `key` for the listener `part`: its own or `tls.defaults`.
 fn owner(r: &Reader<'_>, part: &str, key: &str) -> String {
     let own = format!("tls.{part}.{key}");
     if r.is_set(&own) { own } else { format!("tls.defaults.{key}") }
@@ -73,7 +73,7 @@ fn suites(r: &Reader<'_>, path: &str) -> Vec<Str> {
         }
         out.push(Str::new(name));
     }
-    // With no other suite, the agent does not start.
+    // Only warn if a supported suite remains. With none, startup fails.
     if (1..out.len()).contains(&out.iter().filter(|suite| suite.contains("_CBC_")).count()) {
         r.warn(format!("{path}: the CBC suites are ignored"));
     }
@@ -91,7 +91,7 @@ fn listener(r: &Reader<'_>, part: &str) -> TlsListener {
         if same_part {
             r.error(format!("{suites_path}: TLS 1.3 cipher suites are not configurable"));
         }
-        // An inherited list means nothing for this version.
+        // Inherited cipher suites do not apply to this TLS version.
         cipher_suites.clear();
     }
     TlsListener {

@@ -1,4 +1,4 @@
-//! Mistakes that stop Consul. They are warnings here, because earlier releases start with them.
+//! Mistakes that Consul rejects. They are only warnings here, because earlier Praetor releases accepted them.
 
 use super::Reader;
 use crate::{merge::Value, quote, settings::RuntimeConfig};

@@ -1,4 +1,4 @@
-//! The web interface.
+//! Web UI settings.
 
 use super::{ConfigError, Reader, rule};
 use crate::{
@@ -104,7 +104,7 @@ pub(super) fn check(ui: &UiSettings) -> Result<(), ConfigError> {
             )));
         }
         if !is_web_url(url) {
-            // The message has always shown the address of the metrics server.
+            // For compatibility, the message shows the metrics proxy's URL.
             return Err(rule(format!(
                 "ui_config.dashboard_url_templates values must be a valid http or https URL. received: {}",
                 quoted(base)

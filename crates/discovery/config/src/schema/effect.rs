@@ -1,8 +1,8 @@
-//! Keys that are read and checked, but that nothing acts on yet. A source that sets one is told so.
+//! Keys that are parsed and validated but not implemented. Setting one produces a warning.
 //!
-//! Whoever builds a part takes its keys off this list.
+//! Remove a key from this list when implementing it.
 
-/// Dotted paths; a stanza stands for all keys in it.
+/// Dotted paths. A stanza's path covers all keys in it.
 pub const NO_EFFECT_YET: &[&str] = &[
     "acl.role_ttl",
     "advertise_reconnect_timeout",

@@ -3,7 +3,7 @@
 use super::{IfAddr, filter};
 use std::net::IpAddr;
 
-/// The number behind an address, and how many bits it has.
+/// An address as an integer, and its width in bits.
 fn number(ip: IpAddr) -> (u128, u32) {
     match ip {
         IpAddr::V4(a) => (u128::from(u32::from(a)), 32),
@@ -23,7 +23,7 @@ fn mask(bits: u8, width: u32) -> u128 {
     cleared & all
 }
 
-/// First and last number of the network.
+/// The network's first and last address as integers, and their width in bits.
 fn bounds(i: &IfAddr) -> (u128, u128, u32) {
     let (n, width) = number(i.ip);
     let mask = mask(i.bits, width);
@@ -41,7 +41,7 @@ pub(super) fn string(i: &IfAddr) -> String {
 pub(super) fn of(i: &IfAddr, name: &str) -> Result<String, String> {
     let (n, width) = number(i.ip);
     let (first, last, _) = bounds(i);
-    // The ends of a network are not for hosts, unless there is nothing else.
+    // The network and broadcast addresses are unusable, unless the network has no others.
     let room = last - first >= 2 && width == 32;
     let v4 = width == 32;
     Ok(match name {
@@ -85,7 +85,7 @@ fn flags(i: &IfAddr) -> String {
         .join("|")
 }
 
-/// `address` or `network` moved by a signed number, or a new `mask`.
+/// Offsets the `address` or `network` by a signed value, or applies a new `mask`.
 pub(super) fn math(i: &IfAddr, operation: &str, value: &str) -> Result<IfAddr, String> {
     let (n, width) = number(i.ip);
     let (first, last, _) = bounds(i);
@@ -110,7 +110,7 @@ pub(super) fn math(i: &IfAddr, operation: &str, value: &str) -> Result<IfAddr, S
         "mask" => {
             let bits = value.parse::<u8>().ok().filter(|b| u32::from(*b) <= width);
             let bits = bits.ok_or_else(|| format!("unable to convert {value:?} to a mask size"))?;
-            // The network grows, or stays what it is.
+            // The prefix length never increases.
             IfAddr { ip: address(n & mask(bits, width), width), bits: bits.min(i.bits), ..i.clone() }
         }
         other => return Err(format!("unsupported math operation: {other:?}")),

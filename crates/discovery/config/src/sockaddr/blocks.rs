@@ -1,4 +1,4 @@
-//! Address blocks that RFCs set aside.
+//! Address blocks reserved by RFCs.
 
 use crate::settings::Cidr;
 use std::net::IpAddr;
@@ -86,7 +86,7 @@ const BLOCKS: &[(u32, &[&str])] = &[
     (7335, &["192.0.0.0/29"]),
 ];
 
-/// What no router forwards.
+/// Blocks that are not forwardable.
 const NOT_FORWARDED: &[&str] = &[
     "0.0.0.0/8",
     "127.0.0.0/8",
@@ -127,7 +127,7 @@ fn within(ip: IpAddr, blocks: &[&str]) -> bool {
         .any(|c| c.addr.is_ipv4() == ip.is_ipv4() && c.contains_exactly(ip))
 }
 
-/// Whether `ip` is in a block of RFC `number`; `None` for an RFC that names none.
+/// Whether `ip` is in a block of RFC `number`, or `None` if that RFC defines no known blocks.
 pub(super) fn in_rfc(number: u32, ip: IpAddr) -> Option<bool> {
     BLOCKS.iter().find(|(n, _)| *n == number).map(|(_, blocks)| within(ip, blocks))
 }

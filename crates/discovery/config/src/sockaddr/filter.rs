@@ -5,7 +5,7 @@ use crate::settings::Cidr;
 use pattern::Regex;
 use std::{cmp::Ordering, net::IpAddr};
 
-/// The addresses that `selector` with `param` matches (`keep`) or does not match.
+/// Returns the addresses that match `selector` and `param` if `keep` is set, or else those that do not.
 pub(super) fn select(
     selector: &str,
     param: &str,
@@ -195,7 +195,7 @@ impl Order {
     }
 }
 
-/// Sorts by the keys in order; what they leave equal keeps its order.
+/// Stably sorts by the given keys.
 pub(super) fn sort(list: &mut [IfAddr], keys: &[Order]) {
     list.sort_by(|a, b| keys.iter().map(|k| k.compare(a, b)).find(|o| o.is_ne()).unwrap_or(Ordering::Equal));
 }

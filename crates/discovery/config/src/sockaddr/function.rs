@@ -1,4 +1,4 @@
-//! Running pipelines.
+//! Evaluates template pipelines.
 
 use super::{
     IfAddr, attr,
@@ -7,8 +7,8 @@ use super::{
     parse::{Command, Operand, OperandKind, Piece, Pipeline},
 };
 
-/// What failed, and where in the template.
-pub(super) struct Failed {
+/// An evaluation error and its position in the template.
+pub(super) struct EvalError {
     pub(super) offset: usize,
     pub(super) at: String,
     pub(super) what: String,
@@ -21,7 +21,7 @@ enum Value {
     Addrs(Vec<IfAddr>),
 }
 
-pub(super) fn run(pieces: &[Piece], interfaces: &[IfAddr]) -> Result<String, Failed> {
+pub(super) fn run(pieces: &[Piece], interfaces: &[IfAddr]) -> Result<String, EvalError> {
     let mut out = String::new();
     for piece in pieces {
         match piece {
@@ -40,7 +40,7 @@ pub(super) fn run(pieces: &[Piece], interfaces: &[IfAddr]) -> Result<String, Fai
     Ok(out)
 }
 
-fn pipeline(p: &Pipeline, interfaces: &[IfAddr]) -> Result<Value, Failed> {
+fn pipeline(p: &Pipeline, interfaces: &[IfAddr]) -> Result<Value, EvalError> {
     let mut last = None;
     for c in &p.0 {
         last = Some(command(c, last, interfaces)?);
@@ -48,7 +48,7 @@ fn pipeline(p: &Pipeline, interfaces: &[IfAddr]) -> Result<Value, Failed> {
     Ok(last.unwrap_or(Value::Text(String::new())))
 }
 
-fn operand(o: &Operand, interfaces: &[IfAddr]) -> Result<Value, Failed> {
+fn operand(o: &Operand, interfaces: &[IfAddr]) -> Result<Value, EvalError> {
     Ok(match &o.kind {
         OperandKind::Text(t) => Value::Text(t.clone()),
         OperandKind::Int(n) => Value::Int(*n),
@@ -69,8 +69,8 @@ fn clone_function(kind: &OperandKind) -> OperandKind {
     }
 }
 
-fn command(c: &Command, piped: Option<Value>, interfaces: &[IfAddr]) -> Result<Value, Failed> {
-    let fail = |what: String| Failed { offset: c.offset, at: shown(c), what };
+fn command(c: &Command, piped: Option<Value>, interfaces: &[IfAddr]) -> Result<Value, EvalError> {
+    let fail = |what: String| EvalError { offset: c.offset, at: format_command(c), what };
     let Some((first, rest)) = c.operands.split_first() else { return Err(fail("empty command".to_owned())) };
     let OperandKind::Function(name) = &first.kind else {
         if !rest.is_empty() || piped.is_some() {
@@ -80,10 +80,10 @@ fn command(c: &Command, piped: Option<Value>, interfaces: &[IfAddr]) -> Result<V
     };
     let mut args = Args { values: Vec::new(), at: 0, count: 0, name };
     for o in rest {
-        args.values.push((o.offset, shown_operand(o), operand(o, interfaces)?));
+        args.values.push((o.offset, format_operand(o), operand(o, interfaces)?));
     }
     if let Some(v) = piped {
-        args.values.push((c.offset, shown(c), v));
+        args.values.push((c.offset, format_command(c), v));
     }
     args.count = args.values.len();
     call(&mut args, interfaces).map_err(|e| match e {
@@ -96,7 +96,7 @@ fn command(c: &Command, piped: Option<Value>, interfaces: &[IfAddr]) -> Result<V
 }
 
 enum CallError {
-    Argument(Failed),
+    Argument(EvalError),
     Count(usize),
     Refused(String),
 }
@@ -153,7 +153,7 @@ fn wrong_type((offset, at, value): &(usize, String, Value), want: &str) -> CallE
         Value::Addrs(_) => "a list of interface addresses".to_owned(),
     };
     let what = format!("expected {want}; found {found}");
-    CallError::Argument(Failed { offset: *offset, at: at.clone(), what })
+    CallError::Argument(EvalError { offset: *offset, at: at.clone(), what })
 }
 
 fn call(a: &mut Args<'_>, all: &[IfAddr]) -> Result<Value, CallError> {
@@ -176,9 +176,9 @@ fn call(a: &mut Args<'_>, all: &[IfAddr]) -> Result<Value, CallError> {
         "GetPrivateInterfaces" => Value::Addrs(routable(all, true)),
         "GetPublicInterfaces" => Value::Addrs(routable(all, false)),
         "GetPrivateIP" => first(&routable(all, true)),
-        "GetPrivateIPs" => every(&routable(all, true)),
+        "GetPrivateIPs" => join_ips(&routable(all, true)),
         "GetPublicIP" => first(&routable(all, false)),
-        "GetPublicIPs" => every(&routable(all, false)),
+        "GetPublicIPs" => join_ips(&routable(all, false)),
         "GetInterfaceIP" => {
             let pattern = a.text()?;
             let mut list = filter::select("name", &pattern, all, true)?;
@@ -190,7 +190,7 @@ fn call(a: &mut Args<'_>, all: &[IfAddr]) -> Result<Value, CallError> {
             let pattern = a.text()?;
             let mut list = filter::select("name", &pattern, all, true)?;
             filter::sort(&mut list, &[Order::asc("type"), Order::asc("size")]);
-            every(&list)
+            join_ips(&list)
         }
         "include" | "exclude" => {
             let keep = a.name == "include";
@@ -255,7 +255,7 @@ fn call(a: &mut Args<'_>, all: &[IfAddr]) -> Result<Value, CallError> {
     })
 }
 
-/// Addresses that can be reached from other hosts, the likeliest first.
+/// Routable addresses, with the best candidate first.
 fn routable(all: &[IfAddr], private: bool) -> Vec<IfAddr> {
     let mut list: Vec<IfAddr> = all
         .iter()
@@ -270,18 +270,18 @@ fn first(list: &[IfAddr]) -> Value {
     Value::Text(list.first().map(|i| i.ip.to_string()).unwrap_or_default())
 }
 
-fn every(list: &[IfAddr]) -> Value {
+fn join_ips(list: &[IfAddr]) -> Value {
     let texts: Vec<String> = list.iter().map(|i| i.ip.to_string()).collect();
     Value::Text(texts.join(" "))
 }
 
-/// A command as it is shown in messages.
-fn shown(c: &Command) -> String {
-    let parts: Vec<String> = c.operands.iter().map(shown_operand).collect();
+/// Formats a command for error messages.
+fn format_command(c: &Command) -> String {
+    let parts: Vec<String> = c.operands.iter().map(format_operand).collect();
     parts.join(" ")
 }
 
-fn shown_operand(o: &Operand) -> String {
+fn format_operand(o: &Operand) -> String {
     match &o.kind {
         OperandKind::Function(n) => n.clone(),
         OperandKind::Text(t) => crate::quote(t),
@@ -289,7 +289,7 @@ fn shown_operand(o: &Operand) -> String {
         OperandKind::Bool(b) => b.to_string(),
         OperandKind::Dot => ".".to_owned(),
         OperandKind::Group(p) => {
-            let parts: Vec<String> = p.0.iter().map(shown).collect();
+            let parts: Vec<String> = p.0.iter().map(format_command).collect();
             format!("({})", parts.join(" | "))
         }
     }

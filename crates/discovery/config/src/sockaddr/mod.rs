@@ -1,7 +1,7 @@
-//! Address templates (`{{ GetInterfaceIP "eth0" }}`): pure over a list of interface addresses.
+//! go-sockaddr templates (`{{ GetInterfaceIP "eth0" }}`), evaluated against a given list of interface addresses.
 //!
-//! The language is the part of Go's `text/template` that addresses need: text around `{{ … }}`, pipelines, literals,
-//! parentheses, comments and trim markers.
+//! The language is a subset of Go's `text/template`: text around `{{ … }}`, pipelines, literals, parentheses, comments and trim
+//! markers.
 
 mod attr;
 mod blocks;
@@ -24,29 +24,29 @@ pub struct IfAddr {
     pub bits: u8,
     /// The interface is up.
     pub up: bool,
-    /// It has a broadcast address.
+    /// The interface has a broadcast address.
     pub broadcast: bool,
-    /// It is a loopback interface.
+    /// The interface is a loopback interface.
     pub loopback: bool,
-    /// It is a point-to-point link.
+    /// The interface is a point-to-point link.
     pub point_to_point: bool,
-    /// It takes multicast.
+    /// The interface supports multicast.
     pub multicast: bool,
-    /// It holds the default route.
+    /// The interface has the default route.
     pub default_route: bool,
 }
 
-/// Why a template could not be expanded. `Display` is the outward text.
+/// A template expansion error. `Display` is the user-facing message.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TemplateError {
-    /// The text is not a template.
+    /// The template has a syntax error.
     #[error("unable to parse template {}: template: sockaddr.Parse:{line}: {what}", crate::quote(.template))]
     Parse {
         /// The template.
         template: String,
-        /// Line in it.
+        /// The line within the template.
         line: usize,
-        /// What is wrong.
+        /// The cause.
         what: String,
     },
     /// A function refused its input.
@@ -57,13 +57,13 @@ pub enum TemplateError {
     Execute {
         /// The template.
         template: String,
-        /// Line in it.
+        /// The line within the template.
         line: usize,
         /// Column, from 0.
         column: usize,
         /// The part that failed.
         at: String,
-        /// What is wrong.
+        /// The cause.
         what: String,
     },
 }

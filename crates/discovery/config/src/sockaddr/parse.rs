@@ -1,4 +1,4 @@
-//! Templates as text and pipelines.
+//! Parses templates into literal text and pipelines.
 
 /// Text or a pipeline.
 pub(super) enum Piece {
@@ -30,8 +30,8 @@ pub(super) enum OperandKind {
     Group(Pipeline),
 }
 
-/// Line and message.
-type Wrong = (usize, String);
+/// A parse error's line and message.
+type ParseError = (usize, String);
 
 const DEPTH_MAX: usize = 32;
 
@@ -58,7 +58,7 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "unique",
 ];
 
-pub(super) fn parse(text: &str) -> Result<Vec<Piece>, Wrong> {
+pub(super) fn parse(text: &str) -> Result<Vec<Piece>, ParseError> {
     let mut p = Parser { text, at: 0 };
     let mut out = Vec::new();
     let mut trim_left = false;
@@ -119,10 +119,10 @@ impl Parser<'_> {
         let rest = self.rest();
         self.at += rest.len() - rest.trim_start().len();
     }
-    fn wrong(&self, what: impl Into<String>) -> Wrong {
+    fn wrong(&self, what: impl Into<String>) -> ParseError {
         (self.text[..self.at].matches('\n').count() + 1, what.into())
     }
-    fn unexpected(&self, place: &str) -> Wrong {
+    fn unexpected(&self, place: &str) -> ParseError {
         match self.peek() {
             None => self.wrong("unclosed action"),
             Some(c) => self.wrong(format!("unexpected {:?} in {place}", c.to_string())),
@@ -134,7 +134,7 @@ impl Parser<'_> {
         rest.starts_with("}}") || rest.starts_with("-}}") || rest.starts_with(')')
     }
 
-    fn pipeline(&mut self, depth: usize) -> Result<Pipeline, Wrong> {
+    fn pipeline(&mut self, depth: usize) -> Result<Pipeline, ParseError> {
         if depth > DEPTH_MAX {
             return Err(self.wrong("nested too deeply"));
         }
@@ -152,7 +152,7 @@ impl Parser<'_> {
         }
     }
 
-    fn command(&mut self, depth: usize) -> Result<Command, Wrong> {
+    fn command(&mut self, depth: usize) -> Result<Command, ParseError> {
         self.skip_blank();
         let offset = self.at;
         let mut operands = Vec::new();
@@ -168,7 +168,7 @@ impl Parser<'_> {
         }
     }
 
-    fn operand(&mut self, depth: usize) -> Result<Operand, Wrong> {
+    fn operand(&mut self, depth: usize) -> Result<Operand, ParseError> {
         let offset = self.at;
         let kind = match self.peek() {
             Some('"') => OperandKind::Text(self.quoted()?),
@@ -225,7 +225,7 @@ impl Parser<'_> {
         Ok(Operand { offset, kind })
     }
 
-    fn quoted(&mut self) -> Result<String, Wrong> {
+    fn quoted(&mut self) -> Result<String, ParseError> {
         let mut out = String::new();
         let mut chars = self.rest().char_indices().skip(1);
         while let Some((i, c)) = chars.next() {
@@ -238,7 +238,7 @@ impl Parser<'_> {
                 '\\' => match chars.next().map(|(_, c)| c) {
                     Some('n') => out.push('\n'),
                     Some('t') => out.push('\t'),
-                    // A backslash before a regular-expression letter is kept only if it is doubled.
+                    // Regex escapes such as `\d` need a doubled backslash inside a quoted string.
                     Some(c @ ('"' | '\\' | '\'')) => out.push(c),
                     _ => return Err(self.wrong("invalid syntax in string")),
                 },

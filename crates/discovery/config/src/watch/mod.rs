@@ -1,4 +1,4 @@
-//! Watches of the configuration: what they look at and what they call.
+//! Configured watches: their targets and handlers.
 
 mod params;
 
@@ -7,7 +7,7 @@ use params::Params;
 use std::time::Duration;
 use types::{SecretToken, Str};
 
-/// What a watch looks at.
+/// The data that a watch monitors.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Target {
     /// One key.
@@ -20,34 +20,34 @@ pub enum Target {
     Nodes,
     /// Instances of a service.
     Service {
-        /// Its name.
+        /// The service name.
         service: Str,
         /// Tags that instances must have.
         tags: Vec<Str>,
-        /// Healthy ones only.
+        /// Whether to return only passing instances.
         passing_only: bool,
     },
-    /// Checks: of a service, in a state, or all.
+    /// Health checks, optionally filtered by service or state.
     Checks {
         /// Service, empty = any.
         service: Str,
         /// State, empty = any.
         state: Str,
     },
-    /// User events, empty = any.
+    /// User events with this name, or all if it is empty.
     Event(Str),
     /// A service of this agent.
     AgentService(Str),
 }
 
-/// What a watch calls.
+/// The handler that a watch invokes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Handler {
     /// A program with arguments.
     Args(Vec<Str>),
-    /// A line for the shell (deprecated).
+    /// A shell command (deprecated).
     Shell(Str),
-    /// A web server.
+    /// An HTTP endpoint.
     Http {
         /// URL.
         path: Str,
@@ -55,49 +55,49 @@ pub enum Handler {
         method: Str,
         /// Timeout.
         timeout: Duration,
-        /// Further headers.
+        /// Additional request headers.
         header: Vec<(Str, Vec<Str>)>,
-        /// No certificate check.
+        /// Whether to skip certificate verification.
         tls_skip_verify: bool,
     },
 }
 
-/// What a watch asks for, without what it calls.
+/// A watch's query, without its handler.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Plan {
-    /// What it looks at.
+    /// The data to watch.
     pub target: Target,
-    /// Datacenter, empty = own.
+    /// The datacenter, or empty for the local one.
     pub datacenter: Str,
     /// Token, empty = none.
     pub token: SecretToken,
-    /// Stale answers will do.
+    /// Whether stale reads are allowed.
     pub stale: bool,
     /// Filter expression.
     pub filter: Str,
 }
 
-/// A checked watch.
+/// A validated watch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Watch {
-    /// What it asks for.
+    /// The query.
     pub plan: Plan,
-    /// What it calls.
+    /// The handler to invoke on changes.
     pub handler: Handler,
 }
 
-/// Checks watches.
+/// Parses and validates watches.
 ///
 /// # Errors
-/// The text about the first bad one.
+/// The message for the first invalid watch.
 pub fn parse_all(list: &[WatchDefinition]) -> Result<Vec<Watch>, String> {
     list.iter().map(parse).collect()
 }
 
-/// Checks one watch.
+/// Parses and validates one watch.
 ///
 /// # Errors
-/// The text for the operator.
+/// A message for the operator.
 pub fn parse(definition: &WatchDefinition) -> Result<Watch, String> {
     let raw = &definition.0;
     if raw.contains_key("handler") && raw.contains_key("args") {
@@ -124,21 +124,21 @@ pub fn parse(definition: &WatchDefinition) -> Result<Watch, String> {
     Ok(Watch { plan: watch.plan, handler })
 }
 
-/// Checks parameters without a handler, as the command `watch` takes them.
+/// Parses watch parameters without a handler, for the `watch` command.
 ///
 /// # Errors
-/// The text for the operator.
+/// A message for the operator.
 pub fn plan(params: serde_json::Map<String, serde_json::Value>) -> Result<Plan, String> {
     general(&mut Params::new(params)).map(|(half, _)| half.plan)
 }
 
-/// A watch whose script is not looked at yet.
-struct Half {
+/// A watch whose script handler is not parsed yet.
+struct PartialWatch {
     plan: Plan,
     handler: Option<Handler>,
 }
 
-fn general(p: &mut Params) -> Result<(Half, Str), String> {
+fn general(p: &mut Params) -> Result<(PartialWatch, Str), String> {
     let datacenter = p.text("datacenter")?;
     let token = SecretToken::new(p.text("token")?);
     let kind = p.text("type")?;
@@ -160,7 +160,7 @@ fn general(p: &mut Params) -> Result<(Half, Str), String> {
         _ => Str::default(),
     };
     p.finish()?;
-    Ok((Half { plan: Plan { target, datacenter, token, stale, filter }, handler }, handler_type))
+    Ok((PartialWatch { plan: Plan { target, datacenter, token, stale, filter }, handler }, handler_type))
 }
 
 fn required(p: &mut Params, key: &str, what: &str) -> Result<Str, String> {
@@ -226,7 +226,7 @@ fn script(raw: &serde_json::Map<String, serde_json::Value>) -> Result<Handler, S
     match (raw.get("handler"), raw.get("args")) {
         (Some(Json::String(line)), _) => Ok(Handler::Shell(Str::new(line))),
         (Some(_), _) => Err("Watch handler must be a string".to_owned()),
-        // A list of one arrives as its element.
+        // The decoder unwraps a single-element list into a string.
         (None, Some(Json::String(one))) => Ok(Handler::Args(vec![Str::new(one)])),
         (None, Some(Json::Array(list))) if !list.is_empty() => {
             let words: Option<Vec<Str>> = list.iter().map(|v| v.as_str().map(Str::new)).collect();

@@ -1,4 +1,4 @@
-//! Parameters of a watch, taken out one by one.
+//! Watch parameters, which are consumed as they are parsed.
 
 use serde_json::{Map, Value as Json};
 use types::Str;
@@ -18,7 +18,7 @@ impl Params {
         }
         Self { rest: raw, shown: Json::Object(shown).to_string() }
     }
-    /// All parameters without secrets.
+    /// The parameters formatted for messages, without secrets.
     pub(super) fn shown(&self) -> &str {
         &self.shown
     }
@@ -42,7 +42,7 @@ impl Params {
             Some(_) => Err(format!("Expecting {key} to be a boolean")),
         }
     }
-    /// A text or a list of texts.
+    /// Takes a string or a list of strings.
     pub(super) fn texts(&mut self, key: &str) -> Result<Vec<Str>, String> {
         let wrong = || format!("Expecting {key} to be a string or a list of strings");
         match self.rest.remove(key) {
@@ -58,7 +58,7 @@ impl Params {
             _ => None,
         }
     }
-    /// Header lists; a single text stands for a list of one.
+    /// Takes a header map. A single string counts as a one-element list.
     pub(super) fn headers(&mut self, key: &str) -> Vec<(Str, Vec<Str>)> {
         let Some(Json::Object(o)) = self.rest.remove(key) else { return Vec::new() };
         let list = |v: &Json| match v {
@@ -68,7 +68,7 @@ impl Params {
         };
         o.iter().map(|(k, v)| (Str::new(k), list(v))).collect()
     }
-    /// Nothing may be left.
+    /// Fails if any parameter was not consumed.
     pub(super) fn finish(&self) -> Result<(), String> {
         if self.rest.is_empty() {
             return Ok(());

@@ -62,18 +62,18 @@ fn load_file(path: &Path, more: &str) -> Built {
     build(&sources, &machine()).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
 }
 
-/// Definitions are completed by what an agent needs.
+/// Whether the file holds only definitions, and needs base agent settings to load.
 fn is_definition(path: &Path) -> bool {
     let in_mesh = path.parent().is_some_and(|p| p.ends_with("mesh"));
     in_mesh || matches!(path.file_name().and_then(|n| n.to_str()), Some("service.hcl" | "web.hcl"))
 }
 
-/// Configuration entries are for `config write`.
+/// Whether the file is a config entry for `config write`.
 fn is_entry(path: &Path) -> bool {
     path.parent().is_some_and(|p| p.ends_with("entries"))
 }
 
-/// There is an example for each kind that can be written, and each keeps the rules.
+/// Every writable entry kind has a valid example.
 #[test]
 fn all_entries_load() {
     use types::entry::EntryKind;
@@ -111,7 +111,7 @@ fn all_examples_load() {
         let more = if is_definition(&path) {
             "data_dir = \"/d\"\nbind_addr = \"127.0.0.1\"".to_owned()
         } else if path.ends_with("federation/secondary.hcl") {
-            // It is given beside the file of all servers.
+            // This file is meant to be loaded together with the shared `server.hcl`.
             fs::read_to_string(path.with_file_name("server.hcl")).unwrap() + "datacenter = \"dc2\""
         } else {
             String::new()
@@ -120,7 +120,7 @@ fn all_examples_load() {
     }
 }
 
-/// What the manual shows as a configuration is one.
+/// Every configuration block in the manual is valid.
 #[test]
 fn all_blocks_of_the_manual_load() {
     let docs = configs().join("../docs");
@@ -166,9 +166,9 @@ fn old_style_files() {
     );
     assert!(c.tls.verify_server_hostname);
     for key in ["ca_file", "cert_file", "key_file", "verify_incoming_rpc", "ui"] {
-        let said =
+        let warning_count =
             built.warnings.iter().filter(|w| w.contains(&format!("The '{key}' field is deprecated"))).count();
-        assert_eq!(said, 1, "{key}: {:?}", built.warnings);
+        assert_eq!(warning_count, 1, "{key}: {:?}", built.warnings);
     }
     let client = load_file(&configs().join("old-style-client.hcl"), "").config;
     assert!(!client.server && client.tls.internal_rpc.cert_file.is_some());
@@ -214,7 +214,7 @@ fn the_walk() {
         assert_eq!(c.server, server);
         assert_eq!(c.net.advertise_lan.to_string(), ip);
         assert_eq!(c.net.http[0].to_string(), format!("tcp://{ip}:8500"));
-        // Whoever copies an example must not copy its key.
+        // Examples must not contain a gossip key, which users would copy.
         assert!(c.gossip.encrypt.is_empty());
         assert_eq!(c.join.lan.len(), 3);
     }

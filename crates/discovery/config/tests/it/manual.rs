@@ -36,7 +36,7 @@ const NOT_NEEDED: &[&str] = &[
 /// The documentation of one key.
 struct Line {
     key: &'static str,
-    /// As it would be written.
+    /// The default value, in configuration syntax.
     default: Option<&'static str>,
     meaning: &'static str,
 }
@@ -76,7 +76,7 @@ struct Found {
     status: &'static str,
 }
 
-/// All keys that a user can set, by their path. Services and checks stand by themselves, wherever they are.
+/// Collects all user-settable keys by path. Service and check blocks are listed once, wherever they are nested.
 fn walk(found: &mut BTreeMap<String, Found>, fields: &[Field], path: &str, reloads: bool) {
     for field in fields.iter().filter(|f| !matches!(f.rule, Rule::Fixed | Rule::Enterprise)) {
         let key = if path.is_empty() { field.name.to_owned() } else { format!("{path}.{}", field.name) };
@@ -97,7 +97,7 @@ fn walk(found: &mut BTreeMap<String, Found>, fields: &[Field], path: &str, reloa
             None => "",
         };
         match inner {
-            // The parts of `tls` are alike.
+            // The `tls` stanzas share the same keys.
             Some(_) if matches!(key.as_str(), "tls.https" | "cloud") => {}
             _ if key == "snapshot_agent" || key.starts_with("telemetry.circonus_") => {}
             Some(f) if !repeated(f) && key != "service.tagged_addresses" => walk(found, f, &key, reloads),
@@ -111,13 +111,13 @@ fn schema_keys() -> BTreeMap<String, Found> {
     walk(&mut found, schema::TOP, "", false);
     walk(&mut found, &schema::SERVICE, "service", true);
     walk(&mut found, &schema::CHECK, "check", true);
-    // What the parts of `tls` have in common is told once.
+    // Keys common to the `tls` stanzas are documented once.
     found.retain(|key, _| {
-        let told = |part: &str, own: &str| key.starts_with(part) && key != own;
-        let is_told = told("tls.internal_rpc.", "tls.internal_rpc.verify_server_hostname")
-            || told("tls.grpc.", "tls.grpc.use_auto_cert")
+        let documented = |part: &str, own: &str| key.starts_with(part) && key != own;
+        let is_documented = documented("tls.internal_rpc.", "tls.internal_rpc.verify_server_hostname")
+            || documented("tls.grpc.", "tls.grpc.use_auto_cert")
             || matches!(key.as_str(), "tls.defaults.verify_server_hostname" | "tls.defaults.use_auto_cert");
-        !is_told
+        !is_documented
     });
     found
 }
@@ -196,19 +196,19 @@ fn enterprise(fields: &[Field], path: &str) -> Vec<String> {
 }
 
 #[test]
-fn every_key_is_told_once() {
+fn every_key_is_documented_once() {
     let keys = schema_keys();
-    let mut told = BTreeSet::new();
+    let mut documented = BTreeSet::new();
     for line in lines() {
-        assert!(told.insert(line.key), "{} is told twice", line.key);
+        assert!(documented.insert(line.key), "{} is told twice", line.key);
         assert!(keys.contains_key(line.key), "there is no key {}", line.key);
     }
-    let missing: Vec<_> = keys.keys().filter(|k| !told.contains(k.as_str())).collect();
+    let missing: Vec<_> = keys.keys().filter(|k| !documented.contains(k.as_str())).collect();
     assert!(missing.is_empty(), "manual/keys.txt says nothing of {missing:?}");
 }
 
 #[test]
-fn the_page_is_what_the_schema_says() {
+fn the_page_matches_the_schema() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference/configuration.md");
     if std::env::var_os("PRAETOR_UPDATE").is_some() {
         fs::write(&path, page()).unwrap();
@@ -220,8 +220,8 @@ fn the_page_is_what_the_schema_says() {
     );
 }
 
-/// What an agent runs with, without the record of what was written.
-fn runs_with(text: &str) -> String {
+/// The effective configuration, without the raw settings.
+fn effective_config(text: &str) -> String {
     let file = SourceText { name: "a.hcl".into(), text: text.into(), format: config::text::Format::Hcl };
     let env = Env {
         host_name: "host".into(),
@@ -233,12 +233,12 @@ fn runs_with(text: &str) -> String {
     let sources = Sources { files: vec![file], ..Sources::default() };
     let mut config = build(&sources, &env).unwrap_or_else(|e| panic!("{text}\n{e}")).config;
     config.written = Default::default();
-    // Whether `suspicion_mult` is written matters by design; its value is still compared.
+    // Setting `suspicion_mult` explicitly sets this flag by design, so ignore it. The value is still compared.
     (config.gossip.lan.suspicion_fixed, config.gossip.wan.suspicion_fixed) = (false, false);
     format!("{config:?}")
 }
 
-/// A key that is written with what the page says it is anyway changes nothing.
+/// Setting a key to its documented default changes nothing.
 #[test]
 fn defaults_are_those_of_the_code() {
     let mut wrong = Vec::new();
@@ -262,7 +262,7 @@ fn defaults_are_those_of_the_code() {
             let (name, blocks) = parts.split_last().unwrap();
             let open: String = blocks.iter().map(|b| format!("{b} {{ ")).collect();
             let written = format!("{base} {open}{name} = {default}{}{close}", " }".repeat(blocks.len()));
-            let (with, without) = (runs_with(&written), runs_with(&format!("{base}{close}")));
+            let (with, without) = (effective_config(&written), effective_config(&format!("{base}{close}")));
             if let Some(at) = with.bytes().zip(without.bytes()).position(|(a, b)| a != b) {
                 let around = |text: &str| text[at.saturating_sub(40)..(at + 40).min(text.len())].to_owned();
                 wrong.push(format!(

@@ -1,4 +1,4 @@
-//! Warnings for values with which an agent starts, but which cannot do what was meant.
+//! Warnings for likely mistakes that do not prevent startup.
 //!
 //! They never quote a check's target or a join address, which may hold a password.
 
