@@ -43,12 +43,12 @@ use tokio::{
 const INTERVAL: Duration = Duration::from_secs(60);
 /// Objects per list request. A decoded page is the audit's largest allocation.
 const PAGE_SIZE: u32 = 100;
-/// The limit of all lists of one audit.
+/// The total timeout for the list requests of one audit.
 const LISTS_TIMEOUT: Duration = Duration::from_secs(120);
-/// How many sidecars are asked at once, and for how long.
+/// The maximum number of sidecars queried concurrently.
 const REQUESTS_MAX: usize = 256;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// The limit of all requests of one audit. It suffices for 10,000 silent sidecars.
+/// The total timeout for the sidecar requests of one audit. It allows for 10,000 unresponsive sidecars.
 const SIDECARS_TIMEOUT: Duration = Duration::from_secs(90);
 const STATE_BYTES_MAX: usize = 64 << 10;
 /// How long the first audit waits to learn which pods are refused.
@@ -65,7 +65,7 @@ impl Drop for ClearOnDrop<'_> {
     }
 }
 
-/// Runs until it is dropped. After a failed audit, the metrics of the last one stay, with its timestamp.
+/// Runs audits until dropped. A failed audit keeps the previous metrics and their timestamp.
 pub(crate) async fn run(context: &Context, metrics: &Metrics, refused: &Refused) -> Result<()> {
     let (_clear, started) = (ClearOnDrop(metrics), Instant::now());
     let (notices, queued) = mpsc::channel(EVENTS_MAX);
@@ -92,14 +92,14 @@ pub(crate) async fn run(context: &Context, metrics: &Metrics, refused: &Refused)
 async fn pass(context: &Context, refused: &Refused, sidecars_timeout: Duration) -> Result<Audit> {
     let ca = ca_file::current(&context.install.servers)?.as_deref().map(fingerprints);
     let mut audit = Audit::default();
-    // The sidecars come after the lists, whose continue tokens would otherwise expire.
+    // Finish listing before querying sidecars, so that the lists' continue tokens do not expire.
     let listed = timeout(LISTS_TIMEOUT, check_pods(context, refused, &mut audit)).await;
     let sidecars = listed.context("the API server is too slow to list the pods")??;
-    ask_sidecars(sidecars, ca.as_ref(), sidecars_timeout, &mut audit).await;
+    query_sidecars(sidecars, ca.as_ref(), sidecars_timeout, &mut audit).await;
     Ok(audit)
 }
 
-/// Adds the problems that the objects show. Returns the ready sidecars with their addresses.
+/// Records the problems that are visible in Kubernetes objects. Returns the ready sidecars with their addresses.
 async fn check_pods(
     context: &Context,
     refused: &Refused,
@@ -138,7 +138,7 @@ async fn check_pods(
             if let Some(notice) = refused.as_ref().and_then(|refused| refused.get(&id.uid)) {
                 audit.add_refusal(notice);
             }
-            // A warning says that the sidecar is old, which `ask_sidecars` reports.
+            // Skip warnings: they mean that the sidecar is outdated, which `query_sidecars` reports.
             for finding in services.bypassed_ports(pod).iter().filter(|f| f.severity == Severity::Error) {
                 audit.add(&id, Reason::PortsOutdated, finding);
             }
@@ -152,14 +152,14 @@ async fn check_pods(
     Ok(ready)
 }
 
-/// Those that have not answered within `limit` count as unreachable.
-async fn ask_sidecars(
+/// Queries the state of the sidecars. A sidecar that has not responded within `limit` counts as unreachable.
+async fn query_sidecars(
     mut sidecars: Vec<(Sidecar, SocketAddr)>,
     ca: Option<&BTreeSet<String>>,
     limit: Duration,
     audit: &mut Audit,
 ) {
-    // Otherwise the limit would always cut off the same ones.
+    // Shuffle, so that the timeout does not always skip the same sidecars.
     sidecars.shuffle(&mut rand::rng());
     audit.unreachable = sidecars.len();
     let requests = stream::iter(sidecars)
@@ -169,7 +169,7 @@ async fn ask_sidecars(
         let Ok(Ok(state)) = response else { continue };
         audit.unreachable -= 1;
         for (reason, finding) in sidecar.problems(state.as_ref(), ca) {
-            // A brief outage is usual while a server restarts.
+            // Ignore brief outages, which are normal during a server restart.
             if reason != Reason::Disconnected || finding.severity == Severity::Error {
                 audit.add(&sidecar.pod, reason, &finding);
             }
@@ -222,7 +222,7 @@ mod tests {
         let refusal =
             |uid: &str| (uid.into(), Notice::failure(&PodRef { uid: uid.into(), ..PodRef::default() }, ""));
         let refused = Refused::new(Some(Arc::new([refusal("9999"), refusal("deleted")].into())));
-        // Asking all of them would take 80 s.
+        // Querying all sidecars would take 80 s.
         let audit =
             timeout(Duration::from_secs(60), pass(&context, &refused, Duration::from_millis(100))).await;
         let audit = audit.unwrap().unwrap();

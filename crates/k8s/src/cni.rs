@@ -33,7 +33,7 @@ use tokio::{
 
 /// How often the agent looks for pods that the plugin did not report, and for a replaced network configuration.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
-/// The shortest time between two scans. Any process in the node's network can ask for one.
+/// The minimum time between scans. Any process in the host network namespace can request a scan.
 const SCAN_GAP: Duration = Duration::from_millis(10);
 
 /// The flags of the node agent.
@@ -72,7 +72,7 @@ async fn serve(sandboxes: &mut Sandboxes, mut installer: Option<&mut Installer>)
     let mut scans = None;
     let mut checks = None;
     loop {
-        // The agent of another release may have the sockets. It then serves all pods.
+        // Another release's agent may hold the sockets, in which case it serves all pods.
         scans = scans.or_else(|| bind(NODE_SOCKET));
         checks = checks.or_else(|| bind(CHECK_SOCKET));
         let plugin = tokio::select! {
@@ -96,7 +96,7 @@ async fn accept(listener: Option<&UnixListener>) -> Option<UnixStream> {
     listener?.accept().await.ok().map(|(stream, _)| stream)
 }
 
-/// Returns once the agent has looked for new pods.
+/// Requests a scan for new pods, and waits for the agent to complete it.
 async fn scan() -> Result<()> {
     let mut stream = connect_to_root(NODE_SOCKET).await?;
     let _closed = stream.read(&mut [0]).await?;
@@ -110,7 +110,7 @@ fn listen(name: &str) -> io::Result<net::UnixListener> {
     Ok(listener)
 }
 
-/// Any user can bind an abstract socket, so the peer is checked.
+/// Connects and verifies that the peer is root, because any user can bind an abstract socket.
 async fn connect_to_root(name: &str) -> Result<UnixStream> {
     let stream = UnixStream::connect(format!("\0{name}")).await?;
     let user = stream.peer_cred()?.uid();
@@ -118,7 +118,7 @@ async fn connect_to_root(name: &str) -> Result<UnixStream> {
     Ok(stream)
 }
 
-/// Writes the only message in this direction.
+/// Writes a message. A connection carries only one message in each direction.
 async fn send(stream: &mut UnixStream, message: &impl Serialize) -> Result<()> {
     stream.write_all(&serde_json::to_vec(message)?).await?;
     Ok(stream.shutdown().await?)

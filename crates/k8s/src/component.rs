@@ -1,4 +1,4 @@
-//! What every component in the cluster starts with: its configuration, logs, clients and signal handling.
+//! Common startup of in-cluster components: configuration, logging, clients and signal handling.
 
 use crate::consul::{Consul, Credentials, SERVICE_ACCOUNT_TOKEN};
 use anyhow::{Context as _, Result, anyhow};

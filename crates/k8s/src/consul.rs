@@ -1,7 +1,7 @@
 //! The client of the servers' HTTP API: fails over between hosts, and logs in with the pod's service account.
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use api_client::{Answer, Client, ClientError, Path, Rejection, Settings};
+use api_client::{ApiResponse, Client, ClientError, Path, Rejection, Settings};
 use http::Method;
 use k8s_core::{
     consul::Namespace,
@@ -37,7 +37,7 @@ pub(crate) enum Credentials {
     },
 }
 
-/// The context of every error in the response to a login.
+/// Error context that marks a failed login response.
 #[derive(Debug)]
 pub(crate) struct LoginFailed {
     pub(crate) method: String,
@@ -73,7 +73,7 @@ pub(crate) struct Consul {
 }
 
 impl Consul {
-    /// Does not connect yet. `tasks` owns the connections.
+    /// Creates the client without connecting. `tasks` owns the connections.
     pub(crate) fn new(
         servers: Servers,
         partition: &str,
@@ -95,7 +95,7 @@ impl Consul {
         Ok(self.authenticated(None).await?.token.clone())
     }
 
-    /// Sends a request and returns the response, whatever its status. [`ClientError`] is the cause of a network failure.
+    /// Sends a request and returns the response, whatever its status. Network errors wrap a [`ClientError`].
     pub(crate) async fn call(
         &self,
         method: Method,
@@ -103,7 +103,7 @@ impl Consul {
         query: Query<'_>,
         body: Option<&Value>,
         timeout: Duration,
-    ) -> Result<Answer> {
+    ) -> Result<ApiResponse> {
         let (path, body) = (path.into(), body.map(Value::to_string).unwrap_or_default());
         let session = self.authenticated(None).await?;
         let answer = self.send(&session, method.clone(), path.clone(), query, body.clone(), timeout).await?;
@@ -138,12 +138,12 @@ impl Consul {
         Ok((decode(answer)?, index))
     }
 
-    /// Writes an object and returns the response body. [`ClientError::Status`] is the cause of a refusal.
+    /// Writes an object and returns the response body. A rejection wraps [`ClientError::Status`].
     pub(crate) async fn put(&self, path: impl Into<Path>, query: Query<'_>, body: &Value) -> Result<Value> {
         decode(self.call(Method::PUT, path, query, Some(body), TIMEOUT).await?)
     }
 
-    /// Deletes an object and returns the response body. [`ClientError::Status`] is the cause of a refusal.
+    /// Deletes an object and returns the response body. A rejection wraps [`ClientError::Status`].
     pub(crate) async fn delete(&self, path: impl Into<Path>, query: Query<'_>) -> Result<Value> {
         decode(self.call(Method::DELETE, path, query, None, TIMEOUT).await?)
     }
@@ -153,7 +153,8 @@ impl Consul {
         self.namespace_with(name, None).await
     }
 
-    /// Creates a namespace unless it exists, and gives it a default policy. One that Kubernetes did not create is left as it is.
+    /// Creates a namespace if needed, and gives it a default policy. A namespace that was not created for Kubernetes is left
+    /// unchanged.
     pub(crate) async fn namespace_with(&self, name: &str, policy: Option<&str>) -> Result<()> {
         if name == DEFAULT {
             return Ok(());
@@ -187,7 +188,7 @@ impl Consul {
         }
     }
 
-    /// A session whose token is neither missing nor `rejected`.
+    /// Returns the session, after logging in if its token is missing or equals `rejected`.
     async fn authenticated(&self, rejected: Option<&SecretToken>) -> Result<Arc<Session>> {
         let Credentials::Login { login, bearer_token_file } = &self.credentials else {
             return Ok(self.session.lock().clone());
@@ -234,7 +235,7 @@ impl Consul {
         query: Query<'_>,
         body: String,
         timeout: Duration,
-    ) -> Result<Answer> {
+    ) -> Result<ApiResponse> {
         let mut query = query.to_vec();
         if self.partition != DEFAULT && !query.iter().any(|(name, _)| *name == "partition") {
             query.push(("partition", self.partition.clone()));
@@ -276,15 +277,15 @@ fn scope(login: &Login) -> Vec<(&'static str, String)> {
     all.into_iter().filter_map(|(name, value)| Some((name, value.clone()?))).collect()
 }
 
-fn token_not_found(answer: &Answer) -> bool {
+fn token_not_found(answer: &ApiResponse) -> bool {
     answer.status == 403 && {
         let body = String::from_utf8_lossy(&answer.body).into_owned();
         ClientError::Status { status: answer.status, body }.rejection() == Some(Rejection::TokenNotFound)
     }
 }
 
-/// The body of a 200 response. An empty body is `null`.
-pub(crate) fn decode<T: DeserializeOwned>(answer: Answer) -> Result<T> {
+/// Decodes the body of a 200 response. An empty body decodes as `null`.
+pub(crate) fn decode<T: DeserializeOwned>(answer: ApiResponse) -> Result<T> {
     let body = answer.ok()?;
     serde_json::from_slice(if body.is_empty() { b"null" } else { &body })
         .context("decoding the server's response")

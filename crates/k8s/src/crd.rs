@@ -6,7 +6,7 @@ use k8s_core::crd::Crd;
 use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind};
 use tokio::time::timeout;
 
-/// Asks the API server, because a cache could be older than the deletion of an object. A failure is logged.
+/// Reads a CRD directly from the API server, because a cached copy could predate an object's deletion. Logs failures.
 pub(crate) async fn read(kube: &kube::Client, group: &str, plural: &str) -> Crd {
     let kind = GroupVersionKind::gvk("apiextensions.k8s.io", "v1", "CustomResourceDefinition");
     let api = Api::<DynamicObject>::all_with(kube.clone(), &ApiResource::from_gvk(&kind));

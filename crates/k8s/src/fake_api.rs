@@ -16,7 +16,7 @@ use std::{future::ready, sync::Arc};
 use tokio::net::TcpListener;
 use types::SecretToken;
 
-/// The context of a component whose requests get the object that `respond` returns, or else status 403.
+/// Builds a component context whose Kubernetes requests are served by `respond`. `None` yields status 403.
 pub(crate) fn context(
     install: Install,
     respond: impl Fn(&Uri) -> Option<Value> + Send + Sync + 'static,

@@ -10,7 +10,7 @@ use anyhow::{Result, anyhow};
 use api_client::Path;
 use cluster::Cluster;
 use futures_util::StreamExt as _;
-use k8s_core::gateway_api::{Concern, Kind, MeshRoutes, Release, Snapshot};
+use k8s_core::gateway_api::{Impact, Kind, MeshRoutes, Release, Snapshot};
 use serde::de::IgnoredAny;
 use std::{convert::Infallible, time::Duration};
 use tokio::{
@@ -22,7 +22,7 @@ use tokio::{
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
 /// How long changes are collected before they are reconciled.
 const DEBOUNCE: Duration = Duration::from_millis(100);
-/// The same for the pods of backends in the mesh, whose changes rarely affect an entry.
+/// The debounce time for changes to the pods of mesh backends, which rarely affect an entry.
 const MESH_DEBOUNCE: Duration = Duration::from_secs(1);
 /// The longest time between two reconciliations.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(300);
@@ -44,7 +44,7 @@ pub(crate) async fn run(context: &Context) -> Result<()> {
     }
 }
 
-/// Runs until the cluster serves other kinds or versions.
+/// Reconciles until the set of served kinds or versions changes.
 async fn serve(context: &Context) -> Result<()> {
     let cluster = Cluster::discover(&context.kube).await?;
     let is_active = cluster.serves(Kind::Gateway);
@@ -56,8 +56,8 @@ async fn serve(context: &Context) -> Result<()> {
     let entries_changed = Notify::new();
     tokio::select! {
         // The index of this list also covers routes, certificates and service protocols.
-        never = follow_entries(context, "api-gateway", &entries_changed), if is_active => match never {},
-        never = follow_entries(context, "service-router", &entries_changed), if is_active && mesh_routes.enabled => match never {},
+        never = watch_entries(context, "api-gateway", &entries_changed), if is_active => match never {},
+        never = watch_entries(context, "service-router", &entries_changed), if is_active && mesh_routes.enabled => match never {},
         outcome = reconcile_changes(context, &cluster, &entries_changed) => outcome,
     }
 }
@@ -69,9 +69,9 @@ async fn reconcile_changes(context: &Context, cluster: &Cluster, entries_changed
     let (cache, mut updates) = cluster.watch();
     let mut discovery = interval_at(Instant::now() + DISCOVERY_INTERVAL, DISCOVERY_INTERVAL);
     discovery.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // Without the Gateway API, the first reconciliation logs the entries that an earlier installation of it left.
+    // If the Gateway API is not installed, the first reconciliation only logs the entries left by an earlier installation.
     let mut memory = reconcile::Memory::default();
-    // Pods and EndpointSlices are watched from the first route that has a Service as its backend.
+    // Pods and EndpointSlices are watched only once some route has a Service backend.
     let (endpoints, mut needs_endpoints) = (endpoints::Caches::default(), false);
     let mut endpoint_events = endpoints.watch(&context.kube);
     let (mut due, mut retry, mut watch_failed) = (Instant::now(), RETRY_MIN, false);
@@ -86,11 +86,11 @@ async fn reconcile_changes(context: &Context, cluster: &Cluster, entries_changed
                 update => update.is_change(),
             },
             Some(event) = endpoint_events.next(), if needs_endpoints => {
-                let concern = event.concern(&memory.followed);
-                if concern == Some(Concern::Mesh) {
+                let impact = event.impact(&memory.watched_endpoints);
+                if impact == Some(Impact::Mesh) {
                     due = due.min(Instant::now() + MESH_DEBOUNCE);
                 }
-                concern == Some(Concern::Addresses)
+                impact == Some(Impact::Addresses)
             }
             () = entries_changed.notified() => true,
             _ = discovery.tick() => {
@@ -104,7 +104,7 @@ async fn reconcile_changes(context: &Context, cluster: &Cluster, entries_changed
             () = sleep_until(due), if cache.is_complete() && (!needs_endpoints || endpoints.is_complete()) => {
                 let snapshot = Snapshot { endpoints: endpoints.endpoints(), ..cache.snapshot() };
                 let outcome = reconcile::run(context, cluster, &release, snapshot, &mut memory).await;
-                needs_endpoints |= !memory.followed.is_empty();
+                needs_endpoints |= !memory.watched_endpoints.is_empty();
                 if let Err(error) = &outcome {
                     tracing::warn!("reconciling gateways: {error:#}");
                 }
@@ -122,7 +122,7 @@ async fn reconcile_changes(context: &Context, cluster: &Cluster, entries_changed
 }
 
 /// Notifies when the entries of a kind change.
-async fn follow_entries(context: &Context, kind: &str, changed: &Notify) -> Infallible {
+async fn watch_entries(context: &Context, kind: &str, changed: &Notify) -> Infallible {
     let (query, mut index) = ([("ns", "*".to_owned())], 0);
     loop {
         sleep(DEBOUNCE).await;

@@ -9,10 +9,10 @@ use k8s_core::{
 use std::time::Duration;
 use tokio::process::Command;
 
-/// The limit of one command. A script is applied atomically, so a killed command leaves no partial rules.
+/// The timeout of one command. A script is applied atomically, so a killed command leaves no partial rules.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The IPv4 rules go in last and at once, so [`is_applied`] means that all rules are there.
+/// Installs the rules. The IPv4 rules are applied last and atomically, so [`is_applied`] implies that all rules are present.
 pub(crate) async fn install(rules: &Rules) -> Result<Outcome> {
     if is_applied().await? {
         return Ok(Outcome::Unchanged);
@@ -37,8 +37,8 @@ pub(crate) async fn is_applied() -> Result<bool> {
     Ok(redirect::is_applied(&run("iptables-save", &["-t", "nat"], "").await?))
 }
 
-/// Names a rule that is missing. A pod without any trace of rules is intact unless it `had_rules`: it is outside the mesh, or
-/// its init container is still waiting.
+/// Describes a missing rule, if any. Unless `had_rules` is set, a pod with no rules at all passes: it is outside the mesh, or its
+/// init container is still waiting.
 pub(crate) async fn damage(had_rules: bool) -> Result<Option<String>> {
     let ipv4 = run("iptables-save", &["-t", "nat"], "").await?;
     if !had_rules && !redirect::has_chains(&ipv4) {

@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-/// How long an unchanged Lease is respected.
+/// The time after which a Lease that has not been renewed expires.
 const LEASE_SECONDS: u16 = 15;
 /// How long the holder works without a successful renewal. Shorter than the Lease, so that it stops before another replica starts.
 const RENEW_DEADLINE: Duration = Duration::from_secs(10);
@@ -38,7 +38,7 @@ pub(crate) async fn while_leader<F: Future<Output = Result<()>>>(
         observed: None,
     };
     let (sender, mut deadline) = watch::channel(None);
-    // A task, because it releases the Lease after this future has been dropped.
+    // Spawn a task, so that the Lease can be released after this future is dropped.
     context.tasks.spawn_critical("leader election", candidate.run(sender, context.tasks.shutdown().clone()));
     loop {
         deadline.wait_for(|until| until.is_some_and(|until| until > Instant::now())).await?;
@@ -119,7 +119,7 @@ impl Candidate {
         Ok(lease.spec.is_some())
     }
 
-    /// Lets a standby take over at once.
+    /// Releases the Lease, so that a standby can take over immediately.
     async fn release(&self) -> kube::Result<()> {
         if let Some(mut lease) = self.api.get_opt(&self.name).await?
             && let Some(spec) = &mut lease.spec
@@ -131,7 +131,7 @@ impl Candidate {
     }
 }
 
-/// The Lease held by `identity`, or `None` while another holder's term lasts.
+/// Returns the Lease updated to be held by `identity`, or `None` if another holder's lease has not expired.
 fn claim(
     mut spec: LeaseSpec,
     identity: &str,

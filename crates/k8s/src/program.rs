@@ -1,4 +1,4 @@
-//! Runs a helper program to its end, within a time limit.
+//! Runs a helper program to completion, with a timeout.
 
 use anyhow::{Context as _, Result, ensure};
 use std::{process::Stdio, time::Duration};

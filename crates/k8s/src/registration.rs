@@ -20,13 +20,13 @@ use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::{Notify, mpsc, watch};
 
-/// The pause before a failed step is repeated. It doubles up to [`RETRY_MAX`].
+/// The initial retry backoff. It doubles up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(2);
-/// Events that wait to be posted. More are only logged.
+/// The capacity of the event queue. Events that overflow it are only logged.
 const EVENTS_MAX: usize = 256;
 
-/// The pods that the catalog lacks. `None` unless this replica leads and has tried to register all pods.
+/// The pods that could not be registered. `None` unless this replica is the leader and has tried all pods.
 pub(crate) type Refused = watch::Sender<Option<Arc<Refusals>>>;
 
 struct ClearOnDrop<'a>(&'a Refused);
@@ -37,21 +37,21 @@ impl Drop for ClearOnDrop<'_> {
     }
 }
 
-/// What the parts of the controller share.
+/// State shared by the registration controller's tasks.
 struct State {
     cluster: Mutex<Cluster>,
-    /// `None` until they have been listed.
+    /// `None` until the routers have been listed.
     routers: Mutex<Option<Routers>>,
-    /// The watches that have not completed their first list.
+    /// The number of watches that have not completed their initial list.
     listing: watch::Sender<usize>,
-    /// The cluster has changed.
+    /// Notified when the cluster state changes.
     changed: Notify,
-    /// A pod has left the catalog.
+    /// Notified when a pod is deregistered.
     pod_ended: Notify,
 }
 
 impl State {
-    /// Waits until every watch has listed its objects. Before that, a missing pod proves nothing.
+    /// Waits for the initial list of every watch. Until then, a pod that is missing from the cache may still exist.
     async fn listed(&self) {
         // The sender is part of `self`, so the channel stays open.
         drop(self.listing.subscribe().wait_for(|pending| *pending == 0).await);
@@ -73,13 +73,13 @@ pub(crate) async fn run(context: &Context, refused: &Refused) -> Result<()> {
         pod_ended: Notify::new(),
     };
     let (notices, queued) = mpsc::channel(EVENTS_MAX);
-    let follow_routers = async {
+    let watch_routers = async {
         if mesh_routes.enabled {
             routers::run(context, &state, &owner(&context.install, &cluster_id)).await;
         }
     };
     tokio::join!(
-        follow_routers,
+        watch_routers,
         watches::run(context, &state, checks_accounts),
         catalog::run(context, &state, notices, refused),
         tokens::run(context, &state),

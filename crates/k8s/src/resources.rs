@@ -31,7 +31,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// The retry delays, and the rate at which changes in Consul are followed.
+/// The retry backoff, and the rate limit of blocking queries for changes in Consul.
 const PACE: Pace = Pace {
     wait: Duration::from_secs(60),
     pause: Duration::from_millis(200),
@@ -40,14 +40,14 @@ const PACE: Pace = Pace {
 };
 /// The interval of the full comparison.
 const RESYNC: Duration = Duration::from_secs(60);
-/// The most resources that are synced at once.
+/// The maximum number of resources synced concurrently.
 const CONCURRENCY: usize = 8;
 
 fn backoff() -> Poller {
     Poller::new(PACE, rand::random())
 }
 
-/// What the passes over the scopes share.
+/// State shared by the reconciliations of all scopes.
 struct Controller<'a> {
     context: &'a Context,
     cache: &'a Cache,
@@ -82,8 +82,8 @@ pub(crate) async fn run(context: &Context) -> Result<()> {
     };
     let cache = Cache::default();
     let controller = Controller { context, cache: &cache, owner, primary, manages_acls };
-    let watches = join_all(KINDS.iter().map(|kind| cache.follow(context, kind)));
-    tokio::join!(watches, controller.work(), controller.follow_entries(), peerings);
+    let watches = join_all(KINDS.iter().map(|kind| cache.watch_kind(context, kind)));
+    tokio::join!(watches, controller.work(), controller.watch_entries(), peerings);
     Ok(())
 }
 
@@ -125,7 +125,7 @@ impl Controller<'_> {
                 resync = Instant::now() + if self.mark_all().await { RESYNC } else { PACE.pause_max };
             }
             let (mut due, touched) = self.cache.take_due();
-            // A failure writes a status, which must not cut the delay of its retry short.
+            // A failure updates the status. The resulting watch event must not bypass the retry backoff.
             due.extend(touched.into_iter().filter(|scope| !retries.contains_key(scope)));
             due.extend(
                 retries.iter().filter(|(_, (at, _))| *at <= Instant::now()).map(|(scope, _)| scope.clone()),
@@ -146,7 +146,7 @@ impl Controller<'_> {
         }
     }
 
-    /// Marks every scope as due, including namespaces that may hold only entries without a resource. `false` if they could not be listed.
+    /// Marks every scope as due, including namespaces that may hold only orphaned entries. Returns false if listing namespaces fails.
     async fn mark_all(&self) -> bool {
         let listed = self.context.consul.get::<Vec<Namespace>>("/v1/namespaces", &self.in_primary()).await;
         let listed = listed.inspect_err(|error| tracing::warn!("listing Consul namespaces: {error:#}")).ok();
@@ -174,7 +174,7 @@ impl Controller<'_> {
         (all, complete)
     }
 
-    /// Lets a deleted resource disappear.
+    /// Allows a resource's deletion to complete.
     async fn release(&self, resource: &Resource) -> Result<()> {
         if resource.vanished {
             self.cache.forget(resource);
@@ -183,9 +183,9 @@ impl Controller<'_> {
         objects::hold(self.context, resource, false).await
     }
 
-    /// Reads an object. `None` also if its namespace does not exist.
+    /// Reads an object. Returns `None` if it or its namespace does not exist.
     async fn read<T: DeserializeOwned>(&self, path: Path, query: Query<'_>) -> Result<Option<T>> {
-        // Some routes answer `null` for a missing object.
+        // Some endpoints return `null` for a missing object.
         let found = self.context.consul.get::<Option<T>>(path, query).await;
         found.map(Option::flatten).or_else(|error| {
             match error.downcast_ref().and_then(ClientError::rejection) {
@@ -195,7 +195,8 @@ impl Controller<'_> {
         })
     }
 
-    /// The query that reads global data at its source. A replica lags, and has indexes of its own that fail a check-and-set.
+    /// Returns query parameters that read from the primary datacenter. A secondary lags, and its indexes differ, which would fail a
+    /// check-and-set.
     fn in_primary(&self) -> Vec<(&'static str, String)> {
         self.primary.iter().map(|name| ("dc", name.clone())).collect()
     }

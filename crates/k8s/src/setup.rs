@@ -71,7 +71,7 @@ impl Cluster {
     }
 }
 
-/// Runs one job to its end.
+/// Runs one job to completion.
 pub(crate) async fn run(args: Args) -> Result<()> {
     let tasks = Tasks::new(Shutdown::new());
     let job = async {
@@ -115,7 +115,7 @@ async fn retry<T, Attempt: Future<Output = Result<T>>>(
     }
 }
 
-/// Repeats `attempt` while Kubernetes is unavailable. Any other error, such as a missing Secret, is returned at once.
+/// Retries `attempt` while Kubernetes is unavailable. Any other error, such as a missing Secret, is returned immediately.
 async fn retry_outage<Attempt: Future<Output = Result<()>>>(attempt: impl Fn() -> Attempt) -> Result<()> {
     let until_answered = || async {
         match attempt().await {
@@ -128,17 +128,17 @@ async fn retry_outage<Attempt: Future<Output = Result<()>>>(attempt: impl Fn() -
 
 fn is_outage(error: &anyhow::Error) -> bool {
     match error.downcast_ref() {
-        // A write whose response was lost conflicts with its repetition.
+        // 409 is retryable, because retrying a write whose response was lost causes a conflict.
         Some(kube::Error::Api(status)) => matches!(status.code, 409 | 429 | 500..),
         Some(kube::Error::HyperError(_) | kube::Error::Service(_)) => true,
         _ => false,
     }
 }
 
-/// Whether the servers answered that the request's token is unknown.
+/// Whether the servers rejected the request's token as unknown.
 fn is_unknown_token(error: &anyhow::Error) -> bool {
     match error.downcast_ref::<ClientError>() {
-        // `/v1/acl/token/self` reports its own token like any other missing object.
+        // `/v1/acl/token/self` reports an unknown token as a missing object.
         Some(error @ ClientError::Status { status: 403, .. }) => {
             matches!(error.rejection(), Some(Rejection::TokenNotFound | Rejection::ObjectNotFound))
         }

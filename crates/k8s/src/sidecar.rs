@@ -1,4 +1,4 @@
-//! What runs in mesh pods and gateway pods: `connect-init` and `sidecar`. Neither uses the Kubernetes API.
+//! The commands that run in mesh and gateway pods: `connect-init` and `sidecar`. Neither uses the Kubernetes API.
 
 mod ca;
 mod child;
@@ -37,7 +37,7 @@ use tokio::{
 /// How often the proxy's state is polled during startup and shutdown.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What the sidecar's tasks share.
+/// State shared by the sidecar's tasks.
 struct Sidecar {
     pod: Pod,
     channel: Channel,
@@ -47,11 +47,11 @@ struct Sidecar {
     application_port: OnceLock<Option<u16>>,
     /// Triggered when the graceful shutdown begins.
     stopping: Shutdown,
-    /// Asks for an early check of the token and the registration.
+    /// Triggers an early check of the token and the registration.
     recheck: Notify,
-    /// Those of opening the xDS stream.
+    /// Failures to open the xDS stream.
     xds_failures: Failures,
-    /// Those of checking the token and the registration.
+    /// Failures of the token and registration checks.
     api_failures: Failures,
 }
 
@@ -59,7 +59,8 @@ struct Sidecar {
 pub(crate) async fn init() -> Result<()> {
     let pod = Pod::from_environment()?;
     let redirection = Redirection::new(&pod)?;
-    // A second run as root could not reach the servers: its own traffic would go to a proxy that is not running yet.
+    // Exit early if the init container is rerun. As root it could not reach the servers, because its traffic is redirected to a
+    // proxy that is not running yet.
     let is_applied = tokio::select! {
         applied = async { anyhow::Ok(redirection.is_some() && Redirection::is_applied(&pod).await?) } => applied,
         signalled = terminated() => signalled.and(Err(anyhow!("stopped before traffic was redirected"))),
@@ -73,7 +74,7 @@ pub(crate) async fn init() -> Result<()> {
         proxy = registration::wait(&pod) => proxy,
         signalled = terminated() => signalled.and(Err(anyhow!("stopped before the pod was registered"))),
     };
-    // For the same reason, the logout comes first.
+    // Log out before redirecting, after which this container can no longer reach the servers.
     pod.close().await;
     let proxy = proxy?;
     let Some(redirection) = redirection else { return Ok(()) };
@@ -150,13 +151,13 @@ async fn supervise(sidecar: &Arc<Sidecar>) -> Result<()> {
     Ok(())
 }
 
-/// Asks clients to leave, and waits until the proxy is idle or the grace period ends. Upstreams stay available.
+/// Drains the listeners, and waits until the proxy is idle or the grace period ends. Upstreams stay available.
 async fn drain(pod: &Pod, proxy: &Proxy, monitor: &Monitor, stop: Stop) {
     let lifecycle = &pod.settings.lifecycle;
     let (mut drain, started) = (Drain::new(lifecycle), Instant::now());
     let grace = drain.grace;
     tracing::info!("shutting down; waiting up to {} s for open connections", grace.as_secs());
-    // An application that calls the hook has finished, and may itself be waiting for the sidecar.
+    // Do not wait for an application that called the shutdown hook: it has finished, and may be waiting for the sidecar.
     let application = proxy.application_port().filter(|_| stop == Stop::Signal && !lifecycle.native);
     let idle = async {
         if lifecycle.drain_listeners

@@ -1,4 +1,4 @@
-//! Catalog sync: registers Kubernetes Services in the catalog, and creates ExternalName Services for the catalog's.
+//! Catalog sync: registers Kubernetes Services in the catalog, and creates ExternalName Services for catalog services.
 
 mod to_consul;
 mod to_kubernetes;
@@ -40,8 +40,8 @@ pub(crate) async fn run(context: &Context) -> Result<()> {
     .await
 }
 
-/// Keeps `cache` current. `trim` drops fields whose changes are of no interest; others wake `changed`.
-async fn follow<K>(cache: &Cache<Arc<K>>, api: Api<K>, trim: fn(&mut K), changed: &Notify)
+/// Keeps `cache` current and notifies `changed`. `trim` drops the fields whose changes should not trigger a notification.
+async fn watch_kind<K>(cache: &Cache<Arc<K>>, api: Api<K>, trim: fn(&mut K), changed: &Notify)
 where
     K: Resource<DynamicType = ()> + Clone + PartialEq + DeserializeOwned + Debug + Send + Sync + 'static,
 {

@@ -1,7 +1,7 @@
-//! The watch cache of all controllers, on the store of `kube::runtime::reflector`.
+//! The watch cache of all controllers, built on the store of `kube::runtime::reflector`.
 //!
-//! A cache holds only complete lists: nothing before the first, and the previous one during a relist. An object that it lacks
-//! therefore does not exist. Each object is reduced to what its controller reads before it is stored.
+//! A cache exposes only complete lists: nothing before the initial list, and the previous list during a relist. A cache miss
+//! therefore means that the object does not exist. Objects are reduced to the fields that their controller reads.
 
 use crate::kubernetes::WATCH_SECONDS;
 use futures_util::{StreamExt as _, future::ready, stream::BoxStream};
@@ -22,14 +22,14 @@ use std::{
 
 pub(crate) use watcher::Config;
 
-/// What a watch has done to its cache.
+/// The effect of a watch event on the cache.
 #[derive(Debug)]
 pub(crate) enum Update<T> {
     /// A complete list has replaced the `previous` objects.
     Listed { previous: Vec<T> },
     /// An object was created, modified or deleted. Both values may be equal.
     Changed { old: Option<T>, new: Option<T> },
-    /// The cache is unchanged, and the watch tries again.
+    /// The watch failed and will retry. The cache is unchanged.
     Failed(watcher::Error),
 }
 
@@ -44,12 +44,12 @@ impl<T: PartialEq> Update<T> {
     }
 }
 
-/// Who pauses after [`Update::Failed`].
+/// Selects the backoff after [`Update::Failed`].
 #[derive(Clone, Copy)]
 pub(crate) enum Backoff {
-    /// The watch, for up to about 30 s.
+    /// The watch backs off, for up to about 30 s.
     Default,
-    /// The caller, which must not poll the stream again at once.
+    /// The caller must back off before polling the stream again.
     ByCaller,
 }
 
@@ -88,7 +88,7 @@ impl<T: Clone + Send + Sync> Cache<T> {
         events.map(update).filter_map(ready).boxed()
     }
 
-    /// What [`Self::watch`] passes its events to.
+    /// Returns the writer through which [`Self::watch`] applies its events.
     pub(crate) fn writer(&self) -> Writer<T> {
         Writer { store: store::Writer::default(), cache: self.clone() }
     }
@@ -110,7 +110,7 @@ impl<T: Clone + Send + Sync> Cache<T> {
         self.select(|_| true)
     }
 
-    /// As [`Self::all`], but only those that are `wanted`.
+    /// Like [`Self::all`], filtered by `wanted`.
     pub(crate) fn select(&self, wanted: impl Fn(&T) -> bool) -> Option<Vec<T>> {
         let mut entries = self.0.get()?.state_filter(|entry| wanted(&entry.value));
         entries.sort_unstable_by(|a, b| (&a.namespace, &a.name).cmp(&(&b.namespace, &b.name)));
@@ -125,7 +125,7 @@ pub(crate) struct Writer<T: Clone + 'static> {
 }
 
 impl<T: Clone + Send + Sync> Writer<T> {
-    /// `None` while a list is in progress.
+    /// Applies an event. Returns `None` while a list is in progress.
     pub(crate) fn apply<K: Resource>(
         &mut self,
         event: Event<K>,

@@ -21,7 +21,7 @@ use std::{sync::Arc, time::Duration};
 /// The pause after a failed request to the API server.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// What requests are answered from. Background loops keep it current.
+/// The state used to serve admission requests. Background loops keep it current.
 struct State {
     install: Arc<Install>,
     injector: Injector,
@@ -36,7 +36,7 @@ struct State {
 }
 
 impl State {
-    /// What must still be loaded before requests can be answered.
+    /// Names a prerequisite for serving requests that has not been loaded yet.
     fn missing(&self) -> Option<&'static str> {
         if self.tls.load().is_none() {
             Some("the certificate is not in the webhook configuration yet")

@@ -14,13 +14,13 @@ pub fn key(name: &str) -> String {
     format!("{PREFIX}{name}")
 }
 
-/// An annotation or label that cannot be used.
+/// An invalid annotation or label.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{PREFIX}{name}: {reason}")]
 pub struct Invalid {
     /// The key without its prefix.
     pub name: String,
-    /// What is wrong, quoting the offending item.
+    /// The error message, which quotes the offending item.
     pub reason: String,
 }
 
@@ -41,10 +41,10 @@ impl<'a> Annotations<'a> {
         self.0?.get(&key(name)).map(|value| value.trim()).filter(|value| !value.is_empty())
     }
 
-    /// A boolean: `true`, `t` or `1`, or `false`, `f` or `0`, in any letter case.
+    /// Parses a boolean: `true`, `t` or `1`, or `false`, `f` or `0`, ignoring case.
     ///
     /// # Errors
-    /// Any other value.
+    /// The value is not a boolean.
     pub fn boolean(self, name: &str) -> Result<Option<bool>, Invalid> {
         let parse = |text: &str| match text.to_ascii_lowercase().as_str() {
             "1" | "t" | "true" => Ok(true),
@@ -54,10 +54,10 @@ impl<'a> Annotations<'a> {
         self.text(name).map(parse).transpose()
     }
 
-    /// A whole number that fits `T`.
+    /// Parses an integer.
     ///
     /// # Errors
-    /// Any other value.
+    /// The value is not an integer that fits `T`.
     pub fn number<T: std::str::FromStr>(self, name: &str) -> Result<Option<T>, Invalid> {
         let invalid = |text| Invalid::new(name, format_args!("{text:?} is not a whole number in range"));
         self.text(name).map(|text| text.parse().ok().ok_or_else(|| invalid(text))).transpose()

@@ -1,7 +1,8 @@
 //! Traffic redirection without a privileged init container.
 //!
 //! The node agent listens in the network namespace of each pod. The pod's init container sends it [`Rules`], and exits once
-//! the agent has installed them. `null` instead of rules only asks whether the pod has some. The chained plugin tells the agent about a new pod before its containers start.
+//! the agent has installed them. A `null` request only queries whether the pod has rules.
+//! The chained plugin notifies the agent of a new pod before its containers start.
 //!
 //! [`Rules`]: crate::sidecar::redirect::Rules
 
@@ -14,12 +15,12 @@ use serde::{Deserialize, Serialize};
 pub const PLUGIN: &str = "praetor-cni";
 /// The agent's abstract Unix socket in a pod, for the init container.
 pub const POD_SOCKET: &str = "praetor-cni/redirect";
-/// The agent's abstract Unix socket on the node, for the plugin. It closes a connection once it listens in all pods.
+/// The agent's abstract Unix socket on the node, for the plugin. The agent closes each connection once it is listening in all pods.
 pub const NODE_SOCKET: &str = "praetor-cni/scan";
-/// The agent's abstract Unix socket on the node for `CHECK`. The request is the device and inode of a network namespace, and the
-/// reply is what is wrong with its rules, or `null`. Agents of earlier releases do not have it.
+/// The agent's abstract Unix socket on the node for `CHECK`. The request is the device and inode of a network namespace. The reply is
+/// an error message about the namespace's rules, or `null`. Agents of earlier releases lack this socket.
 pub const CHECK_SOCKET: &str = "praetor-cni/check";
-/// The largest request or reply.
+/// The maximum size of a request or reply.
 pub const MESSAGE_BYTES_MAX: u64 = 256 * 1024;
 
 /// The result of installing rules. The agent replies with this or with an error message, as a JSON `Result`.
@@ -28,7 +29,7 @@ pub const MESSAGE_BYTES_MAX: u64 = 256 * 1024;
 pub enum Outcome {
     /// The rules are in place.
     Installed {
-        /// What the pod's owner should know about them.
+        /// A warning about the rules, for the pod's owner.
         warning: Option<String>,
     },
     /// The pod already had rules, which never change.

@@ -1,4 +1,4 @@
-//! Objects of the servers' HTTP API that several components use. Those that are written back keep their unknown fields.
+//! HTTP API types shared by several components. Types that are written back to the servers preserve unknown fields.
 
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
@@ -14,7 +14,7 @@ pub(crate) fn nullable<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>
     Option::deserialize(input).map(Option::unwrap_or_default)
 }
 
-/// An ACL policy. A listing has no rules.
+/// An ACL policy. List responses omit the rules.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 #[expect(missing_docs, reason = "the fields are those of the API")]
@@ -74,10 +74,10 @@ impl Links {
 /// A stored ACL role.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Role {
-    /// Its ID.
+    /// The role ID.
     #[serde(rename = "ID")]
     pub id: String,
-    /// Its policies.
+    /// The role's policies.
     #[serde(rename = "Policies", default)]
     pub policies: Links,
     #[serde(flatten)]
@@ -87,10 +87,10 @@ pub struct Role {
 /// A stored ACL token. It is not `Debug`, because it holds the secret.
 #[derive(Serialize, Deserialize)]
 pub struct Token {
-    /// Its public ID.
+    /// The accessor ID.
     #[serde(rename = "AccessorID")]
     pub accessor_id: String,
-    /// Its policies.
+    /// The token's policies.
     #[serde(rename = "Policies", default)]
     pub policies: Links,
     #[serde(flatten)]
@@ -101,7 +101,7 @@ pub struct Token {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Namespace {
-    /// Its name.
+    /// The namespace name.
     pub name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     description: Option<String>,
@@ -132,13 +132,13 @@ impl Namespace {
         }
     }
 
-    /// Whether it was created for Kubernetes and has no default policy.
+    /// Whether the namespace was created for Kubernetes and has no default policy.
     pub fn needs_default_policy(&self) -> bool {
         self.meta.get(SOURCE).is_some_and(|source| source == KUBERNETES)
             && self.acls.as_ref().is_none_or(|acls| acls.policy_defaults.0.is_empty())
     }
 
-    /// Gives all its tokens a policy. Returns whether that changed it.
+    /// Adds a default policy for all tokens of the namespace. Returns whether the namespace changed.
     pub fn add_default_policy(&mut self, name: &str) -> bool {
         self.acls.get_or_insert_default().policy_defaults.add_name(name)
     }
@@ -148,7 +148,7 @@ impl Namespace {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TxnResponse {
-    /// The rows that it wrote.
+    /// The rows that the transaction wrote.
     #[serde(deserialize_with = "nullable")]
     pub results: Vec<Value>,
     #[serde(deserialize_with = "nullable")]
@@ -162,7 +162,7 @@ struct TxnError {
 }
 
 impl TxnResponse {
-    /// Why it was rolled back.
+    /// Returns the error if the transaction was rolled back.
     pub fn into_error(self) -> Option<String> {
         self.errors.into_iter().next().map(|error| error.what)
     }

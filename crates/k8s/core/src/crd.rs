@@ -1,20 +1,20 @@
-//! Tells the deletion of an object from the deletion of its CustomResourceDefinition.
+//! Distinguishes the deletion of an object from the deletion of its CustomResourceDefinition.
 //!
 //! Kubernetes deletes all objects of a kind with its CRD, and a watch reports that like any other deletion.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-/// The state of a CRD. It must be read after the deletion that it is to explain was observed.
+/// The state of a CRD. To classify an object's deletion, read the CRD after observing the deletion.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Crd {
-    /// It was not read, or the read failed.
+    /// The CRD was not read, or the read failed.
     #[default]
     Unknown,
-    /// It is terminating or does not exist.
+    /// The CRD is terminating or does not exist.
     Removed,
-    /// It exists.
+    /// The CRD exists.
     Installed {
-        /// Its `creationTimestamp`, which sorts chronologically.
+        /// The CRD's `creationTimestamp`, which sorts chronologically.
         created: String,
     },
 }
@@ -31,14 +31,15 @@ impl Crd {
         }
     }
 
-    /// Whether it is known to exist and is not terminating.
+    /// Whether the CRD is known to exist and is not terminating.
     pub fn is_installed(&self) -> bool {
         matches!(self, Self::Installed { .. })
     }
 
-    /// Whether a deleted object with this `creationTimestamp` was deleted by itself, not with its CRD. `None` if that is unknown.
+    /// Whether the CRD outlived a deleted object with this `creationTimestamp`, so that the object was deleted individually. `None`
+    /// if unknown.
     ///
-    /// A CRD that is younger than the object was deleted and created again.
+    /// A CRD that is newer than the object has been deleted and recreated.
     pub fn outlived(&self, object_created: &str) -> Option<bool> {
         match self {
             Self::Unknown => None,

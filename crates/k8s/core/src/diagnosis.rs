@@ -16,13 +16,13 @@ mod tests;
 
 use serde::Serialize;
 
-/// How much a finding matters.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// Something does not work.
     Error,
-    /// It works, but probably not as intended.
+    /// Something works, but probably not as intended.
     Warning,
 }
 
@@ -30,15 +30,15 @@ pub enum Severity {
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Finding {
-    /// How much it matters.
+    /// The severity.
     pub severity: Severity,
     /// The object, as `Kind namespace/name`.
     pub object: String,
-    /// What is wrong.
+    /// A description of the problem.
     pub problem: String,
-    /// What to do about it.
+    /// The suggested fix.
     pub remedy: String,
-    /// The last line of [`Self::log`], which the caller reads.
+    /// The last line of [`Self::log`], filled in by the caller.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_log_line: Option<String>,
     /// The log that is likely to give the cause.

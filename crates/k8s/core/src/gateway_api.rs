@@ -1,7 +1,7 @@
 //! Translates Gateway API resources into config entries, workloads and conditions.
 //!
-//! [`plan`] compares everything that should exist with a [`Snapshot`] of what does. It keeps no state but the metadata
-//! of its entries, so nothing stale survives an outage of the controller, and no finalizers are needed.
+//! [`plan`] compares the desired state with a [`Snapshot`] of the observed state. The only persistent state is the metadata of the
+//! config entries, so nothing stale survives a controller outage, and no finalizers are needed.
 
 mod addresses;
 mod backend_tls;
@@ -49,7 +49,7 @@ mod workload;
 pub use changes::Change;
 pub use class::CONTROLLER;
 pub use decode::DecodeError;
-pub use endpoints::{Concern, Endpoints, Followed, PodSummary, Slice};
+pub use endpoints::{Impact, Endpoints, WatchedEndpoints, PodSummary, Slice};
 pub use entry::{decode_entry, encode_entry};
 pub use keys::{ENTRY_KINDS, EntryKey, Key, Kind, MANAGED_LABEL, MeshName, Target};
 pub use object::Object;
@@ -63,23 +63,23 @@ use serde_json::Value;
 use status::Statuses;
 use std::{collections::BTreeSet, net::IpAddr};
 
-/// What to write.
+/// The writes of one reconciliation.
 #[derive(Debug, Default)]
 pub struct Plan {
     /// Objects and config entries, in the order in which to write them.
     pub changes: Vec<Change>,
     /// A merge patch for each `status` that is out of date. It describes the snapshot, before the changes.
     pub statuses: Vec<(Key, Value)>,
-    /// The kinds whose CRD decides about a change that was left out. Add them to the snapshot and plan again.
+    /// The kinds whose CRD state is needed to decide on a deferred change. Add the CRDs to the snapshot and plan again.
     pub unread_crds: BTreeSet<Kind>,
-    /// The entries that stay in effect although their objects are missing, because those were deleted with a CRD.
+    /// The entries that are kept because their source objects were deleted together with a CRD.
     pub kept: Vec<EntryKey>,
-    /// The names that were taken to be in the mesh because they are unknown. Add them to the snapshot and plan again.
+    /// Service names that have not been looked up and were assumed to be in the mesh. Add them to the snapshot and plan again.
     pub unread_names: BTreeSet<MeshName>,
-    /// The mesh backends, each with a ready endpoint, that were taken to have instances. Add them to the snapshot and plan again.
+    /// Mesh backends, each with a ready endpoint, that were assumed to have instances. Add them to the snapshot and plan again.
     pub unread_instances: BTreeSet<(MeshName, IpAddr)>,
-    /// The endpoints that it depends on. If there are any, the snapshot needs `endpoints` before the plan is applied.
-    pub followed: Followed,
+    /// The endpoints that the plan depends on. If there are any, the snapshot needs `endpoints` before the plan is applied.
+    pub watched_endpoints: WatchedEndpoints,
 }
 
 /// Plans the writes for a complete snapshot. `now` is the RFC 3339 time for conditions that change.
@@ -88,7 +88,8 @@ pub fn plan(release: &Release, snapshot: &Snapshot, now: &str) -> Plan {
     if misordered.is_empty() { plan } else { plan_with(release, snapshot, now, misordered).0 }
 }
 
-/// Plans with priorities on these ports and on those that already have them. Also returns the other ports that need them.
+/// Plans with route priorities enabled on `ports` and on ports that already use them. Also returns any other ports that need
+/// priorities.
 fn plan_with(
     release: &Release,
     snapshot: &Snapshot,
@@ -104,10 +105,10 @@ fn plan_with(
         gateway.build(&mut desired, &mut statuses);
     }
     policies::report(snapshot, &gateways, &mut statuses);
-    let followed = std::mem::take(&mut desired.backends.membership.followed);
+    let watched_endpoints = std::mem::take(&mut desired.backends.membership.watched_endpoints);
     let unread_names = std::mem::take(&mut desired.backends.membership.unread);
     let unread_instances = std::mem::take(&mut desired.backends.membership.unread_instances);
-    desired.backends.policies.report(&classes, &followed, &mut statuses);
+    desired.backends.policies.report(&classes, &watched_endpoints, &mut statuses);
     let misordered = desired.order.misordered();
     let mut changes = class::managed_objects(release, snapshot);
     let (stale, kept) = desired.stale_entries();
@@ -121,7 +122,7 @@ fn plan_with(
             kept,
             unread_names,
             unread_instances,
-            followed,
+            watched_endpoints,
         },
         misordered,
     )

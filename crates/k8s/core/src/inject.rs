@@ -71,7 +71,7 @@ pub struct Injector {
     ca_bundle: String,
 }
 
-/// What the injector has learned about the cluster.
+/// Cluster properties that the injector discovers at runtime.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
     /// The API server's minor version: 34 for Kubernetes 1.34.
@@ -134,7 +134,7 @@ impl Injector {
     pub fn inject(&self, target: &Target<'_>, cluster: &Cluster) -> Result<Injection, Refusal> {
         let reader = Reader::new(target)?;
         containers::check_conflicts(reader.spec)?;
-        // What the controller cannot register is refused now, while the user sees the error.
+        // Reject pods that the controller could not register at admission, where the user sees the error.
         Workload::from_pod(target.pod)?;
         let mut services = reader.annotations.list("connect-service");
         let of_account =
@@ -212,10 +212,10 @@ impl Injector {
         Ok(Injection { pod, patch, warnings: reader.into_warnings(), violation })
     }
 
-    /// Adapts the containers that other webhooks have added since [`Self::inject`]. `None` if there are none.
+    /// Adapts the containers that other webhooks have added since [`Self::inject`]. Returns `None` if there are none.
     ///
     /// # Errors
-    /// They cannot be adapted. The pod can still run.
+    /// The containers cannot be adapted. The pod can still run.
     pub fn adapt_added(&self, target: &Target<'_>, cluster: &Cluster) -> Result<Option<Injection>, Refusal> {
         reinvocation::adapt(&self.values, target, cluster.minor_version)
     }

@@ -19,7 +19,7 @@ pub struct Install {
     pub full_name: String,
     /// The image of sidecars and gateways.
     pub image: String,
-    /// Its pull policy.
+    /// The image pull policy.
     pub image_pull_policy: String,
     /// The local datacenter.
     pub datacenter: String,
@@ -117,7 +117,7 @@ pub struct Login {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Log {
-    /// The lowest level that is written.
+    /// The minimum log level.
     pub level: String,
     /// Whether lines are JSON.
     pub json: bool,
@@ -166,7 +166,7 @@ pub enum NamespaceMapping {
     Single(String),
     /// Each Kubernetes namespace has a Consul namespace of its own.
     Mirror {
-        /// Put in front of the Kubernetes name.
+        /// The prefix added to the Kubernetes namespace name.
         prefix: String,
     },
 }

@@ -1,6 +1,6 @@
-//! What the model tests of the controllers share: seeds, and an API server whose watch lags, breaks and starts again.
+//! Shared support for the controllers' model tests: seeds, and an API server whose watch lags, fails and restarts.
 //!
-//! `PRAETOR_SIM_SEEDS` says how many histories each test runs, and `PRAETOR_SIM_SEED` runs a single one again.
+//! `PRAETOR_SIM_SEEDS` sets the number of histories per test, and `PRAETOR_SIM_SEED` replays a single one.
 
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 const SEEDS: u64 = 100;
 
-/// The source of all choices in a history.
+/// The seeded random number generator of one history.
 pub(crate) struct Random(ChaCha8Rng);
 
 impl Random {

@@ -20,7 +20,7 @@ const SUFFIXES: [(&str, f64, i32); 16] = [
     ("E", 10.0, 18),
 ];
 
-/// The approximate value.
+/// Parses a quantity into its approximate value.
 pub(crate) fn amount(text: &str) -> Option<f64> {
     let (number, suffix) =
         text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));

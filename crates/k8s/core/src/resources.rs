@@ -1,4 +1,4 @@
-//! Custom resources for config entries and external services: their definitions, their translation, and what to do about them.
+//! Custom resources for config entries and external services: their definitions, translation and reconciliation.
 //!
 //! [`Resource::read`] translates an object. [`plan::entries`] compares resources with the stored entries.
 
@@ -28,10 +28,10 @@ use status::Status;
 use std::fmt;
 use types::{names::ANY, validate};
 
-/// Holds a resource until what it created in Consul is removed.
+/// The finalizer that blocks a resource's deletion until its Consul object is removed.
 pub const FINALIZER: &str = "finalizers.consul.hashicorp.com";
 
-/// What a resource stands for in Consul, within its kind. Names are lowercase, because Consul ignores their case.
+/// Identifies a resource's Consul object within its kind. Names are lowercased, because Consul ignores case.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Target {
     /// The Consul namespace.
@@ -40,7 +40,7 @@ pub struct Target {
     pub name: String,
 }
 
-/// What a valid resource asks for.
+/// The desired state of a valid resource.
 #[derive(Clone, Debug)]
 pub enum Content {
     /// A config entry without metadata, validated and encoded as the servers do it.
@@ -54,33 +54,33 @@ pub enum Content {
 /// A custom resource and its translation.
 #[derive(Clone, Debug)]
 pub struct Resource {
-    /// Its kind.
+    /// The resource's kind.
     pub kind: &'static Kind,
-    /// Its Kubernetes namespace, empty for a `Registration`.
+    /// The Kubernetes namespace, empty for a `Registration`.
     pub namespace: String,
-    /// Its name.
+    /// The resource's name.
     pub name: String,
-    /// Its UID.
+    /// The resource's UID.
     pub uid: String,
-    /// Its `resourceVersion`.
+    /// The `resourceVersion`.
     pub version: String,
-    /// The generation of its spec.
+    /// The generation of the spec.
     pub generation: i64,
-    /// Its `creationTimestamp`, which sorts chronologically.
+    /// The `creationTimestamp`, which sorts chronologically.
     pub created: String,
-    /// Whether its deletion was requested.
+    /// Whether deletion was requested.
     pub deleting: bool,
-    /// Whether it no longer exists, and only [`History`] remembers it.
+    /// Whether the resource is gone from Kubernetes and exists only in [`History`].
     pub vanished: bool,
-    /// Its finalizers.
+    /// The resource's finalizers.
     pub finalizers: Vec<String>,
-    /// Whether it may adopt an entry that somebody else wrote.
+    /// Whether the resource may adopt an entry from another writer.
     pub migrate: bool,
-    /// Its status.
+    /// The resource's status.
     pub status: Status,
-    /// Known even if the spec is invalid, so that a mistake in an edit does not orphan the entry.
+    /// The Consul object. It is known even if the spec is invalid, so that a bad edit does not orphan the entry.
     pub target: Target,
-    /// What it asks for, or why it is invalid.
+    /// The desired state, or the validation error.
     pub content: Result<Content, String>,
 }
 
@@ -121,39 +121,39 @@ impl Resource {
         }
     }
 
-    /// Its config entry, if it is valid and has one.
+    /// Returns the config entry, if the resource is valid and has one.
     pub fn entry(&self) -> Option<&Value> {
         if let Ok(Content::Entry(entry)) = &self.content { Some(entry) } else { None }
     }
 
-    /// Its catalog registration, if it is a valid `Registration`.
+    /// Returns the catalog registration of a valid `Registration`.
     pub fn registration(&self) -> Option<&external::Registration> {
         if let Ok(Content::Registration(registration)) = &self.content { Some(registration) } else { None }
     }
 
-    /// Its request, if it is a valid resource of one of [`PEERING_KINDS`].
+    /// Returns the peering request of a valid resource of one of [`PEERING_KINDS`].
     pub fn peering(&self) -> Option<&peering::Request> {
         if let Ok(Content::Peering(request)) = &self.content { Some(request) } else { None }
     }
 
-    /// Whether it has [`FINALIZER`].
+    /// Whether the resource has [`FINALIZER`].
     pub fn held(&self) -> bool {
         self.finalizers.iter().any(|name| name == FINALIZER)
     }
 
-    /// Whether it was deleted, and what it created in Consul may still exist.
+    /// Whether the resource was deleted but its Consul object may still exist.
     pub fn is_leaving(&self) -> bool {
         self.vanished || (self.deleting && self.held())
     }
 
-    /// Whether its Consul namespace must be listed: it is valid, or it once was and may have an entry there.
+    /// Whether the resource's Consul namespace must be listed: the resource is valid, or was valid and may still have an entry.
     pub fn needs_listing(&self) -> bool {
         let namespace = &self.target.namespace;
         let is_possible = namespace == ANY || validate::owner_name("namespace", namespace).is_ok();
         self.content.is_ok() || ((self.held() || self.vanished) && is_possible)
     }
 
-    /// Whether it asks for the same as `earlier`, so that only its status or unrelated metadata can differ.
+    /// Whether the desired state equals that of `earlier`, so that only the status or unrelated metadata can differ.
     pub fn same_request(&self, earlier: &Self) -> bool {
         let request = |r: &Self| (r.generation, r.deleting, r.migrate, r.content.is_ok());
         self.uid == earlier.uid && request(self) == request(earlier)
@@ -167,7 +167,7 @@ impl fmt::Display for Resource {
     }
 }
 
-/// Validates a manifest offline, and names what it becomes in Consul. `None` if it is not of one of [`KINDS`] or [`PEERING_KINDS`].
+/// Validates a manifest offline, and describes its Consul object. `None` if it is not of one of [`KINDS`] or [`PEERING_KINDS`].
 ///
 /// Rules that involve other entries, such as the protocol that a splitter needs, are checked only by the servers.
 pub fn check(object: &Value, install: &Install) -> Option<Result<String, String>> {

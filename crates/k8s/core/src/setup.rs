@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, fmt};
 /// The environment variable that holds a [`Job`] as JSON.
 pub const VARIABLE: &str = "PRAETOR_SETUP";
 
-/// What a job of the chart is told.
+/// The input of a chart job.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Job<Plan> {
@@ -23,7 +23,7 @@ pub struct Job<Plan> {
     pub labels: BTreeMap<String, String>,
     /// Log settings.
     pub log: Log,
-    /// The work.
+    /// The job-specific plan.
     pub plan: Plan,
 }
 
@@ -43,7 +43,7 @@ impl fmt::Display for SecretKey {
     }
 }
 
-/// The work before any other object is installed or upgraded.
+/// The plan of the job that runs before an install or upgrade.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Prepare {
@@ -65,11 +65,11 @@ pub struct Prepare {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Ca {
-    /// Its certificate.
+    /// The CA certificate.
     pub cert: SecretKey,
-    /// Its private key.
+    /// The CA's private key.
     pub key: SecretKey,
-    /// Whether to create it if it does not exist.
+    /// Whether to generate the CA if it does not exist.
     pub generate: bool,
     /// The DNS domain.
     pub domain: String,
@@ -79,11 +79,12 @@ pub struct Ca {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct GossipKey {
-    /// Where it is stored.
+    /// Where the key is stored.
     pub secret: SecretKey,
     /// The servers' StatefulSet.
     pub stateful_set: String,
-    /// The first server's volume claim. Without the StatefulSet, it is a leftover whose keyring would override a new key.
+    /// The first server's volume claim. If it exists without the StatefulSet, it is a leftover whose keyring would override a new
+    /// key.
     pub claim: String,
 }
 
@@ -91,20 +92,20 @@ pub struct GossipKey {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct External {
-    /// How to reach them.
+    /// How to reach the servers.
     pub servers: Servers,
     /// The partition of this cluster, which is created if needed.
     pub partition: String,
-    /// The token for that.
+    /// The token used to create the partition.
     pub token: Option<SecretKey>,
 }
 
-/// The work after the release is deleted.
+/// The plan of the job that runs after the release is deleted.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Uninstall {
     /// The controller's Deployment.
     pub deployment: String,
-    /// The label selector of its pods.
+    /// The label selector of the controller's pods.
     pub selector: String,
 }

@@ -24,23 +24,23 @@ pub const INIT: &str = "consul-connect-inject-init";
 pub const SHARED_DIR: &str = "/consul/connect-inject";
 /// The volume of the ConfigMap with the servers' current CA bundle, which takes the place of [`Settings::ca_pem`].
 pub const CA_BUNDLE_VOLUME: &str = "consul-connect-inject-ca-bundle";
-/// Where that volume is mounted.
+/// The mount path of the CA bundle volume.
 pub const CA_BUNDLE_DIR: &str = "/consul/ca-bundle";
 /// The key of the bundle in the ConfigMap.
 pub const CA_BUNDLE_KEY: &str = "ca.pem";
 /// The user and group of the sidecar. Its traffic is not redirected.
 pub const UID: u32 = 5995;
-/// The user of the init container if it needs no privileges. The CNI agent takes rules only from this user.
+/// The UID of an unprivileged init container. The CNI agent accepts rules only from this UID.
 pub const INIT_UID: u32 = 5996;
 /// The proxy's admin port, on loopback. The proxy at position `i` of a multi-port pod adds `i`.
 pub const ADMIN_PORT: u16 = 19000;
 /// The public listener. The proxy at position `i` of a multi-port pod adds `i`.
 pub const INBOUND_PORT: u16 = 20000;
 
-/// What the init container and the sidecar need to know.
+/// The settings of the init container and the sidecar.
 ///
-/// The chart may pin an earlier image, which refuses fields that it does not know. A new field is therefore serialized only if
-/// the pod must not start without it.
+/// The chart may pin an older image, which rejects unknown fields. A new field is therefore serialized only if the pod must not start
+/// without it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Settings {
@@ -60,7 +60,7 @@ pub struct Settings {
     pub log: Log,
     /// In a multi-port pod, the service of this proxy.
     pub service: Option<String>,
-    /// In a multi-port pod, the position of that service.
+    /// In a multi-port pod, the index of this proxy's service.
     pub position: u16,
     /// Which proxy to run.
     #[serde(skip_serializing_if = "MeshProxy::is_auto")]
@@ -71,7 +71,7 @@ pub struct Settings {
     pub envoy_args: Vec<String>,
     /// Traffic redirection, applied by the init container.
     pub redirect: Option<Redirect>,
-    /// Whether the init container asks the node's CNI agent to apply it.
+    /// Whether the init container delegates traffic redirection to the node's CNI agent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub cni: bool,
     /// The DNS domain that the sidecar serves on `127.0.0.1:8600`, if any.
@@ -117,7 +117,7 @@ impl MeshProxy {
     }
 }
 
-/// What traffic redirection leaves alone.
+/// The traffic to exclude from redirection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Redirect {
@@ -163,11 +163,11 @@ pub struct MergedMetrics {
 pub struct MetricsTls {
     /// The certificate.
     pub cert_file: String,
-    /// Its key.
+    /// The private key.
     pub key_file: String,
     /// A file of CAs for client certificates.
     pub ca_file: Option<String>,
-    /// A directory of such files.
+    /// A directory of CA files for client certificates.
     pub ca_path: Option<String>,
 }
 
@@ -175,15 +175,15 @@ pub struct MetricsTls {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Lifecycle {
-    /// The longest wait for open connections after SIGTERM.
+    /// The maximum time to wait for open connections after SIGTERM.
     pub shutdown_grace_seconds: u32,
-    /// The longest wait of the startup hook for the proxy.
+    /// The maximum time that the startup hook waits for the proxy.
     pub startup_grace_seconds: u32,
     /// Whether inbound listeners are drained at shutdown.
     pub drain_listeners: bool,
     /// Whether the kubelet stops the sidecar only after the application has exited.
     pub native: bool,
-    /// The loopback port of the two hooks.
+    /// The loopback port of the startup and shutdown hooks.
     pub port: u16,
     /// The hook that returns once the proxy is ready.
     pub startup_path: String,

@@ -27,7 +27,7 @@ pub struct Config {
     pub to_kubernetes: bool,
     /// The catalog node of all synced instances.
     pub consul_node_name: String,
-    /// Registration by Ingress.
+    /// Settings for registering Services at their Ingress address.
     pub ingress: IngressConfig,
     /// The time between full comparisons.
     #[serde(skip)]

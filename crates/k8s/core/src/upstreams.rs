@@ -13,7 +13,7 @@ pub struct Upstream {
     pub written: String,
     /// The name of the service or prepared query.
     pub name: String,
-    /// Whether it is a prepared query.
+    /// Whether the upstream is a prepared query.
     pub prepared_query: bool,
     /// The namespace, unless it is the pod's.
     pub namespace: Option<String>,

@@ -37,13 +37,13 @@ impl Admin<'_> {
     }
 
     pub(super) async fn request(&self, method: Method, path: &str) -> Result<String> {
-        let silence = format!(
+        let no_response = format!(
             "no response from the admin port {} in pod {}; the sidecar has not started its proxy yet, or runs the built-in \
              proxy of release 0.1, which has no admin port",
             self.port,
             self.pod.name_any()
         );
-        let (status, body) = self.exchange(method, path, silence).await?;
+        let (status, body) = self.exchange(method, path, no_response).await?;
         let body = String::from_utf8_lossy(&body).into_owned();
         ensure!(
             status.is_success(),
@@ -53,12 +53,12 @@ impl Admin<'_> {
         Ok(body)
     }
 
-    /// The response, whatever its status. `silence` is the error if the port does not respond.
+    /// Sends a request and returns the response, whatever its status. `no_response` is the error if the port does not respond.
     pub(super) async fn exchange(
         &self,
         method: Method,
         path: &str,
-        silence: String,
+        no_response: String,
     ) -> Result<(http::StatusCode, Bytes)> {
         let (name, port) = (self.pod.name_any(), self.port);
         let pods =
@@ -71,7 +71,7 @@ impl Admin<'_> {
             let stream = forwarder.take_stream(port).context("the port-forward has no stream")?;
             let response = send(stream, method, path, RESPONSE_BYTES_MAX).await;
             forwarder.abort();
-            response.context(silence)
+            response.context(no_response)
         };
         tokio::time::timeout(TIMEOUT, exchange)
             .await

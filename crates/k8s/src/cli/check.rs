@@ -75,7 +75,7 @@ pub(super) fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// The manifests directly in a directory, or the argument itself.
+/// Expands a directory to the manifests directly in it. Any other argument is returned unchanged.
 fn expand(argument: &str) -> Result<Vec<String>> {
     if !Path::new(argument).is_dir() {
         return Ok(vec![argument.to_owned()]);

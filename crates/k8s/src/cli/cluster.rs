@@ -72,7 +72,7 @@ pub(super) struct Cluster {
 /// An installed release.
 pub(super) struct Release {
     pub(super) install: Install,
-    /// Its `config.json`.
+    /// The release's `config.json`.
     pub(super) config: Value,
 }
 
@@ -84,7 +84,7 @@ struct ReleaseName {
 }
 
 impl ReleaseName {
-    /// Also returns the whole `config.json`. `None` for a ConfigMap of another chart.
+    /// Returns the release name and the whole `config.json`, or `None` for a ConfigMap of another chart.
     fn read(map: &ConfigMap) -> Option<(Self, Value)> {
         let config: Value = serde_json::from_str(map.data.as_ref()?.get("config.json")?).ok()?;
         Some((Self::deserialize(&config).ok()?, config))
@@ -115,7 +115,7 @@ impl Cluster {
         Ok(Self { client: Client::try_from(config)?, url })
     }
 
-    /// The given namespace, or that of the context.
+    /// Returns the given namespace, or the kubeconfig context's namespace.
     pub(super) fn namespace<'a>(&'a self, given: Option<&'a str>) -> &'a str {
         given.unwrap_or_else(|| self.client.default_namespace())
     }
@@ -141,7 +141,7 @@ impl Cluster {
         found.map(serde_json::from_value).transpose().with_context(|| format!("decoding {}/{name}", kind.1))
     }
 
-    /// The objects in one namespace or in all, a page at a time. A kind that is not installed has none.
+    /// Lists objects in one namespace or in all, with pagination. Returns an empty list if the kind is not installed.
     pub(super) async fn list<T: DeserializeOwned>(
         &self,
         kind: Kind<'_>,

@@ -1,4 +1,4 @@
-//! The part of `status` that asks the controller which pods it cannot register, and about the servers' disks.
+//! Queries the controller for rejected pods and server disk problems, for `status`.
 
 use super::{
     admin::Admin,
@@ -17,26 +17,26 @@ use std::collections::BTreeSet;
 /// The port of the controller's probes and metrics.
 const PORT: u16 = 9445;
 
-/// The UIDs of those pods. `None` if no replica tells them; only the leader does.
+/// Returns the UIDs of the pods that cannot be registered. Only the leader reports them; `None` if no replica does.
 pub(super) async fn refused_pods(cluster: &Cluster, install: &Install) -> Option<BTreeSet<String>> {
     read(cluster, install, REFUSED_PATH).await
 }
 
-/// The kinds of problems. `None` if no replica knows them, as in a partition.
+/// Returns the kinds of server disk problems. `None` if no replica reports them, as in an admin partition.
 pub(super) async fn disk_problems(cluster: &Cluster, install: &Install) -> Option<BTreeSet<String>> {
     read(cluster, install, disks::PATH).await
 }
 
-/// The list from the first replica that has it.
+/// Requests `path` from all ready replicas, and returns the first successful response.
 async fn read(cluster: &Cluster, install: &Install, path: &str) -> Option<BTreeSet<String>> {
     let selector =
         ListParams::default().labels(&format!("component=connect-injector,release={}", install.release));
     let replicas: Vec<Pod> = cluster.list(PODS, Some(&install.namespace), selector).await.ok()?;
-    let ask = |pod| async move {
+    let request = |pod| async move {
         let response = Admin { cluster, pod, port: PORT }.exchange(Method::GET, path, String::new()).await;
         let (_, body) = response.ok().filter(|(status, _)| status.is_success())?;
         serde_json::from_slice(&body).ok()
     };
-    let responses: FuturesUnordered<_> = replicas.iter().filter(|pod| pods::is_ready(pod)).map(ask).collect();
+    let responses: FuturesUnordered<_> = replicas.iter().filter(|pod| pods::is_ready(pod)).map(request).collect();
     responses.filter_map(ready).next().await
 }

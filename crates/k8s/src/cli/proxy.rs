@@ -115,7 +115,7 @@ pub(super) async fn run(args: Args) -> Result<()> {
         Command::Log { pod, update_level, reset } => {
             let query = if reset { "?level=info".to_owned() } else { update_level.unwrap_or_default() };
             if !query.is_empty() {
-                // Envoy's response to a change does not list the levels in all versions.
+                // Not all Envoy versions list the log levels in the response to a change.
                 let found = running_pod(&cluster, namespace, &pod).await?;
                 for (_, port) in pods::admin_ports(&found) {
                     Admin { cluster: &cluster, pod: &found, port }

@@ -1,4 +1,4 @@
-//! The part of `status` that asks running proxies for their state, and compares their CA with the release's.
+//! Queries the state of running proxies and compares their CA with the release's, for `status`.
 
 use super::{
     admin::Admin,
@@ -22,13 +22,13 @@ use k8s_openapi::api::{
 use serde::Deserialize as _;
 use serde_json::Value;
 
-/// How many port-forwards are open at once.
+/// The maximum number of concurrent port-forwards.
 const FORWARDS_MAX: usize = 32;
 
-/// The proxies of ready pods that have lost their servers, or whose CA differs from that of `injector`, a Deployment.
-pub(super) async fn problems(cluster: &Cluster, injector: Option<&Value>, found: &[Pod]) -> Vec<Finding> {
+/// Reports proxies of ready pods that are disconnected from the servers, or whose CA differs from the `injector` Deployment's.
+pub(super) async fn problems(cluster: &Cluster, injector: Option<&Value>, mesh_pods: &[Pod]) -> Vec<Finding> {
     let (mut findings, mut unreachable) = (Vec::new(), Vec::new());
-    let ca_pem = match injector.filter(|_| !found.is_empty()) {
+    let ca_pem = match injector.filter(|_| !mesh_pods.is_empty()) {
         Some(injector) => {
             current_ca(cluster, injector).await.map_err(|unknown| findings.push(*unknown)).ok().flatten()
         }
@@ -36,7 +36,7 @@ pub(super) async fn problems(cluster: &Cluster, injector: Option<&Value>, found:
     };
     let ca = ca_pem.as_deref().map(fingerprints);
     let mut requests = Vec::new();
-    for pod in found.iter().filter(|pod| pods::is_ready(pod)) {
+    for pod in mesh_pods.iter().filter(|pod| pods::is_ready(pod)) {
         for settings in sidecars::settings(pod) {
             let (sidecar, port) = (Sidecar::new(pod, &settings), settings.lifecycle.port);
             requests.push(async move { (sidecar, state(Admin { cluster, pod, port }).await) });
@@ -58,8 +58,8 @@ pub(super) async fn problems(cluster: &Cluster, injector: Option<&Value>, found:
 }
 
 async fn state(admin: Admin<'_>) -> Result<Option<State>> {
-    let silence = format!("no response from port {}", admin.port);
-    sidecar_state(admin.exchange(Method::GET, STATE_PATH, silence).await?)
+    let no_response = format!("no response from port {}", admin.port);
+    sidecar_state(admin.exchange(Method::GET, STATE_PATH, no_response).await?)
 }
 
 /// The CA bundle that `injector` mounts; `None` without TLS.
@@ -75,7 +75,7 @@ async fn current_ca(cluster: &Cluster, injector: &Value) -> Result<Option<String
     let current = async {
         let secret = cluster.get(Kind(CORE, "secrets"), Some(namespace), name).await?;
         let secret = secret.context("the Secret does not exist")?;
-        // The decoder's message could quote the Secret.
+        // Discard the decoder's error, which could quote the Secret.
         let secret = Secret::deserialize(secret).ok().context("the Secret is malformed")?;
         let bundle = secret.data.and_then(|mut data| data.remove(key));
         let bundle = bundle.with_context(|| format!("the Secret has no key {key}"))?;

@@ -30,7 +30,7 @@ use serde::{Deserialize as _, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many findings get their log line. Beyond that, pods usually fail for the same reason.
+/// The maximum number of findings for which a log line is fetched. Further pods usually fail for the same reason.
 const LOGS_MAX: usize = 20;
 const LOG_BYTES_MAX: i64 = 2048;
 /// The label of the Deployments that the controller creates for API gateways.
@@ -62,7 +62,7 @@ struct Report {
     components: Vec<Component>,
     /// Active pods with a proxy.
     mesh_pods: Count,
-    /// Absent when one pod is explained.
+    /// `None` when diagnosing a single pod.
     #[serde(skip_serializing_if = "Option::is_none")]
     resources: Option<Count>,
     findings: Vec<Finding>,
@@ -164,12 +164,12 @@ impl Inspection<'_> {
         });
         let blocked = if exact { Vec::new() } else { self.blocked_workloads(&diagnoser).await? };
         if let Some(name) = self.name {
-            let place = self
+            let location = self
                 .namespace
                 .map_or("any namespace".to_owned(), |namespace| format!("namespace {namespace}"));
             ensure!(
                 !found.is_empty() || !blocked.is_empty(),
-                "no pod {name}, and no pods of a workload {name}, in {place}"
+                "no pod {name}, and no pods of a workload {name}, in {location}"
             );
         }
         report.findings.extend(blocked);
@@ -179,7 +179,7 @@ impl Inspection<'_> {
         report.mesh_pods =
             Count { ready: found.iter().filter(|pod| pods::is_ready(pod)).count(), total: found.len() };
         let services = Services::new(self.install, services);
-        // Both may stand in any namespace. A user who cannot list all of them gets no such warning.
+        // ServiceDefaults and ProxyDefaults may be in any namespace. Skip this warning if the user cannot list them cluster-wide.
         let defaults =
             tokio::try_join!(self.custom("servicedefaults", None), self.custom("proxydefaults", None));
         for pod in &found {
@@ -199,7 +199,7 @@ impl Inspection<'_> {
         Ok(report)
     }
 
-    /// The release's workloads with their kinds and, unless one pod is explained, those of API gateways.
+    /// Returns the release's workloads with their kinds. Includes API gateways unless a single pod is being diagnosed.
     async fn workloads(&self) -> Result<Vec<(&'static str, Value)>> {
         let (own, release) =
             (Some(self.install.namespace.as_str()), format!("component,release={}", self.install.release));
@@ -280,7 +280,7 @@ impl Inspection<'_> {
         Ok(())
     }
 
-    /// Listeners come from Envoy, which also knows entries that were not written as resources.
+    /// Checks the ports of ingress gateways. Listeners are read from Envoy, to cover config entries that have no custom resource.
     async fn ingress_gateways(&self, found: &[Pod]) -> Result<Vec<Finding>> {
         let gateways = found
             .iter()

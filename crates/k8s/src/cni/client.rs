@@ -17,17 +17,17 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 /// Returns once the rules are in place. Waits for as long as the agent is absent, which keeps the pod from starting.
 ///
 /// # Errors
-/// The agent could not install them.
+/// The agent could not install the rules.
 pub(crate) async fn install(rules: &Rules) -> Result<Outcome> {
-    ask(Some(rules)).await
+    call_agent(Some(rules)).await
 }
 
 /// Whether the pod has its rules. Waits for the agent like [`install`].
 pub(crate) async fn is_applied() -> Result<bool> {
-    Ok(ask(None).await? != Outcome::Absent)
+    Ok(call_agent(None).await? != Outcome::Absent)
 }
 
-async fn ask(rules: Option<&Rules>) -> Result<Outcome> {
+async fn call_agent(rules: Option<&Rules>) -> Result<Outcome> {
     let mut remind_at = Instant::now();
     loop {
         let reply = timeout(REQUEST_TIMEOUT, request(rules)).await;

@@ -1,6 +1,6 @@
 //! Copies the plugin to the node, and keeps it in the node's network configuration.
 //!
-//! A chain with a plugin that does not run fails every pod of the node, so the plugin is added only once it has run there.
+//! A broken plugin in the chain fails every pod of the node, so the plugin is added only after a successful test run.
 
 use crate::program;
 use anyhow::{Context as _, Result, ensure};
@@ -20,7 +20,7 @@ use tokio::{process::Command, time::Instant};
 /// This binary, which is also the plugin.
 const OWN_BINARY: &str = "/proc/self/exe";
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause before a failed copy is repeated. It doubles up to [`RETRY_MAX`], because each attempt writes the whole binary.
+/// The initial backoff after a failed copy. It doubles up to [`RETRY_MAX`], because each attempt writes the whole binary.
 const RETRY_MIN: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(300);
 
@@ -44,14 +44,14 @@ pub(super) struct Installer {
     directories: Directories,
     /// Whether the copy of this binary runs on the node.
     runs: Result<(), String>,
-    /// When a failed copy is repeated, and the pause after that.
+    /// The time of the next copy attempt, and the backoff to use if that fails.
     retry: (Instant, Duration),
     /// The last problem, which is logged once.
     problem: Option<String>,
 }
 
 impl Installer {
-    /// Changes nothing yet.
+    /// Creates the installer without touching the node.
     pub(super) fn new(directories: Directories) -> Self {
         Self { directories, runs: Err(String::new()), retry: (Instant::now(), RETRY_MIN), problem: None }
     }
@@ -91,7 +91,7 @@ impl Installer {
         let shown = || path.display().to_string();
         ensure!(!path.is_symlink(), "{} is a symbolic link", shown());
         let network = Network::read(&path).with_context(shown)?;
-        // The configuration may have changed around the plugin, which would then fail every pod.
+        // A configuration that already lists the plugin may have become incompatible with it, which would fail every pod.
         if let Err(error) = network.check().with_context(shown) {
             return self.unchain().and(Err(error));
         }
@@ -116,7 +116,7 @@ impl Installer {
         self.remove_drop_ins()
     }
 
-    /// Makes sure that the node has a plugin that runs.
+    /// Ensures that a working plugin binary is installed on the node.
     async fn binary(&mut self) -> Result<()> {
         let plugin = self.directories.bin_dir.join(PLUGIN);
         let (due, pause) = self.retry;
@@ -132,7 +132,7 @@ impl Installer {
         self.runs.clone().map_err(anyhow::Error::msg)
     }
 
-    /// In the order in which a runtime tries them.
+    /// Returns the configuration files in the order in which a runtime tries them.
     fn configurations(&self) -> Result<Vec<PathBuf>> {
         let mut paths = list(&self.directories.net_dir)?;
         paths.retain(|path| path.to_str().is_some_and(is_configuration) && !path.is_dir());
@@ -141,11 +141,11 @@ impl Installer {
     }
 }
 
-/// A network configuration, with the plugins that it has in a directory.
+/// A network configuration, including its drop-in plugins.
 struct Network {
     text: Vec<u8>,
     chain: Chain,
-    /// Where its plugins are, unless the file lists them.
+    /// The drop-in plugin directory, or `None` if the file lists the plugins.
     directory: Option<PathBuf>,
     /// The binaries of the other plugins.
     others: Vec<String>,
@@ -211,7 +211,7 @@ fn remove_from_list(path: &Path) -> Result<()> {
 
 /// Replaces `plugin` with this binary, unless that cannot run with the node's libraries.
 async fn copy_binary(plugin: &Path, root: &Path) -> Result<()> {
-    // The plugin is told by its file name, so the candidate gets a directory of its own.
+    // The binary detects plugin mode by its file name, so stage the copy under the same name in a separate directory.
     let staging = plugin.with_file_name(format!(".{PLUGIN}"));
     let candidate = staging.join(PLUGIN);
     let attempt = async {
@@ -229,7 +229,7 @@ async fn copy_binary(plugin: &Path, root: &Path) -> Result<()> {
     outcome
 }
 
-/// Replaces a configuration in one step, unless its owner has changed it since it was read as `before`.
+/// Atomically replaces a configuration, unless its content is no longer `before`.
 fn rewrite(path: &Path, before: &[u8], after: &str) -> Result<()> {
     publish(path, path, after, || {
         ensure!(fs::read(path)? == before, "it has just changed");
@@ -244,7 +244,7 @@ fn publish(
     text: &str,
     precondition: impl Fn() -> Result<()>,
 ) -> Result<()> {
-    // Runtimes watch only the configuration's directory, so the rename must start there.
+    // Create the temporary file in the configuration directory, which is the only one that runtimes watch.
     let temporary = configuration.with_extension(PLUGIN);
     let attempt = || -> Result<()> {
         let model = fs::metadata(configuration)?;

@@ -1,4 +1,4 @@
-//! The chained plugin, which the container runtime runs for every pod of the node. It fails no pod while the agent is absent.
+//! The chained plugin, which the container runtime runs for every pod of the node. It succeeds even if the agent is down.
 
 use super::{connect_to_root, receive, sandboxes::identity, scan, send};
 use anyhow::{Context as _, Result};
@@ -16,7 +16,7 @@ use std::{
 };
 use tokio::time::timeout;
 
-/// The longest that a stuck agent delays a pod.
+/// The maximum time that a stuck agent can delay a pod.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether this process was started under the plugin's name.
@@ -47,30 +47,30 @@ async fn respond() -> Result<Option<Value>, Failure> {
         Action::Nothing => Ok(None),
         Action::Print(output) => Ok(Some(output)),
         Action::Announce(result) => {
-            // The agent also finds the pod by itself, and a mesh pod waits for that.
-            let _unanswered = timeout(AGENT_TIMEOUT, scan()).await;
+            // Ignore failures: the agent's periodic scan also finds the pod, and a mesh pod waits until then.
+            let _ignored = timeout(AGENT_TIMEOUT, scan()).await;
             Ok(Some(result))
         }
         Action::Verify { netns, version } => verify(&netns, &version).await.map(|()| None),
     }
 }
 
-/// Asks the agent, because the node may have no `iptables`, or one with another backend.
+/// Has the agent verify the rules, because the node's `iptables` may be missing or use another backend.
 async fn verify(netns: &str, version: &str) -> Result<(), Failure> {
     let namespace = std::fs::metadata(netns)
         .map_err(|e| Failure::new(version, Code::InvalidEnvironment, format!("CNI_NETNS {netns}: {e}")))?;
-    let ask = async {
+    let query_agent = async {
         let mut stream = connect_to_root(CHECK_SOCKET).await?;
         send(&mut stream, &identity(&namespace)).await?;
         receive::<Option<String>>(&mut stream).await
     };
-    match timeout(AGENT_TIMEOUT, ask).await.context("no reply").flatten() {
+    match timeout(AGENT_TIMEOUT, query_agent).await.context("no reply").flatten() {
         Ok(None) => Ok(()),
         Ok(Some(damage)) => {
             let message = format!("traffic bypasses the proxy: {damage}; delete the pod");
             Err(Failure::new(version, Code::NotRedirected, message))
         }
-        // A runtime may destroy a pod that fails, and running pods do not need the agent.
+        // Succeed if the agent is unreachable: running pods do not need it, and a runtime may destroy a pod that fails `CHECK`.
         Err(error) => {
             let _unlogged = writeln!(io::stderr(), "the CNI agent did not check the rules: {error:#}");
             Ok(())

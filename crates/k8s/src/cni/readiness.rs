@@ -1,4 +1,4 @@
-//! The probes of the agent's pod, which stop a rollout at an agent that runs but cannot redirect traffic.
+//! The probes of the agent's pod. They halt a rollout if an agent runs but cannot redirect traffic.
 
 use super::{
     sandboxes::{block_on, in_thread},

@@ -25,7 +25,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// The time in which a client must send its request, and again read the reply.
+/// The timeout for reading a request, and separately for writing the reply.
 const IO_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after each connection, so that no pod keeps the agent busy.
 const CONNECTION_GAP: Duration = Duration::from_millis(500);
@@ -53,7 +53,7 @@ pub(super) struct Sandboxes {
     /// The node's own network namespace, which the agent runs in and never changes.
     node: Identity,
     served: BTreeMap<Sandbox, AbortHandle>,
-    /// Those in which the agent could not listen. Each is logged once.
+    /// The sandboxes in which listening failed, so that each failure is logged once.
     failed: BTreeSet<Sandbox>,
     redirected: Redirected,
     tasks: JoinSet<()>,
@@ -73,7 +73,7 @@ impl Sandboxes {
         })
     }
 
-    /// Starts to listen in new pods, and stops in those that are gone: a socket keeps its namespace alive.
+    /// Starts listening in new pods, and closes the sockets of deleted pods, which would keep their namespaces alive.
     pub(super) fn scan(&mut self) -> Result<()> {
         let found = self.list().with_context(|| format!("listing {}", self.directory.display()))?;
         self.served.extract_if(.., |sandbox, _| !found.contains(sandbox)).for_each(|(_, task)| task.abort());
@@ -158,7 +158,7 @@ impl Sandbox {
         spawn_blocking(move || self.enter(|| block_on(work))).await?
     }
 
-    /// Serves one connection at a time. The init container asks again if the kubelet runs it again.
+    /// Serves one connection at a time. Keeps listening, because the kubelet may rerun the init container.
     async fn serve(self, listener: UnixListener, redirected: Redirected) {
         loop {
             if let Ok((mut stream, _)) = listener.accept().await
@@ -175,7 +175,7 @@ impl Sandbox {
                     Ok(Outcome::Absent) => {}
                     Err(error) => tracing::warn!(%netns, "cannot redirect traffic: {error}"),
                 }
-                // A client without a reply asks again.
+                // A client that gets no reply retries.
                 let _unsent = timeout(IO_TIMEOUT, send(&mut stream, &reply)).await;
             }
             sleep(CONNECTION_GAP).await;

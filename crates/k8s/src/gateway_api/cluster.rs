@@ -1,4 +1,4 @@
-//! Finds out which kinds and versions the cluster serves, and keeps a copy of their objects.
+//! Discovers the kinds and versions that the cluster serves, and caches their objects.
 
 use crate::{
     consul::TIMEOUT,
@@ -69,7 +69,8 @@ impl Cluster {
         Ok(true)
     }
 
-    /// Lists one object. Unlike the discovery documents, this fails rather than omits a CRD while an API server starts.
+    /// Finds a kind's served version by listing one object. While an API server starts, discovery may silently omit a CRD, whereas a
+    /// list fails.
     async fn served_version(&self, kind: Kind) -> Result<Option<&'static str>> {
         if !kind.is_custom() {
             return Ok(kind.versions().first().copied());
@@ -127,7 +128,7 @@ pub(super) fn read(kind: Kind, api_version: &str, mut object: DynamicObject) -> 
     object.metadata.managed_fields = None;
     let key = Key::new(kind, &object.namespace().unwrap_or_default(), &object.name_any());
     let object = Object::decode(key, json!(object));
-    // Some kinds have no status that could report it.
+    // Log the error, because some kinds have no status to report it in.
     if let Some(error) = object.error() {
         tracing::warn!("malformed {error}");
     }
@@ -138,7 +139,7 @@ pub(super) fn read(kind: Kind, api_version: &str, mut object: DynamicObject) -> 
 pub(super) struct Cache(BTreeMap<Kind, watch_cache::Cache<Arc<Object>>>);
 
 impl Cache {
-    /// Whether every kind has been listed. No reconciliation may start before.
+    /// Whether every kind has been listed. Reconciliation must wait for this.
     pub(super) fn is_complete(&self) -> bool {
         self.0.values().all(watch_cache::Cache::is_listed)
     }

@@ -1,22 +1,22 @@
-//! Keeps a summary of all EndpointSlices, and of all pods that have not ended.
+//! Caches summaries of all EndpointSlices and all non-terminated pods.
 //!
-//! The registration controller's watch cannot serve here: it selects the pods of the mesh by label, and a backend outside the mesh
-//! depends on the others. Watching only those others would not do either. A pod whose label changes would be in neither cache for a
-//! moment, and an address without a pod counts as outside the mesh.
+//! The registration controller's watch cannot be reused, because it selects only mesh pods, by label. Adding a watch of only the
+//! non-mesh pods would be unsafe: a relabelled pod would briefly be in neither cache, and an address without a pod counts as outside
+//! the mesh.
 
 use crate::watch_cache::{Backoff, Cache, Config, Update};
 use futures_util::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
-use k8s_core::gateway_api::{Concern, Endpoints, Followed, PodSummary, Slice};
+use k8s_core::gateway_api::{Impact, Endpoints, WatchedEndpoints, PodSummary, Slice};
 use k8s_openapi::api::{core::v1::Pod, discovery::v1::EndpointSlice};
 use kube::{Api, Client};
 use std::sync::Arc;
 
 /// Objects per list request, which bounds the memory for decoding.
 const PAGE_SIZE: u32 = 100;
-/// A pod that has ended has no address, and a cluster may keep many.
+/// Excludes terminated pods, which have no address and can be numerous.
 const NOT_ENDED: &str = "status.phase!=Succeeded,status.phase!=Failed";
 
 pub(super) enum Event {
@@ -25,22 +25,22 @@ pub(super) enum Event {
 }
 
 impl Event {
-    /// How it concerns the latest plan. A failure is logged.
-    pub(super) fn concern(self, followed: &Followed) -> Option<Concern> {
+    /// Returns the event's impact on the latest plan. Logs watch errors.
+    pub(super) fn impact(self, watched_endpoints: &WatchedEndpoints) -> Option<Impact> {
         match self {
-            Self::Pod(update) => concern("pods", update, |pod| followed.of_pod(pod)),
-            Self::Slice(update) => concern("endpointslices", update, |slice| followed.of_slice(slice)),
+            Self::Pod(update) => impact("pods", update, |pod| watched_endpoints.of_pod(pod)),
+            Self::Slice(update) => impact("endpointslices", update, |slice| watched_endpoints.of_slice(slice)),
         }
     }
 }
 
-fn concern<T: PartialEq>(
+fn impact<T: PartialEq>(
     plural: &str,
     update: Update<T>,
-    of: impl Fn(&T) -> Option<Concern>,
-) -> Option<Concern> {
+    of: impl Fn(&T) -> Option<Impact>,
+) -> Option<Impact> {
     match update {
-        Update::Listed { .. } => Some(Concern::Addresses),
+        Update::Listed { .. } => Some(Impact::Addresses),
         Update::Changed { old, new } if old == new => None,
         Update::Changed { old, new } => old.iter().chain(&new).filter_map(of).max(),
         Update::Failed(error) => {

@@ -1,4 +1,4 @@
-//! Asks the servers whether the mesh knows the name of a Service, and has instances for it.
+//! Looks up on the servers whether a Service's name exists in the mesh and has instances.
 
 use crate::consul::Consul;
 use anyhow::{Context as _, Result};
@@ -13,14 +13,14 @@ use std::{
 };
 use tokio::time::Instant;
 
-/// How long the answers are used. Pods that join the mesh are noticed at once, by their watch.
+/// How long lookup results are cached. The pod watch detects pods that join the mesh immediately.
 const LIFETIME: Duration = Duration::from_secs(30);
 /// In sequence, the queries for a thousand backends would outlast [`LIFETIME`] if the servers are remote.
 const CONCURRENT_QUERIES: usize = 16;
-/// The kinds of entries that have the name of a mesh service.
+/// The config entry kinds that are named after a mesh service.
 const NAMED: [&str; 5] =
     ["service-defaults", "service-intentions", "service-resolver", "service-router", "service-splitter"];
-/// The kind whose `Services` are in the mesh, also while it has no instances.
+/// The entry kind whose linked `Services` count as in the mesh, even while the gateway has no instances.
 const LINKING: &str = "terminating-gateway";
 
 /// An entry, or a service that it links.
@@ -46,7 +46,7 @@ impl Named {
 pub(super) struct MeshNames {
     answers: BTreeMap<MeshName, bool>,
     instances: BTreeMap<(MeshName, IpAddr), Instances>,
-    /// When the oldest answer is too old.
+    /// When the oldest cached result expires.
     pub(super) expiry: Option<Instant>,
 }
 
@@ -62,7 +62,7 @@ impl MeshNames {
         snapshot.instances.clone_from(&self.instances);
     }
 
-    /// Adds an answer for each name and each backend. After an error, the rest stay unknown.
+    /// Looks up each name and backend. After an error, the rest stay unknown.
     pub(super) async fn read(
         &mut self,
         consul: &Consul,
@@ -97,7 +97,7 @@ impl MeshNames {
 /// The service names in config entries.
 struct Entries {
     configured: BTreeSet<MeshName>,
-    /// Those whose requests may go to other services, so that they need no instances.
+    /// Services whose requests may be routed to other services, and that therefore need no instances.
     forwarded: BTreeSet<MeshName>,
 }
 
@@ -114,7 +114,7 @@ impl Entries {
                 {
                     forwarded.insert(entry.mesh_name(None));
                 }
-                // The router of a Service's routes follows from these answers, so it must not decide them.
+                // Skip routers built from Service routes: they depend on this lookup, so counting them would be circular.
                 if kind == "service-router"
                     && entry.meta.as_ref().is_some_and(|meta| meta.contains_key(OWNER_META))
                 {

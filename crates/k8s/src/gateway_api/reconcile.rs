@@ -10,7 +10,7 @@ use api_client::Path;
 use k8s_core::{
     crd::Crd,
     gateway_api::{
-        Change, ENTRY_KINDS, EntryKey, Followed, Key, OWNER_META, Plan, Release, Snapshot, Target,
+        Change, ENTRY_KINDS, EntryKey, WatchedEndpoints, Key, OWNER_META, Plan, Release, Snapshot, Target,
         decode_entry, encode_entry, plan,
     },
 };
@@ -22,13 +22,13 @@ use types::entry::EntryKind;
 
 const FIELD_MANAGER: &str = "praetor-gateway-controller";
 
-/// What one pass leaves for the next.
+/// State carried from one reconciliation to the next.
 #[derive(Default)]
 pub(super) struct Memory {
-    /// The entries without objects that were last logged.
+    /// The orphaned entries that were last logged.
     kept: Vec<EntryKey>,
     /// The endpoints that the latest plan depends on.
-    pub(super) followed: Followed,
+    pub(super) watched_endpoints: WatchedEndpoints,
     pub(super) mesh_names: MeshNames,
 }
 
@@ -42,7 +42,7 @@ struct Pass<'a> {
     found_unwatched: bool,
 }
 
-/// Returns whether everything is settled. If not, another pass is needed even if no watch reports a change.
+/// Runs one reconciliation and returns whether it converged. If not, another is needed even without a watch event.
 pub(super) async fn run(
     context: &Context,
     cluster: &Cluster,
@@ -60,14 +60,14 @@ impl Pass<'_> {
         let now = api::time::rfc3339(i64::try_from(SystemClock.unix_ms() / 1000 * 1000)?);
         self.read_entries().await?;
         let mut planned = self.plan(&now).await?;
-        // Such a plan takes every backend to be in the mesh.
-        if self.snapshot.endpoints.is_none() && !self.memory.followed.is_empty() {
+        // A plan made before the endpoints are listed assumes that every backend is in the mesh, so do not apply it.
+        if self.snapshot.endpoints.is_none() && !self.memory.watched_endpoints.is_empty() {
             return Ok(false);
         }
         if self.find_unwatched(&planned.changes).await? {
             planned = self.plan(&now).await?;
         }
-        // The second round closes the listeners and routes whose guards the servers have refused in the first.
+        // If the servers reject access restrictions in the first round, the second round closes the affected listeners and routes.
         let mut tried = Vec::new();
         for round in 0..2 {
             let is_fallback = |change: &Change| {
@@ -108,7 +108,7 @@ impl Pass<'_> {
             let (api, params) = (self.cluster.api(key.kind, &key.namespace), PatchParams::default());
             match timeout(TIMEOUT, api.patch_status(&key.name, &params, &Patch::Merge(patch))).await? {
                 Ok(_) => {}
-                // The object has changed, and its watch is about to say so.
+                // The object has changed, so a watch event will trigger another reconciliation.
                 Err(kube::Error::Api(status)) if status.is_conflict() || status.is_not_found() => {}
                 Err(error) => {
                     tracing::warn!("writing the status of {key}: {:#}", brief(error));
@@ -123,7 +123,7 @@ impl Pass<'_> {
     async fn plan(&mut self, now: &str) -> Result<Plan> {
         loop {
             let mut planned = plan(self.release, &self.snapshot, now);
-            self.memory.followed = std::mem::take(&mut planned.followed);
+            self.memory.watched_endpoints = std::mem::take(&mut planned.watched_endpoints);
             let has_questions = !planned.unread_names.is_empty() || !planned.unread_instances.is_empty();
             if planned.unread_crds.is_empty() && !has_questions {
                 return Ok(planned);
@@ -161,7 +161,7 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Looks for somebody else's objects under the names that are about to be created. Returns whether there are any.
+    /// Looks for unmanaged objects with the names of the objects to be created. Returns whether any exist.
     async fn find_unwatched(&mut self, changes: &[Change]) -> Result<bool> {
         for change in changes {
             let Change::Create(key, _) = change else { continue };
@@ -210,7 +210,7 @@ impl Pass<'_> {
         let path = || Path::of(&format!("/v1/config/{}/", key.kind), &key.name);
         let namespace = ("ns", key.namespace.clone());
         let mut index = index.to_string();
-        // The index also rises with the entries that its status depends on, which this pass may just have written.
+        // An entry's index also increases when entries that its status depends on change, and this pass may just have written those.
         if let Some(listed) = self.snapshot.entries.get(key) {
             let current = consul.get::<Value>(path(), std::slice::from_ref(&namespace)).await?;
             let current = current.as_ref().map(decode_entry).transpose()?;

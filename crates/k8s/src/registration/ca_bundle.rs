@@ -19,7 +19,7 @@ use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{Instant, sleep};
 use types::Str;
 
-/// How often the CA file and the namespaces are looked at. The first gateway pod of a namespace waits for its ConfigMap.
+/// The interval for polling the CA file and the namespaces. The first gateway pod of a namespace waits for its ConfigMap.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often edited or deleted ConfigMaps are restored.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(60);
@@ -48,10 +48,10 @@ pub(super) async fn run(context: &Context, cluster: &Mutex<Cluster>) {
     }
 }
 
-/// Writes the ConfigMap in `namespaces`, and wherever an outdated one would mislead the next pod.
+/// Writes the ConfigMap in `namespaces`, and updates outdated copies elsewhere, which a future pod could mount.
 async fn publish(context: &Context, pem: &str, mut namespaces: BTreeSet<Str>) -> Result<()> {
     let (name, owner) = (context.install.ca_bundle_name(), owner(context).await?);
-    // After a failed list, current ConfigMaps are written again, which changes nothing.
+    // If the list fails, up-to-date ConfigMaps are rewritten too, which is harmless.
     let listed = compare(context, pem, &owner, &mut namespaces).await;
     let wanted = ConfigMap {
         metadata: ObjectMeta {
@@ -77,7 +77,8 @@ async fn publish(context: &Context, pem: &str, mut namespaces: BTreeSet<Str>) ->
     listed
 }
 
-/// The webhook configuration. It lives as long as the release, so a later release with another CA finds no ConfigMap.
+/// Returns the webhook configuration as the ConfigMaps' owner. It is deleted with the release, so a reinstall with another CA finds
+/// no stale ConfigMap.
 async fn owner(context: &Context) -> Result<OwnerReference> {
     let name = format!("{}-connect-injector", context.install.full_name);
     let webhook = Api::<MutatingWebhookConfiguration>::all(context.kube.clone()).get(&name).await;
@@ -85,7 +86,7 @@ async fn owner(context: &Context) -> Result<OwnerReference> {
     webhook.owner_ref(&()).with_context(|| format!("the MutatingWebhookConfiguration {name} has no UID"))
 }
 
-/// Removes the namespaces that have the current bundle, and adds those in which the release has an outdated one.
+/// Removes up-to-date namespaces from the set, and adds namespaces in which the release's bundle is outdated.
 async fn compare(
     context: &Context,
     pem: &str,
@@ -115,7 +116,8 @@ mod tests {
     use serde_json::{Value, json};
     use std::sync::Arc;
 
-    /// The namespaces that get a write if pods in `denied`, `new` and `same` mount the bundle. Only ConfigMaps can be listed.
+    /// Returns the namespaces written to when pods in `denied`, `new` and `same` mount the bundle. The fake API lists only
+    /// ConfigMaps.
     async fn written(existing: Option<Value>) -> Vec<String> {
         let writes = Arc::new(Mutex::new(Vec::new()));
         let seen = writes.clone();

@@ -25,12 +25,12 @@ use tokio::{
 };
 use types::Str;
 
-/// The time between full comparisons. They also retry what the servers rejected.
+/// The interval between full comparisons, which also retry rejected writes.
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(30);
-/// Pods whose rows are in memory at once.
+/// The number of pods planned per step, which bounds memory use.
 const PODS_PER_STEP: usize = 128;
-/// Failed passes in a row after which a status 500 counts as the rejection of its request. Each has read the catalog, so the
-/// servers work.
+/// The number of consecutive failed passes after which status 500 counts as a rejection instead of an outage. Each of those passes
+/// read the catalog successfully.
 const FAILURES_MAX: u32 = 3;
 /// Concurrent reads of nodes, and concurrent assignments of virtual IPs.
 const CONCURRENCY: usize = 8;
@@ -67,7 +67,7 @@ pub(super) async fn run(context: &Context, state: &State, notices: mpsc::Sender<
             }
             Err(error) => {
                 tracing::warn!("cannot update the catalog; retrying: {error:#}");
-                // The outcome of the failed write is unknown, and the servers may return with other data.
+                // Compare again: the failed write's outcome is unknown, and the servers may come back with different data.
                 comparison_due = Instant::now();
                 sleep(pause).await;
                 pause = (pause * 2).min(RETRY_MAX);
@@ -98,7 +98,7 @@ struct Writer<'a> {
     virtual_ips: VirtualIps,
     /// Consul namespaces seen to exist since the last comparison.
     namespaces: BTreeSet<Str>,
-    /// The passes in a row whose writes failed.
+    /// The number of consecutive passes whose writes failed.
     failures: u32,
 }
 
@@ -166,7 +166,7 @@ impl Writer<'_> {
                     self.isolate(&batch, reason).await?;
                 }
             }
-            // The watches run in the same task.
+            // Yield to the watches, which run in the same task.
             tokio::task::yield_now().await;
         }
         self.assign_virtual_ips().await
@@ -230,7 +230,7 @@ impl Writer<'_> {
     }
 
     async fn assign_virtual_ips(&mut self) -> Result<()> {
-        // While they are unknown, a plan could take an address from a router.
+        // Wait until the routers are listed, or the plan could take away a router's address.
         let Some(routers) = self.state.routers.lock().clone() else { return Ok(()) };
         self.virtual_ips.set_routers(routers);
         let planned = self.virtual_ips.plan(&self.state.cluster.lock(), &self.ledger);

@@ -1,4 +1,4 @@
-//! Follows the routers that the Gateway API controller has written for Services, which get those Services' cluster IPs.
+//! Watches the routers that the Gateway API controller writes for Services, so that they can be assigned the Services' cluster IPs.
 
 use super::{RETRY_MAX, RETRY_MIN, State};
 use crate::component::Context;
@@ -6,7 +6,7 @@ use k8s_core::registration::Routers;
 use serde_json::Value;
 use tokio::time::sleep;
 
-/// `owner` is the release as those routers name it.
+/// Runs a blocking query for the routers whose metadata names the release `owner`.
 pub(super) async fn run(context: &Context, state: &State, owner: &str) {
     let query = [("ns", "*".to_owned())];
     let mut index = 0;

@@ -1,4 +1,4 @@
-//! Deletes the login tokens of pods that have ended. A pod logs out by itself unless it is killed or loses its node.
+//! Deletes the login tokens of terminated pods. A pod normally logs out, unless it is killed or its node is lost.
 
 use super::State;
 use crate::component::Context;
@@ -10,9 +10,9 @@ use kube::Api;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The longest pause between sweeps.
+/// The maximum interval between sweeps.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// The shortest pause, which bounds the cost of listing tokens while many pods end.
+/// The minimum interval between sweeps, which bounds the cost of listing tokens while many pods terminate.
 const PAUSE: Duration = Duration::from_secs(3);
 
 pub(super) async fn run(context: &Context, state: &State) {
@@ -51,11 +51,11 @@ async fn sweep(context: &Context, state: &State, method: &str, primary: Option<&
         if owner.uid.as_ref().is_some_and(|uid| state.cluster.lock().is_running(uid)) {
             continue;
         }
-        // The watch may lag, and it does not cover the chart's own pods.
+        // Query the API server: the watch may lag, and it does not cover the chart's own pods.
         let pod = Api::<Pod>::namespaced(context.kube.clone(), &owner.namespace).get_opt(&owner.name).await?;
         if owner.has_ended(pod.as_ref()) {
             let query = [&datacenter[..], &[("ns", token.namespace.to_string())]].concat();
-            // The token may have logged out since it was listed. Otherwise the next sweep finds it again.
+            // A failure is harmless: either the pod has logged out since the listing, or the next sweep retries.
             match context.consul.delete(Path::of("/v1/acl/token/", &token.accessor_id), &query).await {
                 Ok(_) => tracing::info!(
                     namespace = owner.namespace,

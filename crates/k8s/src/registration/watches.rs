@@ -28,15 +28,15 @@ pub(super) async fn run(context: &Context, state: &State, checks_accounts: bool)
     let name = |meta: &ObjectMeta| Str::new(meta.name.as_deref().unwrap_or_default());
     let accounts = async {
         match checks_accounts {
-            true => follow_accounts(context, state, all()).await,
+            true => watch_accounts(context, state, all()).await,
             false => state.listing.send_modify(|pending| *pending -= 1),
         }
     };
     tokio::join!(
-        follow(context, state, managed, uid, |pod| Some(KubePod::of(pod)), Cluster::set_pod),
-        follow(context, state, all(), uid, KubeService::of, Cluster::set_service),
-        follow(context, state, all(), name, |node| Some(KubeNode::of(node)), Cluster::set_node),
-        follow(
+        watch_kind(context, state, managed, uid, |pod| Some(KubePod::of(pod)), Cluster::set_pod),
+        watch_kind(context, state, all(), uid, KubeService::of, Cluster::set_service),
+        watch_kind(context, state, all(), name, |node| Some(KubeNode::of(node)), Cluster::set_node),
+        watch_kind(
             context,
             state,
             all(),
@@ -48,11 +48,11 @@ pub(super) async fn run(context: &Context, state: &State, checks_accounts: bool)
     );
 }
 
-/// An object's key in the [`Cluster`], and what `read` has kept of it.
+/// An object's key in the [`Cluster`], and its summary from `read`.
 type Keyed<T> = (Str, Option<T>);
 
 /// Calls `set` for each change, also for objects that were deleted while the watch was interrupted.
-async fn follow<K, T>(
+async fn watch_kind<K, T>(
     context: &Context,
     state: &State,
     config: Config,
@@ -75,8 +75,9 @@ async fn follow<K, T>(
     }
 }
 
-/// The catalog waits only for the first attempt to list ServiceAccounts: the health of registered pods does not depend on them.
-async fn follow_accounts(context: &Context, state: &State, config: Config) {
+/// Watches ServiceAccounts. Catalog writes wait only for the first list attempt, because health updates do not depend on
+/// ServiceAccounts.
+async fn watch_accounts(context: &Context, state: &State, config: Config) {
     let reduce = |account: ServiceAccount| {
         let path = format!("{}/{}", account.namespace().unwrap_or_default(), account.name_any());
         (Str::new(path), Some(KubeAccount::of(&account)))

@@ -18,7 +18,7 @@ use std::{
 use tokio::{sync::Notify, time::sleep};
 use types::names::DEFAULT;
 
-/// What is compared in one pass.
+/// The unit of reconciliation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Scope {
     /// The config entries of one Consul namespace.
@@ -32,12 +32,12 @@ type Resources = watch_cache::Cache<Arc<Resource>>;
 
 #[derive(Default)]
 struct State {
-    /// Only kinds whose list is complete. Nothing of any other kind is written or deleted.
+    /// The kinds whose initial list is complete. Only these are reconciled.
     kinds: BTreeMap<&'static str, Resources>,
     /// The Consul namespaces of the last full comparison.
     namespaces: BTreeSet<String>,
     history: History,
-    /// The names of the entries without a resource that were last logged, by namespace and kind.
+    /// The names of the orphaned entries that were last logged, by namespace and kind.
     unclaimed: BTreeMap<(String, &'static str), Vec<String>>,
     /// Scopes in which a spec or a stored entry has changed.
     due: BTreeSet<Scope>,
@@ -56,7 +56,7 @@ impl State {
         }
     }
 
-    /// The Consul namespaces of the resources for config entries that are `wanted`.
+    /// Returns the Consul namespaces of the config entry resources that satisfy `wanted`.
     fn namespaces_of(&self, wanted: fn(&Resource) -> bool) -> BTreeSet<String> {
         let vanished = KINDS.iter().flat_map(|kind| self.history.vanished(kind)).cloned();
         let all = self.kinds.values().filter_map(Resources::all).flatten().chain(vanished);
@@ -82,8 +82,8 @@ pub(super) struct Cache {
 }
 
 impl Cache {
-    /// The resources of a kind in a Consul namespace, or in all, sorted by UID, with those that have vanished.
-    /// `None` until the kind has been listed.
+    /// Returns the resources of a kind in one Consul namespace or in all, sorted by UID and including vanished ones. `None` until the
+    /// kind has been listed.
     pub(super) fn resources(&self, kind: &Kind, namespace: Option<&str>) -> Option<Vec<Arc<Resource>>> {
         let wanted =
             |resource: &Arc<Resource>| namespace.is_none_or(|name| resource.target.namespace == name);
@@ -104,7 +104,7 @@ impl Cache {
         self.state.lock().namespaces.contains(name)
     }
 
-    /// Records the entries of a kind that have no resource. Returns whether they differ from the last ones.
+    /// Records the orphaned entries of a kind. Returns whether the list changed.
     pub(super) fn set_unclaimed(&self, namespace: &str, kind: &Kind, names: &[String]) -> bool {
         let (mut state, key) = (self.state.lock(), (namespace.to_owned(), kind.entry));
         let earlier = if names.is_empty() {
@@ -149,18 +149,18 @@ impl Cache {
         (take(&mut state.due), take(&mut state.touched))
     }
 
-    /// Waits until [`Self::take_due`] may have something. For one caller.
+    /// Waits until [`Self::take_due`] may return a scope. Supports only one waiter.
     pub(super) async fn wait_due(&self) {
         self.due.notified().await;
     }
 
-    /// Waits until a resource may have changed. For one caller.
+    /// Waits until a resource may have changed. Supports only one waiter.
     pub(super) async fn wait_changed(&self) {
         self.changed.notified().await;
     }
 
-    /// Watches one kind forever. Its definition may be installed and removed at any time.
-    pub(super) async fn follow(&self, context: &Context, kind: &'static Kind) {
+    /// Watches one kind forever. Its CRD may be installed and removed at any time.
+    pub(super) async fn watch_kind(&self, context: &Context, kind: &'static Kind) {
         let start = || {
             let (resources, install) = (Resources::default(), context.install.clone());
             let read = move |object: DynamicObject| Arc::new(Resource::read(kind, &json!(object), &install));

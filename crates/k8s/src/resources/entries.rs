@@ -1,4 +1,4 @@
-//! Compares the config entries of a Consul namespace with their resources, and follows changes made in Consul.
+//! Compares the config entries of a Consul namespace with their resources, and watches for changes made in Consul.
 
 use super::{
     CONCURRENCY, Controller, backoff,
@@ -23,7 +23,8 @@ use std::{collections::BTreeSet, net::Ipv4Addr};
 use tokio::time::{Instant, sleep, timeout};
 use types::names::{ANY, DEFAULT};
 
-/// The most namespaces with a blocking query, each of which takes a connection. The full comparison covers the others.
+/// The maximum number of namespaces watched with blocking queries, which use one connection each. The full comparison covers the
+/// rest.
 const FOLLOWED_MAX: usize = 32;
 const CONFLICT: &str = "the config entry changed in Consul at the same time";
 
@@ -48,7 +49,7 @@ impl Controller<'_> {
         if kinds.is_empty() {
             return true;
         }
-        // Invalid resources only get a status: their namespace may be a mistake.
+        // Do not list a namespace only for invalid resources, because its name may be the mistake. They just get a status.
         let is_listed = self.cache.has_namespace(namespace)
             || kinds.iter().flat_map(|(_, resources)| resources).any(|resource| resource.needs_listing());
         let shared = if is_listed { self.list(namespace, true).await } else { Ok(Vec::new()) };
@@ -114,7 +115,7 @@ impl Controller<'_> {
         Ok(listed?.unwrap_or_default())
     }
 
-    /// A resource that is synced stays so while the servers cannot be read, because its entry is still in effect.
+    /// Reports that the servers cannot be read. A synced resource stays synced, because its entry is still in effect.
     async fn report_outage(&self, claims: &Claims<'_>, error: &anyhow::Error) -> Result<()> {
         self.report_refused(claims).await?;
         let waiting = claims.winner.filter(|winner| winner.content.is_ok() && !winner.synced());
@@ -131,7 +132,7 @@ impl Controller<'_> {
         Ok(())
     }
 
-    /// `Ok(false)` if Consul refused, which the status then shows.
+    /// Returns `Ok(false)` if Consul rejected the write, which is reported in the status.
     async fn execute(&self, kind: &Kind, namespace: &str, step: Step<'_>) -> Result<bool> {
         let Step { name, claims, action, owned } = step;
         let mut query = self.query(namespace, kind.replicated());
@@ -202,7 +203,7 @@ impl Controller<'_> {
         Ok(())
     }
 
-    /// What follows a write and does not decide about its success.
+    /// Best-effort follow-up work after a successful write.
     async fn after_write(&self, resource: &Resource, was_ours: bool) {
         tracing::info!("wrote the config entry of {resource}");
         if was_ours && resource.synced() {
@@ -240,24 +241,24 @@ impl Controller<'_> {
     }
 
     /// Marks a namespace as due whenever one of its entries changes in the local datacenter.
-    pub(super) async fn follow_entries(&self) {
-        let mut followed = BTreeSet::new();
+    pub(super) async fn watch_entries(&self) {
+        let mut watched = BTreeSet::new();
         let mut queries = FuturesUnordered::new();
         loop {
             for namespace in self.cache.used_namespaces() {
-                if followed.len() < FOLLOWED_MAX && followed.insert(namespace.clone()) {
-                    queries.push(self.follow_namespace(namespace));
+                if watched.len() < FOLLOWED_MAX && watched.insert(namespace.clone()) {
+                    queries.push(self.watch_namespace(namespace));
                 }
             }
             tokio::select! {
-                Some(unused) = queries.next() => drop(followed.remove(&unused)),
+                Some(unused) = queries.next() => drop(watched.remove(&unused)),
                 () = self.cache.wait_changed() => {}
             }
         }
     }
 
-    /// Returns the namespace once it has no resources.
-    async fn follow_namespace(&self, namespace: String) -> String {
+    /// Watches the entries of a namespace until it has no resources, then returns its name.
+    async fn watch_namespace(&self, namespace: String) -> String {
         let (query, mut poller) = (self.query(&namespace, false), backoff());
         while self.cache.used_namespaces().contains(&namespace) {
             let started = Instant::now();

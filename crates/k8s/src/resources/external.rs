@@ -1,4 +1,4 @@
-//! Registers external services, and lets the terminating gateways that link them represent them.
+//! Registers external services, and grants terminating gateways the ACL permissions to represent them.
 
 use super::{
     Controller,
@@ -51,7 +51,7 @@ impl Controller<'_> {
         complete
     }
 
-    /// `Ok(false)` if Consul refused, which the status then shows.
+    /// Returns `Ok(false)` if Consul rejected the write, which is reported in the status.
     async fn sync_registration(
         &self,
         resource: &Resource,
@@ -70,7 +70,8 @@ impl Controller<'_> {
         if settled {
             return Ok(true);
         }
-        // The cached status may not show the last registration yet, whose instance would then be left behind.
+        // Check that the cached resource is current. A stale status may lack the last registered instance, which would then be
+        // orphaned.
         let api = objects::custom(self.context, REGISTRATION, "");
         let current = timeout(TIMEOUT, api.get(&resource.name)).await??;
         if current.metadata.resource_version.as_ref() != Some(&resource.version) {
@@ -97,7 +98,7 @@ impl Controller<'_> {
             }
             return hold(self.context, resource, false).await.map(|()| true);
         };
-        // A location that cannot be read is never recorded, because that would block every later edit and the deletion.
+        // Never record an unreadable location in the status, because that would block all later edits and the deletion.
         if let Err(error) = self.prepare(instance).await {
             return report(self.context, resource, &failure(&error)).await.map(|()| false);
         }
@@ -129,7 +130,7 @@ impl Controller<'_> {
         self.exists(instance).await.map(drop)
     }
 
-    /// Removes the instance and its check, or only the check. The node may have other services, and stays.
+    /// Deregisters the instance and its check, or only the check. The node is kept, because it may have other services.
     async fn deregister(&self, instance: &Instance, only_check: bool) -> Result<()> {
         // The instance is recorded before it is registered, so it may never have existed.
         if !self.exists(instance).await? {
@@ -154,7 +155,8 @@ impl Controller<'_> {
         let description =
             format!("External services of a terminating gateway of release {}", self.owner.release);
         let policies = consul.call(Method::GET, "/v1/acl/policies", &primary, None, TIMEOUT).await?;
-        // A controller that may not read policies, as in some partitions, has written none. That matters only once one is needed.
+        // In some partitions the controller may not read policies, so it has written none. This is an error only once a policy is
+        // needed.
         if policies.status == 403 && (gateways.is_empty() || registrations.is_empty()) {
             return Ok(true);
         }
@@ -164,7 +166,7 @@ impl Controller<'_> {
             .filter(|policy| policy.description == description)
             .map(|policy| (policy.name.as_str(), policy.id.as_str()))
             .collect();
-        // Resources that disappear with their CRD revoke nothing.
+        // Do not revoke policies for resources that were deleted with their CRD.
         for kind in [REGISTRATION, TERMINATING_GATEWAY].into_iter().filter(|_| !unused.is_empty()) {
             match objects::crd(self.context, kind).await {
                 Crd::Installed { .. } => {}

@@ -23,12 +23,12 @@ fn api(context: &Context, kind: &GroupVersionKind, plural: &str, namespace: &str
     }
 }
 
-/// The objects of a custom kind in a namespace, or in all for `""`.
+/// Returns the API for a custom kind in a namespace, or in all namespaces for `""`.
 pub(super) fn custom(context: &Context, kind: &Kind, namespace: &str) -> Api<DynamicObject> {
     api(context, &GroupVersionKind::gvk(GROUP, VERSION, kind.kind), kind.plural, namespace)
 }
 
-/// The objects of a kind of the core group in a namespace, or in all for `""`.
+/// Returns the API for a core kind in a namespace, or in all namespaces for `""`.
 fn core(context: &Context, kind: &str, plural: &str, namespace: &str) -> Api<DynamicObject> {
     api(context, &GroupVersionKind::gvk("", "v1", kind), plural, namespace)
 }
@@ -38,7 +38,7 @@ pub(super) async fn crd(context: &Context, kind: &Kind) -> Crd {
     crd::read(&context.kube, GROUP, kind.plural).await
 }
 
-/// A failed request to Consul, in the server's own words if it answered.
+/// Converts a failed Consul request to an outcome, using the server's error message if there is one.
 pub(super) fn failure(error: &anyhow::Error) -> Outcome {
     let message = match error.downcast_ref() {
         Some(ClientError::Status { body, .. }) if !body.trim().is_empty() => body.trim().to_owned(),
@@ -47,7 +47,7 @@ pub(super) fn failure(error: &anyhow::Error) -> Outcome {
     Outcome::Failed(Reason::Consul, message)
 }
 
-/// Whether a step succeeded. Logs why not, unless it only worked on an outdated copy of the resource.
+/// Returns whether a step succeeded. Logs the error, unless the cause was a stale copy of the resource.
 pub(super) fn succeeded(result: Result<bool>) -> bool {
     result.unwrap_or_else(|error| {
         if !matches!(error.downcast_ref(), Some(kube::Error::Api(status)) if matches!(status.code, 404 | 409))
@@ -84,7 +84,7 @@ pub(super) async fn report(context: &Context, resource: &Resource, outcome: &Out
     merge_status(context, resource, json!(change)).await
 }
 
-/// Merges fields into the status. The UID keeps them off a new resource of the same name.
+/// Merges fields into the status. The UID in the patch prevents updating a recreated resource of the same name.
 pub(super) async fn merge_status(context: &Context, resource: &Resource, status: Value) -> Result<()> {
     let patch = Patch::Merge(json!({ "metadata": { "uid": resource.uid }, "status": status }));
     let api = custom(context, resource.kind, &resource.namespace);
@@ -94,7 +94,7 @@ pub(super) async fn merge_status(context: &Context, resource: &Resource, status:
     Ok(())
 }
 
-/// Tells the resource's readers that a change made in Consul was undone.
+/// Posts an event on the resource to report that a change made in Consul was reverted.
 pub(super) async fn announce_repair(context: &Context, resource: &Resource) -> Result<()> {
     let message = "the config entry was changed or deleted in Consul, and was restored from this resource";
     tracing::warn!("{resource}: {message}");

@@ -30,7 +30,7 @@ use tokio::{
 
 /// The interval at which Secrets and the state of peerings are read. Secrets are not watched, which would need access to all of them.
 const RESYNC: Duration = Duration::from_secs(10);
-/// The minimum time between two passes. A pass writes the status, which starts the next one.
+/// The minimum time between passes. Each pass writes the status, which triggers another pass.
 const GAP: Duration = Duration::from_secs(1);
 /// The timeout of one resource's step, which may dial the peer.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -44,7 +44,7 @@ struct TokenResponse {
 /// Runs until it is dropped.
 pub(super) async fn run(context: &Context, release: &str) {
     let changed = Notify::new();
-    let watches = PEERING_KINDS.map(|kind| follow(context, kind, &changed));
+    let watches = PEERING_KINDS.map(|kind| watch_kind(context, kind, &changed));
     let work = async {
         loop {
             for kind in PEERING_KINDS {
@@ -58,7 +58,7 @@ pub(super) async fn run(context: &Context, release: &str) {
 }
 
 /// Signals every change to a resource of this kind. Failures are left to the periodic pass to report.
-async fn follow(context: &Context, kind: &Kind, changed: &Notify) {
+async fn watch_kind(context: &Context, kind: &Kind, changed: &Notify) {
     let api = objects::custom(context, kind, "");
     let mut updates = Cache::default().watch(api, Config::default(), Backoff::ByCaller, drop);
     let mut retry = backoff();
@@ -79,7 +79,7 @@ async fn sync_kind(context: &Context, release: &str, kind: &'static Kind) -> Res
     let mut resources: Vec<_> =
         listed.items.iter().map(|object| Resource::read(kind, &json!(object), &context.install)).collect();
     resources.sort_by(|a, b| (&a.name, &a.created, &a.uid).cmp(&(&b.name, &b.created, &b.uid)));
-    // Resources of one name take turns, so that the oldest gets the peering.
+    // Process resources with the same name sequentially, so that the oldest gets the peering.
     let groups: Vec<Vec<Resource>> = resources.chunk_by(|a, b| a.name == b.name).map(<[_]>::to_vec).collect();
     let sync_group = |group: Vec<Resource>| async move {
         for resource in &group {
@@ -112,7 +112,7 @@ async fn sync(context: &Context, release: &str, resource: &Resource) -> Result<(
     }
 }
 
-/// Takes the next step. `None` once the resource may disappear.
+/// Executes the next step. Returns `None` once the resource's deletion can complete.
 async fn apply(context: &Context, release: &str, resource: &Resource) -> Result<Option<Outcome>> {
     let path = Path::of("/v1/peering/", &resource.name);
     let peering = context.consul.get::<Peering>(path.clone(), &[]).await?;

@@ -27,7 +27,7 @@ struct Writer<'a> {
 }
 
 pub(super) async fn run((cluster, plan): (Cluster, Acls)) -> Result<()> {
-    // With rendered manifests, the job that creates the Secrets runs at the same time.
+    // Wait for the Secret: when rendered manifests are applied without Helm, the job that creates it runs concurrently.
     let token =
         retry("waiting for the ACL token", TIMEOUT, || cluster.secrets.token(Some(&plan.token))).await?;
     let consul = cluster.consul(&plan.servers, plan.partition.as_deref().unwrap_or(DEFAULT), token)?;
@@ -114,7 +114,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Makes the value of a Secret a token with the policy.
+    /// Ensures that a token with the policy exists, using the Secret's value as its secret ID.
     async fn token(&self, at: &SecretKey, policy: &str, local: bool) -> Result<()> {
         let secret = self.cluster.secrets.token(Some(at)).await?;
         let holder = self.cluster.consul(&self.plan.servers, DEFAULT, secret.clone())?;

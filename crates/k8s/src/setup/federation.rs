@@ -11,7 +11,7 @@ use types::names::DEFAULT;
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(super) async fn run((cluster, plan): (Cluster, Federation)) -> Result<()> {
-    // With rendered manifests, the job that creates the Secrets runs at the same time.
+    // Wait for the Secret: when rendered manifests are applied without Helm, the job that creates it runs concurrently.
     let token =
         retry("waiting for the ACL token", TIMEOUT, || cluster.secrets.token(plan.token.as_ref())).await?;
     let consul = cluster.consul(&plan.servers, DEFAULT, token)?;

@@ -1,6 +1,6 @@
-//! The job after an uninstall. The custom resources stay, and their finalizers would block the deletion of their namespaces.
+//! The post-uninstall job. Removes the finalizers of the remaining custom resources, which would block namespace deletion.
 //!
-//! It does nothing while the controller's Deployment exists, so a tool that applies the hook with the release does no harm.
+//! It does nothing while the controller's Deployment exists, so it is safe for tools that apply hooks together with the release.
 
 use super::{Cluster, retry};
 use crate::pages::Pages;
@@ -19,11 +19,11 @@ const FINALIZER: &str = "finalizers.consul.hashicorp.com";
 const GROUPS: [&str; 2] = ["consul.hashicorp.com", "gateway.networking.k8s.io"];
 /// Selects the GatewayClass that the controller creates.
 const MANAGED_CLASS: &str = "gateway.consul.hashicorp.com/managed=true";
-/// The limit of each step.
+/// The timeout of each step.
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Objects per list request.
 const PAGE: u32 = 500;
-/// Helm has forgotten the release by now, so the job cannot be repeated.
+/// Instructions for manual cleanup. Helm has already deleted the release, so the job cannot be rerun.
 const REMEDY: &str = "finalizers may remain; remove each with `kubectl patch KIND NAME --type=merge \
     -p '{\"metadata\":{\"finalizers\":null}}'`, or see \"Uninstall\" in the Helm chart reference";
 
@@ -37,7 +37,7 @@ async fn clean_up(cluster: &Cluster, plan: &Uninstall, limit: Duration) -> Resul
         return Ok(());
     }
     let stopped = retry("waiting for the controller to stop", limit, || ensure_stopped(cluster, plan)).await;
-    // There is no later chance. At worst, a controller that still runs adds the finalizers again.
+    // Proceed even if the controller has not stopped, because the job cannot be rerun. At worst, it re-adds the finalizers.
     retry("removing finalizers", limit, || release_all(&cluster.kube)).await?;
     stopped
 }
@@ -52,8 +52,8 @@ async fn ensure_stopped(cluster: &Cluster, plan: &Uninstall) -> Result<()> {
     let live =
         ListParams::default().labels(&plan.selector).fields("status.phase!=Failed,status.phase!=Succeeded");
     let pods = Api::<Pod>::namespaced(cluster.kube.clone(), &cluster.namespace).list_metadata(&live).await?;
-    // The deletion timestamp is the end of the grace period. On a lost node, no kubelet removes the pod after that. Even if it
-    // still runs there, its permissions were deleted with the release.
+    // Treat a pod as stopped after its deletion timestamp, which is the end of its grace period. On a lost node no kubelet removes
+    // it, and even if it still runs, its permissions were deleted with the release.
     let now = SystemClock.unix_ms().cast_signed();
     let running = pods.iter().filter(|pod| {
         pod.metadata.deletion_timestamp.as_ref().is_none_or(|end| end.0.as_millisecond() > now)
@@ -63,7 +63,7 @@ async fn ensure_stopped(cluster: &Cluster, plan: &Uninstall) -> Result<()> {
     Ok(())
 }
 
-/// A kind that fails, for example because its webhook is on a lost node, does not hold back the others.
+/// Removes the finalizers of all kinds. A failure for one kind, such as an unreachable webhook, does not block the others.
 async fn release_all(kube: &kube::Client) -> Result<()> {
     let mut outcome = Ok(());
     let served = kube.list_api_groups().await?.groups;

@@ -1,4 +1,4 @@
-//! Follows the CA bundle that the controller publishes in the pod's namespace.
+//! Watches the CA bundle that the controller publishes in the pod's namespace.
 
 use super::pod::share;
 use crate::ca_file;
@@ -8,18 +8,18 @@ use tokio::time::sleep;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The published bundle. The first pod of a namespace starts before there is one.
+/// Returns the published bundle, which does not exist yet when the first pod of a namespace starts.
 pub(super) fn published() -> Option<String> {
     ca_file::read(&format!("{CA_BUNDLE_DIR}/{CA_BUNDLE_KEY}")).ok()
 }
 
-/// The name of the file that new connections read. Each user has its own, because only its owner may replace it.
+/// Returns the name of the CA file for new connections. There is one per UID, because only a file's owner may replace it.
 pub(super) fn own_file() -> String {
     format!("consul-ca-{}.pem", rustix::process::geteuid().as_raw())
 }
 
 /// Replaces [`own_file`], which holds `current`, whenever another bundle is published.
-pub(super) async fn follow(directory: String, mut current: String) {
+pub(super) async fn watch_bundle(directory: String, mut current: String) {
     loop {
         sleep(POLL_INTERVAL).await;
         let Some(pem) = published().filter(|pem| *pem != current) else { continue };

@@ -21,7 +21,7 @@ use tokio::{process::Command, time::timeout};
 /// How long the proxy may take to exit after SIGTERM.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(8);
-/// The largest response of the admin API or of the application's metrics endpoint.
+/// The maximum response size for the admin API and the application's metrics endpoint.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// The running proxy. Dropping it kills the process.
@@ -43,7 +43,7 @@ impl Child {
         Ok(Self { process, monitor })
     }
 
-    /// Waits for the proxy to exit by itself, which is always a failure. Cancel safe.
+    /// Waits for the proxy to exit unexpectedly, and returns the error. Cancel safe.
     pub(super) async fn exited(&mut self) -> Error {
         match self.process.wait().await {
             Ok(status) => anyhow!("the proxy exited ({status}); see its log above"),
@@ -119,7 +119,7 @@ fn scraper_cas(tls: &MetricsTls) -> Result<String> {
 #[derive(Clone)]
 pub(super) struct Monitor {
     admin: SocketAddr,
-    /// A gateway has none: its listeners depend on config entries, and all take clients.
+    /// `None` for a gateway, whose listeners come from config entries and all accept clients.
     public_port: Option<u16>,
 }
 
@@ -128,12 +128,12 @@ impl Monitor {
     pub(super) async fn is_ready(&self) -> bool {
         let is_live = fetch("GET", self.admin, "/ready").await.is_ok();
         let Some(port) = self.public_port.filter(|_| is_live) else { return is_live };
-        // A proxy is also live after rejecting its listeners.
+        // Also check the listeners, because a proxy reports itself live even after rejecting them.
         let listeners = fetch("GET", self.admin, "/listeners").await.unwrap_or_default();
         listeners.lines().any(|listener| listener.ends_with(&format!(":{port}")))
     }
 
-    /// Makes the proxy ask HTTP clients to close their connections. It still accepts new ones, from clients that are late.
+    /// Makes the proxy ask HTTP clients to close their connections. It still accepts new connections from late clients.
     pub(super) async fn drain_listeners(&self) -> Result<(), String> {
         let only = if self.public_port.is_some() { "&inboundonly" } else { "" };
         fetch("POST", self.admin, &format!("/drain_listeners?graceful&skip_exit{only}")).await.map(drop)

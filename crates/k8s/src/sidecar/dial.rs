@@ -14,7 +14,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The ALPN protocols of an HTTP/1 connection.
 pub(super) const HTTP1: &[&[u8]] = &[b"http/1.1"];
 
-/// Resolves the hosts anew, and tries them and their addresses in random order, which spreads pods over the servers.
+/// Re-resolves the hosts and tries them and their addresses in random order, to spread pods across the servers.
 pub(super) async fn server(
     servers: &Servers,
     port: u16,
@@ -59,7 +59,7 @@ async fn connect(
     Ok(dialer.handshake(Box::pin(stream), host, &tls, protocols).await.map_err(Error::msg)?.0)
 }
 
-/// Reads the CA file anew, because it changes when the CA is rotated.
+/// Builds a dialer. Rereads the CA file, which changes when the CA is rotated.
 pub(super) fn dialer(servers: &Servers) -> Result<Dialer> {
     let mut environment = Environment::read(variable);
     if let Some(file) = servers.ca_path() {

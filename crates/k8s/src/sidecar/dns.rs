@@ -27,7 +27,7 @@ use tonic::{
 };
 use tonic_prost::ProstCodec;
 
-/// Most UDP queries in progress for each of the two destinations. Further ones fail.
+/// The maximum number of in-flight UDP queries, counted separately for the mesh domain and for other names. Excess queries fail.
 const QUERIES_MAX: usize = 256;
 /// The timeout for the servers, and for each name server. Resolvers usually give up after 5 s.
 const SERVERS_TIMEOUT: Duration = Duration::from_secs(4);
@@ -140,7 +140,7 @@ impl Resolver {
 
     async fn resolve(&self, query: &Query) -> Vec<u8> {
         let response = match query.for_servers {
-            true => timeout(SERVERS_TIMEOUT, self.ask_servers(query)).await.unwrap_or_else(|e| Err(e.into())),
+            true => timeout(SERVERS_TIMEOUT, self.query_servers(query)).await.unwrap_or_else(|e| Err(e.into())),
             false => self.forward(query).await,
         };
         response.unwrap_or_else(|error| {
@@ -149,7 +149,7 @@ impl Resolver {
         })
     }
 
-    async fn ask_servers(&self, query: &Query) -> Result<Vec<u8>> {
+    async fn query_servers(&self, query: &Query) -> Result<Vec<u8>> {
         let settings = &self.sidecar.pod.settings;
         let mut request =
             tonic::Request::new(QueryRequest { msg: query.packet.clone(), protocol: query.protocol as i32 });
@@ -174,7 +174,7 @@ impl Resolver {
     }
 }
 
-/// Asks a name server over the protocol that the client used, so that truncation works as it would without the proxy.
+/// Queries a name server over the client's protocol, so that truncation works as it would without the proxy.
 async fn exchange(server: SocketAddr, query: &Query) -> io::Result<Vec<u8>> {
     match query.protocol {
         Protocol::Tcp => {

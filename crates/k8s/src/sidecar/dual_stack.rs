@@ -14,7 +14,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-/// Does nothing in other pods.
+/// Starts forwarding. Does nothing unless the pod's primary address is IPv6 and the proxy uses IPv4.
 pub(super) async fn start(pod: &Pod, proxy: &Proxy) -> Result<()> {
     let primary = variable("POD_IP").and_then(|ip| ip.parse::<Ipv6Addr>().ok());
     let Some((primary, ipv4)) = primary.zip(proxy.ipv4()) else { return Ok(()) };

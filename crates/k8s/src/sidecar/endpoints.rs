@@ -1,5 +1,5 @@
 //! The sidecar's HTTP endpoints: readiness, the lifecycle hooks, merged metrics and the application's probes.
-//! Each has a port of its own. Those of readiness and the hooks also report the sidecar's state.
+//! Each has a port of its own. The readiness and lifecycle ports also report the sidecar's state.
 
 use super::{POLL_INTERVAL, Sidecar, child::fetch, listen, probes};
 use anyhow::{Context as _, Result};
@@ -26,7 +26,7 @@ use tokio::{
 
 /// How long a client may take to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The largest request. The kubelet sends a probe's own headers too.
+/// The maximum request size, which must allow for a probe's custom headers.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 
 type Reply = (StatusCode, String);
@@ -53,7 +53,7 @@ pub(super) async fn start(sidecar: &Arc<Sidecar>) -> Result<()> {
     for (endpoint, port) in ports.into_iter().chain(probes).collect::<Vec<_>>() {
         let Some(port) = port else { continue };
         let listener = match endpoint {
-            // The first socket takes both families; the second is for kernels without IPv6.
+            // Try a dual-stack socket first, and fall back to IPv4 on kernels without IPv6.
             Endpoint::Ready | Endpoint::Probe(_) => {
                 match TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).await {
                     Err(_) => TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await,
@@ -108,7 +108,7 @@ async fn reply(sidecar: &Sidecar, endpoint: Endpoint, uri: &Uri) -> Reply {
                     sleep(POLL_INTERVAL).await;
                 }
             };
-            // The kubelet kills a container whose hook fails, so the end of the wait is not an error.
+            // A timeout is not an error, because the kubelet kills a container whose hook fails.
             let _not_ready =
                 timeout(Duration::from_secs(lifecycle.startup_grace_seconds.into()), ready).await;
             text(StatusCode::OK, if is_ready(sidecar).await { "ready" } else { "not ready" })
@@ -121,7 +121,7 @@ async fn reply(sidecar: &Sidecar, endpoint: Endpoint, uri: &Uri) -> Reply {
             let outages = [&sidecar.api_failures, &sidecar.xds_failures].map(|failures| failures.outage());
             let mut outage = outages.into_iter().flatten().max_by_key(|outage| outage.seconds);
             if let (Some(outage), Endpoint::Ready) = (&mut outage, endpoint) {
-                // Anyone in the cluster can ask this port.
+                // Hide the error text, because this port is reachable from the whole cluster.
                 outage.error = None;
             }
             let trusted = sidecar.pod.ca_fingerprints().inspect_err(|error| tracing::warn!("{error:#}"));

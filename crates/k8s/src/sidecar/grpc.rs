@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 use tonic::body::Body;
 use types::SecretToken;
 
-/// A server that vanishes without closing the connection is noticed after both of these.
+/// A dead server is detected after the ping interval plus the ping timeout.
 const PING_INTERVAL: Duration = Duration::from_secs(4);
 const PING_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -25,7 +25,7 @@ pub(super) struct Executor {
 }
 
 impl Executor {
-    /// Its tasks also end with `tasks`.
+    /// Creates an executor whose tasks also stop when `tasks` shuts down.
     pub(super) fn new(tasks: &Tasks) -> Self {
         Self { tasks: tasks.clone(), end: tasks.shutdown().child() }
     }
@@ -63,7 +63,7 @@ pub(super) struct Channel {
 }
 
 impl Channel {
-    /// Does not connect yet.
+    /// Creates the channel without connecting.
     pub(super) fn new(pod: &Pod) -> Result<Self> {
         let servers = pod.settings.servers.clone();
         // An unusable CA file is an error at startup.
@@ -93,7 +93,7 @@ impl Channel {
         sender.send_request(request).await.with_context(|| format!("server {address}"))
     }
 
-    /// Closes the connection and its streams. The next call picks a server anew.
+    /// Closes the connection and its streams. The next call picks a server again.
     pub(super) async fn disconnect(&self) {
         self.connection.lock().await.take();
     }

@@ -10,7 +10,7 @@ use tokio::{
     time::sleep,
 };
 
-/// Most open connections of one listener. Further ones wait in the kernel's backlog.
+/// The maximum number of open connections per listener. Excess connections wait in the kernel's backlog.
 const CONNECTIONS_MAX: usize = 256;
 /// The pause after a failed `accept`, usually for lack of file descriptors.
 pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -49,7 +49,7 @@ pub(super) fn spawn_private(
     socket: &str,
     serve: impl Fn(UnixStream) -> BoxFuture<'static, ()> + Send + 'static,
 ) -> Result<()> {
-    // A restarted container finds the previous socket. If it cannot be removed, binding reports that.
+    // Remove the stale socket after a container restart. If that fails, `bind` reports the error.
     let _ = std::fs::remove_file(socket);
     let listener = UnixListener::bind(socket).with_context(|| format!("listening on {socket}"))?;
     let tasks = pod.tasks.clone();

@@ -1,10 +1,10 @@
-//! Remembers since when requests to the servers have failed.
+//! Tracks how long requests to the servers have been failing.
 
 use k8s_core::sidecar::report::Outage;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The current run of failures of one kind of request: its start and its latest error.
+/// The start time and latest error of the current failure streak for one kind of request.
 #[derive(Default)]
 pub(super) struct Failures(Mutex<Option<(Instant, String)>>);
 

@@ -84,12 +84,12 @@ impl Pod {
         let consul = Consul::new(settings.servers.clone(), &settings.partition, credentials, tasks.clone())?;
         let pod = Self { settings, uid, node, directory, consul, tasks };
         if let Some(pem) = ca_pem {
-            pod.spawn("ca bundle", ca::follow(pod.directory.clone(), pem));
+            pod.spawn("ca bundle", ca::watch_bundle(pod.directory.clone(), pem));
         }
         Ok(pod)
     }
 
-    /// The CA certificates that the next connection to the servers trusts. None without TLS, or with the system's.
+    /// Returns the fingerprints of the CAs that new server connections trust. Empty without TLS or with the system trust store.
     pub(super) fn ca_fingerprints(&self) -> Result<BTreeSet<String>> {
         Ok(ca_file::current(&self.settings.servers)?.map(|pem| fingerprints(&pem)).unwrap_or_default())
     }
@@ -110,7 +110,7 @@ impl Pod {
         fs::exists(format!("{}/{REDIRECTION_FILE}", self.directory)).unwrap_or(true)
     }
 
-    /// Makes the recorded redirection the termination message. Outside a pod, there is no file for that.
+    /// Writes the recorded redirection to the termination log, which exists only in a pod.
     pub(super) fn report_redirection(&self) {
         let Ok(mut log) = fs::File::options().write(true).truncate(true).open(TERMINATION_LOG) else {
             return;
@@ -121,7 +121,7 @@ impl Pod {
         }
     }
 
-    /// Creates the directory of this sidecar's own files, which other users cannot enter.
+    /// Creates the sidecar's private directory, which other users cannot access.
     pub(super) fn private_directory(&self) -> Result<String> {
         let path = format!("{}/sidecar-{}", self.directory, self.settings.position);
         fs::create_dir_all(&path)
@@ -151,8 +151,8 @@ impl Pod {
 
 /// Writes a file that every container can read, and returns its path.
 ///
-/// The init container and the sidecar run as different users, and the volume may be sticky. A file that already has this
-/// content is therefore left alone. One that cannot be replaced is kept for its readers, and ours gets another name.
+/// The init container and the sidecar run as different users, and the volume may have the sticky bit. An existing file with the same
+/// content is therefore reused. If an existing file cannot be replaced, the content is written under another name.
 pub(super) fn share(directory: &str, name: &str, content: &str) -> Result<String> {
     let path = format!("{directory}/{name}");
     if fs::read(&path).is_ok_and(|existing| existing == content.as_bytes()) {

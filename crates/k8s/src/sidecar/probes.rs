@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 const LOOPBACK: &str = "127.0.0.1";
-/// How much of a response body must arrive in time, as in the kubelet.
+/// The maximum number of response body bytes that a probe reads, as in the kubelet.
 const BODY_BYTES_MAX: usize = 10 << 10;
 
 /// 200 if the probe succeeds; otherwise the application's error status, or 503.
@@ -56,7 +56,7 @@ async fn attempt(probe: &Probe) -> Result<StatusCode> {
 }
 
 async fn send(http: &Http, hop: &Hop, pod_ip: &str) -> Result<Response<Incoming>> {
-    // A plain HTTP probe must reach the application where the proxy does.
+    // A plain HTTP probe connects only to loopback, so that it tests the address that the proxy uses.
     let mut stream = connect(hop.port, hop.tls.then_some(pod_ip)).await?;
     if hop.tls {
         let options = TlsOptions { skip_verify: true, ..TlsOptions::default() };

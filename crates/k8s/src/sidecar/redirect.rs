@@ -40,10 +40,10 @@ impl Redirection {
              consul.hashicorp.com/transparent-proxy: \"false\""
         );
         let api_server = variable("KUBERNETES_SERVICE_HOST").and_then(|host| host.parse().ok());
-        // The init container has the sidecar's image.
+        // The init container uses the sidecar's image, so it can detect which proxy will run.
         let is_built_in = child::is_built_in(pod.settings.mesh_proxy);
         let rules = Rules::new(self.0, &pod.settings, proxy, api_server, is_built_in).map_err(Error::msg)?;
-        // The record comes first: a run that finds rules cannot tell which registration they were made from.
+        // Record before installing, because a rerun that finds existing rules cannot tell which registration they were built from.
         pod.record_redirection(&rules.report())?;
         let outcome = match pod.settings.cni {
             true => cni::client::install(&rules).await?,

@@ -12,7 +12,7 @@ use serde_json::json;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// `wait` is also the time after which a missing registration is worth a warning.
+/// Polling settings. `wait` is also the delay before warning about a missing registration.
 const PACE: Pace = Pace {
     wait: Duration::from_secs(10),
     pause: Duration::from_millis(100),
@@ -21,23 +21,23 @@ const PACE: Pace = Pace {
 };
 /// How often an unchanged reason for waiting is logged again.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
-/// The shortest and longest time between two checks of a running sidecar.
+/// The minimum and maximum time between two checks of a running sidecar.
 const CHECK_GAP: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// The longest time after a check that failed.
+/// The maximum time until the next check after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Logs in and waits until the pod has a proxy that its token may run. Retries for as long as it takes.
+/// Logs in and waits until the pod has a registered proxy that its token is authorized for. Retries forever.
 pub(super) async fn wait(pod: &Pod) -> Result<Proxy> {
     tracing::info!(node = pod.node, "waiting for the controller to register this pod");
     let (mut poller, started) = (Poller::new(PACE, rand::random()), Instant::now());
     let mut logged: Option<(String, Instant)> = None;
     loop {
-        let asked = Instant::now();
+        let requested_at = Instant::now();
         let (reason, pause) = match read(pod, poller.after()).await {
             Ok((None, index)) => {
                 let reason = (started.elapsed() >= PACE.wait).then(|| not_registered(pod));
-                (reason, poller.answered(index, asked.elapsed()).pause)
+                (reason, poller.answered(index, requested_at.elapsed()).pause)
             }
             Ok((Some(proxy), _)) => match may_run(pod, &proxy).await {
                 Ok(true) => {
@@ -60,7 +60,8 @@ pub(super) async fn wait(pod: &Pod) -> Result<Proxy> {
     }
 }
 
-/// Keeps the token valid: reading the registration logs in again if the token is gone. Returns a change that needs a new proxy.
+/// Polls the registration, which also logs in again if the token is gone. Returns a description of the first change that requires a
+/// proxy restart.
 pub(super) async fn watch(sidecar: &Sidecar, proxy: &Proxy) -> String {
     let pod = &sidecar.pod;
     let mut token = pod.consul.token().await.ok();
@@ -81,13 +82,13 @@ pub(super) async fn watch(sidecar: &Sidecar, proxy: &Proxy) -> String {
         let Ok(current) = pod.consul.token().await else { continue };
         if token.replace(current.clone()).is_some_and(|old| old != current) {
             tracing::info!("the ACL token was deleted or has expired; logged in again");
-            // An open xDS stream still carries the old token.
+            // Reconnect, because the open xDS stream still carries the old token.
             sidecar.channel.disconnect().await;
         }
     }
 }
 
-/// The pod's proxy and the catalog's index. Blocks while that is `index`, unless `index` is 0.
+/// Returns the pod's proxy and the catalog index. A non-zero `index` makes it a blocking query.
 async fn read(pod: &Pod, index: u64) -> Result<(Option<Proxy>, u64)> {
     let query = [
         ("ns", pod.settings.namespace.clone()),
@@ -110,7 +111,8 @@ struct Authorization {
     allow: bool,
 }
 
-/// Whether the servers will configure this proxy for the pod's token, which can usually see other services' proxies too.
+/// Whether the pod's token is authorized to run this proxy. Being able to read the proxy is not enough: tokens can usually read other
+/// services' proxies too.
 async fn may_run(pod: &Pod, proxy: &Proxy) -> Result<bool> {
     if pod.settings.login.is_none() {
         return Ok(true);
@@ -148,7 +150,7 @@ fn wrong_identity(proxy: &Proxy) -> String {
     format!("the pod's ACL token lacks service:write on {service:?}. {advice}")
 }
 
-/// The error and its likely cause.
+/// Formats an error with its likely cause.
 fn explain(error: &Error) -> String {
     let text = format!("{error:#}");
     let cause = match error.downcast_ref::<ClientError>() {

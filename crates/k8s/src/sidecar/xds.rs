@@ -1,7 +1,7 @@
 //! Relays the proxy's xDS stream from a Unix socket to a server.
 //!
-//! The proxy's bootstrap is fixed at startup. With the relay it holds neither a token nor a server address, so both can change
-//! while it keeps its connections, and its admin API has no token to show.
+//! The proxy's bootstrap is fixed at startup. The relay keeps the token and server address out of it, so both can change without
+//! restarting the proxy, and the admin API cannot leak the token.
 
 use super::{Sidecar, grpc::Executor, listen};
 use anyhow::Result;
@@ -41,7 +41,7 @@ async fn relay(sidecar: Arc<Sidecar>, request: Request<Incoming>) -> Result<Resp
     };
     let response = response.await;
     sidecar.xds_failures.record(match &response {
-        // A status among the headers means that the stream has already ended.
+        // A gRPC status in the response headers means that the stream has already ended.
         Ok(response) => Status::from_header_map(response.headers()).map(|status| status.message().to_owned()),
         Err(error) => Some(format!("{error:#}")),
     });

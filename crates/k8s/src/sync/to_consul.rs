@@ -1,9 +1,9 @@
 //! Keeps the instances on the sync node equal to the cluster's Services.
 //!
 //! A change in the cluster is compared with a cached copy of the node. The copy is read again at every interval and after
-//! every failure, which repairs what others have changed.
+//! every failure, which repairs external changes.
 
-use super::{DEBOUNCE, follow, poller, when};
+use super::{DEBOUNCE, watch_kind, poller, when};
 use crate::{
     component::Context,
     consul::{Consul, TIMEOUT},
@@ -78,10 +78,10 @@ pub(super) async fn run(context: &Context, config: &Config) {
         reconciler.run(&changed).await;
     };
     tokio::select! {
-        () = follow(&caches.services, Api::all(kube()), |_| {}, &changed) => {}
-        () = follow(&caches.slices, Api::all(kube()), |_| {}, &changed) => {}
-        () = follow(&caches.nodes, Api::all(kube()), keep_addresses, &changed) => {}
-        () = when(config.ingress.enabled, follow(&caches.ingresses, Api::all(kube()), |_| {}, &changed)) => {}
+        () = watch_kind(&caches.services, Api::all(kube()), |_| {}, &changed) => {}
+        () = watch_kind(&caches.slices, Api::all(kube()), |_| {}, &changed) => {}
+        () = watch_kind(&caches.nodes, Api::all(kube()), keep_addresses, &changed) => {}
+        () = when(config.ingress.enabled, watch_kind(&caches.ingresses, Api::all(kube()), |_| {}, &changed)) => {}
         () = reconcile => {}
     }
 }
@@ -140,7 +140,7 @@ impl Reconciler<'_> {
         Ok(())
     }
 
-    /// `None` until every kind has been listed completely, so that nothing is deregistered for being unknown.
+    /// Returns `None` until every kind has been listed, so that an incomplete cache causes no deregistration.
     fn desired(&self) -> Option<Desired> {
         let Caches { services, slices, nodes, ingresses } = self.caches;
         let (services, slices, nodes) = (services.all()?, slices.all()?, nodes.all()?);
@@ -182,7 +182,7 @@ impl Reconciler<'_> {
                     }
                 }
                 (Err(reason), [change]) => self.refuse(change, reason),
-                // One refused instance must not hold back the others.
+                // Retry individually, so that one rejected instance does not block the batch.
                 (Err(_), _) => {
                     let (first, second) = batch.split_at(batch.len() / 2);
                     batches.extend([second, first]);
@@ -195,7 +195,7 @@ impl Reconciler<'_> {
         Ok(())
     }
 
-    /// Drops the registrations whose namespace the servers refuse to create.
+    /// Creates missing namespaces, and drops the registrations whose namespace the servers reject.
     async fn create_namespaces(&mut self, changes: &mut Vec<Change>) -> Result<()> {
         let mut missing = BTreeMap::new();
         let registrations = changes.iter().filter(|change| !change.removes);
@@ -262,7 +262,7 @@ impl Reconciler<'_> {
     }
 }
 
-/// The instances on the node, in every namespace: a change of the mapping leaves instances in the old ones.
+/// Reads the node's instances in all namespaces, because a change of the namespace mapping leaves instances in the old ones.
 async fn read_node(consul: &Consul, node: &str) -> Result<Instances> {
     let query = [("ns", ANY.to_owned())];
     // The response for a missing node may be `null`.

@@ -1,6 +1,6 @@
 //! Keeps an ExternalName Service for each catalog service.
 
-use super::{DEBOUNCE, follow, poller};
+use super::{DEBOUNCE, watch_kind, poller};
 use crate::{component::Context, watch_cache::Cache};
 use futures_util::{StreamExt as _, stream};
 use k8s_core::sync::{
@@ -50,13 +50,13 @@ pub(super) async fn run(context: &Context, config: &Config) {
         }
     };
     tokio::select! {
-        () = follow(&services, api.clone(), |_| {}, &changed) => {}
-        () = follow_catalog(context, &catalog, &changed) => {}
+        () = watch_kind(&services, api.clone(), |_| {}, &changed) => {}
+        () = watch_catalog(context, &catalog, &changed) => {}
         () = reconcile => {}
     }
 }
 
-async fn follow_catalog(context: &Context, catalog: &Mutex<Option<Catalog>>, changed: &Notify) {
+async fn watch_catalog(context: &Context, catalog: &Mutex<Option<Catalog>>, changed: &Notify) {
     let mut poller = poller();
     loop {
         let started = Instant::now();
@@ -90,7 +90,7 @@ async fn apply(api: &Api<Service>, plan: Plan) -> bool {
     results.fold(true, async |all, succeeded| all && succeeded).await
 }
 
-/// Updates and deletions apply only to the version that was seen to be ours.
+/// Executes a write. Updates and deletions are conditional on the resource version whose ownership was checked.
 async fn write(api: &Api<Service>, write: Write) -> bool {
     let (verb, name, result) = match write {
         Write::Create(service) => {
@@ -115,7 +115,7 @@ async fn write(api: &Api<Service>, write: Write) -> bool {
     };
     match &result {
         Ok(()) => tracing::info!("{verb}d ExternalName Service {name}"),
-        // The cache is behind, and its next event leads to a new plan.
+        // The cache is stale. Its next event will trigger a new plan.
         Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => {
             tracing::debug!("cannot {verb} Service {name}: {}", status.message);
         }

@@ -59,7 +59,7 @@ struct Keeper {
     served: Option<Issued>,
 }
 
-/// Keeps a certificate that the API server trusts in `tls`. It also names `address`, unless that is a wildcard.
+/// Keeps `tls` set to a certificate that the API server trusts. Its SANs include `address`, unless that is a wildcard.
 pub(super) async fn maintain(
     context: &Context,
     address: IpAddr,
@@ -151,7 +151,7 @@ impl Keeper {
             let labels = [("release", self.release.as_str()), ("component", "connect-injector")];
             secret.metadata.labels =
                 Some(labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into());
-            // Uninstalling the chart then removes the Secret.
+            // The owner reference makes uninstalling the chart delete the Secret.
             secret.metadata.owner_references =
                 configuration.owner_ref(&resource(GROUP, KIND)).map(|owner| vec![owner]);
             self.secrets.create(&PostParams::default(), &secret).await?;
@@ -166,7 +166,7 @@ impl Keeper {
         Ok(issued)
     }
 
-    /// Sets `caBundle` of each webhook that has another one.
+    /// Updates each webhook whose `caBundle` differs from `bundle`.
     async fn publish(&self, configuration: &DynamicObject, bundle: &str) -> Result<()> {
         let bundle = BASE64_STANDARD.encode(bundle);
         let webhooks = Webhooks::deserialize(&configuration.data)?.webhooks.into_iter();

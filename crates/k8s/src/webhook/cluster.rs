@@ -1,4 +1,4 @@
-//! Learns what injection needs to know about the cluster.
+//! Discovers the cluster properties that injection depends on.
 
 use super::RETRY;
 use crate::{ca_file, component::Context};

@@ -12,7 +12,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-/// Anyone in the cluster can ask, so the servers get at most one request in this time.
+/// The cache lifetime. The endpoint is unauthenticated, so this limits the rate of requests to the servers.
 const INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Deserialize)]
@@ -42,11 +42,11 @@ impl Disks {
         Self { consul, latest: Mutex::new(Reading { expiry: Instant::now(), problems: None }) }
     }
 
-    /// The kinds of problems, without the servers' names. `None` if they are unknown.
+    /// Returns the kinds of disk problems, without server names. `None` if they are unknown.
     pub(super) async fn problems(&self, now: Instant) -> Option<BTreeSet<String>> {
         let mut latest = self.latest.lock().await;
         if now >= latest.expiry {
-            // Set first, because a client that disconnects cancels the read.
+            // Set the expiry before the request, so that a client cannot bypass the rate limit by disconnecting and cancelling it.
             *latest = Reading { expiry: now + INTERVAL, problems: None };
             let read = timeout(INTERVAL, self.consul.get::<Autopilot>("/v1/operator/autopilot/state", &[]));
             if let Ok(Ok(Some(state))) = read.await {

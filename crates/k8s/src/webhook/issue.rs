@@ -20,7 +20,7 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 const DAY: u64 = 24 * 60 * 60;
 const LIFETIME: u64 = 365 * DAY;
-/// A certificate is renewed when it has less than this left.
+/// The remaining validity at which a certificate is renewed.
 const RENEW_BEFORE: u64 = 120 * DAY;
 /// Allows for clock skew.
 const BACKDATE: u64 = 60 * 60;

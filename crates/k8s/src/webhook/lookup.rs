@@ -11,16 +11,17 @@ use kube::{Api, api::ListParams};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// Below the API server's timeout of the webhook, after which `failurePolicy: Ignore` would admit the pod unchanged.
+/// Shorter than the API server's webhook timeout, after which `failurePolicy: Ignore` would admit the pod unchanged.
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// Services are read only for warnings, so they are skipped once an admission has taken this long.
 const SERVICES_TIMEOUT: Duration = Duration::from_secs(2);
 const SERVICES_MAX: u32 = 200;
 const SERVICES_LIFETIME: Duration = Duration::from_secs(5);
-/// The API server refuses a pod that does not fit a newer quota, and its controller then tries again.
+/// How long quotas are cached. Staleness is harmless: the API server rejects a pod that violates a newer quota, and its controller
+/// retries.
 const QUOTAS_LIFETIME: Duration = Duration::from_secs(1);
 
-/// The latest lists, which take longer to read than the rest of an admission.
+/// Caches list responses, which take longer to fetch than the rest of an admission.
 #[derive(Default)]
 pub(super) struct Cache {
     services: ArcSwapOption<Listing<Arc<Services>>>,
@@ -38,7 +39,7 @@ pub(super) struct Lookup<'a> {
     kube: &'a kube::Client,
     cache: &'a Cache,
     namespace: &'a str,
-    /// Whether the pod has a controller. Only those create pods in bulk, and no user reads the response.
+    /// Whether a controller owns the pod. Only controllers create pods in bulk, and no user reads their admission responses.
     is_owned: bool,
     started: Instant,
 }
@@ -91,7 +92,8 @@ impl<'a> Lookup<'a> {
             .await
     }
 
-    /// The first Services. A failure is only logged, because the registration controller posts the same warnings as events.
+    /// Returns the first page of Services. A failure is only logged, because the registration controller posts the same warnings as
+    /// events.
     pub(super) async fn services(&self, install: &Install) -> Arc<Services> {
         let api = Api::<Service>::namespaced(self.kube.clone(), self.namespace);
         let first = ListParams::default().limit(SERVICES_MAX);
@@ -162,7 +164,7 @@ mod tests {
         let (cache, mut seen) = (Cache::default(), Vec::new());
         // Far enough ahead that no read times out.
         let start = Instant::now() + Duration::from_secs(600);
-        // The last two columns are the rows in which the lists were read.
+        // The last two columns give the index of the test case in which each list is expected to have been fetched.
         for (namespace, owners, seconds, services, quotas) in [
             ("a", 1, 0, 0, "0"),
             ("a", 1, 0, 0, "0"),

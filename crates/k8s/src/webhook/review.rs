@@ -1,4 +1,4 @@
-//! Answers an AdmissionReview.
+//! Handles an AdmissionReview.
 
 use super::{State, lookup::Lookup};
 use anyhow::{Context as _, Result};
@@ -44,7 +44,7 @@ struct Response<'a> {
     allowed: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     patch_type: Option<&'static str>,
-    /// In base64.
+    /// The base64-encoded JSON patch.
     #[serde(skip_serializing_if = "Option::is_none")]
     patch: Option<String>,
     warnings: Vec<String>,
@@ -67,7 +67,7 @@ struct Admitted {
 impl Admitted {
     async fn injected(state: &State, injection: Injection, target: &Target<'_>, lookup: &Lookup<'_>) -> Self {
         let Injection { mut pod, patch, mut warnings, violation } = injection;
-        // The API server has the last word: a quota's usage may have changed since it was read.
+        // Only warn and let the API server decide, because a quota's usage may have changed since it was read.
         warnings.extend(violation);
         pod.metadata.namespace = Some(target.namespace.to_owned());
         if let Some(quotas) = target.quotas {
@@ -153,7 +153,8 @@ async fn admit(state: &State, request: &Request<'_>) -> Result<Admitted> {
     Ok(admitted)
 }
 
-/// The answer if later webhooks have added containers. It is never a refusal, because the pod's author cannot change them.
+/// Handles a reinvocation after later webhooks added containers. Never rejects the pod, because its author cannot change those
+/// containers.
 async fn adapt_added(state: &State, target: &Target<'_>, lookup: &Lookup<'_>) -> Option<Admitted> {
     let cluster = state.cluster.load_full()?;
     match state.injector.adapt_added(target, &cluster) {

@@ -30,14 +30,14 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
-/// The most connections of one listener. Further ones wait in the backlog.
+/// The maximum number of connections per listener. Excess connections wait in the backlog.
 const CONNECTIONS_MAX: u32 = 1024;
 const HEAD_BYTES_MAX: usize = 16 << 10;
 /// The API server itself accepts objects of up to 3 MiB.
 const BODY_BYTES_MAX: u32 = 4 << 20;
-/// The most bytes of all bodies that are being read or answered.
+/// The maximum total size of the request bodies in flight.
 const BODIES_BYTES_MAX: usize = 32 << 20;
-/// The limit of a TLS handshake, and of reading and answering a body. It is the API server's default timeout.
+/// The timeout for a TLS handshake, and for reading and handling a request. It equals the API server's default webhook timeout.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Longer than the API server keeps an idle connection, so that it never reuses one that is being closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -78,7 +78,7 @@ async fn bind(variable: &str, port: u16) -> Result<TcpListener> {
     if let Ok(address) = std::env::var(variable) {
         return TcpListener::bind(&address).await.with_context(|| format!("{variable}={address}"));
     }
-    // The second is for hosts without IPv6.
+    // Fall back to IPv4 on hosts without IPv6.
     let all =
         [SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)), SocketAddr::from((Ipv4Addr::UNSPECIFIED, port))];
     TcpListener::bind(&all[..]).await.with_context(|| format!("cannot listen on port {port}; see {variable}"))
@@ -114,7 +114,7 @@ impl Server {
         drop(connections.acquire_many(CONNECTIONS_MAX).await);
     }
 
-    /// Ends when the time for serving after SIGTERM is over.
+    /// Completes when the drain period after SIGTERM ends.
     async fn drained(&self) {
         self.tasks.shutdown().wait().await;
         if self.state.missing().is_none() {
@@ -137,7 +137,7 @@ impl Server {
         let service = service_fn(|request| async {
             let mut reply = self.route(request).await;
             if self.tasks.shutdown().is_triggered() {
-                // Sends the client to another replica.
+                // Close the connection, so that the client reconnects to another replica.
                 reply.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(reply)
@@ -160,7 +160,7 @@ impl Server {
                 let metrics = self.state.metrics.load().as_deref().cloned().unwrap_or_default();
                 reply(StatusCode::OK, PROMETHEUS_CONTENT_TYPE, metrics)
             }
-            // Anyone in the cluster can ask this port, so the reasons are only in the pods' events.
+            // This port is unauthenticated, so return only UIDs. The reasons are in the pods' events.
             (Role::Probes, REFUSED_PATH) => match self.state.refused.borrow().as_deref() {
                 Some(refused) => reply(
                     StatusCode::OK,

@@ -7,9 +7,9 @@ use super::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-/// The plugin's file in a network's directory of plugins. Runtimes call those in lexical order.
+/// The name of the plugin's drop-in file in a network's plugin directory. Runtimes call drop-in plugins in lexical order.
 pub const DROP_IN: &str = "zz-praetor-cni.conf";
-/// The versions without chains, which a runtime does not select while a list offers a later one.
+/// CNI versions without plugin chaining. A runtime does not select them if the configuration offers a later version.
 const OBSOLETE: [&str; 2] = ["0.1.0", "0.2.0"];
 
 /// Why the plugin cannot join a network configuration.
@@ -18,10 +18,10 @@ pub enum Unchainable {
     /// The file is damaged, or is still being written.
     #[error("it cannot be decoded: {0}")]
     Syntax(#[from] serde_json::Error),
-    /// The file configures a single plugin, as that of Multus does.
+    /// The file configures a single plugin instead of a list, as with Multus.
     #[error("it has no list of plugins")]
     NoList,
-    /// A runtime may select a version that the plugin refuses, which would fail every pod.
+    /// A runtime may select a CNI version that the plugin does not support, which would fail every pod.
     #[error("its cniVersion {0:?} is not supported")]
     Version(String),
 }
@@ -36,7 +36,7 @@ pub struct Chain {
     cni_version: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     cni_versions: Option<Vec<String>>,
-    /// Runtimes refuse an empty list, but not a missing one.
+    /// Runtimes reject an empty `plugins` list, but accept a missing one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     plugins: Vec<Plugin>,
     #[serde(flatten)]
@@ -46,7 +46,7 @@ pub struct Chain {
 /// The configuration of one plugin, in a list or in a file of its own.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Plugin {
-    /// The name of its binary.
+    /// The name of the plugin's binary.
     #[serde(rename = "type")]
     pub binary: String,
     #[serde(flatten)]
@@ -54,27 +54,27 @@ pub struct Plugin {
 }
 
 impl Plugin {
-    /// This plugin.
+    /// Returns the configuration of `praetor-cni`.
     pub fn ours() -> Self {
         Self { binary: PLUGIN.to_owned(), rest: Map::new() }
     }
 
-    /// Whether it is this plugin.
+    /// Whether the plugin is `praetor-cni`.
     pub fn is_ours(&self) -> bool {
         self.binary == PLUGIN
     }
 }
 
-/// Whether a container runtime reads a file of this name. It uses the first one in lexical order.
+/// Whether container runtimes treat this file name as a network configuration. They use the first such file in lexical order.
 pub fn is_configuration(name: &str) -> bool {
     [".conf", ".conflist", ".json"].iter().any(|extension| name.ends_with(extension))
 }
 
 impl Chain {
-    /// Reads a configuration file.
+    /// Parses a configuration file.
     ///
     /// # Errors
-    /// It is malformed.
+    /// The file is malformed.
     pub fn parse(text: &[u8]) -> Result<Self, Unchainable> {
         Ok(serde_json::from_slice(text)?)
     }
@@ -84,15 +84,16 @@ impl Chain {
         self.plugins.iter().filter(|plugin| !plugin.is_ours()).map(|plugin| plugin.binary.as_str())
     }
 
-    /// The directory beside the file that holds the plugins, if the file has no other plugin itself.
+    /// Returns the drop-in plugin directory next to the file, if the file itself lists no other plugin.
     pub fn directory(&self) -> Option<&str> {
         self.name.as_deref().filter(|name| is_identifier(name) && self.others().next().is_none())
     }
 
-    /// Checks every version that a runtime could select: the highest that it knows, or `cniVersion` if it predates `cniVersions`.
+    /// Checks every CNI version that a runtime could select. A runtime selects the highest version it knows, or `cniVersion` if it
+    /// predates `cniVersions`.
     ///
     /// # Errors
-    /// The plugin lacks one of them.
+    /// The plugin does not support one of the versions.
     pub fn check_versions(&self) -> Result<(), Unchainable> {
         let offered =
             self.cni_versions.iter().flatten().filter(|version| !OBSOLETE.contains(&version.as_str()));
@@ -104,14 +105,14 @@ impl Chain {
         }
     }
 
-    /// The file with the plugin at its end, or `None` if it has the plugin anywhere. Other chained plugins also want to be
-    /// last, and would otherwise take turns with this one.
+    /// Returns the file with the plugin appended, or `None` if it is already listed at any position. Other chained plugins also move
+    /// themselves to the end, so insisting on the last position would cause endless rewrites.
     pub fn with_plugin(&self) -> Option<String> {
         let is_chained = self.plugins.iter().any(Plugin::is_ours);
         (!is_chained).then(|| self.with(self.plugins.iter().chain([&Plugin::ours()])))
     }
 
-    /// The file without the plugin, or `None` if it does not have it.
+    /// Returns the file with the plugin removed, or `None` if the plugin is not listed.
     pub fn without_plugin(&self) -> Option<String> {
         let is_chained = self.plugins.iter().any(Plugin::is_ours);
         is_chained.then(|| self.with(self.plugins.iter().filter(|plugin| !plugin.is_ours())))

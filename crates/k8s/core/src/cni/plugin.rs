@@ -4,19 +4,19 @@ use crate::consul::nullable;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-/// The versions of the specification that have chains. The plugin passes results on unchanged, so their format does not matter.
+/// The CNI versions that support chaining. The plugin passes results through unchanged, so the result format does not matter.
 pub(super) const VERSIONS: [&str; 5] = ["0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
-/// The version of a reply to a request that names none.
+/// The CNI version to reply with if the request specifies none.
 const LATEST: &str = VERSIONS[VERSIONS.len() - 1];
 const CONTAINER_ID: &str = "CNI_CONTAINERID";
 const NETNS: &str = "CNI_NETNS";
 /// The variables that identify a pod's attachment to the network.
 const ATTACHMENT: [&str; 3] = [CONTAINER_ID, NETNS, "CNI_IFNAME"];
 
-/// The error codes. Those below 100 are the specification's.
+/// CNI error codes. The specification defines the codes below 100.
 #[derive(Clone, Copy, Debug)]
 pub enum Code {
-    /// The version is unknown, or lacks the operation.
+    /// The CNI version is unknown, or does not support the operation.
     IncompatibleVersion = 1,
     /// A variable is missing or invalid.
     InvalidEnvironment = 4,
@@ -41,7 +41,7 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// `version` is that of the request, and may be empty.
+    /// Builds an error. `version` is the request's CNI version, and may be empty.
     pub fn new(version: &str, code: Code, message: impl Into<String>) -> Self {
         Self { cni_version: reply_version(version).to_owned(), code: code as u8, msg: message.into() }
     }
@@ -63,18 +63,18 @@ pub enum Operation {
     Version,
 }
 
-/// What is left to do for a valid request.
+/// The action to take for a valid request.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Action {
     /// Succeed without output.
     Nothing,
-    /// Print this.
+    /// Print the value to standard output.
     Print(Value),
-    /// Tell the agent about the new pod, and print this result.
+    /// Notify the agent of the new pod, and print this result.
     Announce(Value),
     /// Ask the agent whether a pod has lost rules.
     Verify {
-        /// The path of its network namespace.
+        /// The path of the pod's network namespace.
         netns: String,
         /// The version of the request.
         version: String,
@@ -97,7 +97,7 @@ impl Operation {
     /// Reads `CNI_COMMAND`.
     ///
     /// # Errors
-    /// It is missing or unknown.
+    /// The variable is missing or names an unknown command.
     pub fn read(env: Environment<'_>) -> Result<Self, Failure> {
         match env("CNI_COMMAND").as_str() {
             "ADD" => Ok(Self::Add),
@@ -114,14 +114,15 @@ impl Operation {
         }
     }
 
-    /// Validates the request, of which `input` is the network configuration.
+    /// Validates a request and returns the action to take. `input` is the network configuration.
     ///
     /// # Errors
     /// The version, a variable or the configuration is invalid.
     pub fn decide(self, env: Environment<'_>, input: &[u8]) -> Result<Action, Failure> {
         let decoded = Configuration::decode(input);
         match self {
-            // The rules go with the namespace. A failure would keep the other plugins from releasing the pod's address.
+            // The rules are destroyed with the network namespace. Failing `DEL` would stop the other plugins from releasing the
+            // pod's address.
             Self::Del => Ok(Action::Nothing),
             Self::Version => {
                 let requested = decoded.unwrap_or_default().cni_version;
@@ -152,17 +153,17 @@ impl Operation {
 
 impl Configuration {
     fn decode(input: &[u8]) -> Result<Self, Failure> {
-        // A struct would also decode from an array.
+        // Decode a map first, because serde would also accept a JSON array for a struct.
         let decoded = serde_json::from_slice::<Map<_, _>>(input).and_then(Self::deserialize);
         decoded
             .map_err(|e| Failure::new("", Code::Undecodable, format!("invalid network configuration: {e}")))
     }
 
-    /// `since` is the first version with the operation, which needs the variables `required`.
+    /// Validates the request for an operation that exists from CNI version `since` and needs the environment variables `required`.
     fn validate(self, since: &str, required: &[&str], env: Environment<'_>) -> Result<Self, Failure> {
         let version = self.cni_version.as_str();
         let supported: Vec<_> = VERSIONS.into_iter().skip_while(|known| *known != since).collect();
-        // A runtime that predates `cniVersions` sends no version for a list that has only those.
+        // The version is empty if the configuration has only `cniVersions` and the runtime predates that field.
         if !version.is_empty() && !supported.contains(&version) {
             let message = format!(
                 "cniVersion {version:?} is not supported for this operation; use one of {}",
@@ -188,7 +189,7 @@ impl Configuration {
     }
 }
 
-/// Whether it has the syntax of network names and container IDs.
+/// Whether `text` is a valid CNI network name or container ID.
 pub(super) fn is_identifier(text: &str) -> bool {
     text.starts_with(|c: char| c.is_ascii_alphanumeric())
         && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"_.-".contains(&b))

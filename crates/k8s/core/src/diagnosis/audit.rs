@@ -9,13 +9,13 @@ use std::{
 };
 use types::Str;
 
-/// The controller's path whose response is a JSON array with the UIDs of the pods that it cannot register.
+/// The controller endpoint that returns a JSON array with the UIDs of the pods that cannot be registered.
 pub const REFUSED_PATH: &str = "/praetor/refused";
-/// When an event is posted again. Kubernetes keeps one for an hour by default.
+/// The interval at which an event is reposted. Kubernetes retains events for an hour by default.
 const REPEAT: Duration = Duration::from_secs(30 * 60);
-/// The most events of one audit. The others follow in later ones.
+/// The maximum number of events per audit. The rest are posted by later audits.
 pub const EVENTS_MAX: usize = 256;
-/// The most series that name a pod.
+/// The maximum number of per-pod metric series.
 const SERIES_MAX: usize = 10_000;
 
 /// The kind of a problem.
@@ -25,15 +25,15 @@ pub enum Reason {
     SidecarMissing,
     /// The controller or the servers refuse to register the pod.
     RegistrationFailed,
-    /// The ports that bypass the proxy are not those that Services expose now.
+    /// The ports that bypass the proxy differ from the ports that Services currently expose.
     PortsOutdated,
     /// The application does not listen on the address that the proxy connects to.
     PortUnreachable,
     /// The sidecar is too old to report its state.
     SidecarOutdated,
-    /// The proxy has lost the servers.
+    /// The proxy is disconnected from the servers.
     Disconnected,
-    /// The sidecar's CA bundle is not the release's.
+    /// The sidecar's CA bundle differs from the release's.
     CaOutdated,
 }
 
@@ -48,7 +48,7 @@ impl Reason {
         Self::CaOutdated,
     ];
 
-    /// The reason of the event, and the metrics' label.
+    /// The name used as the event reason and as the metric label.
     fn name(self) -> &'static str {
         match self {
             Self::SidecarMissing => "MeshSidecarMissing",
@@ -65,16 +65,16 @@ impl Reason {
 /// The result of one pass over all pods.
 #[derive(Debug, Default)]
 pub struct Audit {
-    /// By pod UID and reason.
+    /// Keyed by pod UID and reason.
     problems: BTreeMap<(Str, Reason), Notice>,
-    /// How many sidecars did not answer, so that their state is unknown.
+    /// The number of sidecars that did not respond, and whose state is therefore unknown.
     pub unreachable: usize,
-    /// Whether it is known which pods are refused. If not, they are not counted as none.
+    /// Whether the set of rejected pods is known. An unknown set must not be reported as a count of zero.
     pub knows_refusals: bool,
 }
 
 impl Audit {
-    /// Of several findings with one reason, the first is kept.
+    /// Records a finding. Only the first finding per pod and reason is kept.
     pub fn add(&mut self, pod: &PodRef, reason: Reason, finding: &Finding) {
         self.problems.entry((pod.uid.clone(), reason)).or_insert_with(|| Notice {
             pod: pod.clone(),
@@ -84,7 +84,7 @@ impl Audit {
         });
     }
 
-    /// Adds the registration controller's event about a pod that it refuses.
+    /// Records the registration controller's event for a rejected pod.
     pub fn add_refusal(&mut self, notice: &Notice) {
         self.problems.insert((notice.pod.uid.clone(), Reason::RegistrationFailed), notice.clone());
     }
@@ -132,12 +132,12 @@ impl Audit {
     }
 }
 
-/// When each current problem last had an event.
+/// The time of the last event posted for each current problem.
 #[derive(Debug, Default)]
 pub struct Posted(BTreeMap<(Str, Reason), Duration>);
 
 impl Posted {
-    /// The events to post at the monotonic time `now`: those of new problems, then repetitions, up to `room`.
+    /// Returns up to `room` events to post at the monotonic time `now`: new problems first, then repeats.
     pub fn due(&mut self, audit: &Audit, now: Duration, room: usize) -> Vec<Notice> {
         self.0.retain(|key, _| audit.problems.contains_key(key));
         let mut due: Vec<_> =

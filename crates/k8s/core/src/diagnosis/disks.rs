@@ -1,12 +1,13 @@
-//! Problems of the servers' disks. A server that refuses writes still answers reads, so its pod is ready.
+//! Diagnoses the servers' disks. A server that rejects writes still serves reads, so its pod stays ready.
 
 use super::{Finding, release::Component};
 use std::collections::BTreeSet;
 
-/// Where the controller lists them, in the terms of autopilot.
+/// The controller endpoint that lists the disk problems reported by autopilot.
 pub const PATH: &str = "/praetor/disks";
 
-/// `problems` is `None` if no controller reported them. That is expected only in a release without servers or without a controller.
+/// Converts disk problems to findings. `problems` is `None` if no controller reported them, which is a warning if both servers and a
+/// controller are running.
 pub fn findings(problems: Option<&BTreeSet<String>>, components: &[Component]) -> Vec<Finding> {
     let is_running = |role: &str| components.iter().any(|one| one.component == role && one.ready > 0);
     match problems {
@@ -20,7 +21,7 @@ pub fn findings(problems: Option<&BTreeSet<String>>, components: &[Component]) -
     }
 }
 
-/// `None` for a slow disk, which usually recovers by itself.
+/// Returns `None` for a slow disk, which usually recovers without intervention.
 fn finding(problem: &str) -> Option<Finding> {
     const REMEDY: &str =
         "`praetor operator autopilot state` names the server. Enlarge or repair its volume, or delete data.";

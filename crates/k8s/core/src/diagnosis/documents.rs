@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 /// Why a document is not a Kubernetes object.
 #[derive(Debug, thiserror::Error)]
 pub enum NotAnObject {
-    /// It has neither `kind` nor `apiVersion`, like a chart's values.
+    /// The document has neither `kind` nor `apiVersion`, like a chart's values file.
     #[error("not a Kubernetes object: it has no kind")]
     Unrelated,
-    /// It has an `apiVersion`, or is an item of a list.
+    /// The document lacks `kind`, although it has an `apiVersion` or is a `List` item.
     #[error("not a Kubernetes object: it has no kind")]
     NoKind,
     /// An object of this kind lacks its metadata.
@@ -43,7 +43,7 @@ pub(super) enum Content {
     Owner(Box<PodOwner>),
     /// Any other kind, including the custom resources.
     Other(Value),
-    /// One of the kinds above that Kubernetes would not decode, with the reason.
+    /// An object of a known kind that Kubernetes would fail to decode, with the error.
     Invalid(String),
 }
 
@@ -70,10 +70,10 @@ struct Names {
     namespace: Option<String>,
 }
 
-/// Appends the objects of a document, which may be a `List`, giving each a namespace.
+/// Appends the objects of a document, which may be a `List`. `namespace` is the default namespace.
 ///
 /// # Errors
-/// It is not a Kubernetes object.
+/// The document is not a Kubernetes object.
 pub fn collect(mut document: Value, namespace: &str, objects: &mut Vec<Manifest>) -> Result<(), NotAnObject> {
     match document {
         Value::Null => return Ok(()),
@@ -102,7 +102,7 @@ pub fn collect(mut document: Value, namespace: &str, objects: &mut Vec<Manifest>
 }
 
 fn decode(api_version: &str, kind: &str, written: Value) -> Content {
-    // Kubernetes accepts null for any field, and a merge drops it.
+    // Kubernetes accepts null for any field. Applying the document as a merge patch drops the nulls.
     let mut document = Value::Null;
     json_patch::merge(&mut document, &written);
     let group = api_version.rsplit_once('/').map_or("", |(group, _)| group);
@@ -135,7 +135,7 @@ struct Labelled {
 }
 
 impl Labelled {
-    /// Names the most common mistake, an unquoted value, which the decoder's error would not locate.
+    /// Reports an unquoted label or annotation value. This mistake is common, and the decoder's error does not locate it.
     fn unquoted(&self) -> Option<String> {
         let mut entries = self.annotations.iter().chain(&self.labels).flatten();
         match entries.find(|(_, value)| !value.is_string()) {

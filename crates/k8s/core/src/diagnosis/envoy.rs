@@ -13,15 +13,15 @@ const REDACTED: &str = "[redacted]";
 /// The resources of one proxy.
 #[derive(Debug, Default, Serialize)]
 pub struct Summary {
-    /// Its clusters.
+    /// The proxy's clusters.
     pub clusters: Vec<Cluster>,
     /// The endpoints of all clusters.
     pub endpoints: Vec<Endpoint>,
-    /// Its listeners.
+    /// The proxy's listeners.
     pub listeners: Vec<Listener>,
-    /// Its HTTP routes, including those inside listeners.
+    /// The proxy's HTTP routes, including routes inlined in listeners.
     pub routes: Vec<Route>,
-    /// The names of its secrets.
+    /// The proxy's secrets, without their content.
     pub secrets: Vec<Secret>,
     /// How many parts of the dump could not be decoded.
     #[serde(skip)]
@@ -32,21 +32,21 @@ pub struct Summary {
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Cluster {
-    /// The first label of its name.
+    /// The first DNS label of the cluster name.
     pub name: String,
-    /// Its full name.
+    /// The full cluster name.
     pub fqdn: String,
-    /// The addresses of its endpoints.
+    /// The endpoint addresses.
     pub endpoints: Vec<String>,
-    /// Its discovery type.
+    /// The discovery type.
     #[serde(rename = "type")]
     pub kind: String,
-    /// When the proxy last changed it.
+    /// The time of the last update.
     pub last_updated: String,
 }
 
 impl Cluster {
-    /// Without its endpoints.
+    /// Builds a cluster with no endpoints.
     fn new(fqdn: &str, kind: &str, last_updated: String) -> Self {
         let name = fqdn.split('.').next().unwrap_or_default().to_owned();
         Self { name, fqdn: fqdn.to_owned(), endpoints: Vec::new(), kind: kind.to_owned(), last_updated }
@@ -56,13 +56,13 @@ impl Cluster {
 /// An endpoint.
 #[derive(Debug, Serialize)]
 pub struct Endpoint {
-    /// Its address and port.
+    /// The address and port.
     pub address: String,
-    /// The full name of its cluster.
+    /// The full name of the endpoint's cluster.
     pub cluster: String,
-    /// Its load balancing weight.
+    /// The load balancing weight.
     pub weight: u64,
-    /// Its health.
+    /// The health status.
     pub status: String,
 }
 
@@ -70,17 +70,17 @@ pub struct Endpoint {
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Listener {
-    /// Its name.
+    /// The listener name.
     pub name: String,
-    /// Its address and port.
+    /// The address and port.
     pub address: String,
     /// `INBOUND`, `OUTBOUND` or `UNSPECIFIED`.
     pub direction: String,
-    /// Its filter chains.
+    /// The filter chains.
     pub filter_chains: Vec<FilterChain>,
-    /// When the proxy last changed it.
+    /// The time of the last update.
     pub last_updated: String,
-    /// Why the proxy rejected its latest version.
+    /// The error, if the proxy rejected the latest version of the listener.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rejected: Option<String>,
 }
@@ -88,10 +88,10 @@ pub struct Listener {
 /// A filter chain of a listener.
 #[derive(Debug, Serialize)]
 pub struct FilterChain {
-    /// The connections that it takes.
+    /// The filter chain match.
     #[serde(rename = "match")]
     pub matches: String,
-    /// Its filters, each with its destination.
+    /// The filters, each with its destination.
     pub filters: Vec<String>,
 }
 
@@ -104,14 +104,14 @@ impl FilterChain {
 /// An HTTP route.
 #[derive(Debug, Serialize)]
 pub struct Route {
-    /// The name of its route configuration.
+    /// The name of the route configuration.
     pub name: String,
-    /// The domains of its virtual host.
+    /// The domains of the virtual host.
     pub domains: Vec<String>,
-    /// The paths that it takes.
+    /// The path match.
     #[serde(rename = "match")]
     pub matches: String,
-    /// Its clusters, with their weights if there are several.
+    /// The destination clusters, with their weights if there are several.
     pub destinations: Vec<String>,
 }
 
@@ -119,27 +119,27 @@ pub struct Route {
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Secret {
-    /// Its name.
+    /// The secret name.
     pub name: String,
     /// `static`, `active` or `warming`.
     pub status: &'static str,
-    /// When the proxy last changed it.
+    /// The time of the last update.
     pub last_updated: String,
 }
 
 /// Narrows a [`Summary`].
 #[derive(Debug, Default)]
 pub struct Filter {
-    /// Part of the full name of clusters, and of the cluster of endpoints.
+    /// A substring of the full cluster name. Filters clusters and endpoints.
     pub fqdn: Option<String>,
-    /// Part of the address of endpoints, listeners, and a cluster's endpoints.
+    /// A substring of the address. Filters endpoints, listeners, and clusters by their endpoints.
     pub address: Option<String>,
-    /// Their port.
+    /// The port that addresses must have.
     pub port: Option<u16>,
 }
 
 impl Summary {
-    /// Reads a config dump. Whatever it does not understand is left out and counted.
+    /// Summarises a config dump. Parts that cannot be decoded are skipped and counted.
     pub fn new(dump: &Value) -> Self {
         let mut summary = Self::default();
         let Ok(Dump { configs }) = Dump::deserialize(dump) else { return Self { skipped: 1, ..summary } };
@@ -186,7 +186,7 @@ impl Summary {
         plans::add(self, plans, rejected);
     }
 
-    /// Keeps what matches the filter.
+    /// Keeps only the resources that match the filter.
     pub fn retain(&mut self, filter: &Filter) {
         let named = |fqdn: &str| filter.fqdn.as_deref().is_none_or(|part| fqdn.contains(part));
         let at = |address: &str| {
@@ -200,7 +200,7 @@ impl Summary {
         self.listeners.retain(|listener| at(&listener.address));
     }
 
-    /// The ports of the listeners that carry traffic, without the proxy's own for metrics and readiness.
+    /// Returns the listener ports, excluding the proxy's metrics and readiness listeners.
     pub fn listener_ports(&self) -> BTreeSet<u16> {
         let traffic = self.listeners.iter().filter(|listener| !listener.name.starts_with("envoy_"));
         traffic.filter_map(|listener| port(&listener.address)).collect()

@@ -1,4 +1,4 @@
-//! The fields of an injected pod that no longer mean what they do without the mesh.
+//! Warns about pod fields whose behaviour changes in the mesh.
 
 use super::{Finding, pods, sidecars::settings};
 use crate::{
@@ -10,10 +10,11 @@ use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 
 /// Programs that are commonly run to test whether a TCP port is open.
 const PORT_TESTERS: [&str; 6] = ["nc", "ncat", "netcat", "telnet", "socat", "wait4x"];
-/// Other signs of such a test in a command line or an image name.
+/// Substrings of a command line or image name that suggest a TCP port test.
 const PORT_TESTS: [&str; 4] = ["/dev/tcp/", "tcp://", "wait-for", "wait_for"];
 
-/// A warning for each such field. `is_redirected` tells whether an inbound port accepts only mTLS.
+/// Returns a warning for each pod field whose behaviour the mesh changes. `is_redirected` returns whether an inbound port accepts
+/// only mTLS.
 pub(super) fn changed(pod: &Pod, is_redirected: &dyn Fn(u16) -> bool) -> Vec<Finding> {
     let (Some(spec), Some(settings)) = (&pod.spec, settings(pod).next()) else { return Vec::new() };
     let (namespace, name) = pods::names(pod);
@@ -21,7 +22,7 @@ pub(super) fn changed(pod: &Pod, is_redirected: &dyn Fn(u16) -> bool) -> Vec<Fin
     fields.qos_class();
     fields.operating_system();
     if let Some(redirect) = &settings.redirect {
-        // With the annotation, the user has chosen the order.
+        // If the annotation is set, the user has chosen the start order explicitly.
         if Annotations(pod.metadata.annotations.as_ref()).text(BEFORE_INIT).is_none() {
             fields.waiting_init_containers();
         }
@@ -122,7 +123,7 @@ fn running_user(pod: &Pod, container: &Container) -> Option<i64> {
     Some(user.linux.as_ref()?.uid)
 }
 
-/// A guess from the container's name, image and command line.
+/// Guesses from its name, image and command line whether a container waits for a TCP port.
 fn seems_to_wait(container: &Container) -> bool {
     let mut texts = container.command.iter().chain(&container.args).flatten().chain(&container.image);
     container.name.contains("wait")

@@ -14,20 +14,20 @@ use serde::Serialize;
 use std::collections::{BTreeMap, HashMap};
 use types::names::DEFAULT;
 
-/// Kubernetes versions differ only in where the sidecar is placed.
+/// The assumed Kubernetes version. It only affects where the sidecar is placed.
 const MINOR_VERSION: u32 = 34;
 
-/// What would become of an object.
+/// The predicted outcome for an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
-    /// Its pods get a sidecar and are registered.
+    /// The workload's pods get a sidecar and are registered.
     Injected,
-    /// It is written to the catalog or as a config entry.
+    /// The object is synced to the catalog or to a config entry.
     Synced,
-    /// It is left alone.
+    /// The object is ignored.
     Skipped,
-    /// It is refused, or would not work.
+    /// The object is rejected, or would not work.
     Refused,
 }
 
@@ -36,11 +36,11 @@ pub enum Outcome {
 pub struct Verdict {
     /// The object, as `Kind namespace/name`.
     pub object: String,
-    /// What would become of it.
+    /// The predicted outcome.
     pub outcome: Outcome,
-    /// What it becomes, or why not.
+    /// A description of the result, or the reason why the object is skipped or rejected.
     pub detail: String,
-    /// What would probably not work as intended.
+    /// Warnings about settings that would probably not work as intended.
     pub warnings: Vec<String>,
 }
 
@@ -68,9 +68,9 @@ struct Checker<'a> {
     registry: registration::Cluster,
     /// Labels by namespace.
     namespaces: HashMap<&'a str, BTreeMap<String, String>>,
-    /// By namespace and name.
+    /// Keyed by namespace and name.
     accounts: HashMap<(&'a str, &'a str), &'a ServiceAccount>,
-    /// By namespace.
+    /// Keyed by namespace.
     quotas: HashMap<&'a str, Quotas>,
 }
 
@@ -110,7 +110,7 @@ impl<'a> Checker<'a> {
                 self.quotas.entry(namespace).or_default().ranges.push(LimitRange::clone(range));
             }
             Content::Quota(quota) => {
-                // The usage in an exported quota may include these very workloads.
+                // Ignore the usage in an exported quota, because it may already include the workloads being checked.
                 let unused = ResourceQuota { status: None, ..ResourceQuota::clone(quota) };
                 self.quotas.entry(namespace).or_default().quotas.push(unused);
             }

@@ -10,7 +10,7 @@ use serde::{Deserialize, de::IgnoredAny};
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct PodOwner {
-    /// Its metadata.
+    /// The object metadata.
     pub metadata: ObjectMeta,
     spec: OwnerSpec,
     status: Option<OwnerStatus>,
@@ -49,7 +49,7 @@ impl PodOwner {
         Pod { metadata: ObjectMeta { namespace, ..metadata.unwrap_or_default() }, spec, status: None }
     }
 
-    /// Whether an owner of this kind has fewer pods than it wants.
+    /// Whether the owner, which is of this kind, has fewer pods than desired.
     pub(super) fn lacks_pods(&self, kind: &str) -> bool {
         let status = self.status.unwrap_or_default();
         match kind {

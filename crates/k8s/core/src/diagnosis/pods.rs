@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 const RECREATE: &str =
     "Recreate the pod, for example with `kubectl rollout restart`: sidecars are added at creation.";
-/// Parts of the messages with which Kubernetes refuses the total resources of a pod.
+/// Substrings of the errors with which Kubernetes rejects a pod for its total resources.
 const RESOURCE_REFUSALS: [&str; 3] = ["exceeded quota", " per Pod is ", "spec.resources"];
 
 /// `sidecar` or the kind of gateway, if the pod runs a proxy.
@@ -25,7 +25,7 @@ pub fn proxy_kind(pod: &Pod) -> Option<&str> {
     managed.then(|| Annotations(pod.metadata.annotations.as_ref()).text("gateway-kind").unwrap_or("sidecar"))
 }
 
-/// The Envoy admin port of each proxy in the pod, by the name of the pod or, if there are several, of the service.
+/// Returns the Envoy admin port of each proxy in the pod, with the pod name or, in a multi-port pod, the service name.
 pub fn admin_ports(pod: &Pod) -> Vec<(String, u16)> {
     let services = Annotations(pod.metadata.annotations.as_ref()).list("connect-service");
     let names =
@@ -49,7 +49,7 @@ pub fn is_active(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_none() && !matches!(phase, Some("Succeeded" | "Failed"))
 }
 
-/// What is known about the surroundings of pods.
+/// The cluster state needed to diagnose pods.
 pub struct Diagnoser<'a> {
     install: &'a Install,
     injector: Injector,
@@ -57,7 +57,7 @@ pub struct Diagnoser<'a> {
     namespace_labels: HashMap<&'a str, &'a BTreeMap<String, String>>,
     /// The latest Warning Event of each reason, by the UID of its object.
     warnings: BTreeMap<&'a str, BTreeMap<&'a str, &'a Event>>,
-    /// The UIDs of the pods that the controller refuses, if it has told them.
+    /// The UIDs of the pods that the controller refuses to register. `None` if it has not reported them.
     refused: Option<BTreeSet<String>>,
 }
 
@@ -94,19 +94,20 @@ impl<'a> Diagnoser<'a> {
         })
     }
 
-    /// Takes the UIDs of the pods that the controller refuses at present. An Event may be older than its remedy.
+    /// Sets the UIDs of the pods that the controller currently refuses to register. Events alone may describe problems that are
+    /// already fixed.
     pub fn set_refused(&mut self, uids: BTreeSet<String>) {
         self.refused = Some(uids);
     }
 
-    /// What keeps a pod out of the mesh. That it did not ask to join is a finding only if `expected` is set.
+    /// Returns the problems that keep a pod out of the mesh. A pod that has not opted in is reported only if `expected` is set.
     pub fn pod(&self, pod: &Pod, expected: bool) -> Vec<Finding> {
         let (namespace, name) = names(pod);
         let object = format!("Pod {namespace}/{name}");
         if !is_active(pod) {
             let problem = "The pod has finished or is being deleted, so it receives no traffic.";
             return Vec::from_iter(
-                expected.then(|| Finding::error(&object, problem, "Ask about a running pod.")),
+                expected.then(|| Finding::error(&object, problem, "Specify a running pod.")),
             );
         }
         if let Some(finding) = self.missing_sidecar(pod, expected) {
@@ -141,7 +142,7 @@ impl<'a> Diagnoser<'a> {
     }
 
     fn refusal(&self, pod: &Pod, object: &str) -> Option<Finding> {
-        const REMEDY: &str = "Correct the cause; the controller retries by itself.";
+        const REMEDY: &str = "Correct the cause; the controller retries automatically.";
         let message = self.warning(pod, "MeshRegistrationFailed");
         match &self.refused {
             Some(refused) => (refused.contains(pod.metadata.uid.as_ref()?) && self.is_in_scope(pod)).then(|| {
@@ -149,14 +150,14 @@ impl<'a> Diagnoser<'a> {
                 Finding::error(object, message.unwrap_or(unknown), REMEDY)
             }),
             None if is_ready(pod) => {
-                let problem = format!("The controller could not be asked whether this still holds: {}", message?);
+                let problem = format!("The controller could not be queried, so this may be outdated: {}", message?);
                 Some(Finding::warning(object, problem, "Asking it needs access to pods/portforward in its namespace."))
             }
             None => Some(Finding::error(object, message?, REMEDY)),
         }
     }
 
-    /// Why an active pod is outside the mesh. That it did not ask to join is a finding only if `expected` is set.
+    /// Explains why an active pod has no sidecar. A pod that has not opted in is reported only if `expected` is set.
     pub fn missing_sidecar(&self, pod: &Pod, expected: bool) -> Option<Finding> {
         let (namespace, name) = names(pod);
         let object = format!("Pod {namespace}/{name}");
@@ -186,7 +187,7 @@ impl<'a> Diagnoser<'a> {
     /// Whether a mesh pod belongs to this release, and not to another one in the cluster.
     pub fn is_in_scope(&self, pod: &Pod) -> bool {
         let Install { namespace, servers, partition, .. } = self.install;
-        // Its namespace may have been denied since it was injected.
+        // The pod's namespace may have been denied after injection, so also compare the servers in its sidecar settings.
         let is_own = |own: Settings| own.servers.hosts == servers.hosts && own.partition == *partition;
         names(pod).0 == namespace || self.may_opt_in(pod) || settings(pod).any(is_own)
     }
@@ -196,8 +197,8 @@ impl<'a> Diagnoser<'a> {
         self.warnings.values().filter_map(|events| events.get("FailedCreate").copied())
     }
 
-    /// Why a ReplicaSet, StatefulSet, DaemonSet or Job cannot create its pods, if that is still so. Unless `expected` is set,
-    /// workloads that have nothing to do with the mesh are passed over.
+    /// Explains why a ReplicaSet, StatefulSet, DaemonSet or Job cannot create its pods, if it still lacks any. Workloads unrelated to
+    /// the mesh are skipped unless `expected` is set.
     pub fn workload(&self, event: &Event, workload: &PodOwner, expected: bool) -> Option<Finding> {
         let meta = &workload.metadata;
         let kind = event.involved_object.kind.as_deref()?;
@@ -234,7 +235,7 @@ impl<'a> Diagnoser<'a> {
             } else if joins && RESOURCE_REFUSALS.iter().any(|words| message.contains(words)) {
                 "The sidecar counts towards the pod's totals. Raise the bound, or lower the resources of the pod or its sidecar."
             } else {
-                "Correct the cause; Kubernetes retries by itself."
+                "Correct the cause; Kubernetes retries automatically."
             };
             (format!("Kubernetes cannot create its pods: {message}"), remedy.to_owned())
         };
@@ -310,7 +311,7 @@ impl<'a> Diagnoser<'a> {
         Some(Finding::error(object, format!("The pod has no sidecar because {cause}."), remedy))
     }
 
-    /// Whether nothing but the annotation `connect-inject-status` keeps the pod from being injected.
+    /// Whether the annotation `connect-inject-status` is the only reason that the pod was not injected.
     fn only_claims_injection(&self, pod: &Pod) -> bool {
         inject::is_injected(pod) && {
             let mut probe = Pod { metadata: pod.metadata.clone(), ..Pod::default() };
@@ -323,7 +324,7 @@ impl<'a> Diagnoser<'a> {
         }
     }
 
-    /// Whether the annotation would get a pod in this namespace injected.
+    /// Whether a pod in this namespace can opt in with the annotation `connect-inject`.
     fn may_opt_in(&self, pod: &Pod) -> bool {
         let mut probe = Pod::default();
         probe.metadata.namespace.clone_from(&pod.metadata.namespace);
@@ -331,7 +332,7 @@ impl<'a> Diagnoser<'a> {
         self.injector.decide(&self.target(&probe)).is_ok_and(|decision| decision.inject)
     }
 
-    /// The first thing that keeps a pod from being ready.
+    /// Returns the first problem that keeps a pod from becoming ready.
     fn startup(&self, pod: &Pod, object: &str) -> Option<Finding> {
         if is_ready(pod) || (inject::is_copy(pod) && has_condition(pod, "ContainersReady")) {
             return None;
@@ -384,7 +385,7 @@ impl<'a> Diagnoser<'a> {
     }
 }
 
-/// Which of an Event's times is set depends on the API that it was written with.
+/// Returns when an Event last occurred. The timestamp field depends on the API that created the Event.
 fn last_seen(event: &Event) -> Option<Timestamp> {
     let of_series = event.series.as_ref().and_then(|series| Some(series.last_observed_time.as_ref()?.0));
     let last = event.last_timestamp.as_ref().map(|time| time.0);

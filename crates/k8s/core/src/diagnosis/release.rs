@@ -58,7 +58,7 @@ fn describe(kind: &str, metadata: &ObjectMeta) -> String {
     }
 }
 
-/// The finding for an object that does not have the types of its kind.
+/// Returns the finding for an object that cannot be decoded as its kind.
 pub fn undecodable(kind: &str, object: &Value, error: &serde_json::Error) -> Finding {
     let metadata = <Object>::deserialize(object).unwrap_or_default().metadata;
     Finding::error(
@@ -71,13 +71,13 @@ pub fn undecodable(kind: &str, object: &Value, error: &serde_json::Error) -> Fin
 /// A Deployment, StatefulSet or DaemonSet of the release.
 #[derive(Clone, Debug, Serialize)]
 pub struct Component {
-    /// Its role, such as `server`.
+    /// The component's role, such as `server`.
     pub component: String,
     /// The object, as `Kind namespace/name`.
     pub object: String,
-    /// Its ready pods.
+    /// The number of ready pods.
     pub ready: u64,
-    /// The pods that it should have.
+    /// The desired number of pods.
     pub desired: u64,
     #[serde(skip)]
     undecodable: Option<Finding>,
@@ -99,7 +99,7 @@ impl Component {
         Self { component, object: describe(kind, &metadata), ready, desired, undecodable }
     }
 
-    /// A finding unless all its pods are ready.
+    /// Returns a finding unless all of the component's pods are ready.
     pub fn finding(&self) -> Option<Finding> {
         if self.undecodable.is_some() {
             return self.undecodable.clone();
@@ -113,7 +113,7 @@ impl Component {
     }
 }
 
-/// A finding unless the latest version of a custom resource is synced.
+/// Returns a finding unless the latest version of a custom resource is synced.
 pub fn resource(kind: &str, resource: &Value) -> Option<Finding> {
     let Object { metadata, status, .. } = match Object::<IgnoredAny, Status>::deserialize(resource) {
         Ok(decoded) => decoded,
@@ -126,7 +126,7 @@ pub fn resource(kind: &str, resource: &Value) -> Option<Finding> {
         Some(condition) if condition.is_true() => return None,
         Some(condition) => (
             format!("It is not synced ({}): {}", condition.reason, condition.message),
-            "Correct the resource or the entry that it conflicts with; the controller retries by itself.",
+            "Correct the resource or the entry that it conflicts with; the controller retries automatically.",
         ),
         None => (
             "The controller has not processed its latest version.".to_owned(),
@@ -136,9 +136,9 @@ pub fn resource(kind: &str, resource: &Value) -> Option<Finding> {
     Some(Finding::error(&describe(kind, &metadata), problem, remedy))
 }
 
-/// The listener ports that IngressGateway resources give the gateway of this pod.
+/// Returns the listener ports that IngressGateway resources declare for a gateway pod.
 pub fn declared_listeners(gateway: &Pod, resources: &[Value]) -> BTreeSet<u16> {
-    // A malformed resource is not synced, and has a finding for that.
+    // Skip malformed resources: they are not synced, and are reported separately.
     let decoded = resources.iter().filter_map(|resource| Object::<IngressSpec>::deserialize(resource).ok());
     let matching =
         decoded.filter(|resource| resource.metadata.name.as_deref() == Some(gateway_name(gateway)));
@@ -146,7 +146,7 @@ pub fn declared_listeners(gateway: &Pod, resources: &[Value]) -> BTreeSet<u16> {
     listeners.filter_map(|listener| listener.port?.try_into().ok()).collect()
 }
 
-/// A warning that a gateway's Envoy could not be asked for its listeners.
+/// Returns a warning that a gateway's listeners could not be fetched from Envoy.
 pub fn unknown_listeners(gateway: &Pod, error: &str) -> Finding {
     let (namespace, name) = super::pods::names(gateway);
     let problem = format!("Its listeners are taken from IngressGateway resources alone: {error}");

@@ -1,4 +1,4 @@
-//! Compares a pod that has transparent proxy with the Services that select it, by the rules of the registration controller.
+//! Checks a transparent proxy pod against the Services that select it, using the registration controller's rules.
 
 use super::{
     Finding, fields,
@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 pub struct Services(Cluster);
 
 impl Services {
-    /// Keeps only what registrations depend on.
+    /// Indexes the Services, keeping only the fields that registrations depend on.
     pub fn new(install: &Install, services: impl IntoIterator<Item = Service>) -> Self {
         let mut all = Self(Cluster::new(Settings::for_services(install)));
         all.extend(services);
@@ -36,14 +36,14 @@ impl Services {
         }
     }
 
-    /// The ports that bypass the proxy although they no longer should, and those that should but do not.
+    /// Reports ports that bypass the proxy but no longer should, and ports that should bypass it but do not.
     pub fn bypassed_ports(&self, pod: &Pod) -> Vec<Finding> {
         let installed = match sidecars::installed(pod) {
             Some(Ok(installed)) => installed.exposed_ports,
             Some(Err(too_old)) => return vec![*too_old],
             None => return Vec::new(),
         };
-        // An invalid annotation is a finding of its own.
+        // Invalid annotations are reported separately.
         let Ok(workload) = Workload::from_pod(pod) else { return Vec::new() };
         let wanted = self.0.exposed_ports(&workload);
         let stale = installed.iter().filter(|port| !wanted.contains_key(port) && workload.redirects(**port));
@@ -68,7 +68,7 @@ impl Services {
             .collect()
     }
 
-    /// A warning for each Service that selects only some of these pods, although its cluster IP leads to all of their mesh service.
+    /// Warns about each Service that selects only some pods of a mesh service, because its cluster IP routes to all of them.
     pub fn partial_selectors(&self, pods: &[Pod]) -> Vec<Finding> {
         let mut groups = BTreeMap::<_, BTreeMap<_, _>>::new();
         for pod in pods {

@@ -1,4 +1,4 @@
-//! Reads what a pod's sidecars were started with, and finds those that are out of date.
+//! Reads the settings of a pod's sidecars, and detects outdated sidecars.
 
 use super::{Finding, audit::Reason, pods};
 use crate::{
@@ -13,41 +13,42 @@ use k8s_openapi::api::core::v1::Pod;
 use std::collections::BTreeSet;
 
 pub(super) const RECREATE: &str = "Recreate the pod, for example with `kubectl rollout restart`.";
-/// A shorter outage is usual while a server restarts.
+/// Outages shorter than this are normal during a server restart.
 const BRIEF_OUTAGE_SECONDS: u64 = 10;
 
-/// The settings of each sidecar or gateway container, unless this version cannot read them.
+/// Returns the settings of each sidecar or gateway container, skipping settings that this version cannot parse.
 pub fn settings(pod: &Pod) -> impl Iterator<Item = Settings> {
     let variables = pods::containers(pod).filter(|c| c.name != INIT).flat_map(|c| c.env.iter().flatten());
     let values = variables.filter(|variable| variable.name == VARIABLE);
     values.filter_map(|variable| serde_json::from_str(variable.value.as_ref()?).ok())
 }
 
-/// The init container's report; `None` until it has succeeded.
+/// Returns the init container's report, or `None` until the container has succeeded.
 ///
 /// # Errors
-/// It is of a version that makes no report.
+/// The init container is too old to write a report.
 pub(super) fn installed(pod: &Pod) -> Option<Result<Installed, Box<Finding>>> {
     let report = serde_json::from_str(init_message(pod)?).ok();
     Some(report.ok_or_else(|| Box::new(too_old(&PodRef::of(pod)))))
 }
 
-/// What is kept of a pod to judge the state that its sidecars or its gateway report.
+/// The pod data needed to evaluate the state that a sidecar or gateway reports.
 #[derive(Clone, Debug)]
 pub struct Sidecar {
     /// The pod.
     pub pod: PodRef,
-    /// The fingerprints of the CA certificates that it was created with.
+    /// The fingerprints of the CA certificates that were injected into the pod.
     injected_ca: Option<BTreeSet<String>>,
 }
 
 impl Sidecar {
-    /// `settings` are those of one of the pod's proxies.
+    /// Builds the record from a pod and the settings of one of its proxies.
     pub fn new(pod: &Pod, settings: &Settings) -> Self {
         Self { pod: PodRef::of(pod), injected_ca: settings.ca_pem.as_deref().map(fingerprints) }
     }
 
-    /// What is wrong with it. `state` is `None` if it is too old to report one. `current_ca` has the release's fingerprints.
+    /// Returns the sidecar's problems. `state` is `None` if the sidecar is too old to report it. `current_ca` holds the release's CA
+    /// fingerprints.
     pub fn problems(
         &self,
         state: Option<&State>,
@@ -67,7 +68,7 @@ impl Sidecar {
     }
 }
 
-/// A warning that the pod's containers are of a version that reports nothing.
+/// Returns a warning that the pod's injected containers are too old to report their state.
 fn too_old(pod: &PodRef) -> Finding {
     let problem = "The sidecar is of an older version, which does not report its state. With transparent proxy, outbound \
                    IPv6 and the ports of former NodePort or LoadBalancer Services may bypass it.";
@@ -96,7 +97,7 @@ fn outage(pod: &PodRef, outage: &Outage) -> Finding {
     }
 }
 
-/// A warning that these pods could not be asked for an outage. The error is that of the first one.
+/// Returns a warning that the state of these pods could not be fetched, quoting the first error.
 pub fn unreachable(pods: &[(PodRef, String)]) -> Option<Finding> {
     let ((pod, error), others) = pods.split_first()?;
     let others = if others.is_empty() { String::new() } else { format!(", and {} more,", others.len()) };
@@ -104,7 +105,7 @@ pub fn unreachable(pods: &[(PodRef, String)]) -> Option<Finding> {
     Some(Finding::warning(&object(pod), problem, "Asking a proxy needs access to pods/portforward."))
 }
 
-/// A finding if the proxy trusts other CA certificates than the release has now, or cannot read its own.
+/// Returns a finding if the proxy's CA bundle differs from the release's current one, or is unreadable.
 fn stale_ca(sidecar: &Sidecar, state: Option<&State>, current: Option<&BTreeSet<String>>) -> Option<Finding> {
     let pod = &sidecar.pod;
     let (own, remedy) = match state.map(|state| &state.ca_fingerprints) {
@@ -120,7 +121,7 @@ fn stale_ca(sidecar: &Sidecar, state: Option<&State>, current: Option<&BTreeSet<
         None => (sidecar.injected_ca.as_ref()?, RECREATE),
     };
     let current = current?;
-    // A proxy without certificates uses the system's.
+    // A proxy without CA certificates uses the system trust store.
     if own == current || own.is_empty() {
         None
     } else if own.is_disjoint(current) {

@@ -103,7 +103,7 @@ fn a_refused_pod_gets_the_controllers_warning_and_the_log_to_read() {
     assert_eq!(findings[0].problem, "newer");
     assert_eq!(findings[1].log.as_ref().unwrap().container, "consul-dataplane");
     assert_says(&of("True", Some("u")), &["Error", "newer"]);
-    assert_says(&of("True", None), &["Warning", "could not be asked", "newer"]);
+    assert_says(&of("True", None), &["Warning", "could not be queried", "newer"]);
     assert!(of("True", Some("another")).is_empty());
 }
 
@@ -345,7 +345,7 @@ fn a_pod_with_another_ca_or_a_lasting_outage_is_an_error() {
     assert_says(&after(60), &["Error", "Pod shop/web"]);
 }
 
-/// The verdict on a mesh pod with this spec, beside an object of the core API group.
+/// Returns the verdict for a mesh pod with this spec, checked together with one other object of the core API group.
 fn verdict(annotations: &[(&str, &str)], spec: &Value, kind: &str, other: Value) -> manifests::Verdict {
     let mut pod = pod(
         &json!({ "metadata": { "labels": { "app": "web" }, "annotations": { INJECT: "true" } }, "spec": spec }),

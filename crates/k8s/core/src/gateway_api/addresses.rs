@@ -1,4 +1,4 @@
-//! The address that a Gateway asks for, and those that it has.
+//! The requested and assigned addresses of a Gateway.
 //!
 //! A static address becomes the Service's `loadBalancerIP` or `clusterIP`, whose allocator checks it. With `externalIPs`, the author of a
 //! Gateway could intercept the cluster's traffic to any address.
@@ -14,7 +14,7 @@ use super::{
 };
 use std::net::IpAddr;
 
-/// The most addresses that a Gateway's status may have.
+/// The maximum number of addresses in a Gateway's status.
 const ADDRESSES_MAX: usize = 16;
 pub(super) const NOT_USABLE: &str = "AddressNotUsable";
 
@@ -25,7 +25,7 @@ pub(super) fn check_types(spec: &GatewaySpec) -> Result<(), Problem> {
     }
 }
 
-/// The static address for a Service of this type, which may already exist.
+/// Returns the requested static address, validated against the Service type and the existing Service, if any.
 pub(super) fn requested(
     spec: &GatewaySpec,
     kind: &ServiceType,

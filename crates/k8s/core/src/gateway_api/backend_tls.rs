@@ -2,7 +2,7 @@
 
 use super::{
     class::{self, CONTROLLER, Classes},
-    endpoints::{Concern, Followed},
+    endpoints::{Impact, WatchedEndpoints},
     entry,
     keys::{CA_KEY, GATEWAY_GROUP, Key, Kind},
     object::Object,
@@ -25,7 +25,7 @@ struct Policy<'a> {
     object: &'a Object,
     /// The entry's `TLS`, or why the policy is not accepted.
     tls: Result<ExternalTls, Problem>,
-    /// The first CA that cannot be used.
+    /// The problem with the first unusable CA reference.
     unresolved: Option<Problem>,
 }
 
@@ -52,7 +52,7 @@ impl<'a> Policies<'a> {
         out
     }
 
-    /// The policy for a named port of a Service, with the entry's `TLS` unless it is invalid.
+    /// Returns the policy for a named Service port and its TLS settings, which are `None` if the policy is invalid.
     pub(super) fn of(&self, service: &Key, port: &str) -> Option<(Key, Option<ExternalTls>)> {
         let find = |section: &str| self.targets.get(&(service.clone(), section.to_owned())).copied();
         let key = find(port).or_else(|| find(""))?;
@@ -66,8 +66,8 @@ impl<'a> Policies<'a> {
         }
     }
 
-    /// Why one target of a policy does not get it.
-    fn problem(&self, key: &Key, target: &(Key, String), followed: &Followed) -> Option<Problem> {
+    /// Returns why the policy does not apply to `target`.
+    fn problem(&self, key: &Key, target: &(Key, String), watched_endpoints: &WatchedEndpoints) -> Option<Problem> {
         let (service, section) = target;
         let found = self.snapshot.get(service).and_then(|found| found.content::<Service>().ok());
         let ports = found.map_or(&[][..], |found| &found.spec.ports);
@@ -77,19 +77,19 @@ impl<'a> Policies<'a> {
         if let Some(older) = self.targets.get(target).filter(|first| **first != key) {
             return Some(Problem::new("Conflicted", format!("{older} has the same target")));
         }
-        (followed.services.get(service) == Some(&Concern::Mesh)).then(|| {
+        (watched_endpoints.services.get(service) == Some(&Impact::Mesh)).then(|| {
             Problem::new("Invalid", format!("{service} is reached through the mesh, which has its own TLS"))
         })
     }
 
     /// Sets the status of every policy, with one ancestor for each Gateway that uses a target.
-    pub(super) fn report(&self, classes: &Classes<'_>, followed: &Followed, statuses: &mut Statuses<'_>) {
+    pub(super) fn report(&self, classes: &Classes<'_>, watched_endpoints: &WatchedEndpoints, statuses: &mut Statuses<'_>) {
         for (&key, policy) in &self.all {
             let mut problems = BTreeMap::<&Key, Option<Problem>>::new();
             for target in targets(self.snapshot, policy.object) {
                 for gateway in self.users.get(&target.0).into_iter().flatten() {
                     let first = problems.entry(gateway).or_default();
-                    *first = first.take().or_else(|| self.problem(key, &target, followed));
+                    *first = first.take().or_else(|| self.problem(key, &target, watched_endpoints));
                 }
             }
             let gateway_of = |item: &AncestorStatus| item.ancestor_ref.target(Kind::Gateway, key);
@@ -97,24 +97,24 @@ impl<'a> Policies<'a> {
                 item.controller_name != CONTROLLER
                     || class::is_left_alone(self.snapshot, classes, &gateway_of(item))
             };
-            // Items keep their places, as the parents of a route do.
+            // Preserve the order of existing ancestors, as for the parents of a route.
             let mut ancestors = policy.object.status.ancestors.clone().unwrap_or_default();
             ancestors.retain(|item| is_foreign(item) || problems.contains_key(&gateway_of(item)));
             for (gateway, problem) in problems {
-                let place =
+                let position =
                     ancestors.iter().position(|item| !is_foreign(item) && gateway_of(item) == *gateway);
                 let conditions = [
                     Condition::unless("Accepted", problem.as_ref().or(policy.tls.as_ref().err())),
                     Condition::unless("ResolvedRefs", policy.unresolved.as_ref()),
                 ];
-                let old = place.and_then(|i| ancestors[i].conditions.as_deref());
+                let old = position.and_then(|i| ancestors[i].conditions.as_deref());
                 let item = AncestorStatus {
                     ancestor_ref: ancestor(gateway),
                     controller_name: CONTROLLER.to_owned(),
                     conditions: Some(statuses.conditions(policy.object, old, &conditions)),
                     ..AncestorStatus::default()
                 };
-                match place {
+                match position {
                     Some(i) => ancestors[i] = item,
                     None if ancestors.len() < ANCESTORS_MAX => ancestors.push(item),
                     None => {}
@@ -135,7 +135,8 @@ fn ancestor(gateway: &Key) -> Reference {
     }
 }
 
-/// The Services that a policy names, each with its `sectionName`. Malformed references may mean any Service of the namespace.
+/// Returns the Services that a policy targets, each with its `sectionName`. Malformed references count as targeting every Service of
+/// the namespace.
 fn targets(snapshot: &Snapshot, policy: &Object) -> Vec<(Key, String)> {
     let namespace = &policy.key.namespace;
     let references = match policy.content::<BackendTlsPolicy>() {
@@ -173,7 +174,7 @@ impl<'a> Policy<'a> {
     }
 }
 
-/// The PEM text that a reference of a policy names.
+/// Resolves a policy's CA reference to PEM text.
 fn ca(snapshot: &Snapshot, policy: &Key, reference: &Reference) -> Result<String, Problem> {
     const REASON: &str = "InvalidCACertificateRef";
     if !reference.is(Kind::ConfigMap, Kind::ConfigMap) {
@@ -181,7 +182,7 @@ fn ca(snapshot: &Snapshot, policy: &Key, reference: &Reference) -> Result<String
     }
     let key = Key::new(Kind::ConfigMap, &policy.namespace, &reference.name);
     let pem = snapshot.require::<ConfigMap>(&key, REASON)?.data.pem.trim();
-    // An empty `CA` would mean the system's.
+    // An empty `CA` would select the system trust store.
     if pem.is_empty()
         || check(ExternalTls { ca: pem.into(), sni: "backend".into(), ..ExternalTls::default() }).is_err()
     {

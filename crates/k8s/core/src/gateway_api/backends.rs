@@ -22,12 +22,12 @@ use types::{
 
 /// The values of `appProtocol` that mean HTTP/2.
 const HTTP2: [&str; 4] = ["kubernetes.io/h2c", "h2c", "http2", "grpc"];
-/// Those that mean TLS.
+/// The values of `appProtocol` that mean TLS.
 const SECURE: [&str; 2] = ["kubernetes.io/wss", "https"];
 
-/// What a reference leads to.
+/// A resolved backend reference.
 pub(super) enum Backend {
-    /// A service and its `Port`, unless that is the default one.
+    /// A mesh service and its `Port`, which is `None` for the default port.
     Mesh(ServiceRef, Option<u32>),
     /// A service with this name in `ExternalServices`.
     External(String, External),
@@ -38,13 +38,14 @@ pub(super) enum Backend {
 pub(super) struct External {
     addresses: Vec<String>,
     http2: bool,
-    /// Its BackendTLSPolicy with the entry's `TLS`, which an invalid policy lacks.
+    /// The port's BackendTLSPolicy and its TLS settings, which are `None` if the policy is invalid.
     pub(super) policy: Option<(Key, Option<ExternalTls>)>,
     is_unresolved: bool,
 }
 
 impl External {
-    /// Stands for an invalid reference. Without addresses, gRPC clients get the status that is specified for them.
+    /// Returns a placeholder for an invalid reference. For a GRPCRoute it is a backend without addresses, which yields the gRPC
+    /// status that the Gateway API specifies.
     pub(super) fn invalid(route: Kind) -> Self {
         Self { is_unresolved: route != Kind::GRPCRoute, ..Self::default() }
     }
@@ -53,7 +54,7 @@ impl External {
         matches!(self.policy, Some((_, None)))
     }
 
-    /// The item of `ExternalServices`. TLS that is passed through is the client's own, so no policy applies to it.
+    /// Builds the `ExternalServices` item. A BackendTLSPolicy does not apply to TLS passthrough.
     pub(super) fn item(&self, name: &str, is_passthrough: bool) -> ExternalService {
         if self.is_unresolved || self.has_invalid_policy() && !is_passthrough {
             return failing::unresolved(name);
@@ -89,7 +90,7 @@ impl<'a> Backends<'a> {
         }
     }
 
-    /// The object that a reference of `route` names.
+    /// Looks up the target of a backend reference of `route`.
     pub(super) fn find(&self, route: &Key, reference: &Reference, needs_grant: bool) -> Result<Key, Problem> {
         let kinds = [Kind::Service, Kind::MeshService];
         let Some(kind) = kinds.into_iter().find(|kind| reference.is(*kind, Kind::Service)) else {
@@ -107,7 +108,7 @@ impl<'a> Backends<'a> {
         }
     }
 
-    /// The item of `Services` for a backend of a router, which reaches only the default ports of mesh services.
+    /// Resolves a backend for a `service-router`, which can reach only the default ports of mesh services.
     pub(super) fn resolve_for_sidecars(
         &mut self,
         route: Kind,
@@ -124,7 +125,7 @@ impl<'a> Backends<'a> {
         Err(Problem::new("BackendNotFound", message))
     }
 
-    /// Where a kind of route sends what is for a port of a Service or MeshService.
+    /// Resolves a port of a Service or MeshService to a backend for this kind of route.
     pub(super) fn resolve(&mut self, route: Kind, key: &Key, number: u16) -> Result<Backend, Problem> {
         let namespace = Str::from(self.release.namespaces.of(&key.namespace));
         let in_mesh = |name: &str, port| Backend::Mesh(ServiceRef { namespace, ..name.into() }, port);

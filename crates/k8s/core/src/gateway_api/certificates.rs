@@ -21,24 +21,25 @@ pub(super) const SECRET_TYPE: &str = "kubernetes.io/tls";
 
 /// A valid certificate that a gateway may use.
 pub(super) struct Certificate<'a> {
-    /// A digest of where the gateway refers to it.
+    /// A digest of the reference's location in the gateway.
     pub(super) reference: String,
-    /// Names its volume and its entry. It stays when the Secret is replaced, so that old and new pods both serve meanwhile.
+    /// The ID in the names of the certificate's volume and config entry. It is stable when the Secret is replaced, so that both old
+    /// and new pods serve during the rollout.
     pub(super) id: String,
     pub(super) key: Key,
     pub(super) pair: &'a KeyPair,
-    /// False while a serving pod lacks its volume.
+    /// False while a serving pod lacks the certificate's volume.
     pub(super) is_mounted: bool,
 }
 
 impl<'a> Certificate<'a> {
-    /// Follows a reference of the object `from`. `place` tells it from the gateway's other references.
+    /// Resolves a certificate reference of the object `from`. `location` distinguishes it from the gateway's other references.
     pub(super) fn read(
         snapshot: &'a Snapshot,
         grants: &Grants<'_>,
         from: &Key,
         reference: &Reference,
-        place: &Value,
+        location: &Value,
         reason: &'static str,
     ) -> Result<Self, Problem> {
         let invalid = |message: String| Problem::new(reason, message);
@@ -60,11 +61,11 @@ impl<'a> Certificate<'a> {
         };
         entry::check(EntryBody::InlineCertificate(Box::new(inline)))
             .map_err(|refusal| invalid(format!("{key}: {refusal}")))?;
-        let reference = digest(place);
+        let reference = digest(location);
         Ok(Self { id: reference.clone(), reference, key, pair, is_mounted: true })
     }
 
-    /// The server names for which Envoy may choose it, in lower case.
+    /// Returns the lowercase server names for which Envoy may select the certificate.
     pub(super) fn hostnames(&self) -> Vec<String> {
         CertFacts::read_pem(&pem(&self.pair.certificate))
             .map(|facts| facts.server_names())

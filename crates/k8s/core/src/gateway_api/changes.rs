@@ -1,4 +1,4 @@
-//! The difference between what should exist and what does.
+//! Computes the changes from the observed state to the desired state.
 
 use super::{
     backends::Backends,
@@ -18,20 +18,20 @@ use types::{Tenancy, entry::ConfigEntry, record::Map};
 /// One write.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
-    /// Creates an object that is not in the snapshot. If it exists after all, add it and plan again.
+    /// Creates an object that is not in the snapshot. If it already exists, add it to the snapshot and plan again.
     Create(Key, Value),
     /// Applies an object that the controller owns.
     Update(Key, Value),
     /// Deletes the object with this UID.
     Delete(Key, String),
-    /// Writes an entry if its `ModifyIndex` is still this one, which is 0 for a new entry.
+    /// Writes an entry with a check-and-set on this `ModifyIndex`, which is 0 for a new entry.
     PutEntry(EntryKey, Box<ConfigEntry>, u64),
-    /// Deletes an entry if its `ModifyIndex` is still this one.
+    /// Deletes an entry with a check-and-set on this `ModifyIndex`.
     DeleteEntry(EntryKey, u64),
 }
 
 impl Change {
-    /// What it writes.
+    /// Returns the object or entry that the change affects.
     pub fn target(&self) -> Target {
         match self {
             Self::Create(key, _) | Self::Update(key, _) | Self::Delete(key, _) => Target::Object(key.clone()),
@@ -40,7 +40,7 @@ impl Change {
     }
 }
 
-/// What should exist.
+/// The desired state.
 pub(super) struct Desired<'a> {
     pub(super) release: &'a Release,
     pub(super) snapshot: &'a Snapshot,
@@ -66,17 +66,18 @@ impl<'a> Desired<'a> {
         }
     }
 
-    /// Leaves an object as it is.
+    /// Keeps an object unchanged.
     pub(super) fn keep(&mut self, key: Key) {
         self.objects.insert(key);
     }
 
-    /// Leaves a stored entry as it is.
+    /// Keeps a stored entry unchanged.
     pub(super) fn keep_entry(&mut self, key: EntryKey) {
         self.entries.insert(key);
     }
 
-    /// Wants an object, which the caller has found to be absent or its own. Returns the error of its latest write.
+    /// Adds a desired object. The caller must have checked that it is absent or owned by the caller. Returns the error of the last
+    /// write.
     pub(super) fn object(&mut self, key: Key, object: Value) -> Option<String> {
         match self.snapshot.objects.get(&key) {
             None => self.writes.push(Change::Create(key.clone(), object)),
@@ -88,23 +89,22 @@ impl<'a> Desired<'a> {
         self.snapshot.failures.get(&Target::Object(key.clone())).map(|error| format!("{key}: {error}"))
     }
 
-    /// Wants a config entry on behalf of the object `source`, which also `needs` other objects. Returns the stored entry once
-    /// that is up to date.
+    /// Adds a desired config entry derived from `source` and `dependencies`. Returns the stored entry if it is up to date.
     pub(super) fn entry(
         &mut self,
         source: &Key,
-        needs: &[Key],
+        dependencies: &[Key],
         mut entry: ConfigEntry,
     ) -> Result<&'a ConfigEntry, String> {
         entry.tenancy = Tenancy::new(&self.release.partition, entry.tenancy.namespace());
-        let own = [
+        let base_meta = [
             ("external-source", "kubernetes"),
             ("k8s-namespace", &source.namespace),
             ("k8s-name", &source.name),
             (OWNER_META, &self.release.owner),
         ];
-        let mut meta = Map::from(own.map(|(name, value)| (name.into(), value.into())));
-        for key in needs.iter().chain([source]) {
+        let mut meta = Map::from(base_meta.map(|(name, value)| (name.into(), value.into())));
+        for key in dependencies.iter().chain([source]) {
             sources::record(&mut meta, self.snapshot, key);
         }
         meta.append(&mut entry.meta);
@@ -133,12 +133,12 @@ impl<'a> Desired<'a> {
         Err(format!("{key}: {}", failure.map_or("not written yet", String::as_str)))
     }
 
-    /// The error of the latest write of an entry. What was to guard requests is then not in effect.
+    /// Returns the error of the last write of an entry. After a failed write, the entry's new access restrictions are not in effect.
     pub(super) fn failure(&self, key: &EntryKey) -> Option<String> {
         self.snapshot.failures.get(&Target::Entry(key.clone())).map(|error| format!("{key}: {error}"))
     }
 
-    /// The deletions of the entries that are no longer wanted, and the entries that stay nevertheless.
+    /// Returns the deletions of stale entries, and the keys of the stale entries that must be kept.
     pub(super) fn stale_entries(&mut self) -> (Vec<Change>, Vec<EntryKey>) {
         let (mut deletions, mut kept) = (Vec::new(), Vec::new());
         for (key, entry) in &self.snapshot.entries {
@@ -155,13 +155,14 @@ impl<'a> Desired<'a> {
         (deletions, kept)
     }
 
-    /// Makes a stored entry deny its requests. False if the servers have refused that, so that only its deletion denies them.
+    /// Rewrites a stored entry to deny all requests. Returns false if the servers rejected the rewrite, so that the entry must be
+    /// deleted instead.
     fn close(&mut self, key: &EntryKey, stored: &ConfigEntry) -> bool {
         let Some(body) = failing::entry(&stored.body) else { return true };
         if self.failure(key).is_some() {
             return false;
         }
-        // The status already has the cause, which is the malformed object.
+        // Ignore the error: the status already reports the root cause, the malformed object.
         drop(self.put(ConfigEntry { body, hash: 0, index: Default::default(), ..stored.clone() }));
         self.entries.contains(key)
     }
@@ -172,7 +173,7 @@ impl<'a> Desired<'a> {
         let mut owners = metadata.owner_references.iter().filter_map(|owner| {
             self.snapshot.get(&Key::new(Kind::Gateway, &object.key.namespace, &owner.name))
         });
-        let releases_it = |gateway: &Object| {
+        let is_active_owner = |gateway: &Object| {
             metadata.is_owned_by(&gateway.metadata)
                 && !gateway.metadata.is_terminating()
                 && !self.sources.is_held(&gateway.key)
@@ -180,10 +181,10 @@ impl<'a> Desired<'a> {
         !self.objects.contains(&object.key)
             && metadata.annotation(RELEASE_ANNOTATION) == Some(&self.release.name)
             && !metadata.is_terminating()
-            && owners.any(releases_it)
+            && owners.any(is_active_owner)
     }
 
-    /// Entries come first, because they withdraw access. Each new one is written before an old one is deleted.
+    /// Orders the changes. Entries precede objects because they can revoke access, and entry writes precede entry deletions.
     pub(super) fn changes(mut self, deletions: Vec<Change>) -> Vec<Change> {
         let mut changes = std::mem::take(&mut self.writes);
         changes.extend(deletions);

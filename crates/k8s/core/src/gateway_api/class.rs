@@ -33,7 +33,7 @@ const INVALID: &str = "InvalidParameters";
 pub(super) enum Class {
     Ours(Result<Box<Config>, Problem>),
     OfAnotherRelease,
-    /// It or its parameters cannot be decoded. Its Gateways stay as they are.
+    /// The class or its parameters cannot be decoded. Its Gateways are left unchanged.
     Malformed,
 }
 
@@ -148,7 +148,7 @@ fn report(
     let ignored = invalid
         .map(|_| Problem::new("Accepted", format!("{DETECT_MISDIRECTED} is ignored: use true or false")));
     let mut status = statuses.with_conditions(class, &[Condition::accepted(config.err(), ignored.as_ref())]);
-    // Some releases of the Gateway API from before ListenerSets drop this field, and others give it another type.
+    // Some Gateway API releases that predate ListenerSets drop `supportedFeatures`, and others give it a different type.
     if snapshot.served.contains(&Kind::ListenerSet) {
         let names = features::supported(config.is_ok_and(|config| config.detects_misdirected_requests));
         status.supported_features =
@@ -157,7 +157,7 @@ fn report(
     statuses.set(class, status);
 }
 
-/// Whether the statuses of routes and policies keep their items for a Gateway: another release serves it, or it is frozen.
+/// Whether route and policy statuses must keep their items for a Gateway, because it is frozen or served by another release.
 pub(super) fn is_left_alone(snapshot: &Snapshot, classes: &Classes<'_>, gateway: &Key) -> bool {
     snapshot.get(gateway).is_some_and(|object| match object.content::<GatewaySpec>() {
         Ok(spec) => matches!(
@@ -168,7 +168,7 @@ pub(super) fn is_left_alone(snapshot: &Snapshot, classes: &Classes<'_>, gateway:
     })
 }
 
-/// The class of this name and its parameters. The managed ones are left out, because they count as present.
+/// Returns the keys of the named class and its parameters. Chart-managed objects are omitted, because they always count as present.
 pub(super) fn sources(snapshot: &Snapshot, name: &str) -> impl Iterator<Item = Key> {
     let class = Key::new(Kind::GatewayClass, "", name);
     let reference =

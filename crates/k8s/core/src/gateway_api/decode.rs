@@ -1,4 +1,5 @@
-//! Decodes JSON into structs. Unlike those of `serde_json`, errors name the field and quote no value, and a list is not a struct.
+//! Decodes JSON into structs. Unlike `serde_json`, it names the field in errors, never quotes values, and rejects an array for a
+//! struct.
 
 use serde::{
     Deserialize, Deserializer,
@@ -43,12 +44,12 @@ impl de::Error for DecodeError {
     }
 }
 
-/// A null field counts as absent.
+/// Decodes `value`, treating null fields as absent.
 pub(super) fn decode<T: DeserializeOwned>(value: &Value) -> Result<T, DecodeError> {
     T::deserialize(Node { value, step: Step::None })
 }
 
-/// A part of an object whose error does not fail the rest.
+/// A field whose decoding error is stored instead of failing the whole object.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Isolated<T>(pub(super) Result<T, DecodeError>);
 
@@ -58,16 +59,16 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for Isolated<T> {
     }
 }
 
-/// For a field that counts as absent if it is malformed.
+/// Deserializes a field, treating a malformed value as absent.
 pub(super) fn or_none<'de, D: Deserializer<'de>, T: DeserializeOwned>(
     from: D,
 ) -> Result<Option<T>, D::Error> {
     Ok(Isolated::deserialize(from)?.0.ok())
 }
 
-/// For a field that has the type of a field of a config entry.
+/// Deserializes a field with the config entry decoder.
 pub(super) fn as_in_entry<'de, D: Deserializer<'de>, T: entry::Value>(from: D) -> Result<T, D::Error> {
-    // Only an error within a visitor gets the name of its field.
+    // Use a visitor, because only errors raised in a visitor are annotated with the field name.
     from.deserialize_newtype_struct("", EntryField(T::default()))
 }
 
@@ -106,7 +107,7 @@ pub(super) fn without_nulls(value: Value) -> Value {
     }
 }
 
-/// The place of a value in its parent.
+/// A path segment: the position of a value in its parent.
 #[derive(Clone, Copy)]
 enum Step<'a> {
     None,

@@ -1,4 +1,4 @@
-//! What backends need to know of pods and EndpointSlices. A cluster has many, so only summaries are kept.
+//! Summaries of pods and EndpointSlices for resolving backends. A cluster has many of both, so the full objects are not kept.
 
 use super::keys::{Key, Kind};
 use crate::{
@@ -26,17 +26,17 @@ pub struct Endpoints {
     pub slices: Vec<Arc<Slice>>,
 }
 
-/// A pod, as far as it decides how its addresses are reached.
+/// The fields of a pod that determine how a gateway reaches it.
 #[derive(Debug, PartialEq, Eq)]
 pub struct PodSummary {
     pub(super) namespace: Str,
-    /// None once it has ended, because another pod may have them then.
+    /// Empty once the pod has terminated, because its addresses may be reused.
     pub(super) addresses: Vec<IpAddr>,
-    /// Whether it has a proxy or is registered as if it had.
+    /// Whether the pod has a proxy, or is registered as if it had one.
     pub(super) is_member: bool,
-    /// Its annotation `connect-inject`. An invalid value counts as true.
+    /// The pod's `connect-inject` annotation. An invalid value counts as true.
     pub(super) wants_sidecar: Option<bool>,
-    /// Its named ports in the mesh, without the default one.
+    /// The pod's named mesh ports, excluding the default port.
     pub(super) other_ports: Vec<u16>,
     pub(super) is_transparent: bool,
 }
@@ -74,7 +74,7 @@ pub struct Slice {
 pub(super) struct Endpoint {
     pub(super) address: IpAddr,
     pub(super) is_ready: bool,
-    /// The slice says that it is a pod.
+    /// Whether the slice identifies the endpoint as a pod.
     pub(super) is_pod: bool,
 }
 
@@ -107,7 +107,7 @@ impl Slice {
         }
     }
 
-    /// The port of the endpoints for the Service's port of this name.
+    /// Returns the target port for the named Service port.
     pub(super) fn target(&self, name: &str) -> Option<u16> {
         self.ports.iter().find(|(own, _)| own == name).map(|(_, number)| *number)
     }
@@ -118,7 +118,7 @@ pub(super) fn parse_address(text: &str) -> Option<IpAddr> {
     text.parse::<IpAddr>().ok().map(|address| address.to_canonical())
 }
 
-/// Whether an address may be that of a backend. Others reach the gateway's own pod or its node, or are virtual.
+/// Whether an address is allowed for a backend: it is not virtual, and does not reach the gateway's own pod or node.
 pub(super) fn is_routable(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(v4) => !(v4.is_loopback() || v4.is_link_local() || matches!(v4.octets()[0], 0 | 224..)),
@@ -132,35 +132,35 @@ pub(super) fn is_routable(address: IpAddr) -> bool {
     }
 }
 
-/// How a change to pods or slices concerns a plan.
+/// How a change to a pod or EndpointSlice affects a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Concern {
-    /// It may tell something about a backend in the mesh, whose instances the servers know by themselves.
+pub enum Impact {
+    /// The change may affect a mesh backend, whose instances the servers already track in the catalog.
     Mesh,
-    /// It may change where the gateway sends requests.
+    /// The change may alter the addresses that the gateway sends requests to.
     Addresses,
 }
 
 /// The Services whose endpoints a plan has read, and their addresses.
 #[derive(Debug, Default)]
-pub struct Followed {
-    pub(super) services: BTreeMap<Key, Concern>,
-    pub(super) addresses: BTreeMap<IpAddr, Concern>,
+pub struct WatchedEndpoints {
+    pub(super) services: BTreeMap<Key, Impact>,
+    pub(super) addresses: BTreeMap<IpAddr, Impact>,
 }
 
-impl Followed {
+impl WatchedEndpoints {
     /// Whether no route has a Service as its backend.
     pub fn is_empty(&self) -> bool {
         self.services.is_empty()
     }
 
-    /// `None` if the plan does not depend on the pod.
-    pub fn of_pod(&self, pod: &PodSummary) -> Option<Concern> {
+    /// Returns the impact of a change to the pod, or `None` if the plan does not depend on it.
+    pub fn of_pod(&self, pod: &PodSummary) -> Option<Impact> {
         pod.addresses.iter().filter_map(|address| self.addresses.get(address)).max().copied()
     }
 
-    /// `None` if the plan does not depend on the slice.
-    pub fn of_slice(&self, slice: &Slice) -> Option<Concern> {
+    /// Returns the impact of a change to the slice, or `None` if the plan does not depend on it.
+    pub fn of_slice(&self, slice: &Slice) -> Option<Impact> {
         self.services.get(&slice.service).copied()
     }
 }

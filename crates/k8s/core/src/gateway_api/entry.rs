@@ -28,11 +28,11 @@ struct Envelope {
     modify_index: u64,
 }
 
-/// Reads an entry as the servers return it, with its hash and index. The fields of newer servers are ignored.
+/// Decodes an entry from a server response, with its hash and index. Unknown fields from newer servers are ignored.
 ///
 /// # Errors
-/// The kind is unknown, or a field of a controller's entry has the wrong type. Other entries are never rewritten, so they lose
-/// only that field.
+/// The kind is unknown, or a field has the wrong type in an entry that a controller owns. In other entries, which are never
+/// rewritten, such a field is dropped.
 pub fn decode_entry(json: &Value) -> Result<ConfigEntry, DecodeError> {
     let envelope: Envelope = decode(json)?;
     let kind = EntryKind::parse(&envelope.kind).ok_or_else(|| DecodeError::custom("Kind is unknown"))?;
@@ -68,7 +68,7 @@ pub(super) fn reference(kind: EntryKind, name: &str) -> ResourceReference {
     ResourceReference { kind: kind.as_str().into(), name: name.into(), ..ResourceReference::default() }
 }
 
-/// The entry as the servers would store it.
+/// Normalizes and validates an entry as the servers would.
 pub(super) fn prepared(mut entry: ConfigEntry) -> Result<ConfigEntry, Refusal> {
     entries::prepare(&mut entry).map(|()| entry)
 }
@@ -84,7 +84,7 @@ pub(super) fn check_listener(protocol: &str, settings: ApiGatewayListener) -> Re
     check(EntryBody::ApiGateway(Box::new(ApiGateway { listeners: vec![listener], ..ApiGateway::default() })))
 }
 
-/// Rules as the servers would store them in a namespace.
+/// Normalizes and validates rules as the servers would in `namespace`.
 pub(super) fn prepared_rules(namespace: &str, rules: Vec<HttpRule>) -> Result<Vec<HttpRule>, Refusal> {
     let body = EntryBody::HttpRoute(Box::new(HttpRoute { rules, ..HttpRoute::default() }));
     match prepared(new(namespace, "checked", body))?.body {
@@ -93,7 +93,7 @@ pub(super) fn prepared_rules(namespace: &str, rules: Vec<HttpRule>) -> Result<Ve
     }
 }
 
-/// What the servers have found out about an entry.
+/// Returns the status conditions that the servers have set on an entry.
 pub(super) fn conditions(entry: &ConfigEntry) -> &[Condition] {
     match &entry.body {
         EntryBody::ApiGateway(gateway) => &gateway.status.conditions,

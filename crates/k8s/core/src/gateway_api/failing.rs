@@ -1,9 +1,10 @@
-//! Rules and routes that fail their requests. If they were left out instead, a broader route would serve those.
+//! Builds rules and routes that fail closed. Omitting an invalid rule instead would let a broader route serve its requests.
 
 use super::keys::Kind;
 use types::entry::{DirectResponse, EntryBody, ExternalService, HttpRule, IntentionPermission, TcpService};
 
-/// The external service that takes the share of invalid backends. All others have dots in their names.
+/// The external service that receives the traffic share of invalid backends. All other external service names contain dots, so it
+/// cannot collide.
 pub(super) const INVALID: &str = "invalid_backend";
 
 /// The status for requests that have no valid backend. For 503, gRPC clients get the status `UNAVAILABLE`.
@@ -11,7 +12,7 @@ pub(super) fn status(route: Kind) -> u32 {
     if route == Kind::GRPCRoute { 503 } else { 500 }
 }
 
-/// A rule for the same requests as `original`, which the proxy answers with an error.
+/// Builds a rule that matches the same requests as `original` and responds with an error.
 pub(super) fn rule(route: Kind, original: &HttpRule) -> HttpRule {
     let mut out =
         HttpRule { matches: original.matches.clone(), priority: original.priority, ..HttpRule::default() };
@@ -24,7 +25,7 @@ pub(super) fn unresolved(name: &str) -> ExternalService {
     ExternalService { name: name.into(), unresolved: true, ..ExternalService::default() }
 }
 
-/// A stored route or gateway that denies all its requests and connections. `None` for other kinds of entries.
+/// Returns a copy of a stored route or gateway that denies all requests and connections. `None` for other entry kinds.
 pub(super) fn entry(stored: &EntryBody) -> Option<EntryBody> {
     let mut body = stored.clone();
     match &mut body {

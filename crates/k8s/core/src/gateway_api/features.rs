@@ -1,6 +1,6 @@
 //! The features of the Gateway API that a GatewayClass claims. The conformance suite runs the tests of exactly these.
 
-/// In the order that the API requires: ascending.
+/// Returns the supported features in ascending order, as the API requires.
 pub(super) fn supported(detects_misdirected_requests: bool) -> Vec<&'static str> {
     let mut all = SUPPORTED.to_vec();
     all.extend(detects_misdirected_requests.then_some("GatewayHTTPSListenerDetectMisdirectedRequests"));

@@ -27,13 +27,13 @@ use types::{
     },
 };
 
-/// The seconds for which browsers keep a preflight response, unless the CORS filter says otherwise.
+/// The default number of seconds for which browsers cache a CORS preflight response.
 const CORS_MAX_AGE: u32 = 5;
 const SECOND: i64 = 1_000_000_000;
-/// How an entry disables a timeout.
+/// The value that disables a timeout in a config entry.
 const NO_TIMEOUT: Nanos = Nanos(-1);
 
-/// What the filters of a rule or backend amount to.
+/// The combined effect of the filters of a rule or backend.
 #[derive(Default)]
 pub(super) struct Filters<'a> {
     pub(super) request: HttpFilters,
@@ -56,7 +56,7 @@ pub(super) fn ignore_case(matched: &mut HttpMatch) {
     }
 }
 
-/// Gives a redirect without a port that of its scheme, or else the listener's, where Envoy would choose another.
+/// Defaults a redirect's port to the scheme's port, or else the listener's, if Envoy's own default would differ.
 pub(super) fn derive_redirect_port(rule: &mut HttpRule, listener: u16) {
     if let Some(redirect) = rule.filters.policy.redirect.as_mut().filter(|redirect| redirect.port == 0) {
         redirect.port =
@@ -64,7 +64,7 @@ pub(super) fn derive_redirect_port(rule: &mut HttpRule, listener: u16) {
     }
 }
 
-/// What replaces the prefix that `matched`, an expansion of `spec`, has matched.
+/// Returns the replacement for the path prefix of `matched`, which is one of the matches that `spec` expands to.
 fn replace_prefix(modifier: &PathModifier, spec: &MatchSpec, matched: &HttpMatch) -> Result<Str, String> {
     let (how, path) = (&modifier.r#type, &spec.path.r#type);
     if (how, path) != (&ModifierType::Prefix, &PathType::Prefix) {
@@ -124,7 +124,7 @@ fn cors(spec: &CorsFilter) -> Cors {
     }
 }
 
-/// The share of a `RequestMirror`, rounded to the entry's four decimals. `None` is all requests.
+/// Returns the percentage of a `RequestMirror`, rounded to the four decimals that an entry allows. `None` means all requests.
 fn mirror_percent(spec: &RequestMirror) -> Result<Option<Decimal>, String> {
     let Some(fraction) = &spec.fraction else {
         return Ok(spec.percent.map(|percent| Decimal(i64::from(percent) * Decimal::ONE.0)));
@@ -148,7 +148,7 @@ fn retry_filter(spec: &RouteRetryFilter) -> RetryFilter {
     }
 }
 
-/// Sets a field that only one filter of a rule may set. The default value sets nothing.
+/// Sets a field that only one filter per rule may set. Does nothing if `value` is the default.
 fn set_once<T: Default + PartialEq>(name: &str, field: &mut T, value: T) -> Result<(), String> {
     if value != T::default() && std::mem::replace(field, value) != T::default() {
         return Err(format!("{name} is set twice"));
@@ -259,7 +259,7 @@ impl<'a> Filters<'a> {
         spec: &RoutePolicyFilter,
         translator: &mut Translator<'_, '_>,
     ) -> Result<(), String> {
-        // A list that restricts nothing is a mistake, which must not open the route.
+        // Reject an empty access list: it is a configuration mistake and must not allow all requests.
         if spec.access.as_ref().is_some_and(Vec::is_empty) {
             return Err("spec.access is empty".to_owned());
         }
@@ -339,12 +339,12 @@ impl<'a> Filters<'a> {
         self.timeouts.request_timeout.get_or_insert(NO_TIMEOUT);
     }
 
-    /// Makes the conditions that the filters add count in the precedence of a match.
+    /// Adds a placeholder for each header condition from the filters, so that they count towards the match's precedence.
     pub(super) fn rank(&self, original: &mut HttpMatch) {
         original.headers.extend(self.without_headers.iter().map(|_| HttpNamedMatch::default()));
     }
 
-    /// The entry's rule, without `Services`, for `matched`, an expansion of the match `spec`.
+    /// Builds the config entry rule, without `Services`, for `matched`, which is one of the matches that `spec` expands to.
     pub(super) fn rule(&self, spec: &MatchSpec, mut matched: HttpMatch) -> Result<HttpRule, String> {
         let mut filters = self.request.clone();
         if self.timeouts != RouteTimeoutFilter::default() {

@@ -21,8 +21,8 @@ use super::{
 use std::collections::BTreeMap;
 use types::entry::EntryKind;
 
-/// The objects that have the name of their Gateway.
-const NAMESAKES: [Kind; 3] = [Kind::ServiceAccount, Kind::Service, Kind::Deployment];
+/// The kinds of the owned objects that are named after their Gateway.
+const WORKLOAD_KINDS: [Kind; 3] = [Kind::ServiceAccount, Kind::Service, Kind::Deployment];
 
 /// The condition that a Gateway has only while it accepts clients without a valid certificate.
 const INSECURE: &str = "InsecureFrontendValidationMode";
@@ -34,14 +34,14 @@ pub(super) struct Gateway<'a> {
     pub(super) spec: &'a GatewaySpec,
     /// The Consul namespace.
     pub(super) namespace: String,
-    /// Its own listeners, and then those of its ListenerSets.
+    /// The Gateway's own listeners, followed by the listeners of its ListenerSets.
     pub(super) listeners: Vec<Listener<'a>>,
     sets: Vec<ListenerSet<'a>>,
     /// The client certificate for backends with TLS. If it is invalid, none is presented.
     pub(super) backend_certificate: Result<Option<Certificate<'a>>, Problem>,
-    /// The parameters of its class, or why it is not accepted.
+    /// The parameters of the Gateway's class, or why the Gateway is not accepted.
     pub(super) config: Result<&'a Config, Problem>,
-    /// The objects that all its entries are derived from: itself, its class and the parameters of that.
+    /// The source objects of all the Gateway's entries: the Gateway, its class and the class parameters.
     pub(super) sources: Vec<Key>,
 }
 
@@ -95,7 +95,7 @@ pub(super) fn resolve<'a, 's: 'a>(
     gateways
 }
 
-/// Leaves a Gateway as it is while it or its class is malformed. Returns whether this release runs it.
+/// Leaves a Gateway unchanged while it or its class is malformed. Returns whether this release runs the Gateway.
 fn freeze(
     gateway: &Object,
     classes: &Classes<'_>,
@@ -122,7 +122,7 @@ fn backend_certificate<'a>(context: &Context<'a, '_>) -> Result<Option<Certifica
 }
 
 impl<'a> Gateway<'a> {
-    /// The listener of its entry for a port.
+    /// Identifies the config entry listener for a port number.
     pub(super) fn port(&self, number: u16) -> Port {
         Port::new(&self.namespace, &self.key.name, &Section::main(number).name())
     }
@@ -132,14 +132,14 @@ impl<'a> Gateway<'a> {
     }
 
     fn find_mounts(&mut self, snapshot: &Snapshot) {
-        let Some(deployment) = snapshot.get(&self.namesake(Kind::Deployment)) else { return };
+        let Some(deployment) = snapshot.get(&self.owned_key(Kind::Deployment)) else { return };
         let served = self.listeners.iter_mut().filter(|listener| listener.problem().is_none());
         let of_listeners = served.flat_map(|listener| &mut listener.certificates);
         let all = of_listeners.chain(self.backend_certificate.iter_mut().flatten());
         mounts::assign(deployment, all.map(|one| (workload::secret_name(self.key, one), one)).collect());
     }
 
-    /// Whether a malformed object takes away one of its listeners or certificates.
+    /// Whether a malformed object disables one of the Gateway's listeners or certificates.
     fn has_malformed_input(&self) -> bool {
         let mut problems = self
             .listeners
@@ -149,7 +149,7 @@ impl<'a> Gateway<'a> {
         problems.any(|problem| problem.is_malformed) || self.sets.iter().any(ListenerSet::is_malformed)
     }
 
-    /// `older` is a Gateway that already has this name in the Consul namespace.
+    /// Validates the Gateway. `older` is another Gateway that already uses the same name in the Consul namespace.
     fn check(&self, release: &Release, snapshot: &Snapshot, older: Option<&Key>) -> Result<(), Problem> {
         let invalid = |message: String| Err(Problem::new("Invalid", message));
         let name = &self.key.name;
@@ -177,7 +177,7 @@ impl<'a> Gateway<'a> {
             return invalid(format!("{entry} exists and was not written by this release"));
         }
         let copies = self.certificates().filter_map(|certificate| workload::copy_key(self.key, certificate));
-        for key in NAMESAKES.into_iter().map(|kind| self.namesake(kind)).chain(copies) {
+        for key in WORKLOAD_KINDS.into_iter().map(|kind| self.owned_key(kind)).chain(copies) {
             if snapshot
                 .objects
                 .get(&key)
@@ -193,7 +193,7 @@ impl<'a> Gateway<'a> {
         listeners::has_external_entries(self.object)
     }
 
-    pub(super) fn namesake(&self, kind: Kind) -> Key {
+    pub(super) fn owned_key(&self, kind: Kind) -> Key {
         Key { kind, ..self.key.clone() }
     }
 
@@ -215,8 +215,8 @@ impl<'a> Gateway<'a> {
     /// Adds the Gateway's entries and objects, and sets its status.
     pub(super) fn build(&self, desired: &mut Desired<'_>, statuses: &mut Statuses<'_>) {
         // A Gateway that turns invalid stops serving, but keeps its pods and its load balancer's address.
-        NAMESAKES.into_iter().for_each(|kind| desired.keep(self.namesake(kind)));
-        let own = || self.listeners.iter().filter(|listener| listener.is_the_gateways());
+        WORKLOAD_KINDS.into_iter().for_each(|kind| desired.keep(self.owned_key(kind)));
+        let own = || self.listeners.iter().filter(|listener| listener.is_declared_by_gateway());
         let not_valid = listeners::not_valid(own());
         let none_served =
             || not_valid.clone().unwrap_or_else(|| Problem::new("ListenersNotValid", "no listeners"));
@@ -231,7 +231,7 @@ impl<'a> Gateway<'a> {
                 (pending, workload::build(self, config, desired).err())
             }
         };
-        // One tenant's new certificate does not concern the ListenerSets of the others.
+        // Ignore a pending rollout, so that one tenant's new certificate does not affect the status of other ListenerSets.
         let is_serving = pending.is_none() && unready.is_none();
         let rollout = workload::pending_rollout(self, desired.snapshot);
         let not_programmed = pending.as_ref().or(unready.as_ref()).or(rollout.as_ref());

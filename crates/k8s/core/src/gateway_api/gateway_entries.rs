@@ -1,4 +1,4 @@
-//! Makes the `api-gateway` entry of a Gateway, and those of its certificates.
+//! Builds the `api-gateway` entry and the certificate entries of a Gateway.
 
 use super::{
     certificates::Certificate, changes::Desired, entry, gateway::Gateway, keys::EntryKey,
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use types::entry::{ApiGateway, ApiGatewayListener, ApiGatewayTls, EntryBody, EntryKind, ResourceReference};
 
 impl Gateway<'_> {
-    /// Adds the entries. The error says why they are not in effect.
+    /// Adds the entries to the desired state. Returns an error while they are not in effect.
     pub(super) fn write_entries(&self, desired: &mut Desired<'_>) -> Result<(), String> {
         let key = self.entry_key();
         if self.has_external_entries() {
@@ -19,11 +19,12 @@ impl Gateway<'_> {
                 .map(drop)
                 .ok_or_else(|| format!("{key} does not exist"));
         }
-        // If the servers refuse the entry, the stored one may lack a guard, so guarded listeners are closed.
+        // If the servers rejected the entry, the stored version may lack an access restriction, so omit restricted listeners.
         let failure = desired.failure(&key);
         let is_fallback = failure.is_some();
         let mut outcome = failure.map_or(Ok(()), Err);
-        // So are those that terminate TLS for TLSRoutes, which older servers refuse beside passthrough.
+        // The fallback also omits listeners that terminate TLS for TLSRoutes, which older servers reject on a port shared with
+        // passthrough.
         let is_closed =
             |listener: &Listener<'_>| listener.is_guarded() || listener.section().terminates_tls_routes;
         let listeners: Vec<_> =
@@ -31,8 +32,8 @@ impl Gateway<'_> {
         if listeners.is_empty() {
             return outcome;
         }
-        let of_listeners = listeners.iter().flat_map(|listener| &listener.certificates);
-        for certificate in of_listeners.chain(self.backend_certificate.iter().flatten()) {
+        let listener_certificates = listeners.iter().flat_map(|listener| &listener.certificates);
+        for certificate in listener_certificates.chain(self.backend_certificate.iter().flatten()) {
             outcome = outcome.and(self.write_certificate(certificate, desired));
         }
         let body = self.body(&listeners, is_fallback, desired);
@@ -46,19 +47,19 @@ impl Gateway<'_> {
         no_provider.map_or(Ok(()), |condition| Err(condition.message.to_string()))
     }
 
-    /// The fallback does without the settings that older servers cannot store.
+    /// Builds the entry body. With `is_fallback`, omits the settings that older servers cannot store.
     fn body(&self, listeners: &[&Listener<'_>], is_fallback: bool, desired: &Desired<'_>) -> ApiGateway {
         let mut sections = BTreeMap::<_, Vec<_>>::new();
         for listener in listeners {
             sections.entry(listener.section()).or_default().push(*listener);
         }
         let mut body = ApiGateway::default();
-        for sharing in sections.values() {
-            let mut merged = self.merged(sharing, desired);
+        for group in sections.values() {
+            let mut merged = self.merged(group, desired);
             merged.tls.accept_untrusted &= !is_fallback;
             body.listeners.push(merged);
             if !is_fallback {
-                body.listeners.extend(self.by_hostname(sharing, desired));
+                body.listeners.extend(self.by_hostname(group, desired));
             }
         }
         if let Ok(Some(certificate)) = &self.backend_certificate
@@ -70,12 +71,13 @@ impl Gateway<'_> {
         body
     }
 
-    /// One listener of the entry for those of a section. They have the same settings, and the routes carry their hostnames.
-    fn merged(&self, sharing: &[&Listener<'_>], desired: &Desired<'_>) -> ApiGatewayListener {
-        let first = sharing[0];
+    /// Merges the Gateway listeners of one section into one entry listener. Their settings are equal, and their hostnames are set on
+    /// the routes.
+    fn merged(&self, group: &[&Listener<'_>], desired: &Desired<'_>) -> ApiGatewayListener {
+        let first = group[0];
         let protocol = first.entry_protocol();
-        let certificates = sharing.iter().flat_map(|listener| &listener.certificates);
-        // Without any certificate, the port would serve plaintext.
+        let certificates = group.iter().flat_map(|listener| &listener.certificates);
+        // Keep unmounted certificates if none is mounted, because a port without certificates would serve plaintext.
         let has_mounted = certificates.clone().any(|certificate| certificate.is_mounted);
         let certificates = certificates.filter(|certificate| certificate.is_mounted || !has_mounted);
         let certificates = certificates.map(|certificate| self.reference(certificate)).collect();
@@ -89,14 +91,15 @@ impl Gateway<'_> {
         }
     }
 
-    /// Listeners without routes, which make the gateway compare the SNI of a connection with the host of each request.
-    fn by_hostname(&self, sharing: &[&Listener<'_>], desired: &Desired<'_>) -> Vec<ApiGatewayListener> {
+    /// Builds a listener without routes for each hostname. These make the gateway check each request's host against the connection's
+    /// SNI.
+    fn by_hostname(&self, group: &[&Listener<'_>], desired: &Desired<'_>) -> Vec<ApiGatewayListener> {
         let is_enabled = self.config.as_ref().is_ok_and(|config| config.detects_misdirected_requests);
-        if !is_enabled || sharing.len() < 2 || sharing[0].spec.protocol != Protocol::Https {
+        if !is_enabled || group.len() < 2 || group[0].spec.protocol != Protocol::Https {
             return Vec::new();
         }
         let mounted =
-            sharing.iter().enumerate().filter(|(_, l)| l.certificates.iter().any(|one| one.is_mounted));
+            group.iter().enumerate().filter(|(_, l)| l.certificates.iter().any(|one| one.is_mounted));
         let named = mounted.map(|(i, listener)| ApiGatewayListener {
             name: format!("{}-host-{i}", listener.section().name()).into(),
             hostname: if listener.hostname.is_empty() { "*" } else { listener.hostname }.into(),
@@ -126,7 +129,8 @@ impl Gateway<'_> {
         desired.entry(self.key, &self.sources, entry).map(drop)
     }
 
-    /// Fails, and leaves the stored entry and its certificates, if `new` lacks a guard that was deleted with its CRD.
+    /// Fails and keeps the stored entry and its certificates if `new` drops an access restriction whose policy was deleted with its
+    /// CRD.
     fn keep_guards(&self, new: &ApiGateway, desired: &mut Desired<'_>) -> Result<(), String> {
         let key = self.entry_key();
         let stored = desired

@@ -9,7 +9,7 @@ use super::{
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct Grants<'a> {
-    /// The ReferenceGrants by their own namespace and by each that they admit. A shared backend may have a grant for every route.
+    /// ReferenceGrants indexed by their own namespace and each source namespace. A shared backend may have one grant per route.
     index: BTreeMap<(&'a str, &'a str), Vec<&'a Grant>>,
     /// The namespaces with a malformed grant, which permits nothing.
     malformed: BTreeSet<&'a str>,
@@ -31,7 +31,7 @@ impl<'a> Grants<'a> {
         out
     }
 
-    /// Fails unless `to` is in the namespace of `from`, or a grant of its own namespace permits the reference.
+    /// Fails unless both objects are in the same namespace, or a grant in the namespace of `to` permits the reference.
     pub(super) fn require(&self, from: &Key, to: &Key) -> Result<(), Problem> {
         let candidates = self.index.get(&(to.namespace.as_str(), from.namespace.as_str()));
         if from.namespace == to.namespace

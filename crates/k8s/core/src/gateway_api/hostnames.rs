@@ -23,10 +23,10 @@ pub(super) fn intersect<'a>(listener: &'a str, route: &[&'a str]) -> Vec<&'a str
     route.iter().filter_map(narrower).collect()
 }
 
-/// The names that a pattern of a route serves on a port.
+/// The hostnames that one hostname pattern of a route serves on a port.
 pub(super) struct Scope {
     pub(super) pattern: String,
-    /// The hostnames of more specific listeners, whose requests only their own routes may get.
+    /// The hostnames of more specific listeners. Only the routes of those listeners may serve them.
     excluded: BTreeSet<String>,
 }
 
@@ -41,7 +41,7 @@ impl Scope {
         !self.pattern.is_empty() && !self.pattern.starts_with('*')
     }
 
-    /// Whether some name is in both.
+    /// Whether the two scopes have a hostname in common.
     pub(super) fn overlaps(&self, other: &Self) -> bool {
         let includes = |outer: &Self, inner: &Self| {
             covers(&outer.pattern, &inner.pattern)
@@ -60,7 +60,7 @@ impl Scope {
         // One condition for each name, because the size of a regular expression is limited.
         for name in &self.excluded {
             if !self.excluded.iter().any(|wider| wider != name && covers(wider, name)) {
-                // No other spelling of the name may get through.
+                // Also exclude the name in any letter case, with a trailing dot or with a port.
                 let value = format!(r"(?i){}\.?(?::.*)?", regex(name));
                 out.push(HttpNamedMatch { invert: true, ..condition("regex", ":authority", &value) });
             }

@@ -9,7 +9,7 @@ pub(super) const CONSUL_GROUP: &str = "consul.hashicorp.com";
 pub(super) const CA_KEY: &str = "ca.crt";
 /// The label, with the value `true`, on every object that the controller creates.
 pub const MANAGED_LABEL: &str = "gateway.consul.hashicorp.com/managed";
-/// The kinds of config entries that the controller writes, each before those that refer to it.
+/// The config entry kinds that the controller writes, in dependency order.
 pub const ENTRY_KINDS: [EntryKind; 6] = [
     EntryKind::ServiceDefaults,
     EntryKind::FileSystemCertificate,
@@ -122,7 +122,7 @@ impl Kind {
         }
     }
 
-    /// Whether a CRD defines it.
+    /// Whether a CRD defines the kind.
     pub fn is_custom(self) -> bool {
         self.group().contains('.')
     }
@@ -141,16 +141,16 @@ impl fmt::Display for Kind {
 /// Identifies a Kubernetes object.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key {
-    /// Its kind.
+    /// The object's kind.
     pub kind: Kind,
-    /// Its namespace. Empty for a cluster-scoped object.
+    /// The object's namespace. Empty for a cluster-scoped object.
     pub namespace: String,
-    /// Its name.
+    /// The object's name.
     pub name: String,
 }
 
 impl Key {
-    /// The namespace of a cluster-scoped object is empty.
+    /// Builds a key. `namespace` is empty for a cluster-scoped object.
     pub fn new(kind: Kind, namespace: &str, name: &str) -> Self {
         Self { kind, namespace: namespace.to_owned(), name: name.to_owned() }
     }
@@ -166,11 +166,11 @@ impl fmt::Display for Key {
 /// Identifies a config entry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EntryKey {
-    /// Its kind.
+    /// The entry's kind.
     pub kind: EntryKind,
-    /// Its Consul namespace.
+    /// The entry's Consul namespace.
     pub namespace: String,
-    /// Its name in lower case.
+    /// The entry's name in lower case.
     pub name: String,
 }
 
@@ -194,20 +194,20 @@ impl fmt::Display for EntryKey {
 /// Identifies a service of the mesh, in lower case.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MeshName {
-    /// Its Consul namespace.
+    /// The Consul namespace.
     pub namespace: String,
-    /// Its name.
+    /// The service name.
     pub name: String,
 }
 
 impl MeshName {
-    /// The servers ignore the case of both.
+    /// Lowercases the namespace and name, which are case-insensitive on the servers.
     pub fn new(namespace: &str, name: &str) -> Self {
         Self { namespace: namespace.to_lowercase(), name: name.to_lowercase() }
     }
 }
 
-/// What a change writes.
+/// The object or entry that a change affects.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Target {
     /// A Kubernetes object.

@@ -1,4 +1,4 @@
-//! ListenerSets: listeners that others add to a Gateway. They never change how an earlier listener is served.
+//! ListenerSets, which add listeners to a Gateway. They never change how an earlier listener is served.
 
 use super::{
     certificates::Certificate,
@@ -17,7 +17,7 @@ use super::{
 };
 use std::collections::BTreeMap;
 
-/// Most listeners of a Gateway and its ListenerSets together.
+/// The maximum number of listeners of a Gateway, including its ListenerSets.
 const MERGED_LISTENERS_MAX: usize = 512;
 
 /// A ListenerSet that names a Gateway as its parent.
@@ -26,7 +26,7 @@ pub(super) struct ListenerSet<'a> {
     is_allowed: bool,
 }
 
-/// `None` if it is malformed.
+/// Returns the `parentRef`, or `None` if it is malformed.
 fn parent_ref(set: &Object) -> Option<&Reference> {
     match set.content::<ListenerSetSpec>() {
         Ok(spec) => Some(&spec.parent_ref),
@@ -34,7 +34,7 @@ fn parent_ref(set: &Object) -> Option<&Reference> {
     }
 }
 
-/// The Gateway that a ListenerSet names.
+/// Returns the parent Gateway of a ListenerSet.
 pub(super) fn parent(set: &Object) -> Option<Key> {
     let reference = parent_ref(set).filter(|reference| reference.is(Kind::Gateway, Kind::Gateway))?;
     Some(reference.target(Kind::Gateway, &set.key))
@@ -44,7 +44,7 @@ pub(super) fn parent(set: &Object) -> Option<Key> {
 #[derive(Default)]
 pub(super) struct Index<'a> {
     by_parent: BTreeMap<Key, Vec<&'a Object>>,
-    /// Those with a malformed `parentRef`, which may mean any Gateway that allows them.
+    /// ListenerSets with a malformed `parentRef`. They could belong to any Gateway that allows them.
     without_parent: Vec<&'a Object>,
 }
 
@@ -85,7 +85,7 @@ pub(super) fn merge<'a>(
                 let message = format!("the Gateway already has {MERGED_LISTENERS_MAX} listeners");
                 listener.rejected = Some(Problem::new("TooManyListeners", message));
             } else {
-                listener.conflict = all.iter().filter(|other| other.has_its_hostname()).find_map(|other| {
+                listener.conflict = all.iter().filter(|other| other.reserves_hostname()).find_map(|other| {
                     listener.conflict_with(other, true).or_else(|| takeover(snapshot, &listener, other))
                 });
             }
@@ -95,10 +95,10 @@ pub(super) fn merge<'a>(
     merged
 }
 
-/// The most specific hostname gets a request, and the most specific certificate a handshake. A ListenerSet may use that
-/// against a listener of the Gateway only if its namespace could also attach routes there.
+/// Detects a ListenerSet listener that would take traffic from a Gateway listener through a more specific hostname or certificate.
+/// This is allowed only if the ListenerSet's namespace may attach routes to the Gateway listener.
 fn takeover(snapshot: &Snapshot, listener: &Listener<'_>, other: &Listener<'_>) -> Option<Problem> {
-    if !other.is_the_gateways()
+    if !other.is_declared_by_gateway()
         || other.route_kind.is_none()
         || other.port != listener.port
         || other.admits_routes_of(snapshot, &listener.owner.namespace)
@@ -118,7 +118,7 @@ fn takeover(snapshot: &Snapshot, listener: &Listener<'_>, other: &Listener<'_>) 
 }
 
 impl ListenerSet<'_> {
-    /// Whether it may have listeners on the Gateway that cannot be decoded.
+    /// Whether the ListenerSet cannot be decoded but may have listeners on the Gateway.
     pub(super) fn is_malformed(&self) -> bool {
         self.is_allowed && self.object.content::<ListenerSetSpec>().is_err()
     }

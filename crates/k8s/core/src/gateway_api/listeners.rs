@@ -22,14 +22,14 @@ use serde_json::json;
 use types::entry::{ApiGatewayListener, ApiGatewayTls};
 
 const TLS_OPTION: &str = "api-gateway.consul.hashicorp.com/";
-/// On a Gateway whose config entries its user writes. The controller only runs its pods.
+/// Marks a Gateway whose config entries are written by the user. The controller only runs its pods.
 const EXTERNAL_ENTRIES: &str = "api-gateway.consul.hashicorp.com/external-entries";
 
 pub(super) fn has_external_entries(gateway: &Object) -> bool {
     gateway.metadata.annotation(EXTERNAL_ENTRIES) == Some("true")
 }
 
-/// A listener of the config entry that routes attach to. It serves all the Gateway's listeners with one port and TLS mode.
+/// A config entry listener that routes attach to. It serves all Gateway listeners that share a port and TLS mode.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Section {
     pub(super) port: u16,
@@ -42,7 +42,7 @@ impl Section {
         Self { port, terminates_tls_routes: false }
     }
 
-    /// Its part in the names of entries.
+    /// Returns the section's identifier, used in entry names.
     pub(super) fn id(self) -> String {
         format!("{}{}", self.port, if self.terminates_tls_routes { "-terminate" } else { "" })
     }
@@ -52,7 +52,7 @@ impl Section {
     }
 }
 
-/// What the listeners of one Gateway depend on.
+/// The inputs for validating the listeners of one Gateway.
 pub(super) struct Context<'a, 'c> {
     pub(super) snapshot: &'a Snapshot,
     pub(super) grants: &'c Grants<'a>,
@@ -62,17 +62,17 @@ pub(super) struct Context<'a, 'c> {
 }
 
 pub(super) struct Listener<'a> {
-    /// The Gateway or ListenerSet that declares it.
+    /// The Gateway or ListenerSet that declares the listener.
     pub(super) owner: &'a Key,
     pub(super) spec: &'a ListenerSpec,
     pub(super) name: &'a str,
     pub(super) hostname: &'a str,
     pub(super) port: u16,
     pub(super) container_port: u16,
-    /// The kind of route that the protocol takes, where `HTTPRoute` includes `GRPCRoute`. `None` if the protocol or port is unusable.
+    /// The route kind that the protocol supports; `HTTPRoute` includes `GRPCRoute`. `None` if the protocol or port is invalid.
     pub(super) route_kind: Option<Kind>,
     pub(super) certificates: Vec<Certificate<'a>>,
-    /// The TLS settings other than the certificates, as the config entry has them.
+    /// The TLS settings in config entry form, without the certificates.
     pub(super) tls: ApiGatewayTls,
     /// The fields of the entry's listener that GatewayPolicies set, or why they cannot be applied.
     pub(super) policy: Result<ApiGatewayListener, Problem>,
@@ -82,7 +82,7 @@ pub(super) struct Listener<'a> {
     bad_certificate: Option<Problem>,
 }
 
-/// The listeners of a Gateway, in its order.
+/// Returns the listeners of a Gateway in declaration order.
 pub(super) fn resolve<'a>(context: &Context<'a, '_>) -> Vec<Listener<'a>> {
     let mut all = read(context, &context.gateway.key, &context.spec.listeners);
     for i in 0..all.len() {
@@ -92,7 +92,7 @@ pub(super) fn resolve<'a>(context: &Context<'a, '_>) -> Vec<Listener<'a>> {
     all
 }
 
-/// The listeners that `owner` declares for a Gateway, each validated by itself.
+/// Returns the listeners that `owner` declares for a Gateway, each validated in isolation.
 pub(super) fn read<'a>(
     context: &Context<'a, '_>,
     owner: &'a Key,
@@ -121,7 +121,7 @@ pub(super) fn read<'a>(
     all
 }
 
-/// Names the listeners that are not served, if there are any.
+/// Returns a problem that lists the listeners that are not served, if any.
 pub(super) fn not_valid<'l, 'a: 'l>(listeners: impl Iterator<Item = &'l Listener<'a>>) -> Option<Problem> {
     let names: Vec<_> = listeners.filter(|l| l.problem().is_some()).map(|l| l.name).collect();
     (!names.is_empty())
@@ -234,18 +234,18 @@ impl<'a> Listener<'a> {
             return Err(Problem::new(REASON, "tls.certificateRefs is empty"));
         }
         for (i, reference) in references.iter().enumerate() {
-            let place = match self.is_the_gateways() {
+            let location = match self.is_declared_by_gateway() {
                 true => json!([self.name, i]),
                 false => json!([self.owner.namespace, self.owner.name, self.name, i]),
             };
             let certificate =
-                Certificate::read(context.snapshot, context.grants, self.owner, reference, &place, REASON)?;
+                Certificate::read(context.snapshot, context.grants, self.owner, reference, &location, REASON)?;
             self.certificates.push(certificate);
         }
         Ok(())
     }
 
-    /// The problem while the gateway's pods lack one of its certificates.
+    /// Returns a problem if the gateway's pods have not yet mounted one of the listener's certificates.
     pub(super) fn unmounted(&self) -> Option<Problem> {
         let message = || format!("a certificate of listener {} waits for new gateway pods", self.name);
         self.certificates.iter().any(|one| !one.is_mounted).then(|| Problem::new("Pending", message()))
@@ -278,25 +278,25 @@ impl<'a> Listener<'a> {
         Some(Problem::new(reason, format!("listener {} has {what}", other.name)))
     }
 
-    /// Whether some clients are denied: by access rules, or for lack of a token or certificate.
+    /// Whether the listener restricts clients with access rules, or requires a token or client certificate.
     pub(super) fn is_guarded(&self) -> bool {
         let needs_certificate = !self.tls.client_ca.is_empty() && !self.tls.client_certificate_optional;
         needs_certificate || self.policy.as_ref().is_ok_and(|policy| sources::guards(policy).contains(&true))
     }
 
-    /// Whether it asks for a client certificate, but accepts any or none.
+    /// Whether the listener requests a client certificate, but accepts an invalid or missing one.
     pub(super) fn has_insecure_fallback(&self) -> bool {
         self.tls.accept_untrusted
     }
 
-    /// Whether the Gateway itself declares it, and not a ListenerSet.
-    pub(super) fn is_the_gateways(&self) -> bool {
+    /// Whether the Gateway declares the listener, as opposed to a ListenerSet.
+    pub(super) fn is_declared_by_gateway(&self) -> bool {
         self.owner.kind == Kind::Gateway
     }
 
-    /// Whether it keeps its port and hostname from other listeners, even while it is not served.
-    pub(super) fn has_its_hostname(&self) -> bool {
-        self.is_the_gateways() || (self.rejected.is_none() && self.conflict.is_none())
+    /// Whether the listener reserves its port and hostname, even while it is not served.
+    pub(super) fn reserves_hostname(&self) -> bool {
+        self.is_declared_by_gateway() || (self.rejected.is_none() && self.conflict.is_none())
     }
 
     /// Whether `allowedRoutes.namespaces` admits a namespace.
@@ -310,7 +310,7 @@ impl<'a> Listener<'a> {
         self.rejected.as_ref().or(self.conflict.as_ref()).or(self.bad_certificate.as_ref())
     }
 
-    /// The kinds of routes that the protocol takes.
+    /// The route kinds that the protocol supports.
     fn route_kinds(&self) -> impl Iterator<Item = Kind> {
         let grpc = (self.route_kind == Some(Kind::HTTPRoute)).then_some(Kind::GRPCRoute);
         self.route_kind.into_iter().chain(grpc)
@@ -323,7 +323,7 @@ impl<'a> Listener<'a> {
             && (kinds.is_empty() || kinds.iter().any(|k| names(k, kind)))
     }
 
-    /// The first of its references to certificates and kinds of routes that cannot be used.
+    /// Returns the problem with the listener's first invalid certificate reference or route kind.
     pub(super) fn unresolved(&self) -> Option<Problem> {
         let mut kinds = self.spec.allowed_routes.kinds.iter();
         self.bad_certificate.clone().or_else(|| {
@@ -339,8 +339,8 @@ impl<'a> Listener<'a> {
         pending: Option<&Problem>,
         statuses: &Statuses<'_>,
     ) -> ListenerStatus {
-        // The API has more reasons for the listeners of a ListenerSet.
-        let conflict = self.conflict.clone().filter(|_| !self.is_the_gateways());
+        // The Gateway API defines additional condition reasons for the listeners of a ListenerSet.
+        let conflict = self.conflict.clone().filter(|_| !self.is_declared_by_gateway());
         let invalid =
             conflict.or_else(|| self.problem().map(|problem| Problem::new("Invalid", &*problem.message)));
         let unmounted = self.unmounted();

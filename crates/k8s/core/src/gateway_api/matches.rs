@@ -9,13 +9,13 @@ use types::entry::{HttpMatch, HttpNamedMatch, HttpPathMatch};
 
 /// One match of a route.
 pub(super) struct Match {
-    /// The entry's matches that together have its meaning.
+    /// The config entry matches whose union is equivalent to this match.
     pub(super) expanded: Vec<HttpMatch>,
-    /// What decides its precedence. A prefix stands for `PathPrefix`.
+    /// The unexpanded match, which determines precedence. Its prefix match represents `PathPrefix`.
     pub(super) original: HttpMatch,
 }
 
-/// A rule without matches has one that matches everything.
+/// Returns a rule's matches, or a single catch-all if it has none.
 pub(super) fn of_rule(rule: &RuleSpec) -> Cow<'_, [MatchSpec]> {
     if rule.matches.is_empty() { vec![MatchSpec::default()].into() } else { Cow::Borrowed(&rule.matches) }
 }
@@ -36,14 +36,14 @@ pub(super) fn translate(route: Kind, spec: &MatchSpec) -> Result<Match, String> 
         }
         _ => http_paths(spec)?,
     };
-    let with_path = |(how, value): Path| HttpMatch {
-        path: HttpPathMatch { matching: how.into(), value: value.into(), ..HttpPathMatch::default() },
+    let with_path = |(match_type, value): Path| HttpMatch {
+        path: HttpPathMatch { matching: match_type.into(), value: value.into(), ..HttpPathMatch::default() },
         ..common.clone()
     };
     let mut out = Match { expanded: paths.into_iter().map(with_path).collect(), original: with_path(ranked) };
     if let Some(Method::Http(method)) = &spec.method {
         out.original.method = method.clone();
-        // As a header, the method counts also on a listener without priorities.
+        // Match the method as a header, so that it affects precedence even on a listener without route priorities.
         for matched in &mut out.expanded {
             matched.headers.push(condition("exact", ":method", method));
         }
@@ -52,9 +52,9 @@ pub(super) fn translate(route: Kind, spec: &MatchSpec) -> Result<Match, String> 
 }
 
 /// A condition on a header or query parameter.
-pub(super) fn condition(how: &str, name: &str, value: &str) -> HttpNamedMatch {
+pub(super) fn condition(match_type: &str, name: &str, value: &str) -> HttpNamedMatch {
     HttpNamedMatch {
-        matching: how.into(),
+        matching: match_type.into(),
         name: name.into(),
         value: value.into(),
         ..HttpNamedMatch::default()
@@ -73,8 +73,8 @@ fn named(list: &[NamedMatch]) -> Result<Vec<HttpNamedMatch>, String> {
 /// The `Match` and `Value` of a condition on the path.
 type Path = (&'static str, String);
 
-/// The entry's paths, and the one that ranks them. A `PathPrefix` matches whole segments, so `/a` is exactly `/a`, or the
-/// prefix `/a/`.
+/// Returns the entry's path matches, and the path used for precedence. `PathPrefix` matches whole segments, so `/a` expands to the
+/// exact path `/a` and the prefix `/a/`.
 fn http_paths(spec: &MatchSpec) -> Result<(Vec<Path>, Path), String> {
     let value = spec.path.value.as_deref().unwrap_or("/");
     let path = match (&spec.path.r#type, value.trim_end_matches('/')) {
@@ -90,9 +90,9 @@ fn http_paths(spec: &MatchSpec) -> Result<(Vec<Path>, Path), String> {
     Ok((vec![path.clone()], path))
 }
 
-/// The same for a call, whose path is `/SERVICE/METHOD`.
-fn grpc_paths(how: &MatchType, service: &str, method: &str) -> Result<(Vec<Path>, Path), String> {
-    let path = match (how, service, method) {
+/// Like `http_paths`, for a gRPC call, whose path is `/SERVICE/METHOD`.
+fn grpc_paths(match_type: &MatchType, service: &str, method: &str) -> Result<(Vec<Path>, Path), String> {
+    let path = match (match_type, service, method) {
         (MatchType::Exact, "", "") => ("prefix", "/".to_owned()),
         (MatchType::Exact, _, "") => ("prefix", format!("/{service}/")),
         (MatchType::Exact, "", _) if method.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_') => {
@@ -103,7 +103,7 @@ fn grpc_paths(how: &MatchType, service: &str, method: &str) -> Result<(Vec<Path>
         (MatchType::Regex, ..) => ("regex", format!("/{}/{}", segment(service), segment(method))),
         (MatchType::Other(other), ..) => return Err(format!("method match type {other:?} is not supported")),
     };
-    // The length of the service counts first, so a method alone ranks below every service.
+    // Precedence compares the service length first, so a method-only match ranks below every match with a service.
     let ranked = match (path.0, service, method) {
         ("regex", "", _) => ("regex", "/".to_owned()),
         ("regex", _, "") => ("regex", format!("/{service}")),
@@ -113,7 +113,7 @@ fn grpc_paths(how: &MatchType, service: &str, method: &str) -> Result<(Vec<Path>
     Ok((vec![path], ranked))
 }
 
-/// A regular expression for a whole service or method, as part of one for the path.
+/// Converts a regular expression for a gRPC service or method into one segment of a path expression.
 fn segment(pattern: &str) -> String {
     let inner = pattern.strip_prefix('^').unwrap_or(pattern);
     let inner = inner.strip_suffix('$').filter(|rest| !rest.ends_with('\\')).unwrap_or(inner);

@@ -1,9 +1,9 @@
-//! Decides whether a Service is reached through the mesh or at the addresses of its endpoints.
+//! Decides whether a Service is reached through the mesh or directly at its endpoint addresses.
 //!
-//! The second way has no intentions, so any sign of the mesh, and anything that is not known yet, selects the first.
+//! Direct connections bypass intentions, so the mesh is chosen on any sign of membership and whenever information is missing.
 
 use super::{
-    endpoints::{Concern, Endpoint, Followed, PodSummary, Slice, is_routable, parse_address},
+    endpoints::{Impact, Endpoint, WatchedEndpoints, PodSummary, Slice, is_routable, parse_address},
     entry,
     keys::{Key, Kind, MeshName},
     release::Release,
@@ -19,19 +19,19 @@ use types::entry::{ConfigEntry, EntryBody};
 pub(super) struct Membership<'a> {
     release: &'a Release,
     snapshot: &'a Snapshot,
-    /// Sorted by address. Pods on the network of their node share one.
+    /// Sorted by address. Host-network pods share their node's address.
     pods: Vec<(IpAddr, &'a PodSummary)>,
     slices: BTreeMap<&'a Key, Vec<&'a Slice>>,
     cluster_ips: BTreeSet<IpAddr>,
-    /// The mesh services that the stored routes name, each with its `Port` values.
+    /// The mesh services that stored routes reference, each with its `Port` values.
     stored: BTreeMap<MeshName, BTreeSet<u32>>,
-    /// The answers of [`Self::is_called_through_mesh`]. Many routes may ask about a Service with many endpoints.
+    /// Caches [`Self::is_called_through_mesh`], because many routes may reference a Service with many endpoints.
     called: BTreeMap<Key, bool>,
-    /// Those of [`Self::mesh_port`], by Service and the name of its port.
+    /// Caches [`Self::mesh_port`] by Service and port name.
     mesh_ports: BTreeMap<(Key, String), Option<u32>>,
-    /// The answers of [`Self::is_in_mesh`].
-    pub(super) followed: Followed,
-    /// The names that the servers have to be asked about.
+    /// Records the results of [`Self::is_in_mesh`].
+    pub(super) watched_endpoints: WatchedEndpoints,
+    /// The service names that must still be looked up on the servers.
     pub(super) unread: BTreeSet<MeshName>,
     pub(super) unread_instances: BTreeSet<(MeshName, IpAddr)>,
 }
@@ -56,7 +56,7 @@ impl<'a> Membership<'a> {
                 stored.entry(name).or_default().extend(port);
             }
         }
-        let (called, mesh_ports, followed, unread, unread_instances) = Default::default();
+        let (called, mesh_ports, watched_endpoints, unread, unread_instances) = Default::default();
         Self {
             release,
             snapshot,
@@ -66,7 +66,7 @@ impl<'a> Membership<'a> {
             stored,
             called,
             mesh_ports,
-            followed,
+            watched_endpoints,
             unread,
             unread_instances,
         }
@@ -93,26 +93,26 @@ impl<'a> Membership<'a> {
         self.release.mesh_namespaces.injects(namespace, label, annotation)
     }
 
-    /// The watch of slices may be ahead of the watch of pods, so a pod that is not known yet may be in the mesh.
+    /// The EndpointSlice watch may be ahead of the pod watch, so an endpoint whose pod is still unknown may be in the mesh.
     fn is_identified(&self, endpoint: &Endpoint) -> bool {
         !endpoint.is_pod || self.pods_at(endpoint.address).next().is_some()
     }
 
     pub(super) fn is_in_mesh(&mut self, service: &Key) -> bool {
-        if let Some(concern) = self.followed.services.get(service) {
-            return *concern == Concern::Mesh;
+        if let Some(impact) = self.watched_endpoints.services.get(service) {
+            return *impact == Impact::Mesh;
         }
         let in_mesh = self.decide(service);
-        let concern = if in_mesh { Concern::Mesh } else { Concern::Addresses };
-        self.followed.services.insert(service.clone(), concern);
+        let impact = if in_mesh { Impact::Mesh } else { Impact::Addresses };
+        self.watched_endpoints.services.insert(service.clone(), impact);
         for (_, endpoint) in self.endpoints(service) {
-            let known = self.followed.addresses.entry(endpoint.address).or_insert(concern);
-            *known = concern.max(*known);
+            let known = self.watched_endpoints.addresses.entry(endpoint.address).or_insert(impact);
+            *known = impact.max(*known);
         }
         in_mesh
     }
 
-    /// Stricter than [`Self::is_in_mesh`]: a Service with only other pods just shares its name with a mesh service.
+    /// Stricter than [`Self::is_in_mesh`]: false for a Service that shares a mesh service's name but has only non-mesh pods.
     pub(super) fn is_called_through_mesh(&mut self, service: &Key) -> bool {
         if let Some(known) = self.called.get(service) {
             return *known;
@@ -134,7 +134,7 @@ impl<'a> Membership<'a> {
     }
 
     fn decide(&mut self, service: &Key) -> bool {
-        // Without endpoints, a backend stays in the mesh, and a new one is expected where its pods would be.
+        // A backend without endpoints is in the mesh if a stored route already treats it so, or if new pods would be injected.
         let is_expected = !self.has_endpoints(service)
             && (self.stored.contains_key(&self.mesh_name(service)) || self.injects(&service.namespace, None));
         self.snapshot.endpoints.is_none()
@@ -143,7 +143,7 @@ impl<'a> Membership<'a> {
             || self.is_named(service)
     }
 
-    /// Whether the mesh has an instance or somebody else's entry with the Service's name.
+    /// Whether the Service's name has a mesh instance, or a config entry that this controller does not own.
     pub(super) fn is_named(&mut self, service: &Key) -> bool {
         self.is_known(self.mesh_name(service))
     }
@@ -155,13 +155,13 @@ impl<'a> Membership<'a> {
         })
     }
 
-    /// Why requests for the mesh service `name` cannot reach what a Service or MeshService stands for.
+    /// Returns why requests to the mesh service `name` cannot reach `backend`, a Service or MeshService.
     pub(super) fn why_unreachable(&mut self, backend: &Key, name: MeshName) -> Option<String> {
         let service = name.name.clone();
         if backend.kind == Kind::MeshService {
             return (!self.is_known(name)).then(|| format!("{backend}: the mesh has no service {service}"));
         }
-        // A pod is registered before it is ready, so the answer cannot predate its registration.
+        // Use a ready endpoint: pods are registered before they become ready, so the catalog lookup cannot precede the registration.
         let mut endpoints = self.slices.get(backend)?.iter().flat_map(|slice| &slice.endpoints);
         let question = (name, endpoints.find(|endpoint| endpoint.is_ready)?.address);
         match self.snapshot.instances.get(&question) {
@@ -184,7 +184,7 @@ impl<'a> Membership<'a> {
     pub(super) fn addresses(&self, service: &Key, port: &str) -> Vec<String> {
         let mut all = BTreeSet::new();
         for (slice, endpoint) in self.endpoints(service) {
-            // A cluster IP may lead to the pods of a mesh service.
+            // Exclude cluster IPs, which may route to the pods of a mesh service.
             let is_direct = is_routable(endpoint.address) && !self.cluster_ips.contains(&endpoint.address);
             if endpoint.is_ready && is_direct && self.is_identified(endpoint) {
                 all.extend(slice.target(port).map(|port| SocketAddr::new(endpoint.address, port)));
@@ -195,7 +195,7 @@ impl<'a> Membership<'a> {
         all.iter().filter(|address| address.is_ipv4() == has_ipv4).map(SocketAddr::to_string).collect()
     }
 
-    /// The `Port` that selects `port` of a Service in the mesh. `None` if that leads to the default port.
+    /// Returns the mesh `Port` for a Service port, or `None` if it maps to the default port.
     pub(super) fn mesh_port(&mut self, key: &Key, service: &Service, port: &ServicePort) -> Option<u32> {
         let question = (key.clone(), port.name.clone());
         if let Some(known) = self.mesh_ports.get(&question) {
@@ -214,7 +214,7 @@ impl<'a> Membership<'a> {
         self.endpoints(key).into_iter().find_map(|(slice, endpoint)| {
             let target = slice.target(&port.name)?;
             let pod = self.pods_at(endpoint.address).find(|pod| pod.other_ports.contains(&target))?;
-            // The catalog has the Service's ports only where a transparent proxy can dial them.
+            // A Service's ports are registered in the catalog only if a transparent proxy can dial them.
             let is_dialed = pod.is_transparent && cluster_ips(service).any(|address| address.is_ipv4());
             Some(if is_dialed { number } else { target.into() })
         })

@@ -1,7 +1,7 @@
-//! The volume of each certificate of a Gateway, and whether all serving pods have it.
+//! Assigns a volume to each certificate of a Gateway, and tracks whether all serving pods mount it.
 //!
-//! Only new pods get a new volume, but all pods get the entry. A missing file would close the port for its other hostnames, so the
-//! entry names a certificate only once the rollout is over.
+//! Only new pods get a new volume, but the config entry applies to all pods. A missing file would close the port for its other
+//! hostnames too, so the entry references a certificate only after the rollout completes.
 
 use super::{
     certificates::Certificate, manifest::digest, object::Object, pod::CERTIFICATE_VOLUME,
@@ -9,9 +9,9 @@ use super::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// On a Deployment, the IDs of the mounted certificates. During a rollout, nothing else says what the old pods mount.
+/// Deployment annotation with the IDs of the mounted certificates. During a rollout it is the only record of what the old pods mount.
 const MOUNTED: &str = "gateway.consul.hashicorp.com/mounted-certificates";
-/// On a Deployment, `REFERENCE=ID` for each certificate whose ID is not the digest of its reference.
+/// Deployment annotation with `REFERENCE=ID` for each certificate whose ID is not the digest of its reference.
 const RENAMED: &str = "gateway.consul.hashicorp.com/renamed-certificates";
 
 /// A certificate, and the name of its Secret in the pods' namespace.
@@ -51,7 +51,8 @@ pub(super) fn assign(object: &Object, mut claims: Vec<Claim<'_, '_>>) {
     }
 }
 
-/// A reference keeps its volume. A new one takes over an unused volume of the same Secret, so renaming a listener replaces no pod.
+/// An existing reference keeps its volume. A new reference reuses an unused volume of the same Secret, so that renaming a listener
+/// causes no rollout.
 fn choose_ids(volumes: &BTreeMap<&str, &str>, renamed: &str, claims: &mut [Claim<'_, '_>]) {
     let references: BTreeMap<&str, &str> = renamed
         .split(',')
@@ -73,7 +74,7 @@ fn choose_ids(volumes: &BTreeMap<&str, &str>, renamed: &str, claims: &mut [Claim
             id.clone_into(&mut certificate.id);
             continue;
         }
-        // A listener that had this name earlier may still use the ID.
+        // The ID may still be in use by a listener that was renamed.
         while volumes.contains_key(certificate.id.as_str()) {
             certificate.id = digest(&certificate.id.as_str().into());
         }

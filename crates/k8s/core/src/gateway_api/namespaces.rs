@@ -9,7 +9,8 @@ use super::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 
-/// Whether a field of an object in namespace `own` admits `namespace`. `default` stands for a missing `from`.
+/// Whether `allowedRoutes` or `allowedListeners` of an object in namespace `own` allows `namespace`. `default` applies if `from` is
+/// unset.
 pub(super) fn admits(
     snapshot: &Snapshot,
     field: &Allowed,

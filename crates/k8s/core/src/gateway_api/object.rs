@@ -24,10 +24,10 @@ use serde::{
 use serde_json::{Value, json};
 use std::fmt;
 
-/// An object without the parts that no plan reads, so that they take no memory and their changes cause no work.
+/// A decoded object. Fields that planning does not read are dropped, to save memory and avoid needless reconciliation.
 #[derive(PartialEq)]
 pub struct Object {
-    /// Its kind, namespace and name.
+    /// The object's kind, namespace and name.
     pub key: Key,
     pub(super) api_version: String,
     pub(super) metadata: Metadata,
@@ -37,22 +37,22 @@ pub struct Object {
     pub(super) manifest: Option<Value>,
 }
 
-/// It may be a Secret, so only its key is shown.
+/// Prints only the key, because the object may be a Secret.
 impl fmt::Debug for Object {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.key)
     }
 }
 
-/// What is known of an object that cannot be decoded.
+/// The information that remains about an object that cannot be decoded.
 #[derive(PartialEq)]
 pub(super) struct Malformed {
-    /// Names the object and the field.
+    /// The error message, which names the object and the field.
     pub(super) message: String,
     pub(super) links: Links,
 }
 
-/// The fields that tie an object to others. Each is `None` unless it is well-formed.
+/// An object's references to other objects. A malformed reference is `None`.
 #[derive(Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Links {
@@ -70,7 +70,7 @@ pub(super) struct Links {
     pub(super) target_refs: Option<Vec<Reference>>,
 }
 
-/// What an object of some kind is decoded into.
+/// The decoded content of an object kind.
 pub(super) trait Content {
     fn of(body: &Body) -> Option<&Self>;
 }
@@ -128,12 +128,12 @@ fn optional_spec<T: DeserializeOwned>(object: &Value) -> Result<Option<T>, Decod
     Ok(decode::<WithSpec<T>>(object)?.spec)
 }
 
-/// A missing `spec` is an empty one.
+/// Decodes `spec`, treating a missing one as empty.
 fn spec<T: DeserializeOwned>(object: &Value) -> Result<T, DecodeError> {
     optional_spec(object)?.map_or_else(|| decode(&json!({})), Ok)
 }
 
-/// Its CRD admits a policy without a `spec`, which has no target and requires nothing.
+/// The CRD allows a GatewayPolicy without a `spec`. Such a policy has no target and no requirements.
 fn gateway_policy(object: &Value) -> Result<GatewayPolicy, DecodeError> {
     let Some(policy) = optional_spec::<GatewayPolicy>(object)? else { return Ok(GatewayPolicy::default()) };
     match policy.target_ref.kind {
@@ -142,7 +142,7 @@ fn gateway_policy(object: &Value) -> Result<GatewayPolicy, DecodeError> {
     }
 }
 
-/// The decoder of config entries converts between types, so the schema is checked first.
+/// Validates against the schema first, because the config entry decoder coerces types.
 fn policy_filter(object: &Value) -> Result<RoutePolicyFilter, DecodeError> {
     let no_partition = |path: &str, record: &Value| match record["partition"].as_str() {
         None | Some("") => Ok(()),
@@ -157,13 +157,13 @@ fn policy_filter(object: &Value) -> Result<RoutePolicyFilter, DecodeError> {
 struct Envelope {
     api_version: String,
     metadata: Metadata,
-    /// A malformed one is replaced.
+    /// A malformed status is treated as absent and overwritten.
     #[serde(deserialize_with = "or_none")]
     status: Option<Status>,
 }
 
 impl Object {
-    /// Never fails: a malformed object still exists, and a plan reports it.
+    /// Decodes an object. Never fails: a malformed object is kept with its error, which the plan reports.
     pub fn decode(key: Key, object: Value) -> Self {
         let (envelope, body) = match decode::<Envelope>(&object) {
             Ok(envelope) => (envelope, Body::decode(key.kind, &object)),
@@ -193,12 +193,12 @@ impl Object {
         }
     }
 
-    /// Why it is malformed, if it is.
+    /// Returns the decoding error, if the object is malformed.
     pub fn error(&self) -> Option<&str> {
         self.body.as_ref().err().map(|malformed| malformed.message.as_str())
     }
 
-    /// `T` must be the content of the object's kind.
+    /// Returns the decoded content. `T` must match the object's kind.
     pub(super) fn content<T: Content>(&self) -> Result<&T, &Malformed> {
         match &self.body {
             Ok(body) => Ok(T::of(body).expect("the object was looked up by its kind")),

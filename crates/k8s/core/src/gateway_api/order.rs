@@ -1,7 +1,7 @@
-//! Decides which ports of gateways order their rules by `Priority`.
+//! Decides which gateway ports order their rules by `Priority`.
 //!
-//! Priorities need a newer storage format, so a port gets them only once the order of plain entries would send a request to
-//! the wrong rule. It then keeps them.
+//! Priorities need a newer storage format, so they are enabled on a port only when the default order would send a request to the
+//! wrong rule. Once enabled, they stay enabled.
 
 use super::{
     entry,
@@ -34,13 +34,13 @@ impl Port {
 pub(super) struct Order {
     /// The ports whose rules are written with priorities.
     prioritized: BTreeSet<Port>,
-    /// Those whose listener is written with `RoutePriorities`.
+    /// The ports whose listener is written with `RoutePriorities`.
     enabled: BTreeSet<Port>,
-    /// The rules of all other ports, by virtual host.
+    /// The rules of the ports without priorities, by virtual host.
     rules: BTreeMap<(Port, String), Vec<Ranked>>,
 }
 
-/// The `Priority` of a rule. It is never 0, so a stored rule shows whether it has one.
+/// Returns a rule's `Priority`. It is never 0, so that it can be distinguished from an unset priority.
 pub(super) fn priority(specified: Precedence) -> i64 {
     specified.as_priority() + 1
 }
@@ -59,7 +59,7 @@ impl Order {
                 if rule.priority != 0 { &mut with } else { &mut without }.insert(port);
             }
         }
-        // The listener changes last, so that the whole port changes at once.
+        // Enable `RoutePriorities` only after all routes have priorities, so that the port switches atomically.
         let enabled: BTreeSet<_> = with.difference(&without).chain(&flagged).cloned().collect();
         prioritized.extend(with.into_iter().chain(flagged));
         Self { prioritized, enabled, rules: BTreeMap::new() }
@@ -73,7 +73,7 @@ impl Order {
         self.enabled.contains(port)
     }
 
-    /// Records the rule at a position of an entry, for one of its hostnames.
+    /// Records a rule and its position in its entry, for one hostname.
     pub(super) fn add(
         &mut self,
         port: &Port,

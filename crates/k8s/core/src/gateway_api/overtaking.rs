@@ -1,21 +1,20 @@
-//! Finds out whether a rule of a virtual host comes after one that it should take requests from.
+//! Detects whether a rule of a virtual host is shadowed by an earlier rule of lower precedence.
 //!
-//! Comparing all pairs is quadratic. The search instead takes one pair that is in the wrong order. If no request has both rules, the
-//! hostname, the path or a header keeps them apart, and all other rules are partitioned by that field. This takes O(n log n) for each
-//! field and level of nested prefixes. Only rules that differ in nothing but the case of their paths, or in a repeated header, are still
-//! compared one by one.
+//! Comparing all pairs is quadratic. Instead, the search picks one inverted pair. If no request matches both rules, the hostname, the
+//! path or a header separates them, and all other rules are partitioned by that field. This takes O(n log n) per field and level of
+//! nested prefixes. Rules that differ only in the case of their paths, or in a repeated header, are still compared pairwise.
 
 use super::hostnames::Scope;
 use mesh::Precedence;
 use std::{cmp::Reverse, collections::BTreeMap, ops::Bound, rc::Rc};
 use types::entry::{HttpMatch, HttpNamedMatch, HttpPathMatch};
 
-/// Ends a key that is no prefix of another. UTF-8 does not have this byte.
+/// Terminates a key so that it cannot be a prefix of another. This byte never occurs in UTF-8.
 const END: u8 = 0xff;
 
 /// A rule in a virtual host.
 pub(super) struct Ranked {
-    /// The name of its entry and its position there, which decide among equals.
+    /// The entry name and the rule's position in the entry, used as the tie-breaker.
     pub(super) place: (Rc<str>, usize),
     pub(super) scope: Rc<Scope>,
     pub(super) matched: HttpMatch,
@@ -23,7 +22,7 @@ pub(super) struct Ranked {
 }
 
 impl Ranked {
-    /// The greatest should win.
+    /// Returns the precedence. The rule with the highest rank should win.
     fn rank(&self) -> (Precedence, Reverse<&(Rc<str>, usize)>) {
         (self.specified, Reverse(&self.place))
     }
@@ -32,7 +31,7 @@ impl Ranked {
         self.matched.headers.iter().filter(|header| header.matching == "exact" && !header.invert)
     }
 
-    /// False only if no request has both rules.
+    /// False only if no request can match both rules.
     fn may_overlap(&self, other: &Self) -> bool {
         let contradicts = |x: &HttpNamedMatch| {
             other.exact_headers().any(|y| x.name.eq_ignore_ascii_case(&y.name) && x.value != y.value)
@@ -57,7 +56,7 @@ fn includes(outer: &HttpPathMatch, inner: &HttpPathMatch) -> bool {
         .is_some_and(|found| if ignores_case { found.eq_ignore_ascii_case(wanted) } else { found == wanted })
 }
 
-/// Whether plain entries would give some request to the wrong rule.
+/// Whether the default order, without priorities, would send some request to the wrong rule.
 pub(super) fn is_misordered(rules: &mut [Ranked]) -> bool {
     sort_as_entries(rules);
     search(rules).0
@@ -67,7 +66,7 @@ fn sort_as_entries(rules: &mut [Ranked]) {
     rules.sort_by_cached_key(|rule| (Reverse(Precedence::of_entry(0, &rule.matched)), rule.place.clone()));
 }
 
-/// Also returns how many rules it has visited.
+/// Returns whether the rules are misordered, and the number of rules visited.
 fn search(rules: &[Ranked]) -> (bool, usize) {
     let all = Vec::from_iter(0..rules.len());
     let (mut pending, mut visited) = (vec![Pairs { earlier: all.clone(), later: all }], 0);
@@ -94,7 +93,7 @@ enum Field<'a> {
 }
 
 impl<'a> Field<'a> {
-    /// A field by which [`Pairs::partition`] drops this pair.
+    /// Returns a field by which [`Pairs::partition`] separates the two rules.
     fn separating(a: &'a Ranked, b: &Ranked) -> Option<Self> {
         if !a.scope.overlaps(&b.scope) {
             return Some(Self::Hostname);
@@ -106,7 +105,7 @@ impl<'a> Field<'a> {
         })
     }
 
-    /// If two rules overlap, the key of one is a prefix of the other's.
+    /// Returns the rule's partition key. If two rules overlap, one key is a prefix of the other.
     fn key(self, rule: &Ranked) -> Vec<u8> {
         match self {
             Self::Hostname => rule.scope.pattern.trim_start_matches('*').bytes().rev().collect(),
@@ -126,7 +125,7 @@ impl<'a> Field<'a> {
     }
 }
 
-/// Each rule of `earlier` with each of `later` that follows it. Both are ascending positions.
+/// The set of pairs `(a, b)` with `a` in `earlier`, `b` in `later` and `a < b`. Both lists hold ascending rule positions.
 struct Pairs {
     earlier: Vec<usize>,
     later: Vec<usize>,
@@ -144,20 +143,20 @@ impl Pairs {
         })
     }
 
-    /// The pairs that the field does not keep apart, each once.
+    /// Partitions by `field`, dropping the pairs that it separates. Each remaining pair occurs once.
     fn partition(&self, rules: &[Ranked], field: Field<'_>) -> Vec<Self> {
         let [earlier, later] = [&self.earlier, &self.later].map(|side| {
             let mut groups = BTreeMap::<_, Vec<_>>::new();
             side.iter().for_each(|i| groups.entry(field.key(&rules[*i])).or_default().push(*i));
             groups
         });
-        // The rules of `others` whose keys extend that of a group.
+        // Finds the rules in `others` whose keys start with the group's key.
         let within = |others: &BTreeMap<Vec<u8>, Vec<usize>>, from, key: &[u8], group: &[usize]| {
             let range = others.range::<Vec<u8>, _>((from, Bound::Unbounded));
             let mut found: Vec<usize> =
                 range.take_while(|(other, _)| other.starts_with(key)).flat_map(|(_, i)| i).copied().collect();
             if matches!(field, Field::Hostname) {
-                // A more specific listener takes its hostnames out of a wildcard.
+                // A wildcard excludes the hostnames of more specific listeners.
                 found.retain(|i| rules[group[0]].scope.overlaps(&rules[*i].scope));
             }
             found.sort_unstable();
@@ -180,7 +179,7 @@ impl Pairs {
         out
     }
 
-    /// The pairs without the earlier rule `one`, and those with it that may overlap.
+    /// Splits into the pairs whose earlier rule is not `one`, and the pairs with `one` that may overlap.
     fn split_off(mut self, rules: &[Ranked], one: usize) -> [Self; 2] {
         let later = self.later.iter().copied().filter(|i| rules[one].may_overlap(&rules[*i])).collect();
         self.earlier.retain(|i| *i != one);
@@ -196,7 +195,7 @@ mod tests {
 
     const LISTENERS: [&str; 2] = ["", "*.b.test"];
 
-    /// `has_method` raises its rank, but does not move it among plain entries.
+    /// Builds a rule. `has_method` raises its rank without changing its position in the default order.
     fn rule(number: usize, hostname: &str, matched: &Value, has_method: bool) -> Ranked {
         let matched: HttpMatch = as_in_entry(matched).unwrap();
         let original = HttpMatch { method: if has_method { "GET" } else { "" }.into(), ..matched.clone() };
@@ -263,7 +262,7 @@ mod tests {
             sort_as_entries(&mut rules);
             let (is_misordered, visited) = search(&rules);
             assert!(!is_misordered, "shape {number}");
-            // More than the first pass, so the shape has inverted pairs.
+            // The lower bound proves that the search went beyond its first pass, so the input has inverted pairs.
             assert!((2 * rules.len() + 1..=6 * rules.len()).contains(&visited), "shape {number}: {visited}");
         }
     }

@@ -27,10 +27,10 @@ use serde_json::json;
 use std::collections::BTreeMap;
 
 const READY_PORT: u16 = 21000;
-/// Precedes the ID of a certificate in the name of its volume.
+/// The prefix of a certificate's volume name, followed by the certificate ID.
 pub(super) const CERTIFICATE_VOLUME: &str = "tls-";
 
-/// The ports that the pod needs for itself.
+/// The ports reserved for the gateway pod's own use.
 pub(super) fn reserved_ports(config: &Config) -> Vec<u16> {
     let metrics = metrics(config).map(|metrics| metrics.port);
     [sidecar::ADMIN_PORT, READY_PORT, Lifecycle::default().port].into_iter().chain(metrics).collect()
@@ -55,7 +55,7 @@ pub(super) struct Pod<'a> {
     pub(super) config: &'a Config,
     /// The name of the Gateway.
     pub(super) name: &'a str,
-    /// Its Consul namespace.
+    /// The Gateway's Consul namespace.
     pub(super) namespace: &'a str,
     pub(super) selector: &'a LabelSelector,
     /// The ID of each certificate, and the name of its Secret in the pod's namespace.
@@ -64,7 +64,7 @@ pub(super) struct Pod<'a> {
 }
 
 impl Pod<'_> {
-    /// Adds the pod's own labels and annotations to those given.
+    /// Builds the pod template, adding the controller's labels and annotations to the given ones.
     pub(super) fn template(&self, mut labels: Labels, mut annotations: Labels) -> PodTemplateSpec {
         labels.insert(key(MANAGED_BY), MANAGER.to_owned());
         let registration = [
@@ -126,7 +126,7 @@ impl Pod<'_> {
         }
     }
 
-    /// It declares no ports, so that adding a listener does not replace the pods.
+    /// The container declares no ports, so that adding a listener does not replace the pods.
     fn container(&self, mounts: Vec<VolumeMount>) -> Container {
         let ready = HTTPGetAction {
             path: Some("/ready".to_owned()),
@@ -200,7 +200,7 @@ impl Pod<'_> {
         let shared = Volume { empty_dir: Some(memory), ..Volume::default() };
         let mut all = vec![mounted("consul-connect-inject-data", sidecar::SHARED_DIR, shared)];
         if let Some(name) = &self.release.ca_bundle {
-            // The controller creates the ConfigMap when it sees the pod, which waits for it.
+            // The controller creates the ConfigMap when it sees the pod. The pod does not start until then.
             let bundle = ConfigMapVolumeSource { name: name.clone(), ..ConfigMapVolumeSource::default() };
             let source = Volume { config_map: Some(bundle), ..Volume::default() };
             all.push(mounted(sidecar::CA_BUNDLE_VOLUME, sidecar::CA_BUNDLE_DIR, source));

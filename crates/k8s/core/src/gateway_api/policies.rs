@@ -1,4 +1,4 @@
-//! What clients of a listener or route must present: GatewayPolicy, RouteAuthFilter and client certificates.
+//! Client authentication for listeners and routes: GatewayPolicy, RouteAuthFilter and client certificates.
 
 use super::{
     entry,
@@ -20,7 +20,7 @@ use types::{
     entry::{ApiGatewayListener, ApiGatewayPolicy, EntryKind, IntentionJwt, JwtFilter},
 };
 
-/// The JWT requirement of a RouteAuthFilter. One that requires nothing is a mistake, which must not open the route.
+/// Returns the JWT requirement of a RouteAuthFilter. An empty filter is an error, so that it does not allow all requests.
 pub(super) fn auth_filter(spec: &Authentication) -> Result<JwtFilter, String> {
     if spec.jwt.providers.is_empty() {
         return Err("spec.jwt.providers is empty".to_owned());
@@ -28,7 +28,7 @@ pub(super) fn auth_filter(spec: &Authentication) -> Result<JwtFilter, String> {
     Ok(JwtFilter { providers: spec.jwt.providers.clone(), ..JwtFilter::default() })
 }
 
-/// `None` if it is malformed. The policy may then be meant for any listener in its namespace.
+/// Returns the `targetRef`, or `None` if it is malformed. The policy could then target any listener in its namespace.
 fn target_ref(policy: &Object) -> Option<&Reference> {
     match policy.content::<GatewayPolicy>() {
         Ok(spec) => Some(&spec.target_ref),
@@ -37,7 +37,7 @@ fn target_ref(policy: &Object) -> Option<&Reference> {
 }
 
 fn target(policy: &Object) -> Option<Key> {
-    // The group is not compared: manifests in use give it with or without a version.
+    // Ignore the group, because existing manifests write it both with and without a version.
     let reference = target_ref(policy).filter(|reference| reference.kind.as_deref() == Some("Gateway"))?;
     Some(reference.target(Kind::Gateway, &policy.key))
         .filter(|gateway| gateway.namespace == policy.key.namespace)
@@ -57,7 +57,7 @@ pub(super) fn oldest(snapshot: &Snapshot, gateway: &Key) -> Option<Key> {
 
 fn covers(policy: &Object, listener: &Listener<'_>) -> bool {
     let section = target_ref(policy).map_or("", Reference::section);
-    section.is_empty() || (section == listener.name && listener.is_the_gateways())
+    section.is_empty() || (section == listener.name && listener.is_declared_by_gateway())
 }
 
 /// The fields of the entry's listener that GatewayPolicies set.
@@ -105,7 +105,7 @@ fn apply(
         return conflict("trustedHops");
     }
     if let Some(access) = &policy.access {
-        // The servers take an empty list for no restriction.
+        // The servers treat an empty access list as unrestricted.
         if access.is_empty() {
             return Err("access is empty".to_owned());
         }
@@ -126,7 +126,7 @@ pub(super) fn client_validation<'a>(
     let of_port = frontend.per_port.iter().find(|item| item.port == listener.port);
     let of_gateway = of_port.map_or(&frontend.default, |item| &item.tls).validation.as_ref();
     let own = listener.spec.tls.as_ref().and_then(|tls| tls.frontend_validation.as_ref());
-    own.filter(|_| listener.is_the_gateways()).or(of_gateway)
+    own.filter(|_| listener.is_declared_by_gateway()).or(of_gateway)
 }
 
 /// The PEM text of the CA certificates that `validation` names.
@@ -165,7 +165,7 @@ pub(super) fn report(snapshot: &Snapshot, gateways: &Gateways<'_>, statuses: &mu
         let target = target(policy);
         let gateway = target.as_ref().and_then(|target| gateways.get(target));
         let listeners = gateway.iter().flat_map(|gateway| &gateway.listeners);
-        let covered: Vec<_> = listeners.filter(|l| l.is_the_gateways() && covers(policy, l)).collect();
+        let covered: Vec<_> = listeners.filter(|l| l.is_declared_by_gateway() && covers(policy, l)).collect();
         let problem = match target {
             None => Some(Problem::new(REASON, "targetRef must name a Gateway in the policy's namespace")),
             Some(target) if gateway.is_none() && snapshot.objects.contains_key(&target) => continue,

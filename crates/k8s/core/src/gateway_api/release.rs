@@ -15,7 +15,7 @@ use types::entry::ConfigEntry;
 
 /// The config entry metadata that names the release and cluster that wrote the entry.
 pub const OWNER_META: &str = "k8s-gateway-controller";
-/// Names a release as `namespace/name`. On a GatewayClass, it makes all other releases ignore the class.
+/// An annotation with a release's `namespace/name`. On a GatewayClass, it makes all other releases ignore the class.
 pub(super) const RELEASE_ANNOTATION: &str = "gateway.consul.hashicorp.com/release";
 const CLASS_SECTION: &str = "connectInject.apiGateway.managedGatewayClass";
 
@@ -23,9 +23,9 @@ const CLASS_SECTION: &str = "connectInject.apiGateway.managedGatewayClass";
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct MeshRoutes {
-    /// Whether the release serves them.
+    /// Whether the release serves routes whose parent is a Service.
     pub enabled: bool,
-    /// Whether it also serves those outside the Service's namespace.
+    /// Whether the release also serves consumer routes, which are outside the parent Service's namespace.
     pub consumer_routes: bool,
 }
 
@@ -39,7 +39,7 @@ pub fn owner(install: &Install, cluster: &str) -> String {
     format!("{cluster}/{}/{}", install.namespace, install.release)
 }
 
-/// What the translation needs to know about the Helm release.
+/// The Helm release settings that the translation uses.
 #[derive(Debug)]
 pub struct Release {
     pub(super) name: String,
@@ -54,18 +54,19 @@ pub struct Release {
     pub(super) is_openshift: bool,
     /// The settings that all gateway pods share.
     pub(super) sidecar: Settings,
-    /// The ConfigMap with the servers' CA bundle. The pod template has no certificate, so a new CA replaces no pod.
+    /// The ConfigMap with the servers' CA bundle. The pod template does not embed the bundle, so a CA change causes no rollout.
     pub(super) ca_bundle: Option<String>,
     pub(super) mesh_namespaces: MeshNamespaces,
     pub(super) mesh_routes: MeshRoutes,
-    /// The `spec` of the managed GatewayClassConfig, as it is written.
+    /// The JSON `spec` of the managed GatewayClassConfig.
     pub(super) managed_spec: Value,
-    /// The same, decoded.
+    /// The decoded form of `managed_spec`.
     pub(super) managed_config: Config,
 }
 
 impl Release {
-    /// `cluster` tells this cluster from others with the same servers. `parse_yaml` reads the chart's text blocks.
+    /// Reads the chart values. `cluster` distinguishes this cluster from others that share the servers. `parse_yaml` parses values
+    /// given as YAML text.
     ///
     /// # Errors
     /// A chart value is invalid. The message names it.
@@ -124,7 +125,7 @@ impl Release {
     }
 }
 
-/// The chart has rendered them into a map, whose values may be numbers or booleans.
+/// Converts the chart's map of extra labels, whose values may be numbers or booleans.
 fn extra_labels(map: &Value) -> Labels {
     let given = map.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
     given
@@ -162,7 +163,7 @@ struct InstanceValues {
     max_instances: Option<u32>,
 }
 
-/// Only the values that are set appear, so that the CRD's defaults apply to the others.
+/// Builds the `spec` of the managed GatewayClassConfig. Unset values are omitted, so that the CRD's defaults apply.
 fn managed_spec(
     install: &Install,
     parse_yaml: &dyn Fn(&str) -> Result<Value, String>,

@@ -1,4 +1,4 @@
-//! Makes the config entries of a route on one port of a Gateway.
+//! Builds the config entries of a route on one port of a Gateway.
 
 use super::{
     backends,
@@ -69,7 +69,7 @@ impl<'a> Route<'a> {
             };
             self.write(gateway, &gateway.entry_name(suffix), EntryBody::TcpRoute(Box::new(route)), desired)
         };
-        // An entry without server names takes all connections that no other does.
+        // An entry without server names is the catch-all for unmatched connections.
         let mut outcome = if own.contains(&"") { write(&section.id(), &[]) } else { Ok(()) };
         own.retain(|host| !host.is_empty());
         if !own.is_empty() {
@@ -90,17 +90,18 @@ impl<'a> Route<'a> {
             return Ok(());
         }
         desired.backends.policies.used_by(gateway.key, &self.rules.services);
-        // Of equal matches, the servers prefer the entry whose name sorts first. That has to be the oldest route.
+        // The servers break ties between equal matches by entry name. The oldest route must win, so the name includes the creation
+        // time.
         let created = self.object.metadata.creation_timestamp.replace(|c: char| !c.is_ascii_digit(), "");
         let kind = if self.key.kind == Kind::GRPCRoute { "_grpc" } else { "" };
         let name =
             gateway.entry_name(&format!("{port}_{created}_{}_{}{kind}", self.key.namespace, self.key.name));
         let listeners = || {
-            gateway.listeners.iter().filter(|l| l.port == port && l.has_its_hostname()).map(|l| l.hostname)
+            gateway.listeners.iter().filter(|l| l.port == port && l.reserves_hostname()).map(|l| l.hostname)
         };
         let scopes = hosts.iter().map(|host| Rc::new(Scope::new(host, listeners())));
         let (exact, others): (Vec<_>, Vec<_>) = scopes.partition(|scope| scope.is_exact());
-        // An entry's hostnames are exact. A second entry serves the others, as a condition of every match.
+        // An entry's `Hostnames` must be exact. Wildcards go into a second entry, as a header condition on every match.
         let mut outcome = Ok(());
         for (name, scopes) in [(name.clone(), exact), (format!("{name}_any"), others)] {
             if !scopes.is_empty() {
@@ -128,7 +129,7 @@ impl<'a> Route<'a> {
         Vec::from_iter(names).join(", ")
     }
 
-    /// The entry for hostnames that are all exact, or all not.
+    /// Builds the entry for a set of hostnames that are either all exact or all wildcards.
     fn http_entry(
         &self,
         gateway: &Gateway<'_>,
@@ -140,7 +141,7 @@ impl<'a> Route<'a> {
         let (listener, place) = (gateway.port(port), Rc::<str>::from(name));
         let is_exact = scopes.iter().all(|scope| scope.is_exact());
         let mut rules = Vec::new();
-        // Exact hostnames have one rank, and share their rules.
+        // Exact hostnames all have the same precedence, so they share one set of rules.
         for sharing in scopes.chunk_by(|_, _| is_exact) {
             let conditions = sharing[0].conditions();
             for original in &self.rules.rules {
@@ -177,7 +178,7 @@ impl<'a> Route<'a> {
         self.rules.externals.iter().map(|(name, external)| external.item(name, is_passthrough)).collect()
     }
 
-    /// Adds an `http-route`. If the servers have refused it, adds what servers of any version can store.
+    /// Adds an `http-route`. If the servers rejected it, adds a fallback that servers of any version can store.
     fn write_or_close(
         &self,
         gateway: &Gateway<'_>,
@@ -190,7 +191,7 @@ impl<'a> Route<'a> {
         let Some(failure) = desired.failure(&key) else {
             return self.write(gateway, name, EntryBody::HttpRoute(Box::new(route)), desired);
         };
-        // The stored entry may lack a guard, so then the route's requests must fail.
+        // Fail closed if the stored entry may lack an access restriction.
         let stored =
             desired.snapshot.entries.get(&key).and_then(|stored| unordered(&key, entry::rules(stored)));
         let must_close =
@@ -205,7 +206,7 @@ impl<'a> Route<'a> {
             }
             rule.priority = priority;
         }
-        // The first failure is the one to report.
+        // Report the original failure, not that of the fallback.
         if must_close {
             route.external_services.clear();
             let defaults =
@@ -217,7 +218,7 @@ impl<'a> Route<'a> {
         Err(Problem::new("Pending", failure))
     }
 
-    /// Adds an entry of the route. The error says why it is not in effect.
+    /// Adds an entry of the route to the desired state. Returns an error while it is not in effect.
     fn write(
         &self,
         gateway: &Gateway<'_>,

@@ -1,4 +1,4 @@
-//! Makes a `service-router` entry of the translated rules of a Service's routes.
+//! Builds a `service-router` entry from the translated rules of a Service's routes.
 
 use super::{
     entry,
@@ -20,20 +20,20 @@ use types::entry::{
 /// The status for requests that match no rule.
 const NOT_FOUND: u32 = 404;
 
-/// What one route adds to the router of a Service.
+/// One route's contribution to the router of a Service.
 pub(super) struct Part {
-    /// The Consul namespace of the callers that it is limited to.
+    /// For a consumer route, the Consul namespace of the callers that it applies to.
     consumer: Option<String>,
     routes: Vec<(Precedence, Route)>,
-    /// Why the route is not accepted. All its requests fail then.
+    /// Why the route is not accepted. If set, all its requests fail.
     pub(super) rejected: Option<Problem>,
     pub(super) unresolved: Option<Problem>,
-    /// The Services that it sends requests to.
+    /// The route's backend Services.
     pub(super) services: BTreeSet<Key>,
 }
 
 impl Part {
-    /// `port` is that of the Service, if the route names one.
+    /// `port` is the parent Service's port, if the route specifies one.
     pub(super) fn new(
         release: &Release,
         (route, service): (&Key, &Key),
@@ -75,9 +75,9 @@ impl Part {
     }
 }
 
-/// The router of a service with these routes, the oldest first.
+/// Builds a service's router from its routes, which are ordered oldest first.
 pub(super) fn body(parts: &[&Part]) -> EntryBody {
-    // The routes of a consumer replace those of the Service's own namespace, also for requests that they do not match.
+    // For callers in their namespace, consumer routes replace the producer's routes entirely, even for unmatched requests.
     let consumers: BTreeSet<_> = parts.iter().filter_map(|part| part.consumer.as_deref()).collect();
     let mut routes = Vec::new();
     for consumer in consumers {
@@ -90,7 +90,7 @@ pub(super) fn body(parts: &[&Part]) -> EntryBody {
     router(routes, if has_own { NOT_FOUND } else { 0 })
 }
 
-/// The `stored` router, except that the requests of rejected routes fail. `None` if no route is rejected.
+/// Returns the `stored` router, changed to fail the requests of rejected routes. `None` if no route is rejected.
 pub(super) fn closed(parts: &[&Part], stored: Option<&ConfigEntry>) -> Option<EntryBody> {
     let rejected = parts.iter().filter(|part| part.rejected.is_some());
     let mut routes: Vec<_> = rejected.flat_map(|part| &part.routes).map(|(_, route)| route.clone()).collect();
@@ -135,7 +135,7 @@ fn destination(kind: Kind, mut rule: HttpRule) -> RouteDestination {
     let (mut valid, mut invalid, mut total) = (Vec::<HttpService>::new(), 0, 0);
     for service in std::mem::take(&mut rule.services) {
         total += service.weight;
-        // Two ports of a Service may lead to one destination, which can have only one split.
+        // Two ports of a Service may resolve to the same destination, which may appear in only one split.
         let is_same = |other: &HttpService| *other == HttpService { weight: other.weight, ..service.clone() };
         match valid.iter().position(is_same) {
             Some(i) => valid[i].weight += service.weight,
@@ -149,7 +149,7 @@ fn destination(kind: Kind, mut rule: HttpRule) -> RouteDestination {
         to.splits = api_gateway::splitter(&rule).splits;
     }
     if invalid > 0 {
-        // A split cannot respond, so a fault takes the share of invalid backends.
+        // A split cannot return a direct response, so fault injection aborts the traffic share of invalid backends.
         let (status, percent) =
             (failing::status(kind), Some(Decimal((Decimal::HUNDRED.0 * invalid / total).max(1))));
         let abort = FaultAbort { status, percent, ..FaultAbort::default() };

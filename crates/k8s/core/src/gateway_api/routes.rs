@@ -1,4 +1,4 @@
-//! Attaches routes to listeners, and makes their statuses.
+//! Attaches routes to listeners, and builds their statuses.
 
 use super::{
     changes::Desired,
@@ -92,7 +92,7 @@ fn attach_to_gateways<'a>(
     reports
 }
 
-/// Closes the entries of a malformed route, and reports that for the parents that it names or had.
+/// Makes the entries of a malformed route fail closed, and reports the error for its current or previous parents.
 fn refuse<'a>(
     object: &'a Object,
     malformed: &'a Malformed,
@@ -112,7 +112,7 @@ fn refuse<'a>(
     references.map(|reference| (reference, Condition::refused(&problem))).collect()
 }
 
-/// Items keep their places. Controllers that each move their own to the end would never stop writing.
+/// Updates `status.parents` in place. Controllers that each moved their items to the end would rewrite the status forever.
 fn report(
     route: &Object,
     reports: Reports<'_>,
@@ -124,15 +124,15 @@ fn report(
         is_foreign(item) || reports.iter().any(|(reference, _)| item.parent_ref == **reference)
     });
     for (reference, conditions) in reports {
-        let place = parents.iter().position(|item| !is_foreign(item) && item.parent_ref == *reference);
-        let old = place.and_then(|i| parents[i].conditions.as_deref());
+        let index = parents.iter().position(|item| !is_foreign(item) && item.parent_ref == *reference);
+        let old = index.and_then(|i| parents[i].conditions.as_deref());
         let item = ParentStatus {
             parent_ref: reference.clone(),
             controller_name: CONTROLLER.to_owned(),
             conditions: Some(statuses.conditions(route, old, &conditions)),
             ..ParentStatus::default()
         };
-        match place {
+        match index {
             Some(i) => parents[i] = item,
             None => parents.push(item),
         }
@@ -146,7 +146,7 @@ fn parent_of(route: &Key, reference: &Reference) -> Option<Key> {
     kinds.find(|kind| reference.is(*kind, Kind::Gateway)).map(|kind| reference.target(kind, route))
 }
 
-/// The Gateway that serves the listeners of that parent.
+/// Returns the Gateway that a parent reference resolves to, directly or through a ListenerSet.
 fn gateway_of(snapshot: &Snapshot, route: &Key, reference: &Reference) -> Option<Key> {
     let parent = parent_of(route, reference)?;
     match parent.kind == Kind::Gateway {
@@ -155,7 +155,8 @@ fn gateway_of(snapshot: &Snapshot, route: &Key, reference: &Reference) -> Option
     }
 }
 
-/// Why none of a route's listeners is served. Their messages may name objects that the route's owner cannot read.
+/// Returns why none of a route's listeners is served. The listeners' own messages may name objects that the route's owner cannot
+/// read.
 fn not_served<'l>(
     gateway: &Gateway<'_>,
     listeners: impl Iterator<Item = &'l Listener<'l>>,
@@ -210,7 +211,7 @@ impl<'a> Route<'a> {
             let rejected = selected.as_ref().err().or(self.rules.rejected.as_ref());
             let rejected = rejected.or(problem.filter(|problem| problem.reason == "NotAllowedByListeners"));
             let wrong_protocol = problem.filter(|problem| problem.reason == "UnsupportedProtocol");
-            // A service that does not exist has no protocol either, which is not the cause.
+            // Prefer reporting an unreachable backend: a missing service also causes a protocol error, which is only a symptom.
             let unreachable = self.rules.unreachable.as_ref();
             let not_served = not_served(gateway, listeners(), desired.snapshot);
             [
@@ -265,7 +266,7 @@ impl<'a> Route<'a> {
     fn hosts<'h>(&'h self, gateway: &Gateway<'_>, listener: &Listener<'h>) -> Vec<&'h str> {
         let narrower = gateway.listeners.iter().filter(|other| {
             other.port == listener.port
-                && other.has_its_hostname()
+                && other.reserves_hostname()
                 && other.hostname != listener.hostname
                 && covers(listener.hostname, other.hostname)
         });

@@ -18,13 +18,13 @@ use super::{
 use std::collections::{BTreeMap, BTreeSet};
 use types::entry::{HttpMatch, HttpRule, HttpService, Mirror, ServiceRef};
 
-/// Whose proxies apply a route.
+/// The proxies that a route applies to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Callers {
     Gateway,
     /// All sidecars that call a Service in the route's namespace.
     All,
-    /// The sidecars in the route's namespace that call a Service in another.
+    /// The sidecars in the route's namespace that call a Service in another namespace.
     OwnNamespace,
 }
 
@@ -33,11 +33,12 @@ pub(super) enum Callers {
 pub(super) struct Rules {
     /// One rule for each match.
     pub(super) rules: Vec<Rule>,
-    /// Why the route is not accepted. None of its rules has `Services` then.
+    /// Why the route is not accepted. If set, no rule has `Services`.
     pub(super) rejected: Option<Problem>,
     /// The first reference that cannot be resolved.
     pub(super) unresolved: Option<Problem>,
-    /// The first backend in the mesh that leads to no instance. It stays in the rules, so that it serves as soon as it has one.
+    /// The problem with the first mesh backend that has no instances. The backend stays in the rules, so that it serves as soon as an
+    /// instance appears.
     pub(super) unreachable: Option<Problem>,
     /// The services of the rules that are outside the mesh, by name.
     pub(super) externals: BTreeMap<String, External>,
@@ -46,14 +47,14 @@ pub(super) struct Rules {
 }
 
 pub(super) struct Rule {
-    /// It has one match, or none in a TCPRoute or TLSRoute.
+    /// The config entry rule. It has one match, or none for a TCPRoute or TLSRoute.
     pub(super) entry: HttpRule,
-    /// The match that decides its precedence.
+    /// The match that determines the rule's precedence.
     pub(super) ranked: HttpMatch,
 }
 
 impl Rules {
-    /// Whether the route refuses some requests, which an earlier version of it may have served.
+    /// Whether the route denies some requests. A previously stored version may still allow them.
     pub(super) fn is_guarded(&self) -> bool {
         self.rejected.is_some() || self.rules.iter().any(|rule| rule.entry.authenticates())
     }
@@ -98,7 +99,7 @@ pub(super) fn translate(
         }
     }
     if rejected.is_some() {
-        // If the route were just left out, a broader route would serve the requests that its filters are to guard.
+        // Fail closed: omitting the route would let a broader route serve the requests that its filters should restrict.
         rules = specs.iter().flat_map(|spec| translator.failing_rules(spec)).collect();
         rules.retain(|rule| validate(std::slice::from_ref(rule)).is_ok());
     }
@@ -113,7 +114,7 @@ fn lacks_backend(rule: &HttpRule) -> bool {
     rule.services.is_empty() && !rule.responds()
 }
 
-/// Makes the proxy answer the requests of a rule that has no valid backend.
+/// Sets an error response on a rule that has no valid backend.
 fn fail_without_backend(route: Kind, rule: &mut HttpRule) {
     if matches!(route, Kind::HTTPRoute | Kind::GRPCRoute) && lacks_backend(rule) {
         *rule = failing::rule(route, rule);
@@ -147,14 +148,14 @@ impl Translator<'_, '_> {
         if rule_count > 1 || services.len() > 1 {
             return Err(format!("a {} can have only one rule with one backend", self.route.kind));
         }
-        // Otherwise a route with a wider hostname would get its connections.
+        // Keep a TLSRoute without valid backends, or a route with a broader hostname would receive its connections.
         if services.is_empty() && self.route.kind == Kind::TLSRoute {
             services.push(self.invalid_backend());
         }
         Ok(vec![Rule { entry: HttpRule { services, ..HttpRule::default() }, ranked: HttpMatch::default() }])
     }
 
-    /// The `Services` of a rule; none unless one of them is valid.
+    /// Returns the weighted `Services` of a rule. Empty if no backend is valid.
     fn weighted(&mut self, backends: &[BackendRef]) -> Result<Vec<HttpService>, String> {
         let mut services = Vec::new();
         let mut has_valid = false;
@@ -210,7 +211,7 @@ impl Translator<'_, '_> {
         Ok(rules)
     }
 
-    /// False only if no filter of the rule can be meant to make its paths ignore case.
+    /// Whether a filter of the rule might make path matching case-insensitive. True when in doubt.
     fn may_ignore_case(&self, spec: &RuleSpec) -> bool {
         let Ok(action) = &spec.action.0 else { return true };
         let references = action.filters.iter().flat_map(|filter| &filter.extension_ref);
@@ -223,7 +224,7 @@ impl Translator<'_, '_> {
         })
     }
 
-    /// Rules without `Services` for all requests that the rule `spec` may be meant to match.
+    /// Builds rules without `Services` that cover every request that `spec` could be intended to match.
     fn failing_rules(&self, spec: &RuleSpec) -> Vec<Rule> {
         let may_ignore_case = self.may_ignore_case(spec);
         let mut rules = Vec::new();
@@ -241,7 +242,7 @@ impl Translator<'_, '_> {
         rules
     }
 
-    /// A mirror of a RoutePolicyFilter with its Consul namespace, unless it needs a grant that does not exist.
+    /// Resolves the Consul namespace of a RoutePolicyFilter's mirror. Returns `None` if a required ReferenceGrant is missing.
     pub(super) fn mirror(&mut self, mirror: Mirror) -> Option<Mirror> {
         let namespace =
             if mirror.namespace.is_empty() { self.route.namespace.as_str() } else { &mirror.namespace };
@@ -250,21 +251,21 @@ impl Translator<'_, '_> {
         Some(Mirror { namespace: self.backends.release.namespaces.of(&key.namespace).into(), ..mirror })
     }
 
-    /// The backend of a `RequestMirror`, unless it must get no requests.
+    /// Resolves the backend of a `RequestMirror`. Returns `None` if it must not receive requests.
     pub(super) fn mirror_backend(&mut self, reference: &Reference) -> Option<ServiceRef> {
         let name = self.backend(reference)?.name;
         let external = self.out.externals.get(name.as_str());
         (!external.is_some_and(External::has_invalid_policy)).then_some(name)
     }
 
-    /// The item of `Services` for a backend, unless it is unresolved.
+    /// Resolves a backend reference to a `Services` item, or `None` if it cannot be resolved.
     fn backend(&mut self, reference: &Reference) -> Option<HttpService> {
         self.service(reference).map_err(|problem| self.note(problem)).ok()
     }
 
     fn service(&mut self, reference: &Reference) -> Result<HttpService, Problem> {
         let port = reference.port.unwrap_or(0);
-        // A route that moves only the calls of its own namespace gives them nothing that they could not dial.
+        // A consumer route needs no grant: it only reroutes its own namespace's calls, to services that it could dial anyway.
         let needs_grant = self.callers != Callers::OwnNamespace;
         let key = self.backends.find(self.route, reference, needs_grant)?;
         if self.callers != Callers::Gateway {

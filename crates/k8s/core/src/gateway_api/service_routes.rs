@@ -1,4 +1,4 @@
-//! Attaches routes to Services, whose `service-router` entries they become.
+//! Attaches routes to Services and translates them into `service-router` entries.
 
 use super::{
     changes::Desired,
@@ -21,7 +21,7 @@ use crate::install::NamespaceMapping;
 use std::collections::BTreeMap;
 use types::entry::EntryKind;
 
-/// The metadata of a router with the cluster IP that leads to it. The registration controller assigns the address.
+/// The router's metadata key for its Service's cluster IP. The registration controller assigns that address as a virtual IP.
 pub const CLUSTER_IP_META: &str = "k8s-cluster-ip";
 
 const KINDS: [Kind; 2] = [Kind::HTTPRoute, Kind::GRPCRoute];
@@ -66,7 +66,7 @@ fn cluster_ip(service: &Service) -> Option<&str> {
     service.spec.cluster_ips.iter().map(String::as_str).find(|address| address.contains('.'))
 }
 
-/// A router does not record which of its rules are a malformed route's, so it stays as it is.
+/// Freezes the routers of a malformed route, because a router does not record which rules came from which route.
 fn freeze_routers(route: &Object, desired: &mut Desired<'_>) {
     let ours = route.status.parents.iter().flatten().filter(|item| item.controller_name == CONTROLLER);
     for service in ours.filter_map(|item| parent_of(&route.key, &item.parent_ref)) {
@@ -93,7 +93,7 @@ pub(super) fn attach<'a>(desired: &mut Desired<'a>) -> Reports<'a> {
             else {
                 continue;
             };
-            // Without namespace mirroring, Services of several namespaces have one name in the mesh.
+            // Without namespace mirroring, Services in different namespaces can map to the same mesh name.
             let rival = parents.get(&router_of(release, &service)).filter(|parent| parent.key != service);
             let outcome = match rival {
                 Some(rival) => Err(Problem::new("Conflicted", format!("{} has an older route", rival.key))),
@@ -126,7 +126,7 @@ pub(super) fn attach<'a>(desired: &mut Desired<'a>) -> Reports<'a> {
     reports
 }
 
-/// Fails unless calls to what the reference names pass a router that this release may write.
+/// Fails unless calls to the referenced Service go through a router that this release may write.
 fn check(desired: &mut Desired<'_>, route: &Key, key: &Key, reference: &Reference) -> Result<(), Problem> {
     let (release, snapshot) = (desired.release, desired.snapshot);
     let no_parent = |why: &str| Problem::new("NoMatchingParent", format!("{key} {why}"));
@@ -174,9 +174,9 @@ fn check(desired: &mut Desired<'_>, route: &Key, key: &Key, reference: &Referenc
 
 impl<'a> Parent<'a> {
     fn serve(mut self, entry: EntryKey, desired: &mut Desired<'_>, reports: &mut Reports<'a>) {
-        // If no pod has the Service's name, a call that the router leaves to the service fails.
+        // If no pod is registered under the Service's name, requests routed to the service itself fail.
         if !desired.backends.membership.is_named(&self.key) {
-            // A service without pods loses its name too, and keeps its routes.
+            // A service scaled to zero also disappears from the catalog, but must keep its existing routes.
             let is_new = !desired.snapshot.entries.contains_key(&entry);
             let message =
                 format!("the mesh has no service {}: the Service's pods have other names", self.key.name);
@@ -218,7 +218,7 @@ impl<'a> Parent<'a> {
         self.routes.iter().any(|route| route.key.namespace == self.key.namespace)
     }
 
-    /// Adds the router. The error says why it is not in effect.
+    /// Adds the router to the desired state. Returns an error while it is not in effect.
     fn write(&self, key: EntryKey, desired: &mut Desired<'_>) -> Result<(), String> {
         let snapshot = desired.snapshot;
         let stored = snapshot.entries.get(&key);
@@ -252,7 +252,7 @@ impl<'a> Parent<'a> {
             let address = service.and_then(cluster_ip).filter(|_| self.has_own_route());
             return desired.entry(&self.key, &sources, with_address(router::body(&parts), address)).map(drop);
         };
-        // The stored entry may serve requests that a refused filter is to guard.
+        // Fail closed: the stored entry may allow requests that a rejected filter should restrict.
         match router::closed(&parts, stored) {
             Some(body) => {
                 let address = stored.and_then(|stored| Some(stored.meta.get(CLUSTER_IP_META)?.as_str()));

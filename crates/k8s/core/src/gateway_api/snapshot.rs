@@ -15,12 +15,12 @@ use std::{
 };
 use types::entry::ConfigEntry;
 
-/// What the catalog has for the name of a Service with a ready endpoint.
+/// The result of looking up in the catalog a Service that has a ready endpoint.
 #[derive(Clone, Debug)]
 pub enum Instances {
-    /// It has instances, or an entry sends its requests to another service.
+    /// The service has instances, or a config entry sends its requests to another service.
     Found,
-    /// It has none. The endpoint is registered under these other names, if any.
+    /// The service has no instances. Holds any other names under which the endpoint is registered.
     Missing(Vec<String>),
 }
 
@@ -29,17 +29,17 @@ pub enum Instances {
 pub struct Snapshot {
     /// The kinds that the cluster serves.
     pub served: BTreeSet<Kind>,
-    /// The objects of those kinds.
+    /// The objects of all served kinds.
     pub objects: BTreeMap<Key, Arc<Object>>,
-    /// The CRDs that an earlier plan has asked for, read after the objects.
+    /// The CRDs that an earlier plan requested. They are read after the objects.
     pub crds: BTreeMap<Kind, Crd>,
     /// The config entries of the kinds that the controller writes, in all namespaces.
     pub entries: BTreeMap<EntryKey, ConfigEntry>,
     /// The pods and EndpointSlices, once they have been listed.
     pub endpoints: Option<Endpoints>,
-    /// Whether the mesh has an entry or an instance for each name that an earlier plan has asked about.
+    /// For each name that an earlier plan requested, whether the mesh has an entry or instance of that name.
     pub mesh_names: BTreeMap<MeshName, bool>,
-    /// The answer for each name and endpoint that an earlier plan has asked about.
+    /// The catalog lookup result for each name and endpoint that an earlier plan requested.
     pub instances: BTreeMap<(MeshName, IpAddr), Instances>,
     /// The errors of the latest writes.
     pub failures: BTreeMap<Target, String>,
@@ -50,7 +50,7 @@ impl Snapshot {
         self.objects.get(key).map(Arc::as_ref)
     }
 
-    /// The content of an object. If that is missing or malformed, the problem has this reason.
+    /// Returns an object's content, or a problem with `reason` if the object is missing or malformed.
     pub(super) fn require<T: Content>(&self, key: &Key, reason: &'static str) -> Result<&T, Problem> {
         let object = self.get(key).ok_or_else(|| Problem::new(reason, format!("{key} does not exist")))?;
         object.content().map_err(|malformed| Problem::malformed(reason, &malformed.message))

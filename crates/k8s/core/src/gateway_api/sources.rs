@@ -1,7 +1,7 @@
-//! The objects that a config entry was derived from, as its metadata records them.
+//! Tracks the source objects of a config entry in its metadata.
 //!
-//! Gateway API objects have no finalizer, so a deleted object is just missing from the snapshot. The record tells, also after
-//! a restart, whether it was deleted by itself or with its CRD.
+//! Gateway API objects have no finalizer, so a deleted object is simply missing from the snapshot. The metadata shows, even after a
+//! restart, whether the object was deleted individually or together with its CRD.
 
 use super::{
     entry,
@@ -16,7 +16,7 @@ use types::{
     record::Map,
 };
 
-/// The kinds without which an entry would not be written.
+/// The kinds of source objects that an entry cannot exist without.
 const REQUIRED: [Kind; 8] = [
     Kind::Service,
     Kind::GatewayClassConfig,
@@ -32,7 +32,7 @@ fn meta_key(kind: Kind) -> Str {
     format!("k8s-source-{}", kind.to_string().to_lowercase()).into()
 }
 
-/// Records `NAMESPACE/NAME@CREATED` of an object in an entry's metadata, which has room for one of each kind.
+/// Records a source object as `NAMESPACE/NAME@CREATED` in an entry's metadata, which holds one object per kind.
 pub(super) fn record(meta: &mut Map, snapshot: &Snapshot, key: &Key) {
     if let Some(object) = snapshot.objects.get(key) {
         let created = &object.metadata.creation_timestamp;
@@ -47,16 +47,16 @@ fn recorded(entry: &ConfigEntry, kind: Kind) -> Option<(Key, &str)> {
     Some((Key::new(kind, namespace, name), created))
 }
 
-/// What becomes of the entries of an object that a malformed object affects, instead of their deletion.
+/// How entries affected by a malformed object are handled instead of being deleted.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Hold {
-    /// They stay as they are.
+    /// The entries are left unchanged.
     Frozen,
-    /// They stay, but deny all requests.
+    /// The entries are rewritten to deny all requests.
     Closed,
 }
 
-/// Decides whether stored entries must stay as they are. While a CRD is unknown, they must.
+/// Decides whether stored entries must be preserved. They always are while the state of a relevant CRD is unknown.
 pub(super) struct Sources<'a> {
     snapshot: &'a Snapshot,
     /// The kinds whose CRD was needed and is not in the snapshot.
@@ -77,14 +77,14 @@ impl<'a> Sources<'a> {
         self.holds.contains_key(key)
     }
 
-    /// The strictest hold on the objects of an entry, unless one of them was deleted.
+    /// Returns the strictest hold on an entry's source objects, or `None` if one of them was deleted.
     pub(super) fn hold_on(&self, entry: &ConfigEntry) -> Option<Hold> {
         let keys = || REQUIRED.into_iter().filter_map(|kind| Some(recorded(entry, kind)?.0));
         let hold = keys().filter_map(|key| self.holds.get(&key).copied()).max();
         hold.filter(|_| !keys().any(|key| self.is_missing(&key)))
     }
 
-    /// Whether the CRD of a kind may have been deleted since an object was `created`. Without a time, whether it is deleted now.
+    /// Whether a kind's CRD may have been deleted since `created`. If `created` is `None`, whether the CRD is currently deleted.
     fn is_lost(&mut self, kind: Kind, created: Option<&str>) -> bool {
         if !self.snapshot.served.contains(&kind) {
             return true;
@@ -109,11 +109,11 @@ impl<'a> Sources<'a> {
             .is_some_and(|(key, created)| self.is_missing(&key) && self.is_lost(kind, Some(created)))
     }
 
-    /// Whether an entry that is no longer wanted stays: one of its objects was deleted with its CRD, and none by itself.
+    /// Whether to keep a stale entry: a source object was deleted with its CRD, and none was deleted individually.
     pub(super) fn keeps(&mut self, entry: &ConfigEntry) -> bool {
         let mut missing: Vec<_> = REQUIRED.into_iter().filter_map(|kind| recorded(entry, kind)).collect();
         if missing.is_empty() {
-            // Earlier versions recorded nothing.
+            // Entries written by earlier releases have no source metadata.
             let route = match &entry.body {
                 EntryBody::HttpRoute(_) => Some(Kind::HTTPRoute),
                 EntryBody::TcpRoute(route) if !route.server_names.is_empty() => Some(Kind::TLSRoute),
@@ -133,7 +133,7 @@ impl<'a> Sources<'a> {
         missing.iter().all(|(key, created)| self.is_lost(key.kind, Some(created)))
     }
 
-    /// Gives the external services of a `new` route the TLS that they have lost because the BackendTLSPolicy CRD was deleted.
+    /// Restores the TLS settings that the external services of the route `new` lost because the BackendTLSPolicy CRD was deleted.
     pub(super) fn keep_tls(&mut self, new: &mut ConfigEntry) {
         let kind = Kind::BackendTLSPolicy;
         let Some(stored) = self.snapshot.entries.get(&EntryKey::of(new)) else { return };
@@ -175,7 +175,7 @@ fn is_plaintext(external: &ExternalService) -> bool {
     external.tls.is_none() && !external.unresolved
 }
 
-/// Whether a listener has each of the guards that a GatewayPolicy can set.
+/// Returns, for each access restriction that a GatewayPolicy can set, whether the listener has it.
 pub(super) fn guards(listener: &ApiGatewayListener) -> [bool; 3] {
     [default_jwt(listener).is_some(), override_jwt(listener).is_some(), !listener.access.is_empty()]
 }

@@ -1,7 +1,7 @@
 //! The fields of Kubernetes objects that the controller reads, named as in their API references.
 //!
-//! Later versions of the Gateway API add fields and values, so most structs ignore unknown fields. Those of policies and grants
-//! refuse them, because an ignored condition widens access.
+//! Later versions of the Gateway API add fields and values, so most structs ignore unknown fields. Policies and grants
+//! reject them, because an ignored condition widens access.
 
 /// Declares structs with camel-case keys.
 macro_rules! structs {

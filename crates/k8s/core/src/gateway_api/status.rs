@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 
 const MESSAGE_CHARS_MAX: usize = 1024;
 
-/// The reason and message of a condition that is not in its good state.
+/// The reason and message of a failing condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Problem {
     pub(super) reason: &'static str,
     pub(super) message: String,
-    /// A malformed object causes it, so it must lead to no deletion.
+    /// Whether the cause is a malformed object. Such a problem must not trigger deletions.
     pub(super) is_malformed: bool,
 }
 
@@ -28,7 +28,7 @@ impl Problem {
         Self { is_malformed: true, ..Self::new(reason, message) }
     }
 
-    /// The same cause, for another condition.
+    /// Returns a copy with a different reason, for use in another condition.
     pub(super) fn with_reason(&self, reason: &'static str) -> Self {
         Self { reason, ..self.clone() }
     }
@@ -82,7 +82,7 @@ impl<'a> Statuses<'a> {
         Self { now, patches: Vec::new() }
     }
 
-    /// Updates a list of conditions of `object`. Other types are kept, and so is the time of an unchanged status.
+    /// Merges into a condition list of `object`. Keeps conditions of other types, and the transition time if the status is unchanged.
     pub(super) fn conditions(
         &self,
         object: &Object,
@@ -156,7 +156,7 @@ impl<'a> Statuses<'a> {
     }
 }
 
-/// A missing `old` value is empty or 0.
+/// Whether `new` is set and differs from `old`. A missing `old` counts as the default value.
 fn differs<T: Default + PartialEq>(new: &Option<T>, old: &Option<T>) -> bool {
     new.as_ref().is_some_and(|new| new != old.as_ref().unwrap_or(&T::default()))
 }

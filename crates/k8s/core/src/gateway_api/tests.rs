@@ -19,7 +19,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use observed::{Observed, entry_key, items, plan, text};
 use serde_json::json;
 
-/// A cluster and servers that apply every plan.
+/// A simulated Kubernetes cluster and servers that apply every plan.
 struct World {
     release: Release,
     snapshot: Observed,
@@ -33,7 +33,7 @@ fn release(namespaces: NamespaceMapping, values: Value) -> Result<Release, Strin
 }
 
 impl World {
-    /// Has Gateway `edge/gw` and Service `edge/web`.
+    /// Builds a world with Gateway `edge/gw` and Service `edge/web`.
     fn new(listeners: Value) -> Self {
         let release = release(NamespaceMapping::Mirror { prefix: String::new() }, Value::Null).unwrap();
         let crds = Kind::ALL.map(|kind| (kind, Crd::Installed { created: "0000".into() })).into();
@@ -88,7 +88,7 @@ impl World {
         self.snapshot.objects.get_mut(&key(kind, path)).unwrap()
     }
 
-    /// Applies plans until one is empty. The time differs in each, so a status that depends on it never settles.
+    /// Applies plans until one is empty. Each plan gets a different time, so a time-dependent status never converges.
     fn settle(&mut self) {
         for round in 0..4 {
             let Plan { changes, statuses, .. } = plan(&self.release, &self.snapshot, &format!("t{round}"));
@@ -137,9 +137,9 @@ impl World {
     }
 
     /// The status and reason of a condition. `place` is a JSON pointer into the object's status.
-    fn condition(&mut self, kind: Kind, path: &str, place: &str, condition: &str) -> String {
+    fn condition(&mut self, kind: Kind, path: &str, pointer: &str, condition: &str) -> String {
         self.settle();
-        let list = items(&self.object(kind, path)["status"].pointer(place).unwrap()["conditions"]);
+        let list = items(&self.object(kind, path)["status"].pointer(pointer).unwrap()["conditions"]);
         let found = list.iter().find(|c| c["type"] == condition).unwrap();
         assert_eq!(found["observedGeneration"], 3);
         format!("{} {}", found["status"], found["reason"]).replace('"', "")
@@ -152,7 +152,7 @@ impl World {
         }
     }
 
-    /// The condition once the Gateway has a ready pod.
+    /// Returns a route's condition after the Gateway has a ready pod.
     fn of_route(&mut self, path: &str, condition: &str) -> String {
         self.start_pod();
         self.condition(Kind::HTTPRoute, path, "/parents/0", condition)

@@ -36,7 +36,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 const NAME_LABEL: &str = "gateway.consul.hashicorp.com/name";
 
-/// A pod can mount only the Secrets of its own namespace. This is the copy of one from another namespace.
+/// Returns the key of the local copy of a Secret from another namespace. Pods can mount only Secrets of their own namespace.
 pub(super) fn copy_key(own: &Key, certificate: &Certificate<'_>) -> Option<Key> {
     let source = &certificate.key;
     (source.namespace != own.namespace).then(|| {
@@ -56,7 +56,7 @@ pub(super) fn exists(gateway: &Object, desired: &Desired<'_>) -> bool {
     found.is_some_and(|found| found.metadata.annotation(RELEASE_ANNOTATION) == Some(&desired.release.name))
 }
 
-/// Adds the objects. The error says why clients reach no pod yet.
+/// Adds the objects to the desired state. Returns an error while clients cannot reach any pod.
 pub(super) fn build(
     gateway: &Gateway<'_>,
     config: &Config,
@@ -64,15 +64,15 @@ pub(super) fn build(
 ) -> Result<(), Problem> {
     let name = &gateway.key.name;
     let found = existing_deployment(gateway, desired.snapshot);
-    let listeners = gateway.listeners.iter().filter(|l| l.route_kind.is_some() && l.has_its_hostname());
+    let listeners = gateway.listeners.iter().filter(|l| l.route_kind.is_some() && l.reserves_hostname());
     let ports = listeners.map(|listener| (listener.port, listener.container_port)).collect();
     let workload = Workload { gateway, config, release: desired.release, ports };
 
     let account = ServiceAccount { metadata: workload.metadata(name), ..ServiceAccount::default() };
     let deployment = workload.deployment(found.and_then(|found| found.spec.replicas));
     let mut objects = BTreeMap::from([
-        (gateway.namesake(Kind::ServiceAccount), manifest::of(account)),
-        (gateway.namesake(Kind::Deployment), manifest::of(deployment)),
+        (gateway.owned_key(Kind::ServiceAccount), manifest::of(account)),
+        (gateway.owned_key(Kind::Deployment), manifest::of(deployment)),
     ]);
     for certificate in gateway.certificates() {
         if let Some(copy) = copy_key(gateway.key, certificate) {
@@ -94,7 +94,7 @@ pub(super) fn build(
     addresses::check_assigned(existing, address)
 }
 
-/// A problem while some listeners wait for new pods. The other listeners are served meanwhile.
+/// Returns a problem while some listeners wait for new pods. The other listeners keep serving.
 pub(super) fn pending_rollout(gateway: &Gateway<'_>, snapshot: &Snapshot) -> Option<Problem> {
     gateway.certificates().any(|certificate| !certificate.is_mounted).then(|| {
         let message = format!("a new certificate waits for the rollout of Deployment {}", gateway.key.name);
@@ -102,7 +102,7 @@ pub(super) fn pending_rollout(gateway: &Gateway<'_>, snapshot: &Snapshot) -> Opt
     })
 }
 
-/// Adds to the message why Kubernetes creates no pod, if it does not.
+/// Appends the cause to `message` if Kubernetes fails to create the pods.
 fn waiting_for_pods(deployment: Option<&built_in::Deployment>, message: String) -> Problem {
     let mut conditions = deployment.iter().flat_map(|found| &found.status.conditions);
     match conditions.find(|one| one.r#type == "ReplicaFailure" && one.status == "True") {
@@ -119,18 +119,18 @@ fn existing_deployment<'a>(
     gateway: &Gateway<'_>,
     snapshot: &'a Snapshot,
 ) -> Option<&'a built_in::Deployment> {
-    snapshot.get(&gateway.namesake(Kind::Deployment))?.content().ok()
+    snapshot.get(&gateway.owned_key(Kind::Deployment))?.content().ok()
 }
 
 pub(super) fn existing_service<'a>(
     gateway: &Gateway<'_>,
     snapshot: &'a Snapshot,
 ) -> Option<&'a built_in::Service> {
-    let service = snapshot.get(&gateway.namesake(Kind::Service))?;
+    let service = snapshot.get(&gateway.owned_key(Kind::Service))?;
     service.content().ok().filter(|_| service.metadata.is_owned_by(&gateway.object.metadata))
 }
 
-/// Inherited labels and annotations cannot configure the mesh.
+/// Filters inherited labels or annotations, so that they cannot configure the mesh.
 fn inherited(given: &Labels) -> Labels {
     given.clone().into_iter().filter(|(name, _)| !name.starts_with(annotations::PREFIX)).collect()
 }
@@ -191,16 +191,17 @@ impl Workload<'_> {
         }
     }
 
-    /// Returns the static address. While that is unusable, the Service stays as it is, and so keeps its current one.
+    /// Adds the Service and returns the static address. If that address is unusable, the Service is left unchanged and keeps its
+    /// current address.
     fn add_service(
         &self,
         existing: Option<&built_in::Service>,
         desired: &mut Desired<'_>,
     ) -> Result<Option<IpAddr>, Problem> {
         let address = addresses::requested(self.gateway.spec, &self.config.service_type(), existing)?;
-        match desired.object(self.gateway.namesake(Kind::Service), manifest::of(self.service(address))) {
+        match desired.object(self.gateway.owned_key(Kind::Service), manifest::of(self.service(address))) {
             None => Ok(address),
-            // The API server quotes the value that it refuses.
+            // The API server's error quotes the rejected value.
             Some(error) if address.is_some_and(|address| error.contains(&address.to_string())) => {
                 Err(Problem::new(addresses::NOT_USABLE, error))
             }

@@ -1,4 +1,4 @@
-//! The pod that is being admitted, and what becomes of it.
+//! The inputs and results of pod admission.
 
 use super::quota::Quotas;
 use crate::{annotations::Invalid, sidecar::INIT};
@@ -14,14 +14,14 @@ pub(crate) fn is_own_container(container: &Container) -> bool {
     container.name != INIT && !container.name.starts_with(SIDECAR)
 }
 
-/// A pod to be created, and its surroundings.
+/// A pod under admission, with its namespace context.
 #[derive(Clone, Copy, Debug)]
 pub struct Target<'a> {
     /// The pod, which may lack a name and a namespace.
     pub pod: &'a Pod,
-    /// Its namespace.
+    /// The pod's namespace.
     pub namespace: &'a str,
-    /// The labels of that namespace.
+    /// The labels of the pod's namespace.
     pub namespace_labels: Option<&'a BTreeMap<String, String>>,
     /// The `service-name` annotation of the pod's ServiceAccount.
     pub account_service_name: Option<&'a str>,
@@ -34,7 +34,7 @@ pub struct Target<'a> {
 pub struct Injection {
     /// The mutated pod.
     pub pod: Pod,
-    /// The changes. Fields that [`Pod`] does not know are left alone.
+    /// The JSON patch. It preserves fields that [`Pod`] does not model.
     pub patch: Patch,
     /// Settings that have no effect or are likely to cause trouble.
     pub warnings: Vec<String>,

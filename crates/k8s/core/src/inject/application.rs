@@ -7,16 +7,16 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::{collections::BTreeSet, net::Ipv4Addr};
 
-/// The variable of the sidecar that holds [`Adapted`]. Earlier injectors would warn about an unknown annotation.
+/// The sidecar's environment variable that stores [`Adapted`]. An annotation would make older injectors warn about an unknown key.
 const ADAPTED_VARIABLE: &str = "PRAETOR_INJECTOR";
 /// The default of `terminationGracePeriodSeconds`.
 pub(super) const DEFAULT_GRACE_SECONDS: i64 = 30;
 
-/// What the injector has done to a pod so far.
+/// A record of the injector's changes to a pod's application containers.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Adapted {
-    /// The names of the containers that it has adapted.
+    /// The names of the containers that are already adapted.
     pub(super) containers: BTreeSet<String>,
     /// The seconds between the pod's deletion and SIGTERM.
     pub(super) delay: i64,
@@ -25,7 +25,7 @@ pub(super) struct Adapted {
 }
 
 impl Adapted {
-    /// `None` for a pod of an earlier injector.
+    /// Returns `None` for a pod injected by an older release.
     pub(super) fn read(spec: &PodSpec) -> Option<Self> {
         serde_json::from_str(containers(spec).find_map(|container| variable(container, ADAPTED_VARIABLE))?)
             .ok()
@@ -49,7 +49,8 @@ impl Adapted {
     }
 }
 
-/// Keeps a container without a `preStop` hook running until clients have learned that the pod is terminating. Returns whether it did.
+/// Adds a `preStop` delay so that the container keeps running until clients learn that the pod is terminating. Skips a container that
+/// already has a hook. Returns whether the delay was added.
 pub(super) fn delay_shutdown(container: &mut Container, seconds: i64) -> bool {
     if seconds == 0 || container.lifecycle.as_ref().is_some_and(|hooks| hooks.pre_stop.is_some()) {
         return false;
@@ -71,7 +72,7 @@ pub(super) fn set_variable(container: &mut Container, name: &str, value: String)
     }
 }
 
-/// Gives every container the address of each upstream. A container's own variable wins, as does an earlier upstream.
+/// Adds environment variables with each upstream's address to every container. On a name conflict, the existing variable wins.
 fn add_upstream_variables<'a>(upstreams: &[Upstream], containers: impl Iterator<Item = &'a mut Container>) {
     let mut variables = Vec::new();
     for upstream in upstreams.iter().filter(|upstream| !upstream.prepared_query) {
@@ -79,7 +80,7 @@ fn add_upstream_variables<'a>(upstreams: &[Upstream], containers: impl Iterator<
         let host = upstream.bind_address.filter(|ip| !ip.is_unspecified());
         let host = host.unwrap_or(Ipv4Addr::LOCALHOST.into());
         for name in [dotted.replace('.', "_"), dotted] {
-            // Before Kubernetes 1.32, any other name makes the pod invalid.
+            // Before Kubernetes 1.32, a variable name with a leading digit or special characters makes the pod invalid.
             if !name.starts_with(|c: char| c.is_ascii_digit())
                 && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == '.')
             {

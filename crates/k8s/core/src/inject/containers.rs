@@ -165,7 +165,7 @@ impl Proxy {
     }
 }
 
-/// Refuses a pod that uses the sidecar's user ID or names.
+/// Rejects a pod that uses the sidecar's user ID or reserved names.
 pub(super) fn check_conflicts(spec: &PodSpec) -> Result<(), Refusal> {
     let pod_user = spec.security_context.as_ref().and_then(|context| context.run_as_user);
     for container in spec.containers.iter().chain(spec.init_containers.iter().flatten()) {
@@ -183,7 +183,7 @@ pub(super) fn check_conflicts(spec: &PodSpec) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Refuses two listeners of the sidecar on one port, and warns about container ports that the sidecar takes.
+/// Rejects two sidecar listeners on the same port, and warns about container ports that conflict with the sidecar's.
 pub(super) fn check_ports(
     reader: &Reader<'_>,
     proxies: &[Proxy],

@@ -8,9 +8,9 @@ use crate::{
 use k8s_openapi::api::core::v1::{Pod, PodReadinessGate};
 use serde_json::json;
 
-/// The readiness gate that keeps traffic from a copy. Nothing sets its condition.
+/// The readiness gate that keeps traffic away from a debug copy. Its condition is never set.
 const GATE: &str = "accepts-traffic";
-/// How to make a copy that starts.
+/// Advice on creating a debug copy that can start.
 pub const COPY_REMEDY: &str = "Run `kubectl debug --copy-to` with --keep-annotations for a copy that gets no traffic, or with \
     --keep-labels --keep-annotations for one that does.";
 
@@ -29,11 +29,11 @@ pub fn is_copy(pod: &Pod) -> bool {
     gates.any(|gate| gate.condition_type == key(GATE))
 }
 
-/// Gives a copy the labels without which it is not registered. It never becomes ready, because labels are dropped to keep
-/// traffic away. `None` for any other pod.
+/// Restores the labels that a debug copy needs to be registered. The copy is kept unready, because `kubectl debug` drops labels to
+/// keep traffic away. Returns `None` if the pod is not a copy.
 ///
 /// # Errors
-/// The copy has also lost the annotations, which its registration is made from.
+/// The copy also lacks the annotations that its registration is built from.
 pub fn admit_copy(before: &Pod) -> Result<Option<Injection>, Refusal> {
     if !has_sidecar(before) {
         return Ok(None);

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{PodDNSConfig, PodDNSConfigOption, PodSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
 const NAME: &str = "consul-dns";
-/// Kubernetes refuses more.
+/// Kubernetes' limit on name servers per pod.
 const NAMESERVERS_MAX: usize = 3;
 
 /// The contents of a `resolv.conf`.

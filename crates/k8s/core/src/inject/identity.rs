@@ -1,4 +1,4 @@
-//! How a sidecar logs in, and whether its ServiceAccount can.
+//! The sidecar's ACL login: its token, and validation of the pod's ServiceAccount.
 
 use super::{Injector, Refusal, reader::Reader};
 use crate::{
@@ -27,7 +27,7 @@ pub(super) fn login(injector: &Injector) -> Option<Login> {
     Some(Login { method: injector.auth_method.clone()?, datacenter: None, namespace })
 }
 
-/// The service that a ServiceAccount's annotation `service-name` names.
+/// Parses the `service-name` annotation of a ServiceAccount.
 pub(super) fn service_of_account(name: &str) -> Result<String, Refusal> {
     match registration::is_service_name(name) {
         true => Ok(name.to_owned()),
@@ -87,7 +87,7 @@ fn from_secret(position: usize, service: &str) -> Token {
     }
 }
 
-/// Refuses a pod that the chart's binding rule would not give the identity of its service.
+/// Rejects a pod if the chart's binding rule would not grant it its service identity.
 fn check_account(
     injector: &Injector,
     reader: &Reader<'_>,
@@ -125,7 +125,7 @@ fn check_account(
     Err(Refusal::Spec(reason))
 }
 
-/// Refuses a service name that no ACL service identity can have.
+/// Rejects a service name that is invalid for an ACL service identity.
 fn check_name(injector: &Injector, name: &str, remedy: &str) -> Result<(), Refusal> {
     if is_identity_name(name) || !injector.checks_accounts() {
         return Ok(());
@@ -140,7 +140,7 @@ fn suggestion(name: &str) -> String {
     name.to_ascii_lowercase().replace('.', "-").trim_matches(['-', '_']).to_owned()
 }
 
-/// The pod's Consul namespace. One that cannot exist is refused, because the sidecar would wait for it forever.
+/// Returns the pod's Consul namespace. An invalid name is rejected, because the sidecar would wait forever for the namespace.
 pub(super) fn namespace(injector: &Injector, kubernetes_namespace: &str) -> Result<String, Refusal> {
     let name = injector.namespaces.of(kubernetes_namespace);
     validate::owner_name("Consul namespace", &name).map_err(|reason| {

@@ -3,7 +3,7 @@
 use crate::annotations::{Annotations, PREFIX};
 use k8s_openapi::api::core::v1::Pod;
 
-/// The most keys of one pod that are reported.
+/// The maximum number of unknown keys reported per pod.
 const REPORTED_MAX: usize = 10;
 /// A longer name is not a valid annotation, and is slow to compare.
 const NAME_BYTES_MAX: usize = 80;
@@ -79,7 +79,7 @@ pub(super) const KNOWN: &[&str] = &[
     "use-proxy-health-check",
 ];
 
-/// A warning for each annotation under `consul.hashicorp.com/` that nothing reads.
+/// Returns a warning for each unknown annotation under `consul.hashicorp.com/`.
 pub fn unknown_keys(pod: &Pod) -> Vec<String> {
     let names = Annotations(pod.metadata.annotations.as_ref()).with_prefix("").map(|(name, _)| name);
     let unknown = names.filter(|name| {

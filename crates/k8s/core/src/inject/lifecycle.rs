@@ -42,11 +42,12 @@ const NATIVE_GRACE_SECONDS: u32 = 1;
 
 pub(super) struct Lifecycle {
     pub(super) settings: sidecar::Lifecycle,
-    /// Whether the sidecar goes before the pod's own containers: its init containers if the sidecar is native.
+    /// Whether the sidecar is placed before the application containers or, if it is native, before the pod's init containers.
     first: bool,
     /// The seconds between the pod's deletion and SIGTERM.
     delay: i64,
-    /// Whether the grace period stays as it is. An author who sets the delay has allowed for it.
+    /// Whether to leave the termination grace period unchanged. A user who sets the delay explicitly is assumed to have accounted for
+    /// it.
     keeps_grace_period: bool,
     /// The timing of the startup probe, if there is one.
     startup: Option<Probe>,
@@ -128,7 +129,7 @@ impl Lifecycle {
         if self.settings.native && self.first { 0 } else { spec.init_containers.as_ref().map_or(0, Vec::len) }
     }
 
-    /// The record of a pod before any of its containers is adapted.
+    /// Returns the initial record, with no containers adapted.
     pub(super) fn unadapted(&self) -> Adapted {
         let extension = if self.keeps_grace_period { 0 } else { self.delay };
         Adapted { delay: self.delay, extension, ..Adapted::default() }
@@ -164,7 +165,7 @@ impl Lifecycle {
             sidecar.restart_policy = Some("Always".to_owned());
             return;
         }
-        // The kubelet signals a classic sidecar together with the application.
+        // The kubelet sends SIGTERM to a non-native sidecar and the application at the same time, so delay the sidecar too.
         delay_shutdown(sidecar, self.delay);
         if lifecycle.startup_grace_seconds > 0 {
             // The kubelet starts the next container when this hook returns. A failed hook would restart the sidecar.
@@ -213,7 +214,8 @@ fn too_old(name: &str, since: u32, cluster: &Cluster) -> Invalid {
 
 fn shutdown_grace(reader: &Reader<'_>, chart: u32, native: bool) -> Result<u32, Invalid> {
     let Some(seconds) = reader.annotations.number::<u32>(SHUTDOWN_GRACE)? else {
-        // A peer that keeps a half-closed connection open would otherwise hold up every Job.
+        // Shorten the default grace period of a native sidecar, or a peer's half-closed connection would delay the completion of
+        // every Job.
         let is_default = chart == sidecar::Lifecycle::default().shutdown_grace_seconds;
         return Ok(if native && is_default { NATIVE_GRACE_SECONDS } else { chart });
     };
@@ -226,7 +228,7 @@ fn shutdown_grace(reader: &Reader<'_>, chart: u32, native: bool) -> Result<u32, 
     Ok(seconds)
 }
 
-/// The manifest of such a pod may be applied again, which fails if an immutable field differs.
+/// Whether the pod has no owner. A bare pod's manifest may be reapplied, which fails if an immutable field differs.
 fn is_bare(reader: &Reader<'_>) -> bool {
     let metadata = &reader.target.pod.metadata;
     metadata.generate_name.is_none() && metadata.owner_references.as_ref().is_none_or(Vec::is_empty)

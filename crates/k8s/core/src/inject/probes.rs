@@ -1,5 +1,5 @@
-//! Moves probes to listeners of the sidecar, because redirection would send the kubelet to the mTLS listener, where a request
-//! always fails and a connection always succeeds.
+//! Rewrites probes to target listeners of the sidecar. Otherwise redirection would send the kubelet to the mTLS listener, where
+//! requests always fail and TCP connections always succeed.
 
 use super::{
     admission::Refusal,
@@ -45,16 +45,16 @@ pub(super) struct Exposed {
 /// The listeners that rewritten probes need.
 #[derive(Debug, Default)]
 pub(super) struct Listeners {
-    /// Those of Envoy, which forwards gRPC probes.
+    /// Envoy's listeners, which forward gRPC probes.
     pub(super) exposed: Vec<Exposed>,
-    /// Those of the sidecar, which runs all other probes.
+    /// The sidecar's listeners, which run all probes other than gRPC.
     pub(super) probes: Vec<probe::Probe>,
 }
 
 /// The containers whose probes are rewritten in one admission.
 pub(super) struct Batch<'a> {
     pub(super) names: &'a BTreeSet<String>,
-    /// The position of the first of them. Earlier admissions have used the lower ones.
+    /// The position of the batch's first container. Earlier admissions have used the lower positions.
     pub(super) first_position: usize,
     /// How many of the pod's init containers start before the sidecar.
     pub(super) before_sidecar: usize,
@@ -66,7 +66,7 @@ enum Check {
     Grpc,
 }
 
-/// Rewrites the probes in `spec`, and warns about those of the kubelet's requests that will not reach the application.
+/// Rewrites the probes in `spec`, and warns about kubelet requests that will not reach the application.
 pub(super) fn rewrite(
     reader: &Reader<'_>,
     values: &Values,
@@ -100,7 +100,8 @@ pub(super) fn rewrite(
             if let Some((port, check)) = found.map_err(|e| Refusal::Spec(format!("{what}: {e}")))? {
                 // Plain HTTP and gRPC are rewritten on any port, so that they reach an application on loopback.
                 let is_direct = matches!(check, Check::Tcp | Check::Http(Http { tls: true, .. }));
-                // Such a probe would wait for a sidecar that waits for it, or restart its container meanwhile.
+                // In a container that starts before the sidecar, a rewritten probe could deadlock with the sidecar or restart the
+                // container.
                 let is_early = starts_first && (kind == "startup" || (is_direct && kind == "liveness"));
                 if !overwrite || is_early || (is_direct && is_excluded(port)) {
                     let outcome = if matches!(check, Check::Tcp) { "always succeed" } else { "fail" };
@@ -168,7 +169,7 @@ impl Listeners {
     }
 }
 
-/// The port of the pod that the probe connects to, if any, and what it does there.
+/// Returns the pod port that the probe connects to, if any, and the kind of check.
 fn check(container: &Container, probe: &Probe, minor_version: u32) -> Result<Option<(u16, Check)>, String> {
     let (port, check) = match (&probe.grpc, &probe.http_get, &probe.tcp_socket) {
         (Some(grpc), _, _) => (IntOrString::Int(grpc.port), Check::Grpc),
@@ -181,7 +182,7 @@ fn check(container: &Container, probe: &Probe, minor_version: u32) -> Result<Opt
     Ok(Some((resolve(container, &port)?, check)))
 }
 
-/// The request with the kubelet's default headers, which an empty value removes.
+/// Builds the probe request with the kubelet's default headers. An empty header value removes the default.
 fn request(http: &HTTPGetAction, minor_version: u32) -> Http {
     // The kubelet expands `$(NAME)` in the variable that holds the probes, and reduces `$$` to `$`.
     let literal = |text: &str| text.replace('$', "$$");

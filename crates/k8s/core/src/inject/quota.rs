@@ -1,4 +1,4 @@
-//! What the API server does to a pod because of the namespace's LimitRanges and ResourceQuotas.
+//! Models how the API server applies a namespace's LimitRanges and ResourceQuotas to a pod.
 
 use super::resources::{
     COMPUTE, Milli, Qos, Usage, amount, containers, containers_mut, display, has_pod_resources,
@@ -9,19 +9,19 @@ use std::collections::BTreeMap;
 /// The ResourceQuotas and LimitRanges of a namespace.
 #[derive(Clone, Debug, Default)]
 pub struct Quotas {
-    /// Its ResourceQuotas.
+    /// The namespace's ResourceQuotas.
     pub quotas: Vec<ResourceQuota>,
-    /// Its LimitRanges, whose defaults the API server also applies to injected containers.
+    /// The namespace's LimitRanges, whose defaults the API server also applies to injected containers.
     pub ranges: Vec<LimitRange>,
 }
 
-/// What all LimitRanges together say about one resource.
+/// The combined bounds of all LimitRanges for one resource.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Bounds {
     pub(super) default: Usage,
     pub(super) min: Option<Milli>,
     pub(super) max: Option<Milli>,
-    /// The greatest quotient of limit and request.
+    /// The maximum ratio of limit to request.
     pub(super) ratio: Option<Milli>,
 }
 
@@ -39,7 +39,7 @@ impl Bounds {
         self.ratio = self.ratio.into_iter().chain(ratio).min();
     }
 
-    /// The bound that `usage` breaks.
+    /// Returns the bound that the usage violates, if any.
     pub(super) fn violation(&self, Usage { request, limit }: Usage) -> Option<String> {
         let is_below = |min: &Milli| request < Some(*min) || limit.is_some_and(|limit| limit < *min);
         let is_above = |max: &Milli| limit.is_none() || limit.max(request) > Some(*max);
@@ -72,7 +72,7 @@ impl Quotas {
         bounds
     }
 
-    /// Fills in the requests and limits that the API server would.
+    /// Applies the default requests and limits, as the API server would.
     pub fn apply_defaults(&self, spec: &mut PodSpec) {
         for name in COMPUTE {
             let of_containers = Usage::of_containers(spec, name).request;
@@ -89,7 +89,7 @@ impl Quotas {
         }
     }
 
-    /// Whether a quota refuses this pod unless each container has a request for the resource, and likewise a limit.
+    /// Returns whether the quotas require every container to set a request for the resource, and whether they require a limit.
     pub(super) fn demands(&self, spec: &PodSpec, name: &str) -> (bool, bool) {
         let counts = |key: &str| {
             let mut quotas = self.covering(spec).flat_map(|quota| &quota.spec);
@@ -98,7 +98,7 @@ impl Quotas {
         (counts(name) || counts(&format!("requests.{name}")), counts(&format!("limits.{name}")))
     }
 
-    /// Why the API server would refuse a pod that has its defaults.
+    /// Returns why the API server would reject the pod. Defaults must already be applied to `spec`.
     pub(super) fn violation(&self, spec: &PodSpec) -> Option<String> {
         let of_compute = COMPUTE.iter().find_map(|name| self.compute_violation(spec, name));
         of_compute
@@ -165,7 +165,7 @@ impl Quotas {
     }
 }
 
-/// The first total of a quota that has no room for the pod.
+/// Describes the first hard limit of the quota that the pod would exceed.
 fn exceeded(quota: &ResourceQuota, spec: &PodSpec) -> Option<String> {
     let hard = &quota.spec.as_ref()?.hard;
     hard.as_ref()?.keys().find_map(|key| {
@@ -183,7 +183,7 @@ fn exceeded(quota: &ResourceQuota, spec: &PodSpec) -> Option<String> {
     })
 }
 
-/// What the pod adds to one total of a quota.
+/// Returns the pod's usage of the quota resource `key`.
 fn charge(spec: &PodSpec, key: &str) -> Option<Milli> {
     let (name, own) = match key.split_once('.').unwrap_or(("requests", key)) {
         (_, "pods" | "count/pods") => return Some(1000),
@@ -209,7 +209,7 @@ fn is_in_scope(spec: &PodSpec, scope: &str, operator: &str, values: &[String]) -
             term.namespace_selector.is_some()
                 || term.namespaces.as_ref().is_some_and(|names| !names.is_empty())
         }),
-        // Meeting the demands of a quota that does not apply is the lesser harm.
+        // Assume that an unknown scope matches: satisfying an inapplicable quota is safer than violating an applicable one.
         _ => true,
     }
 }

@@ -41,7 +41,7 @@ pub(super) fn read(
         }
         return Ok(None);
     }
-    // Turning redirection off silently would open the application's ports to callers outside the mesh.
+    // Reject conflicts: silently disabling redirection would expose the application's ports to callers outside the mesh.
     let conflict = |what| Refusal::Spec(format!("{what}; set the annotation {PREFIX}{ENABLE} to \"false\""));
     if reader.spec.host_network == Some(true) {
         return Err(conflict("with hostNetwork, transparent proxy would redirect all traffic of the node"));

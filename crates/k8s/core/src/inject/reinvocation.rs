@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::collections::BTreeSet;
 
-/// `None` if the pod has no new containers, or no record of the old ones.
+/// Returns `None` if the pod has no new containers, or no record of the containers already adapted.
 pub(super) fn adapt(
     values: &Values,
     target: &Target<'_>,
@@ -74,7 +74,8 @@ fn is_sidecar(container: &Container) -> bool {
     !is_own_container(container) && container.name != INIT
 }
 
-/// A pod with redirection has one sidecar, whose settings are also those of the init container.
+/// Adds probe listeners to the settings. A pod with redirection has a single sidecar, which shares its settings with the init
+/// container.
 fn add_listeners(new: Listeners, mut settings: Settings, pod: &mut Pod) -> Result<(), Refusal> {
     if !new.exposed.is_empty() {
         let name = key("exposed-paths");
@@ -101,7 +102,7 @@ fn add_listeners(new: Listeners, mut settings: Settings, pod: &mut Pod) -> Resul
     Ok(())
 }
 
-/// Without a native sidecar, an init container that followed the redirection would have no network.
+/// Moves the redirection init container to the end. Without a native sidecar, later init containers would have no network.
 fn redirect_last(spec: &mut PodSpec) -> Result<Option<PatchOperation>, Refusal> {
     let list = spec.init_containers.as_deref_mut().unwrap_or_default();
     let last = list.len().saturating_sub(1);

@@ -7,7 +7,7 @@ use k8s_openapi::{
 };
 use std::collections::BTreeMap;
 
-/// The resources that decide the QoS class, and that a quota demands of every container.
+/// The resources that determine the QoS class, and that a quota can require on every container.
 pub(super) const COMPUTE: [&str; 2] = ["cpu", "memory"];
 /// Thousandths of a core or byte, the precision at which admission compares quantities.
 pub(super) type Milli = u128;
@@ -21,7 +21,7 @@ pub(super) fn amount(quantities: &Quantities, name: &str) -> Option<Milli> {
     Some(Milli::from((units * 1000.0).round() as u64))
 }
 
-/// An amount as a quantity.
+/// Formats an amount as a Kubernetes quantity.
 pub(super) fn display(amount: Milli) -> String {
     let units = [(MEBIBYTE << 10, "Gi"), (MEBIBYTE, "Mi"), (1000, "")];
     let unit = units.into_iter().find(|(unit, _)| amount.max(1000) >= *unit && amount.is_multiple_of(*unit));
@@ -37,7 +37,7 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// That of a container, whose request defaults to its limit.
+    /// Returns a container's usage. The request defaults to the limit.
     pub(super) fn of(resources: Option<&ResourceRequirements>, name: &str) -> Self {
         let written = Self::written(resources, name);
         Self { request: written.request.or(written.limit), ..written }
@@ -50,7 +50,7 @@ impl Usage {
         })
     }
 
-    /// The most that a pod's containers use at one time.
+    /// Returns the peak usage of the pod's containers that run concurrently.
     pub(super) fn of_containers(spec: &PodSpec, name: &str) -> Self {
         let own = |container: &Container| Self::of(container.resources.as_ref(), name);
         let mut running = Self::default();
@@ -65,7 +65,7 @@ impl Usage {
         spec.containers.iter().map(own).fold(running, Self::plus).max(peak)
     }
 
-    /// That of a pod, whose own `resources` take precedence.
+    /// Returns a pod's usage. Pod-level `resources` take precedence over the containers'.
     pub(super) fn of_pod(spec: &PodSpec, name: &str) -> Self {
         Self::written(spec.resources.as_ref(), name).or(Self::of_containers(spec, name))
     }
@@ -83,7 +83,7 @@ impl Usage {
         Self { request: self.request.max(other.request), limit: self.limit.max(other.limit) }
     }
 
-    /// Sets the amounts that differ. The others keep their spelling.
+    /// Writes only the amounts that differ, so that unchanged quantities keep their notation.
     pub(super) fn write(self, name: &str, resources: &mut ResourceRequirements) {
         for (new, list) in [(self.request, &mut resources.requests), (self.limit, &mut resources.limits)] {
             if let Some(new) = new.filter(|new| amount(list, name) != Some(*new)) {
@@ -129,7 +129,7 @@ impl Qos {
     }
 }
 
-/// Whether the pod has requests or limits for all its containers together.
+/// Whether the pod sets pod-level requests or limits.
 pub(super) fn has_pod_resources(spec: &PodSpec) -> bool {
     COMPUTE.iter().any(|name| Usage::written(spec.resources.as_ref(), name) != Usage::default())
 }
@@ -143,7 +143,7 @@ pub(super) fn containers_mut(spec: &mut PodSpec) -> impl Iterator<Item = &mut Co
     spec.init_containers.iter_mut().flatten().chain(&mut spec.containers)
 }
 
-/// Whether an init container keeps running beside the later containers.
+/// Whether an init container is a native sidecar, which keeps running alongside later containers.
 pub(crate) fn is_restartable(container: &Container) -> bool {
     container.restart_policy.as_deref() == Some("Always")
 }

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Pod;
 /// Whether a pod gets a sidecar.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// Whether it does.
+    /// Whether to inject a sidecar.
     pub inject: bool,
     /// The rule that decided, as a clause that can follow "because".
     pub reason: String,

@@ -1,6 +1,6 @@
-//! Chooses requests and limits for the injected containers with which the pod is still admitted, and keeps its QoS class.
+//! Chooses requests and limits for the injected containers so that the pod is still admitted and keeps its QoS class.
 //!
-//! A pod that is admitted with the configured resources never requests more than with those, because it might not be scheduled.
+//! If the configured resources are admissible, the pod's requests are never raised above them, which could make it unschedulable.
 
 use super::{
     insertion::Insertion,
@@ -20,7 +20,7 @@ struct Sizes {
 }
 
 impl Sizes {
-    /// The init container ends before the sidecar starts, so at the sidecar's size it adds nothing to the pod's totals.
+    /// Gives the init container the sidecar's size. It exits before the sidecar starts, so it adds nothing to the pod's totals.
     fn equal(sidecar: ResourceRequirements) -> Self {
         Self { init: sidecar.clone(), sidecar }
     }
@@ -33,7 +33,7 @@ impl Sizes {
     }
 }
 
-/// Sets the resources of the containers to insert. Returns why the API server will refuse the pod, if they are the cause.
+/// Sets the resources of the injected containers. Returns the reason if they will make the API server reject the pod.
 pub(super) fn size(
     reader: &Reader<'_>,
     values: &Values,
@@ -77,7 +77,7 @@ pub(super) fn size(
     }))
 }
 
-/// The rules of a namespace, as they apply to one pod.
+/// The quotas and LimitRanges of a namespace, as they apply to one pod.
 struct Namespace<'a> {
     quotas: &'a Quotas,
     /// The pod before injection, with its defaults.
@@ -97,7 +97,7 @@ impl Namespace<'_> {
         spec
     }
 
-    /// Adds what a quota demands of a container, and moves it within the LimitRanges.
+    /// Adds the requests and limits that quotas require, and clamps them to the LimitRanges.
     fn fit(&self, mut resources: ResourceRequirements) -> ResourceRequirements {
         let mut all = self.quotas.bounds("Container");
         for name in COMPUTE {
@@ -119,7 +119,7 @@ impl Namespace<'_> {
         }
         let (request, limit) = fallback(name);
         let (needs_request, needs_limit) = self.quotas.demands(self.own, name);
-        // A quota whose demand the pod's own containers ignore refuses the pod anyway.
+        // Skip a quota requirement that the application containers already violate, because the pod is rejected anyway.
         let own = || containers(self.own).map(|container| Usage::of(container.resources.as_ref(), name));
         let needs_request = needs_request && own().all(|usage| usage.request.is_some());
         let needs_limit = needs_limit && own().all(|usage| usage.limit.is_some());
@@ -133,12 +133,12 @@ impl Namespace<'_> {
     }
 }
 
-/// The request and the limit of an injected container that must have them.
+/// Returns the default request and limit for an injected container that is required to set them.
 fn fallback(name: &str) -> (Milli, Milli) {
     if name == "cpu" { (50, 500) } else { (64 * MEBIBYTE, 256 * MEBIBYTE) }
 }
 
-/// The nearest usage within the bounds. A ratio raises the request, because a lower limit could kill the proxy.
+/// Clamps the usage to the bounds. A maximum ratio is met by raising the request, because a lower limit could kill the proxy.
 fn clamp(usage: Usage, bounds: &Bounds, name: &str) -> Usage {
     let within = |amount: Milli| amount.max(bounds.min.unwrap_or(0)).min(bounds.max.unwrap_or(Milli::MAX));
     let request = usage.request.map(within);

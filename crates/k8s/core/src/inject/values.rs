@@ -74,10 +74,10 @@ pub(super) struct SidecarProxy {
 }
 
 impl SidecarProxy {
-    /// The resources with which a Guaranteed pod can keep its class.
+    /// Returns the sidecar resources that keep a pod in the Guaranteed QoS class.
     pub(super) fn for_guaranteed_pods(&self) -> Resources {
         let mut resources = self.resources.clone();
-        // A request defaults to the limit, even if an annotation replaces that.
+        // Leave the requests unset, so that they default to the limits even if an annotation overrides a limit.
         resources.requests.retain(|name, _| !self.guaranteed_resources.contains_key(name));
         resources.limits.extend(self.guaranteed_resources.clone());
         resources

@@ -27,16 +27,16 @@ impl KubeAccount {
 
 /// Why a pod may not be registered under its names.
 #[derive(Debug)]
-pub(super) struct Objection {
+pub(super) struct NameError {
     pub(super) reason: String,
-    /// Whether the pod may have logged in earlier. If it is already registered under these names, it then stays.
-    pub(super) spares_registered: bool,
+    /// Whether an existing registration under these names is kept, because the pod may have logged in earlier.
+    pub(super) keeps_registered: bool,
 }
 
 impl Cluster {
     /// Checks the name of a pod with one service, or all names of a multi-port pod.
-    pub(super) fn check_names(&self, pod: &Workload, name: &Str) -> Result<(), Objection> {
-        // The other gateways run in the release's namespace, and log in with roles.
+    pub(super) fn check_names(&self, pod: &Workload, name: &Str) -> Result<(), NameError> {
+        // Gateways other than API gateways are exempt: they run in the release's namespace and log in with roles.
         if !self.settings.checks_accounts
             || pod.gateway.as_ref().is_some_and(|gateway| gateway.kind != Kind::Api)
         {
@@ -48,11 +48,11 @@ impl Cluster {
             std::slice::from_ref(name)
         };
         let objections = names.iter().filter_map(|name| self.check_name(pod, name).err());
-        objections.min_by_key(|objection| objection.spares_registered).map_or(Ok(()), Err)
+        objections.min_by_key(|name_error| name_error.keeps_registered).map_or(Ok(()), Err)
     }
 
-    fn check_name(&self, pod: &Workload, name: &Str) -> Result<(), Objection> {
-        let object = |spares_registered, reason| Err(Objection { reason, spares_registered });
+    fn check_name(&self, pod: &Workload, name: &Str) -> Result<(), NameError> {
+        let object = |keeps_registered, reason| Err(NameError { reason, keeps_registered });
         let (namespace, account) = (&pod.pod.namespace, &pod.service_account);
         if !is_identity_name(name) || (name == DEFAULT && self.settings.excludes_default_account) {
             return object(

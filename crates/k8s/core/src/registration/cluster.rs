@@ -21,7 +21,7 @@ use types::Str;
 
 const EXCLUDE_EXPOSED_PORTS: &str = "connectInject.transparentProxy.excludeExposedPorts";
 
-/// What registrations depend on besides the cluster's objects.
+/// The release settings that registrations depend on.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
     pub(super) cluster_id: Str,
@@ -37,7 +37,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// `cluster_id` tells this cluster's rows from those of other clusters in the same partition.
+    /// Reads the chart values. `cluster_id` distinguishes this cluster's rows from those of other clusters in the same partition.
     ///
     /// # Errors
     /// A chart value has the wrong type.
@@ -60,7 +60,7 @@ impl Settings {
         })
     }
 
-    /// Only what the checks of Services depend on.
+    /// Builds only the settings needed to diagnose Services.
     pub(crate) fn for_services(install: &Install) -> Self {
         let is_strict = install.section(EXCLUDE_EXPOSED_PORTS) == Ok(Some(false));
         Self { exclude_exposed_ports: !is_strict, acls: install.login.is_some(), ..Self::default() }
@@ -87,7 +87,7 @@ pub(super) struct ServicePort {
 }
 
 impl ServicePort {
-    /// The port of `pod` that this one forwards to.
+    /// Returns the target port of this Service port on `pod`.
     pub(super) fn target(&self, pod: &Workload) -> Option<u16> {
         match &self.target {
             IntOrString::Int(number) => u16::try_from(*number).ok(),
@@ -131,7 +131,7 @@ impl KubeService {
             Some(ServicePort {
                 port: port.port.try_into().ok()?,
                 node_port: port.node_port.and_then(|number| number.try_into().ok()),
-                // In a manifest, 0 stands for the default.
+                // In a manifest, a `targetPort` of 0 means the default.
                 target: (port.target_port.clone().filter(|target| *target != IntOrString::Int(0)))
                     .unwrap_or(IntOrString::Int(port.port)),
             })
@@ -155,7 +155,7 @@ impl KubeService {
         })
     }
 
-    /// The cluster IP that can be a virtual IP. A dual-stack Service may have it in either place.
+    /// Returns the IPv4 cluster IP, which can be a virtual IP. A dual-stack Service may list it first or second.
     pub(super) fn ipv4(&self) -> Option<&Str> {
         self.cluster_ips.iter().find(|ip| !ip.contains(':'))
     }
@@ -164,7 +164,7 @@ impl KubeService {
         self.cluster_ips.iter().find(|ip| ip.contains(':'))
     }
 
-    /// Whether it selects every pod that `other` selects.
+    /// Whether this Service selects every pod that `other` selects.
     pub(super) fn covers(&self, other: &Self) -> bool {
         self.selector.iter().all(|label| other.selector.contains(label))
     }
@@ -236,7 +236,7 @@ impl Cluster {
         if self.pods.get(uid) != new.as_ref() {
             self.changed.insert(Str::new(uid));
         }
-        // An equal pod is replaced too, so that it keeps sharing its memory with the watch cache.
+        // Replace the pod even if it is unchanged, so that it keeps sharing memory with the watch cache.
         match new {
             Some(new) => self.pods.insert(Str::new(uid), new),
             None => self.pods.remove(uid),
@@ -282,7 +282,7 @@ impl Cluster {
         }
     }
 
-    /// Records that all ServiceAccounts have been stored. Until then, no pod gains or loses a name because of its ServiceAccount.
+    /// Marks the initial list of ServiceAccounts as complete. Until then, ServiceAccounts do not change any pod's registered names.
     pub fn set_accounts_listed(&mut self) {
         if !std::mem::replace(&mut self.accounts_listed, true) {
             self.mark(|_| true);
@@ -333,7 +333,7 @@ impl Cluster {
         namespaces
     }
 
-    /// Marks pods for another look.
+    /// Marks pods for reconciliation.
     pub fn mark_changed(&mut self, uids: impl IntoIterator<Item = Str>) {
         self.changed.extend(uids);
     }

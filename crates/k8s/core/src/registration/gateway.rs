@@ -12,7 +12,7 @@ use crate::{
 use serde_json::json;
 use types::{Str, names::DEFAULT};
 
-/// The port of a mesh or terminating gateway, unless it names another.
+/// The default port of a mesh or terminating gateway.
 const TLS_PORT: u16 = 8443;
 /// The registered port of an ingress gateway, whose listeners come from its config entry.
 const INGRESS_PORT: u16 = 21000;
@@ -25,7 +25,7 @@ pub(super) enum Kind {
     Api,
 }
 
-/// Where the address for other datacenters and partitions comes from.
+/// The source of the WAN address, which other datacenters and partitions dial.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum WanSource {
     Service,
@@ -45,7 +45,7 @@ pub(super) struct Gateway {
 }
 
 impl Gateway {
-    /// `None` if the pod is no gateway.
+    /// Returns `None` if the pod is not a gateway.
     pub(super) fn read(annotations: Annotations<'_>) -> Result<Option<Self>, Invalid> {
         let required =
             |key| annotations.text(key).map(Str::new).ok_or_else(|| Invalid::new(key, "is required"));
@@ -68,7 +68,7 @@ impl Gateway {
             Some("NodeName") => Some(WanSource::NodeName),
             Some("Static") => Some(WanSource::Static(required("gateway-wan-address-static")?)),
             Some(other) => {
-                let reason = format!("{other:?} is none of Service, NodeIP, NodeName and Static");
+                let reason = format!("{other:?} is not one of Service, NodeIP, NodeName or Static");
                 return Err(Invalid::new("gateway-wan-address-source", reason));
             }
         };
@@ -107,13 +107,13 @@ impl Gateway {
                 Ok(Some((address, port))) => {
                     fields.tagged_addresses.insert("wan".into(), TaggedAddress { address, port });
                 }
-                // Remote datacenters would dial the pod's address, which they cannot reach.
+                // Without a WAN address, remote datacenters would dial the pod's address, which they cannot reach.
                 Err(reason) if self.is_mesh() => return Err(reason),
                 Ok(None) | Err(_) => {}
             }
         }
         let mut config = pod.proxy_config.clone();
-        // All addresses, so that `kubectl port-forward` reaches the listeners on loopback.
+        // Bind to all addresses, so that `kubectl port-forward` reaches the listeners on loopback.
         if matches!(self.kind, Kind::Ingress | Kind::Api) {
             let any = if pod.ip.contains(':') { "::" } else { "0.0.0.0" };
             config.insert("envoy_gateway_no_default_bind".to_owned(), json!(true));

@@ -1,11 +1,11 @@
-//! The fields of a Service that kube-proxy implements, and that calls through the mesh therefore do not follow.
+//! Service fields that kube-proxy implements, and that therefore have no effect on mesh traffic.
 
 use k8s_openapi::api::core::v1::Service;
 
 const TOPOLOGY_ANNOTATIONS: [&str; 2] =
     ["service.kubernetes.io/topology-mode", "service.kubernetes.io/topology-aware-hints"];
 
-/// One such field.
+/// A Service field that has no effect on mesh traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum IgnoredField {
     InternalTrafficPolicy,
@@ -17,7 +17,7 @@ pub(super) enum IgnoredField {
 }
 
 impl IgnoredField {
-    /// Those that a Service sets. A headless Service does not use kube-proxy.
+    /// Returns the ignored fields that a Service sets. A headless Service has none, because it does not use kube-proxy.
     pub(super) fn all(service: &Service) -> Vec<Self> {
         let Some(spec) = service.spec.as_ref().filter(|spec| spec.cluster_ip.as_deref() != Some("None"))
         else {

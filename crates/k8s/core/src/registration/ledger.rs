@@ -1,4 +1,4 @@
-//! What the controller has written for each pod, and the transactions that bring the catalog up to date.
+//! Tracks the catalog rows written for each pod, and builds the transactions that update the catalog.
 
 use super::{
     cluster::Cluster,
@@ -16,9 +16,9 @@ use std::{
 };
 use types::{Str, names::DEFAULT, txn::TXN_OPS_MAX};
 
-/// The size at which a transaction takes no further pod. The servers accept 512 KiB by default.
+/// The transaction size at which no more pods are added. The servers accept 512 KiB by default.
 const BATCH_BYTES: usize = 128 << 10;
-/// The most events for one pod at a time.
+/// The maximum number of events per pod at a time.
 const NOTICES_MAX: usize = 8;
 
 /// The key of a service row.
@@ -29,7 +29,7 @@ struct RowKey {
     id: Str,
 }
 
-/// What is known about the rows of one pod.
+/// The recorded state of one pod's catalog rows.
 #[derive(Debug, Default)]
 pub(super) struct Entry {
     pub(super) name: Option<Str>,
@@ -39,7 +39,7 @@ pub(super) struct Entry {
     rows: Vec<RowKey>,
     /// The hash of the last registration that was written, and the highest index of its rows. `None` if the rows may differ from it.
     written: Option<(u64, u64)>,
-    /// The messages of the latest events, which are not repeated.
+    /// The messages of recent events, for deduplication.
     notices: VecDeque<String>,
 }
 
@@ -49,8 +49,8 @@ impl Entry {
         !self.rows.is_empty()
     }
 
-    /// Whether the event is new. It is then remembered.
-    fn is_news(&mut self, notice: &Notice) -> bool {
+    /// Records an event. Returns false if it is a duplicate.
+    fn record_notice(&mut self, notice: &Notice) -> bool {
         let is_new = !self.notices.contains(&notice.message);
         if is_new {
             self.notices.push_front(notice.message.clone());
@@ -65,7 +65,7 @@ impl Entry {
 pub struct Change {
     /// The pod's UID.
     pub uid: Str,
-    /// Its new rows, if it should have any.
+    /// The pod's new rows, or `None` to deregister it.
     pub registration: Option<Registration>,
     /// The rows to delete, each with its node.
     removals: Vec<(Str, ServiceId)>,
@@ -165,7 +165,7 @@ impl Snapshot {
         meta[CLUSTER_META] == cluster.settings.cluster_id.as_str() || is_own_node(cluster, node)
     }
 
-    /// Adds the instances of a node that belong to `cluster`. Those that `consul-k8s` left on the cluster's nodes count too.
+    /// Adds a node's instances that belong to `cluster`, including instances that `consul-k8s` left on the cluster's nodes.
     pub fn add_node(&mut self, cluster: &Cluster, node: &str, instances: Vec<CatalogInstance>) {
         for instance in instances {
             let Some(meta) = instance.meta.filter(|meta| meta.managed_by == MANAGER) else { continue };
@@ -178,7 +178,7 @@ impl Snapshot {
                     && mode == "transparent"
                     && !meta.k8s_service_name.is_empty()
                 {
-                    let rank = if meta.k8s_service_name == name { Rank::Namesake } else { Rank::Primary };
+                    let rank = if meta.k8s_service_name == name { Rank::SameName } else { Rank::Primary };
                     let ip = instance.tagged_addresses.and_then(|addresses| addresses.r#virtual);
                     pod.primary =
                         Some(((namespace.clone(), name), ip.map(|ip| Claim { ip: ip.address, rank })));
@@ -220,7 +220,8 @@ fn is_own_node(cluster: &Cluster, node: &str) -> bool {
 #[derive(Debug, Default)]
 pub struct Ledger {
     pub(super) entries: BTreeMap<Str, Entry>,
-    /// A pod of a StatefulSet reuses the IDs of its predecessor, whose removal must then leave the rows alone.
+    /// The UID of the pod that owns each row. A StatefulSet pod reuses its predecessor's IDs, so removing the predecessor must not
+    /// delete the rows.
     owners: BTreeMap<RowKey, Str>,
     refused: Refusals,
 }
@@ -228,7 +229,7 @@ pub struct Ledger {
 /// Why each pod, by UID, is not in the catalog or has outdated rows there.
 pub type Refusals = BTreeMap<Str, Notice>;
 
-/// One result of a transaction. That of a node has neither field.
+/// One result of a transaction. Both fields are `None` for a node operation.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct TxnResult {
@@ -243,19 +244,19 @@ struct WrittenRow {
 }
 
 impl Ledger {
-    /// The pods that the controller or the servers refuse at present.
+    /// The pods that the controller or the servers currently refuse to register.
     pub fn refusals(&self) -> &Refusals {
         &self.refused
     }
 
-    /// Ends a pod's refusal. If it returns, it gets a new event.
+    /// Clears a pod's refusal, so that a recurrence posts a new event.
     fn accept(&mut self, uid: &Str) {
         if let Some((notice, entry)) = self.refused.remove(uid).zip(self.entries.get_mut(uid)) {
             entry.notices.retain(|message| *message != notice.message);
         }
     }
 
-    /// The writes that a pod needs, and events if there is something new to report. A pod that cannot be registered loses its rows.
+    /// Plans a pod's writes and any new events. A pod that cannot be registered is deregistered.
     pub fn plan(&mut self, cluster: &Cluster, uid: &Str) -> (Option<Change>, Vec<Notice>) {
         let name = self.entries.get(uid).and_then(|entry| entry.name.as_ref());
         let wanted = cluster
@@ -265,7 +266,7 @@ impl Ledger {
         match &wanted {
             Err(notice) => drop(self.refused.insert(uid.clone(), (**notice).clone())),
             Ok(None) => self.accept(uid),
-            // The refusal lasts until the rows are written.
+            // Keep any refusal until the write is confirmed.
             Ok(Some(_)) => {}
         }
         let entry = self.entries.entry(uid.clone()).or_default();
@@ -277,7 +278,7 @@ impl Ledger {
             }
             Err(notice) => (None, vec![*notice]),
         };
-        notices.retain(|notice| entry.is_news(notice));
+        notices.retain(|notice| entry.record_notice(notice));
         let rows = registration.as_ref().map(row_keys).unwrap_or_default();
         entry.rows.retain(|row| self.owners.get(row) == Some(uid));
         let obsolete = entry.rows.iter().filter(|row| !rows.contains(row));
@@ -297,7 +298,7 @@ impl Ledger {
             return (None, notices);
         }
         if is_empty || entry.written.is_some_and(|(written, _)| written == hash) {
-            // A further Service changes no row.
+            // An additional Service changes the virtual IP claims without changing any row.
             entry.virtual_ips = registration.map(|registration| registration.virtual_ips).unwrap_or_default();
             return (None, notices);
         }
@@ -311,7 +312,8 @@ impl Ledger {
         (Some(Change { uid: uid.clone(), registration, removals, bytes, hash }), notices)
     }
 
-    /// A pod must be able to log in under its names. If that cannot be decided, it keeps those that it has and gets no others.
+    /// Rejects a registration if the pod cannot log in under its service names. If that is undecidable, the pod keeps its registered
+    /// names but gains none.
     fn unless_refused(
         &self,
         cluster: &Cluster,
@@ -319,22 +321,24 @@ impl Ledger {
     ) -> Result<Registration, Box<Notice>> {
         let uid = &registration.pod.uid;
         let Some(Ok(pod)) = cluster.pods.get(uid) else { return Ok(registration) };
-        let Err(objection) = cluster.check_names(pod, &registration.name) else { return Ok(registration) };
+        let Err(name_error) = cluster.check_names(pod, &registration.name) else { return Ok(registration) };
         let is_registered = self.entries.get(uid).is_some_and(|entry| {
-            // The ID of a gateway does not contain its name. Of a service and its proxy, either row proves the name.
+            // Compare a gateway's name explicitly, because its ID does not contain it. For a service, either its own row or its
+            // proxy's shows that the name is registered.
             (pod.gateway.is_none() || entry.name.as_ref() == Some(&registration.name))
                 && row_keys(&registration)
                     .chunks(2)
                     .all(|service| service.iter().any(|row| entry.rows.contains(row)))
         });
-        if !(objection.spares_registered && is_registered) {
-            return Err(Box::new(Notice::failure(&registration.pod, objection.reason)));
+        if !(name_error.keeps_registered && is_registered) {
+            return Err(Box::new(Notice::failure(&registration.pod, name_error.reason)));
         }
-        // ServiceAccounts are often deleted together with their pods, and a failed list is logged once for all pods.
+        // Post no event for a terminating pod, whose ServiceAccount is often deleted with it, or after a failed list, which is
+        // logged once for all pods.
         if pod.health != Health::Terminating && cluster.accounts_listed {
             let message = format!(
                 "The pod stays registered as service {}, but {}.",
-                registration.name, objection.reason
+                registration.name, name_error.reason
             );
             registration.notice = Some(Notice {
                 pod: registration.pod.clone(),
@@ -346,7 +350,8 @@ impl Ledger {
         Ok(registration)
     }
 
-    /// Pods of the same name in two Kubernetes namespaces have the same IDs if those map to one Consul namespace. The first one keeps them.
+    /// Rejects a registration whose IDs another pod owns. Pods with the same name collide if their Kubernetes namespaces map to one
+    /// Consul namespace.
     fn unless_taken(
         &self,
         cluster: &Cluster,
@@ -355,11 +360,11 @@ impl Ledger {
         let is_rival = |owner: &Str| *owner != registration.pod.uid && cluster.is_running(owner);
         match row_keys(&registration).iter().find(|row| self.owners.get(row).is_some_and(is_rival)) {
             Some(row) => {
-                let why = format!(
+                let conflict = format!(
                     "another pod on this node has the service ID {}. Rename one, or mirror namespaces",
                     row.id
                 );
-                Err(Box::new(Notice::failure(&registration.pod, why)))
+                Err(Box::new(Notice::failure(&registration.pod, conflict)))
             }
             None => Ok(registration),
         }
@@ -395,14 +400,14 @@ impl Ledger {
         }
     }
 
-    /// An event for a change that the servers rejected, unless the same one was reported.
+    /// Returns an event for a change that the servers rejected, unless it is a duplicate.
     pub fn reject(&mut self, change: &Change, reason: &str) -> Option<Notice> {
         let notice = Notice::failure(&change.registration.as_ref()?.pod, reason);
         self.refused.insert(change.uid.clone(), notice.clone());
-        self.entries.get_mut(&change.uid)?.is_news(&notice).then_some(notice)
+        self.entries.get_mut(&change.uid)?.record_notice(&notice).then_some(notice)
     }
 
-    /// Replaces what is assumed about the catalog with what it contains. Returns the pods whose rows are not as last written.
+    /// Resynchronizes the ledger with a catalog snapshot. Returns the pods whose rows differ from the last write.
     pub fn compare(&mut self, mut snapshot: Snapshot) -> Vec<Str> {
         for uid in snapshot.pods.keys() {
             self.entries.entry(uid.clone()).or_default();
@@ -447,7 +452,7 @@ pub fn batches(mut changes: Vec<Change>) -> Vec<Vec<Change>> {
     changes.sort_by_key(|change| change.registration.is_some());
     let (mut batches, mut operations, mut bytes) = (Vec::<Vec<Change>>::new(), 0, 0);
     for change in changes {
-        // One more for its node.
+        // Add one operation for the pod's node.
         let needed = change.operations().count() + 1;
         (operations, bytes) = (operations + needed, bytes + change.bytes);
         match batches.last_mut() {

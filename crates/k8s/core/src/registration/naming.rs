@@ -1,4 +1,4 @@
-//! Chooses the service name of a pod, and the Service that stands for it.
+//! Chooses a pod's service name and primary Service.
 
 use super::{
     cluster::{KubeService, ServiceType},
@@ -6,7 +6,7 @@ use super::{
 };
 use types::Str;
 
-/// The Service among those that select `pod` whose cluster IP and name represent it.
+/// Returns the primary Service among the Services that select `pod`. Its cluster IP and name represent the pod in the mesh.
 pub(super) fn primary<'a>(
     pod: &Workload,
     name: Option<&Str>,
@@ -27,17 +27,18 @@ pub(super) fn primary<'a>(
     })
 }
 
-/// The name of a pod with a single service. With ACLs, the login gives it the identity of its ServiceAccount, so no other default works.
+/// Returns the service name of a single-service pod. With ACLs the default must be the ServiceAccount name, because login grants that
+/// identity.
 pub(super) fn name(pod: &Workload, selecting: &[&KubeService], acls: bool) -> Str {
-    let given =
+    let explicit =
         pod.names.first().or(acls.then_some(&pod.service_account)).or(pod.kubernetes_service.as_ref());
-    if let Some(name) = given {
+    if let Some(name) = explicit {
         return name.clone();
     }
-    let named_alike = pod.first_container == pod.service_account || pod.first_container == pod.pod.name;
+    let names_match = pod.first_container == pod.service_account || pod.first_container == pod.pod.name;
     match primary(pod, None, selecting) {
-        // A node port or load balancer, such as `dashboard-nodeport`, exposes a service rather than naming it.
-        Some(service) if service.kind == ServiceType::ClusterIp || !named_alike => service.name.clone(),
+        // The name of a NodePort or LoadBalancer Service, such as `dashboard-nodeport`, is usually not the application's name.
+        Some(service) if service.kind == ServiceType::ClusterIp || !names_match => service.name.clone(),
         _ => pod.first_container.clone(),
     }
 }

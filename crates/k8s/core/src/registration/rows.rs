@@ -24,7 +24,7 @@ pub const CLUSTER_META: &str = "k8s-cluster-id";
 /// The metadata key of the ports that bypass the sidecar.
 const EXPOSED_PORTS_META: &str = "k8s-exposed-ports";
 
-/// The name of the catalog node that stands for a Kubernetes node.
+/// Returns the catalog node name for a Kubernetes node.
 pub fn virtual_node(node: &str) -> Str {
     Str::new(format!("{node}-virtual"))
 }
@@ -34,11 +34,11 @@ pub fn virtual_node(node: &str) -> Str {
 pub struct Notice {
     /// The pod.
     pub pod: PodRef,
-    /// Whether it is a warning.
+    /// Whether the event is a warning.
     pub warning: bool,
     /// The event's reason.
     pub reason: &'static str,
-    /// Its message.
+    /// The event's message.
     pub message: String,
 }
 
@@ -63,7 +63,7 @@ pub struct Registration {
     pub(crate) node: NodeRow,
     /// Each service row with its check.
     pub(crate) instances: Vec<Instance>,
-    /// Something about the name that the pod's owner should know.
+    /// An event about the pod's service name.
     pub notice: Option<Notice>,
     /// Warnings about the Services that select the pod.
     pub(super) service_notices: Vec<Notice>,
@@ -72,11 +72,11 @@ pub struct Registration {
 }
 
 impl Cluster {
-    /// The registration of a pod, or `None` if it is gone, finished or without an address. A pod keeps the name that it is
-    /// `registered_as`, because its certificate and its open connections carry it.
+    /// Returns a pod's registration, or `None` if the pod is deleted, finished or has no address. A pod keeps the name
+    /// `registered_as`, because its certificate and open connections use it.
     ///
     /// # Errors
-    /// Why the pod cannot be registered.
+    /// The pod cannot be registered.
     pub fn registration(
         &self,
         uid: &str,
@@ -220,7 +220,8 @@ impl Cluster {
             ..Role::default()
         };
         let mut config = pod.proxy_config.clone();
-        // Older servers refuse `LocalServicePorts` but accept its stored form. Invalid ports fail the service's row.
+        // Older servers reject `LocalServicePorts` but accept its legacy encoding in `Config`. Invalid ports are ignored here,
+        // because they already fail the service row.
         let mut stored = ServiceProxy::default();
         if !ports.is_empty()
             && stored.set_local_ports(&ports).is_ok()
@@ -277,7 +278,8 @@ impl Cluster {
         registration.instances.extend([application, sidecar]);
     }
 
-    /// The IPv6 counterparts of the pod's address and of its Services' cluster IPs. Each leads into the mesh if the IPv4 address does.
+    /// Returns tagged addresses that map the IPv4 addresses of the pod and its Services to IPv6. Each is routed through the mesh if
+    /// its IPv4 address is.
     fn ipv6_addresses(&self, pod: &Workload) -> Vec<(Str, TaggedAddress)> {
         let services =
             self.selecting(pod).into_iter().filter_map(|service| service.ipv4().zip(service.ipv6()));
@@ -331,7 +333,7 @@ impl Cluster {
         }
     }
 
-    /// Completes `role` with what all instances of a pod share, and makes its check.
+    /// Builds an instance and its check from `role` and the fields common to all instances of the pod.
     fn row(
         &self,
         pod: &Workload,
@@ -389,7 +391,7 @@ impl Cluster {
     }
 }
 
-/// Of two pairs with the same key, the later one wins.
+/// Collects metadata pairs. For duplicate keys, the last value wins.
 fn metadata<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> BTreeMap<Str, Str> {
     let mut meta = BTreeMap::new();
     meta.extend(pairs.map(|(key, value)| (Str::new(key), Str::new(value))));

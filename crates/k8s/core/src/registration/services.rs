@@ -1,4 +1,4 @@
-//! Which of the Services that select a pod lead into the mesh, and what is wrong with the others.
+//! Determines which of a pod's Services are routed through the mesh, and warns about the others.
 
 use super::{
     cluster::{Cluster, KubeService, ServiceType},
@@ -12,7 +12,7 @@ use crate::annotations::PREFIX;
 use std::collections::{BTreeMap, BTreeSet};
 use types::Str;
 
-/// A part of a Service that does not work in the mesh as it is written.
+/// A Service setting that does not work in the mesh.
 #[derive(Debug)]
 pub(crate) struct ServiceProblem {
     pub(crate) service: Str,
@@ -35,7 +35,8 @@ impl Cluster {
         exposed
     }
 
-    /// The service name that a new pod like this one gets, and the Service whose cluster IP leads to all its instances.
+    /// Returns the service name that this pod would get if it were new, and the Service whose cluster IP routes to all instances of
+    /// that service.
     pub(crate) fn entry_point(&self, pod: &Workload) -> Option<(Str, Option<Str>)> {
         if !pod.transparent || pod.names.len() > 1 || pod.gateway.is_some() {
             return None;
@@ -47,7 +48,7 @@ impl Cluster {
         Some((name, primary.map(|service| service.name.clone())))
     }
 
-    /// The headless Services whose ports lead to the pod's proxy.
+    /// Returns the headless Services whose target ports are redirected to the pod's proxy.
     pub(crate) fn headless(&self, pod: &Workload) -> Vec<&Str> {
         let exposed = self.exposed_ports(pod).into_keys().collect();
         let services = self.selecting(pod).into_iter().filter(|service| service.cluster_ips.is_empty());
@@ -59,7 +60,7 @@ impl Cluster {
         self.selecting(pod).iter().any(|selecting| selecting.name == service)
     }
 
-    /// The fields of the pod's Services that calls through the mesh do not follow.
+    /// Reports the fields of the pod's Services that have no effect on mesh traffic.
     pub(crate) fn ignored_fields(&self, pod: &Workload) -> Vec<ServiceProblem> {
         let Some((name, _)) = self.entry_point(pod) else { return Vec::new() };
         let selecting = self.selecting(pod);
@@ -76,7 +77,7 @@ impl Cluster {
     }
 }
 
-/// The target ports of a Service that lead to the proxy.
+/// Returns the target ports of a Service that are redirected to the proxy.
 fn redirected(pod: &Workload, service: &KubeService, exposed: &BTreeSet<u16>) -> impl Iterator<Item = u16> {
     let targets = service.ports.iter().filter_map(|port| port.target(pod));
     targets.filter(|port| pod.redirects(*port) && !exposed.contains(port))
@@ -101,7 +102,7 @@ fn unserved(
     })
 }
 
-/// The Services of a pod with transparent proxy and one service.
+/// The Services that select a single-service pod with transparent proxy.
 pub(super) struct Services<'a> {
     pub(super) pod: &'a Workload,
     /// The pod's service name.
@@ -113,22 +114,22 @@ pub(super) struct Services<'a> {
 }
 
 impl Services<'_> {
-    /// The cluster IPs that stand for the pod's service, and a warning about each Service that does not work as it is written.
+    /// Returns the cluster IPs that the pod claims as virtual IPs, and a warning for each Service that does not work in the mesh.
     pub(super) fn resolve(&self) -> (Vec<Claim>, Vec<Notice>) {
-        let rank = if self.primary.name == *self.name { Rank::Namesake } else { Rank::Primary };
+        let rank = if self.primary.name == *self.name { Rank::SameName } else { Rank::Primary };
         let mut claims = Vec::from_iter(self.primary.ipv4().map(|ip| Claim { ip: ip.clone(), rank }));
         let mut notices = Vec::from_iter(self.check_primary());
         for service in self.selecting.iter().filter(|service| service.name != self.primary.name) {
-            // The others reach the pod without its proxy, or are addressed by pod IP.
+            // Skip Services that bypass the proxy, and headless Services, which are addressed by pod IP.
             let is_redirected = service.kind == ServiceType::ClusterIp
                 && redirected(self.pod, service, &self.exposed).next().is_some();
             let Some(ip) = service.ipv4().filter(|_| is_redirected) else { continue };
-            match self.check_further(service) {
-                Ok(()) => claims.push(Claim { ip: ip.clone(), rank: Rank::Further }),
+            match self.check_alias(service) {
+                Ok(()) => claims.push(Claim { ip: ip.clone(), rank: Rank::Alias }),
                 Err(why) => notices.push(self.notice(
                     "MeshServiceUnreachable",
                     format!(
-                        "Service {} does not lead into the mesh, because {why}. Call Service {} instead.",
+                        "Service {} is not routed through the mesh, because {why}. Call Service {} instead.",
                         service.name, self.primary.name
                     ),
                 )),
@@ -162,7 +163,7 @@ impl Services<'_> {
         let service = &self.primary.name;
         if self.primary.ipv4().is_none() && !self.primary.cluster_ips.is_empty() {
             let message = format!(
-                "Service {service} does not lead into the mesh, because it has no IPv4 cluster IP. Add IPv4 to its ipFamilies."
+                "Service {service} is not routed through the mesh, because it has no IPv4 cluster IP. Add IPv4 to its ipFamilies."
             );
             return Some(self.notice("MeshServiceUnreachable", message));
         }
@@ -171,8 +172,9 @@ impl Services<'_> {
         Some(self.notice("MeshServicePort", format!("{problem} {remedy}")))
     }
 
-    /// A call to a virtual IP reaches the default port of any instance, so that must be all that the Service asks for.
-    fn check_further(&self, service: &KubeService) -> Result<(), String> {
+    /// Checks that a non-primary Service can be an alias. A virtual IP routes to the default port of any instance, so the Service
+    /// must select all instances and target only that port.
+    fn check_alias(&self, service: &KubeService) -> Result<(), String> {
         if !service.covers(self.primary) {
             return Err(format!("it may select only some instances of service {}", self.name));
         }

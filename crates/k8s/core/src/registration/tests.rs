@@ -72,7 +72,7 @@ impl Registration {
     }
 }
 
-/// Applies transactions as the servers do, as far as the ledger can tell.
+/// A fake catalog that applies transactions like the servers, in the respects that the ledger observes.
 #[derive(Default)]
 struct Catalog {
     services: BTreeMap<String, Value>,
@@ -663,7 +663,7 @@ fn a_further_service_leads_into_the_mesh_only_if_it_means_the_same() {
     assert_eq!(with(&many).0, 8);
 }
 
-/// The addresses of `web` on the servers, after the cluster has had each of `states`: a pod or none, and its Services.
+/// Returns the virtual IPs of `web` after applying `states` in order. Each state gives whether the pod exists, and its Services.
 fn assigned_after(restarts: bool, states: &[(bool, &[&Value])]) -> Vec<Str> {
     let (mut catalog, mut stored) = (Catalog::default(), Vec::new());
     let start = || (cluster(&install()), Ledger::default(), VirtualIps::default());

@@ -8,10 +8,10 @@ use types::{Str, names::DEFAULT};
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct LoginToken {
-    /// Its public ID.
+    /// The accessor ID.
     #[serde(rename = "AccessorID")]
     pub accessor_id: String,
-    /// Its Consul namespace; empty for `default`.
+    /// The token's Consul namespace; empty for `default`.
     pub namespace: Str,
     partition: Str,
     auth_method: Str,
@@ -19,7 +19,7 @@ pub struct LoginToken {
     description: String,
 }
 
-/// The metadata of a login, which the token's description ends with.
+/// The login metadata, found at the end of the token's description.
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct LoginMeta {
@@ -30,17 +30,17 @@ struct LoginMeta {
 /// The pod named in a token's login metadata.
 #[derive(Debug, PartialEq, Eq)]
 pub struct TokenOwner {
-    /// Its Kubernetes namespace.
+    /// The pod's Kubernetes namespace.
     pub namespace: String,
-    /// Its name.
+    /// The pod's name.
     pub name: String,
-    /// Its UID, if the login gave one.
+    /// The pod's UID, if the login provided it.
     pub uid: Option<String>,
 }
 
 impl LoginToken {
-    /// The pod of a token of `method` in `partition`. Auth methods of other partitions and datacenters can have the same name, so
-    /// the token must also be `local`, or global, like the method's tokens.
+    /// Returns the token's pod if `method` in `partition` issued the token. Auth method names are not unique across partitions and
+    /// datacenters, so the token's locality must also match `local`.
     pub fn owner(&self, method: &str, partition: &str, local: bool) -> Option<TokenOwner> {
         let own_partition = if self.partition.is_empty() { DEFAULT } else { &self.partition };
         if self.auth_method != method || own_partition != partition || self.local != local {
@@ -48,7 +48,7 @@ impl LoginToken {
         }
         let meta: LoginMeta = serde_json::from_str(&self.description[self.description.find('{')?..]).ok()?;
         let (namespace, name) = meta.pod.split_once('/')?;
-        // The client chose this text, and it becomes part of a Kubernetes URL.
+        // Validate the names: they are client-supplied and become part of a Kubernetes URL.
         let is_name = |text: &str| {
             text.starts_with(|c: char| c.is_ascii_alphanumeric())
                 && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-.".contains(&b))
@@ -63,7 +63,7 @@ impl LoginToken {
 }
 
 impl TokenOwner {
-    /// Whether the token's pod has ended, given the pod that has its name now.
+    /// Whether the token's pod has terminated. `current` is the pod that currently has the same name.
     pub fn has_ended(&self, current: Option<&Pod>) -> bool {
         current.is_none_or(|pod| {
             let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());

@@ -157,7 +157,7 @@ pub(crate) struct Sidecar {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Expose {
-    /// As the annotation gives them; the servers validate them.
+    /// Passed through from the annotation; the servers validate the paths.
     pub(crate) paths: Value,
 }
 

@@ -12,32 +12,32 @@ use types::{Str, names::DEFAULT};
 
 /// A Consul namespace and a service name.
 pub(super) type Service = (Str, Str);
-/// The services that ask for an address, the closest first.
+/// The services that claim an address, best rank first.
 type Claimants<'a> = BTreeSet<(Rank, &'a Str, &'a Str)>;
 type Claims<'a> = BTreeMap<&'a Str, Claimants<'a>>;
 
-/// The most addresses that the servers accept for a service.
+/// The maximum number of virtual IPs that the servers accept per service.
 const ADDRESSES_MAX: usize = 8;
 
-/// How a Service relates to the mesh service of a pod that it selects, the closest first.
+/// The strength of a mesh service's claim to a Service's cluster IP, strongest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rank {
-    /// It is the pod's primary Service and has the name of the mesh service.
-    Namesake,
-    /// Its routes are the router of the mesh service, which needs no pods.
+    /// The Service is the pod's primary Service and has the same name as the mesh service.
+    SameName,
+    /// The mesh service's router was built from the Service's routes. This claim needs no pods.
     Routed,
     Primary,
-    Further,
+    Alias,
 }
 
-/// An IPv4 cluster IP that a pod asks for.
+/// A pod's claim to an IPv4 cluster IP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Claim {
     pub(super) ip: Str,
     pub(super) rank: Rank,
 }
 
-/// The routers that stand for Services, each with the Service's cluster IP and its own `CreateIndex`.
+/// The routers built from Service routes, each with the Service's cluster IP and the entry's `CreateIndex`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Routers(BTreeMap<Service, (Str, u64)>);
 
@@ -70,8 +70,8 @@ pub struct VirtualIps {
     assigned: BTreeMap<Service, BTreeSet<Str>>,
     /// The servers forget an assignment when a service loses its last instance, so it is repeated after each registration.
     unconfirmed: BTreeSet<Service>,
-    /// The addresses that were last claimed with [`Rank::Further`].
-    further: BTreeSet<Str>,
+    /// The addresses that were last claimed with [`Rank::Alias`].
+    aliases: BTreeSet<Str>,
     routers: Routers,
     /// The addresses that were assigned only because of a router, and are withdrawn with it.
     routed: BTreeSet<Str>,
@@ -80,10 +80,10 @@ pub struct VirtualIps {
 }
 
 impl VirtualIps {
-    /// Takes over from the previous controller, given the first snapshot of the catalog. Later ones are ignored.
+    /// Adopts the previous controller's assignments from the first catalog snapshot. Later calls do nothing.
     ///
-    /// The rows name only the address of each pod's primary Service. Writing that list again removes every other address that no
-    /// pod claims any more.
+    /// The rows contain only the address of each pod's primary Service. Rewriting that list removes any other address that is no
+    /// longer claimed.
     pub fn adopt(&mut self, snapshot: &Snapshot) {
         if std::mem::replace(&mut self.adopted, true) {
             return;
@@ -103,7 +103,7 @@ impl VirtualIps {
         }
     }
 
-    /// Notes that an instance of the service was written.
+    /// Records that an instance of the service was written.
     pub fn registered(&mut self, namespace: &Str, name: &Str) {
         let service = (namespace.clone(), name.clone());
         if self.assigned.contains_key(&service) {
@@ -111,7 +111,7 @@ impl VirtualIps {
         }
     }
 
-    /// Replaces the routers. The servers may have forgotten the assignment of one that was deleted and created again.
+    /// Replaces the routers. The servers may have dropped the assignment of a router that was deleted and recreated.
     pub fn set_routers(&mut self, routers: Routers) {
         for (service, router) in &routers.0 {
             if self.assigned.contains_key(service) && self.routers.0.get(service) != Some(router) {
@@ -121,11 +121,11 @@ impl VirtualIps {
         self.routers = routers;
     }
 
-    /// The services whose addresses must be written, with all their addresses.
+    /// Returns the services whose virtual IPs must be written, each with its full address list.
     ///
-    /// A Service's address goes to the mesh service of the same name, or else to the only mesh service among its pods. It stays
-    /// assigned while the Service exists, even without pods, because failover depends on it. Of too many
-    /// addresses, those of the closest Services are assigned.
+    /// A Service's address is assigned to the mesh service of the same name, or else to the only mesh service among its pods. It
+    /// stays assigned while the Service exists, even without pods, because failover depends on it. If a service has too many
+    /// addresses, the best-ranked ones are assigned.
     pub fn plan(&mut self, cluster: &Cluster, ledger: &Ledger) -> Vec<(Service, BTreeSet<Str>)> {
         let (mut claims, mut has_pods) = (Claims::new(), BTreeSet::new());
         for entry in ledger.entries.values() {
@@ -144,14 +144,14 @@ impl VirtualIps {
         }
         let mut ranked: BTreeMap<Service, Vec<(Rank, &Str)>> = BTreeMap::new();
         for (service, ips) in &self.assigned {
-            // A Service that has stopped being an alias of a service with pods must not lead there any more.
+            // Withdraw the address of a Service that is no longer an alias, if the mesh service still has pods.
             let is_kept = |ip: &&Str| {
                 let is_withdrawn = self.routed.contains(*ip)
-                    || self.further.contains(*ip) && has_pods.contains(&(&service.0, &service.1));
+                    || self.aliases.contains(*ip) && has_pods.contains(&(&service.0, &service.1));
                 existing.contains(ip) && !claims.contains_key(ip) && !is_withdrawn
             };
             ranked
-                .insert(service.clone(), ips.iter().filter(is_kept).map(|ip| (Rank::Further, ip)).collect());
+                .insert(service.clone(), ips.iter().filter(is_kept).map(|ip| (Rank::Alias, ip)).collect());
         }
         for (ip, claimants) in &claims {
             if let Some((rank, service)) = winner(claimants) {
@@ -163,15 +163,15 @@ impl VirtualIps {
             (service, ips.into_iter().take(ADDRESSES_MAX).map(|(_, ip)| ip.clone()).collect())
         };
         let mut wanted: BTreeMap<Service, BTreeSet<Str>> = ranked.into_iter().map(closest).collect();
-        self.further.retain(|ip| existing.contains(ip));
+        self.aliases.retain(|ip| existing.contains(ip));
         self.routed.retain(|ip| existing.contains(ip));
         for (ip, claimants) in claims {
             if !matches!(claimants.first(), Some((Rank::Routed, ..))) {
                 self.routed.remove(ip);
             }
             match claimants.first() {
-                Some((Rank::Further, ..)) => self.further.insert(ip.clone()),
-                _ => self.further.remove(ip),
+                Some((Rank::Alias, ..)) => self.aliases.insert(ip.clone()),
+                _ => self.aliases.remove(ip),
             };
         }
         wanted.retain(|service, ips| {
@@ -191,10 +191,10 @@ impl VirtualIps {
     }
 }
 
-/// The namesake among the claimants, or else the closest one unless there are several.
+/// Picks the claimant with the Service's name, or else the best-ranked one. Returns `None` on a tie.
 fn winner(claimants: &Claimants<'_>) -> Option<(Rank, Service)> {
     let (rank, namespace, name) = claimants.first()?;
     let is_clear =
-        *rank == Rank::Namesake || claimants.iter().filter(|(other, ..)| other == rank).count() == 1;
+        *rank == Rank::SameName || claimants.iter().filter(|(other, ..)| other == rank).count() == 1;
     is_clear.then(|| (*rank, ((*namespace).clone(), (*name).clone())))
 }

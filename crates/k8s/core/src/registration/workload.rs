@@ -15,21 +15,21 @@ use types::{Str, names::DEFAULT, validate};
 const SIDECAR: &str = "consul-dataplane";
 /// Labels that become the service metadata `version`, in order of preference.
 const VERSION_LABELS: [&str; 2] = ["version", "app.kubernetes.io/version"];
-/// Services of a multi-port pod. Its old and new rows must fit one transaction.
+/// The maximum number of services of a multi-port pod. Its old and new rows must fit one transaction.
 const SERVICES_MAX: usize = 20;
-/// Metadata pairs left to the controller.
+/// The number of metadata pairs reserved for the controller.
 const OWN_META_PAIRS: usize = 10;
-/// Metadata pairs from a pod's annotations and labels.
+/// The maximum number of metadata pairs from a pod's annotations and labels.
 const META_PAIRS_MAX: usize = validate::METADATA_PAIRS_MAX - OWN_META_PAIRS;
 
 /// Identifies a pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodRef {
-    /// Its Kubernetes namespace.
+    /// The pod's Kubernetes namespace.
     pub namespace: Str,
-    /// Its name.
+    /// The pod's name.
     pub name: Str,
-    /// Its UID.
+    /// The pod's UID.
     pub uid: Str,
 }
 
@@ -41,7 +41,7 @@ impl PodRef {
     }
 }
 
-/// The state of a pod, as far as the catalog reflects it.
+/// The pod states that the catalog distinguishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Health {
     Ready,
@@ -58,7 +58,7 @@ pub(super) struct Port {
 }
 
 impl Port {
-    /// The name by which callers select it.
+    /// The name by which callers select the port.
     pub(super) fn mesh_name(&self) -> Str {
         if self.name.is_empty() { format!("port-{}", self.number).into() } else { self.name.clone() }
     }
@@ -76,7 +76,7 @@ pub struct Workload {
     pub(super) ipv6: Option<Str>,
     pub(super) health: Health,
     pub(super) service_account: Str,
-    /// The services of a multi-port pod whose token it mounts from a Secret.
+    /// The services of a multi-port pod whose tokens are mounted from Secrets.
     pub(super) token_secrets: Vec<Str>,
     pub(super) first_container: Str,
     pub(super) container_ports: Vec<Port>,
@@ -92,15 +92,15 @@ pub struct Workload {
     /// The JSON text of `Expose.Paths`, which takes a tenth of the memory of its decoded form.
     pub(super) exposed_paths: Option<Box<str>>,
     pub(super) transparent: bool,
-    /// The inbound ports that the sidecar's own settings leave out of the redirection.
+    /// The inbound port ranges that the sidecar settings exclude from redirection.
     direct_ports: Vec<(u16, u16)>,
-    /// The ConfigMap from which its proxies take the CA bundle; empty if there is none.
+    /// The ConfigMap with the CA bundle of the pod's proxies; empty if there is none.
     pub(super) ca_bundle: Str,
     pub(super) gateway: Option<Box<Gateway>>,
 }
 
 impl Workload {
-    /// Reads a pod. At admission it has no name, node or address yet, which is no error.
+    /// Reads a pod. The name, node and address may be missing, as they are at admission.
     ///
     /// # Errors
     /// An annotation that the registration depends on is invalid.
@@ -157,7 +157,7 @@ impl Workload {
         })
     }
 
-    /// The service metadata: that of annotations, then as many labels as fit, `app` first.
+    /// Builds the service metadata from annotations, then from as many labels as fit, starting with `app`.
     pub(super) fn metadata(&self) -> BTreeMap<Str, Str> {
         let mut meta: BTreeMap<Str, Str> = self.meta.iter().cloned().collect();
         let app = self.labels.iter().filter(|(key, _)| key == "app");
@@ -171,7 +171,7 @@ impl Workload {
         meta
     }
 
-    /// The named ports of its service that are not the default one.
+    /// Returns the service's named ports, excluding the default port.
     pub(crate) fn other_ports(&self) -> Vec<u16> {
         self.ports.iter().skip(1).filter(|_| self.names.len() <= 1).map(|port| port.number).collect()
     }
@@ -205,7 +205,7 @@ fn sidecar_variable<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
     variables.find(|variable| variable.name == name)?.value.as_deref()
 }
 
-/// Those of the annotation, and those that stand in for the probes which an old sidecar does not run.
+/// Returns the exposed paths from the annotation, plus paths for the probes that an old sidecar cannot run.
 fn exposed_paths(pod: &Pod, settings: Option<&sidecar::Settings>) -> Result<Option<Box<str>>, Invalid> {
     const KEY: &str = "exposed-paths";
     let annotations = Annotations(pod.metadata.annotations.as_ref());
@@ -240,7 +240,8 @@ fn declared_ports(container: &Container) -> impl Iterator<Item = Port> {
     })
 }
 
-/// The Secret has the name of the service. Before Kubernetes 1.24, it had a generated suffix.
+/// Returns the services whose token Secret the pod mounts. The Secret is named after the service, with a generated suffix before
+/// Kubernetes 1.24.
 fn token_secrets(pod: &Pod, names: &[Str]) -> Vec<Str> {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let secrets = volumes.filter_map(|volume| volume.secret.as_ref()?.secret_name.as_deref());

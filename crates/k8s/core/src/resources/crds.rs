@@ -4,7 +4,8 @@ use super::{GROUP, KINDS, Kind, PEERING_KINDS, REGISTRATION, VERSION, external::
 use serde_json::{Value, json};
 use std::fmt::Write;
 
-/// Without it, the API server drops an unknown field, which may have been a restriction. With it, the sync fails.
+/// Makes the API server keep unknown fields, so that they fail the sync. A silently pruned field could have been an access
+/// restriction.
 const KEEP_UNKNOWN: &str = "x-kubernetes-preserve-unknown-fields";
 const RULES: &str = "x-kubernetes-validations";
 
@@ -140,7 +141,7 @@ fn append(text: &mut String, definition: &Value) {
     let plural = definition["names"]["plural"].as_str().unwrap();
     text.push_str("---\napiVersion: apiextensions.k8s.io/v1\nkind: CustomResourceDefinition\n");
     writeln!(text, r#"{{{{ include "consul.crdMetadata" (dict "root" $ "plural" "{plural}") }}}}"#).unwrap();
-    // Folding could break a line inside a template action.
+    // YAML line folding could break a line inside a Helm template action.
     let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
     text.push_str(&serde_saphyr::to_string_with_options(&json!({ "spec": definition }), options).unwrap());
 }

@@ -21,7 +21,7 @@ pub struct Instance {
 }
 
 impl Instance {
-    /// Its identity, which does not include the check.
+    /// Returns the instance's identity, which excludes the check.
     pub fn target(&self) -> Target {
         let name = json!([self.datacenter, self.partition, self.node, self.service_id]).to_string();
         Target { namespace: fold(&self.namespace).to_string(), name: fold(&name).to_string() }
@@ -96,8 +96,8 @@ pub(super) fn shape() -> Shape {
     )
 }
 
-/// Decodes from a `spec`, and encodes as the body of a catalog registration, whose decoder ignores the case of keys.
-/// Fields that need neither a default nor another name pass through.
+/// Deserializes from a `spec` and serializes as a catalog registration request, whose keys are case-insensitive. Fields that need no
+/// default or renaming pass through.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Registration {
@@ -205,7 +205,7 @@ impl Registration {
         }
     }
 
-    /// The instance that it describes.
+    /// Returns the location of the registered instance.
     pub fn instance(&self) -> Instance {
         Instance {
             datacenter: self.datacenter.clone(),
@@ -233,7 +233,7 @@ pub(super) fn translate(manifest: &Manifest<'_>, install: &Install) -> (Target, 
     (target, registration.map(Box::new).map(Content::Registration))
 }
 
-/// The links of a stored `terminating-gateway` entry.
+/// The linked services of a stored `terminating-gateway` entry.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Gateway {
@@ -256,9 +256,9 @@ struct NamespaceRules<'a> {
     service: BTreeMap<&'a str, Value>,
 }
 
-/// ACL rules in JSON that let a terminating gateway represent those of its linked services that have a `Registration`.
+/// Builds JSON ACL rules that let a terminating gateway represent each linked service that has a `Registration`.
 ///
-/// Linking alone grants nothing: whoever may create a namespaced resource could otherwise impersonate any service.
+/// Linking alone grants nothing, or any user who can create a namespaced resource could impersonate any service.
 pub fn gateway_rules(
     gateway: &Gateway,
     registrations: &[&Registration],

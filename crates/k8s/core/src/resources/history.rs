@@ -1,4 +1,4 @@
-//! What the controller remembers about resources. It is lost at a restart, after which fewer entries are deleted, never more.
+//! The controller's in-memory history of resources. Losing it on restart can only cause fewer entries to be deleted.
 
 use super::{Kind, Resource};
 use std::{
@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-/// The most deletions that wait for the servers. The entries of further ones are kept.
+/// The maximum number of pending deletions. Beyond it, the entries of deleted resources are kept.
 const VANISHED_MAX: usize = 4096;
 
 /// The resources that have owned an entry, and those that were deleted without waiting for their finalizer.
@@ -17,7 +17,7 @@ pub struct History {
 }
 
 impl History {
-    /// Whether the resource has owned its entry.
+    /// Whether the resource has ever owned its entry.
     pub fn owned_before(&self, resource: &Resource) -> bool {
         self.owners.contains(&resource.uid)
     }

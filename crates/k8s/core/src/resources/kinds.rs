@@ -8,11 +8,11 @@ pub const VERSION: &str = "v1alpha1";
 /// A kind of custom resource.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Kind {
-    /// Its name in manifests.
+    /// The `kind` in manifests.
     pub kind: &'static str,
-    /// Its name in URLs and RBAC rules.
+    /// The resource name in URLs and RBAC rules.
     pub plural: &'static str,
-    /// The kind of its config entry, empty for [`REGISTRATION`] and [`PEERING_KINDS`].
+    /// The config entry kind, empty for [`REGISTRATION`] and [`PEERING_KINDS`].
     pub entry: &'static str,
     /// Whether the entry applies to the whole partition, and is therefore in the Consul namespace `default`.
     pub global: bool,
@@ -39,7 +39,7 @@ pub const PEERING_DIALER: &Kind = &global("PeeringDialer", "peeringdialers", "")
 /// The kinds that exist only with `global.peering.enabled`.
 pub const PEERING_KINDS: [&Kind; 2] = [PEERING_ACCEPTOR, PEERING_DIALER];
 
-/// Every other kind, each after those that its entries can depend on.
+/// All kinds except the peering kinds, in dependency order.
 pub const KINDS: &[&Kind] = &[
     &global("ProxyDefaults", "proxydefaults", "proxy-defaults"),
     &global("Mesh", "meshes", "mesh"),
@@ -63,17 +63,17 @@ impl Kind {
         KINDS.iter().copied().chain(PEERING_KINDS).find(|known| known.kind == kind)
     }
 
-    /// Whether its resources are in a Kubernetes namespace.
+    /// Whether the kind is namespaced in Kubernetes.
     pub fn namespaced(&self) -> bool {
         self != REGISTRATION
     }
 
-    /// Whether its entries are written in the primary datacenter and replicated.
+    /// Whether entries of this kind are written in the primary datacenter and replicated.
     pub fn replicated(&self) -> bool {
         types::entry::EntryKind::parse(self.entry).is_some_and(types::entry::EntryKind::is_shared)
     }
 
-    /// Whether its entries define a service that needs no instances of its own.
+    /// Whether entries of this kind define a service that needs no instances of its own.
     pub fn routes(&self) -> bool {
         matches!(self.entry, "service-resolver" | "service-splitter" | "service-router")
     }

@@ -6,7 +6,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// What tells the kinds of objects apart.
+/// The fields that identify an object's kind.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct TypeMeta<'a> {
@@ -30,13 +30,13 @@ pub(super) struct Metadata {
     pub(super) annotations: Option<BTreeMap<String, String>>,
 }
 
-/// An object whose parts are decoded separately, so that a malformed one does not hide its identity.
+/// An object whose parts are decoded separately, so that its identity is known even if a part is malformed.
 pub(super) struct Manifest<'a> {
     pub(super) metadata: Metadata,
-    /// Its type depends on the kind.
+    /// Left undecoded, because its type depends on the kind.
     pub(super) spec: &'a Value,
     pub(super) status: Status,
-    /// The first top-level field that no resource has.
+    /// The first unknown top-level field.
     pub(super) unknown: Option<&'a str>,
     /// Why the metadata or the status could not be decoded.
     pub(super) malformed: Option<String>,

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use types::names::DEFAULT;
 
-/// The only store of tokens.
+/// The only supported backend for storing peering tokens.
 const BACKEND: &str = "kubernetes";
 /// Raising this annotation renews an acceptor's token, or makes a dialer submit its token again.
 const VERSION_ANNOTATION: &str = "consul.hashicorp.com/peering-version";
@@ -35,12 +35,12 @@ struct SecretRef {
     backend: String,
 }
 
-/// What a valid resource asks for.
+/// The desired state of a valid peering resource.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// The Secret of the token.
+    /// The name of the Secret that holds the token.
     pub secret_name: String,
-    /// The token's key in it.
+    /// The token's key in the Secret.
     pub key: String,
     version: u32,
 }
@@ -49,7 +49,7 @@ pub struct Request {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Peering {
-    /// Its state, such as `ACTIVE`.
+    /// The peering state, such as `ACTIVE`.
     pub state: String,
     #[serde(deserialize_with = "nullable")]
     meta: Meta,
@@ -57,12 +57,12 @@ pub struct Peering {
     stream_status: StreamStatus,
 }
 
-/// What the controller records in a peering.
+/// The metadata that the controller sets on a peering.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Meta {
     external_source: String,
-    /// Names the resource.
+    /// Identifies the owning resource.
     k8s_owner: String,
     /// The digest of the last token that a dialer submitted.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -103,29 +103,29 @@ pub(super) fn translate(manifest: &Manifest<'_>) -> (Target, Result<Content, Str
     (Target { namespace: DEFAULT.to_owned(), name: manifest.metadata.name.clone() }, content())
 }
 
-/// What a resource is compared with.
+/// The observed state for a peering resource.
 #[derive(Clone, Copy)]
 pub struct Observed<'a> {
     /// Identifies this release.
     pub release: &'a str,
-    /// The peering of the resource's name.
+    /// The peering with the same name as the resource.
     pub peering: Option<&'a Peering>,
     /// The Secret that the spec names.
     pub secret: Option<&'a TokenSecret>,
 }
 
-/// The parts of a Secret that matter.
+/// The relevant fields of a token Secret.
 pub struct TokenSecret {
     /// The value at the spec's key; empty if there is none.
     pub token: String,
-    /// Whether this resource is its owner.
+    /// Whether the peering resource owns the Secret.
     pub owned: bool,
 }
 
 /// The next step for a resource.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Only report this.
+    /// Report the outcome, and change nothing.
     Report(Outcome),
     /// Remove the finalizer, after deleting the peering if `delete` is set.
     Finalize {
@@ -138,7 +138,7 @@ pub enum Step {
     Establish,
 }
 
-/// The value that marks a peering as this resource's. It outlives the resource's UID, so a restored resource keeps its peering.
+/// Returns the ownership marker for a peering. It excludes the resource's UID, so that a restored resource keeps its peering.
 fn owner(release: &str, kind: &Kind, namespace: &str) -> String {
     format!("{release}/{}/{namespace}", kind.plural)
 }
@@ -149,7 +149,7 @@ fn digest(token: &str) -> String {
 }
 
 impl Resource {
-    /// The `Meta` of the peering. `token` is a dialer's.
+    /// Builds the peering's `Meta`. `token` is set only for a dialer.
     pub fn peering_meta(&self, release: &str, token: Option<&str>) -> Meta {
         Meta {
             external_source: "kubernetes".to_owned(),
@@ -222,7 +222,7 @@ impl Resource {
                     format!("Secret {secret_name} does not exist or has no key {key}"),
                 );
             }
-            // A token works once. This also covers a controller that stopped before it wrote the status.
+            // A token is single-use, so do not resubmit it, even if the controller stopped before writing the status.
             let in_use = state == "ACTIVE" && meta.k8s_token_digest == Some(digest(token));
             if !in_use && (!is_own || !recorded || raised) {
                 return Step::Establish;

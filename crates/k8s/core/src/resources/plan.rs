@@ -67,17 +67,17 @@ struct Signed<'a> {
 pub struct Owner {
     /// The datacenter of the release.
     pub datacenter: String,
-    /// `<cluster UID>/<namespace>/<release>`, which tells clusters in one datacenter apart.
+    /// `<cluster UID>/<namespace>/<release>`, which distinguishes clusters in one datacenter.
     pub release: String,
 }
 
 impl Owner {
-    /// Whether this very release wrote the entry.
+    /// Whether this release wrote the entry.
     fn wrote(&self, entry: &Stored) -> bool {
         self.owns(entry) && entry.header.meta.release.is_some()
     }
 
-    /// Also true for an entry of this datacenter's consul-k8s controller, which records no release.
+    /// Like `wrote`, but also true for entries from this datacenter's consul-k8s controller, which records no release.
     fn owns(&self, entry: &Stored) -> bool {
         let Signature { datacenter, release, .. } = &entry.header.meta;
         datacenter.as_ref() == Some(&self.datacenter)
@@ -94,26 +94,26 @@ impl Owner {
     }
 }
 
-/// The resources that stand for one target.
+/// The resources that claim one target.
 #[derive(Debug, Default)]
 pub struct Claims<'a> {
     /// The oldest resource that is not being deleted.
     pub winner: Option<&'a Resource>,
-    /// The younger ones.
+    /// Newer resources that conflict with the winner.
     pub losers: Vec<&'a Resource>,
-    /// Those that were deleted and wait for the removal of the target, oldest first.
+    /// Deleted resources that are waiting for the target's removal, oldest first.
     pub leaving: Vec<&'a Resource>,
-    /// Those that were deleted with their CRD. They lose their finalizer, and the target stays.
+    /// Resources deleted with their CRD. Their finalizers are removed, and the target is kept.
     pub released: Vec<&'a Resource>,
 }
 
-/// Timestamps have whole seconds. Within one, the resource that the controller has already accepted comes first.
+/// Sorts resources oldest first. Timestamps have one-second resolution, so a tie goes to the resource that was already accepted.
 fn seniority(resource: &Resource) -> (&str, bool, &str, &str) {
     (&resource.created, !resource.held(), &resource.namespace, &resource.name)
 }
 
 impl<'a> Claims<'a> {
-    /// Groups resources of one kind by their target. While `crd` is unknown, deleted resources are in no list.
+    /// Groups resources of one kind by target. Deleted resources are omitted while the state of `crd` is unknown.
     pub fn of(resources: impl IntoIterator<Item = &'a Resource>, crd: &Crd) -> BTreeMap<&'a Target, Self> {
         let mut resources: Vec<_> = resources.into_iter().filter(|r| !r.deleting || r.is_leaving()).collect();
         resources.sort_by_key(|resource| seniority(resource));
@@ -133,7 +133,7 @@ impl<'a> Claims<'a> {
         all
     }
 
-    /// Whether the target must go: its resource is leaving, and has no successor or only one that was never accepted.
+    /// Whether the target must be deleted: its resource was deleted, and no other resource for it has been accepted.
     pub fn abandoned(&self) -> bool {
         self.leaving.first().is_some_and(|first| {
             self.winner.is_none_or(|winner| {
@@ -142,7 +142,7 @@ impl<'a> Claims<'a> {
         })
     }
 
-    /// The resources that fail whatever Consul has.
+    /// Returns the invalid and duplicate resources, which fail regardless of the state in Consul.
     pub fn refused(&self) -> Vec<(&'a Resource, Outcome)> {
         let Some(winner) = self.winner else { return Vec::new() };
         let invalid =
@@ -153,18 +153,18 @@ impl<'a> Claims<'a> {
     }
 }
 
-/// What to do about one entry. Writes and deletions carry the `ModifyIndex` that they expect, 0 for no entry.
+/// The action for one entry. Writes and deletions carry the expected `ModifyIndex`, or 0 if no entry exists.
 #[derive(Debug, PartialEq)]
 pub enum Action {
     /// Leave the entry alone.
     Nothing,
-    /// Leave it alone, and report this on the winner.
+    /// Leave the entry unchanged, and report this outcome on the winning resource.
     Report(Outcome),
-    /// Write this entry for the winner.
+    /// Write the winning resource's entry.
     Write(Value, u64),
     /// Delete the entry.
     Delete(u64),
-    /// Leave it alone: this release wrote it, but no resource is known to have been deleted or to exist for it.
+    /// Keep the entry: this release wrote it, but no resource claims it and no deletion was observed.
     Unclaimed,
 }
 
@@ -173,19 +173,19 @@ pub enum Action {
 pub struct Step<'a> {
     /// The name of the entry.
     pub name: String,
-    /// Its resources. The finalizers of the leaving ones are removed once a deletion, if any, has succeeded.
+    /// The resources that claim the entry. Deleted ones lose their finalizers once any required entry deletion has succeeded.
     pub claims: Claims<'a>,
-    /// What to do.
+    /// The action to take.
     pub action: Action,
-    /// Whether the stored entry is this release's.
+    /// Whether this release owns the stored entry.
     pub owned: bool,
 }
 
-/// Compares all resources of a kind in one Consul namespace with the entries stored there. An entry is deleted only for
-/// a resource that was deleted while its CRD stayed.
+/// Compares all resources of a kind in one Consul namespace with the stored entries. An entry is deleted only if its resource was
+/// deleted without its CRD.
 ///
-/// `owned_before` tells whether a resource has owned its entry. It does not adopt the entry back from another cluster,
-/// or two clusters with the same annotated manifest would take turns forever.
+/// `owned_before` returns whether a resource has ever owned its entry. Such a resource does not re-adopt the entry from another
+/// cluster, or two clusters with the same annotated manifest would overwrite each other forever.
 pub fn entries<'a>(
     kind: &Kind,
     namespace: &str,

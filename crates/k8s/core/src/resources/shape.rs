@@ -24,7 +24,7 @@ pub(crate) enum Shape {
 }
 
 impl Shape {
-    /// The shape of a kind's `spec`. It is free if the servers have no such entry.
+    /// Returns the shape of a kind's `spec`, or `Free` if there is no matching config entry kind.
     pub(super) fn of(kind: &Kind) -> &'static Self {
         static ALL: LazyLock<BTreeMap<&str, Shape>> =
             LazyLock::new(|| KINDS.iter().filter_map(|kind| Some((kind.kind, spec(kind)?))).collect());
@@ -44,7 +44,7 @@ impl Shape {
         &SHAPE
     }
 
-    /// A record of the strings `texts` and the fields `others`.
+    /// Builds a record with the string fields `texts` and the typed fields `others`.
     pub(super) fn record<const N: usize>(texts: &[&str], others: [(&str, Self); N]) -> Self {
         Self::Record(texts.iter().map(|&name| (name.to_owned(), Self::Text)).collect()).with(others)
     }
@@ -57,7 +57,7 @@ impl Shape {
         self
     }
 
-    /// How a manifest writes a value of a config entry.
+    /// Converts the shape of a config entry value to its shape in a manifest.
     fn declared(shape: entry::Shape) -> Self {
         match shape {
             entry::Shape::Text | entry::Shape::Nanos | entry::Shape::Span => Self::Text,
@@ -76,7 +76,7 @@ impl Shape {
     fn of_fields(fields: Vec<Field>) -> Self {
         let mut shapes = BTreeMap::new();
         for field in fields.into_iter().filter(|field| !is_computed(field)) {
-            // Existing manifests spell this field in either way.
+            // Existing manifests use both spellings of this field.
             if field.name == "UseSNI" {
                 shapes.insert(field.name.to_owned(), Self::Boolean);
             }
@@ -123,7 +123,7 @@ impl Shape {
         }
     }
 
-    /// Its type in OpenAPI.
+    /// Returns the OpenAPI type name.
     pub(super) fn type_name(&self) -> &'static str {
         match self {
             Self::Text => "string",
@@ -136,7 +136,7 @@ impl Shape {
     }
 }
 
-/// The shape of a kind's `spec`, if the servers have such an entry.
+/// Builds the shape of a kind's `spec`, if there is a matching config entry kind.
 fn spec(kind: &Kind) -> Option<Shape> {
     if kind == REGISTRATION {
         return Some(external::shape());
@@ -160,7 +160,7 @@ fn is_computed(field: &Field) -> bool {
     }
 }
 
-/// Lowers the first word or initialism: `TLSMinVersion` becomes `tlsMinVersion`.
+/// Lowercases the first word or initialism: `TLSMinVersion` becomes `tlsMinVersion`.
 fn camel_case(name: &str) -> String {
     if name == "IPs" {
         return "ips".to_owned();

@@ -5,7 +5,7 @@ use crate::consul::nullable;
 use serde::{Deserialize, Serialize};
 
 const SYNCED: &str = "Synced";
-/// The longest message, in bytes.
+/// The maximum message length in bytes.
 const MESSAGE_MAX: usize = 8192;
 
 /// The status of any kind. Unset fields are not encoded, so it also serves as a merge patch.
@@ -42,7 +42,7 @@ impl Status {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RecordedSecret {
-    /// Its name.
+    /// The Secret's name.
     pub name: String,
     pub(super) key: String,
     pub(super) backend: String,
@@ -71,18 +71,18 @@ impl Condition {
 pub enum Reason {
     /// The spec cannot be translated.
     Invalid,
-    /// An older resource stands for the same thing.
+    /// An older resource has the same target.
     Duplicate,
-    /// The servers refused a request or did not answer.
+    /// The servers rejected a request or did not respond.
     Consul,
-    /// Somebody else wrote a different entry.
+    /// Another writer owns the entry, and its content differs.
     ExternallyManaged,
-    /// The entry to adopt is different.
+    /// The entry to adopt differs from the resource.
     MigrationFailed,
 }
 
 impl Reason {
-    /// Its name in the condition.
+    /// Returns the condition's `reason` string.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Invalid => "InvalidSpecError",
@@ -99,9 +99,9 @@ impl Reason {
 pub enum Outcome {
     /// Consul was changed to match the resource.
     Written,
-    /// Consul already matches it. The message may be empty.
+    /// Consul already matches the resource. The message may be empty.
     Unchanged(String),
-    /// Consul does not match it.
+    /// Consul does not match the resource.
     Failed(Reason, String),
 }
 

@@ -26,7 +26,7 @@ struct Destination<'a> {
     namespace: Option<&'a str>,
 }
 
-/// The input of the decoder of entries. That ignores the case of keys, so it reads a spec as it is.
+/// The input for the config entry decoder. Keys are case-insensitive there, so a spec needs no conversion.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct EntryInput<'a> {
@@ -39,7 +39,7 @@ struct EntryInput<'a> {
     name: Option<&'a str>,
 }
 
-/// The fields with which any record of a spec locates a service.
+/// The fields that locate a service in any record of a spec.
 #[derive(Deserialize)]
 struct Location<'a> {
     namespace: Option<&'a str>,
@@ -49,7 +49,7 @@ struct Location<'a> {
     datacenters: Option<Vec<Option<&'a str>>>,
 }
 
-/// The entry that an object in this Kubernetes namespace stands for, validated and normalised as the servers do it.
+/// Translates an object into its config entry, validated and normalised as on the servers.
 pub(super) fn entry(
     kind: &Kind,
     namespace: &str,
@@ -59,7 +59,7 @@ pub(super) fn entry(
     let entry = EntryKind::parse(kind.entry);
     let intentions = entry == Some(EntryKind::ServiceIntentions);
     let destination = if intentions {
-        // A malformed destination names no entry, and validation reports it with its path.
+        // Ignore a malformed destination here: validation reports it with its path.
         IntentionsSpec::deserialize(manifest.spec).map(|spec| spec.destination).unwrap_or_default()
     } else {
         Destination { name: Some(&manifest.metadata.name), namespace: None }
@@ -103,7 +103,7 @@ pub(super) fn entry(
     (Target { namespace: fold(&namespace).to_string(), name: fold(name).to_string() }, content())
 }
 
-/// Refuses unknown fields, wrong types, and namespaces in which no pod can be.
+/// Rejects unknown fields, wrong types, and Consul namespaces that no pod can be registered in.
 pub(super) fn validate(kind: &Kind, manifest: &Manifest<'_>, install: &Install) -> Result<(), String> {
     if let Some(key) = manifest.unknown {
         return Err(format!("{key}: unknown field outside spec"));
@@ -111,8 +111,8 @@ pub(super) fn validate(kind: &Kind, manifest: &Manifest<'_>, install: &Install) 
     Shape::of(kind).check("spec", manifest.spec, &|path, record| check_namespace(path, record, install))
 }
 
-/// Without Consul namespaces, a Kubernetes namespace is not part of a service's identity. Keeping such a name would make
-/// a `deny` match nothing, and dropping it would extend an `allow` to every namespace.
+/// Rejects a namespace field while Consul namespaces are off, because it is then not part of a service's identity. Keeping it would
+/// make a `deny` match nothing, and dropping it would extend an `allow` to every namespace.
 fn check_namespace(path: &str, record: &Value, install: &Install) -> Result<(), String> {
     let location = Location::deserialize(record).map_err(|e| format!("{path}: {e}"))?;
     let other = |given: Option<&str>, own: &str| given.is_some_and(|name| !name.is_empty() && name != own);
@@ -144,7 +144,7 @@ pub(super) fn settings(entry: &Value) -> impl Iterator<Item = (&String, &Value)>
     entry.as_object().into_iter().flatten().filter(|(key, _)| !ENVELOPE.contains(&key.as_str()))
 }
 
-/// Whether two entries have the same effect. The order of intentions and their legacy IDs have none.
+/// Whether two entries have the same effect. Ignores the order of intentions and their legacy IDs.
 pub(super) fn equivalent(a: &Value, b: &Value) -> bool {
     let normal = |entry: &Value| {
         let mut entry = to_json(&entries::read(entry).ok()?);

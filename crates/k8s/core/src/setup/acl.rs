@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use types::names::DEFAULT;
 
-/// The start of the description of every object that the job manages.
+/// The description prefix of every object that the job manages.
 pub const MANAGED: &str = "Managed by the Helm chart";
 
 /// The plan of the ACL job.
@@ -40,7 +40,7 @@ pub struct Acls {
     pub reviewer_secret: String,
     /// The selector of the binding rule for mesh pods. `None` without injection.
     pub pod_selector: Option<String>,
-    /// Who needs permissions.
+    /// The components that need permissions.
     pub components: Vec<Component>,
 }
 
@@ -48,7 +48,7 @@ pub struct Acls {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Primary {
-    /// Its name.
+    /// The name of the primary datacenter.
     pub datacenter: String,
     /// This cluster's API server, as the primary's servers reach it.
     pub kubernetes_host: String,
@@ -58,16 +58,16 @@ pub struct Primary {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Component {
-    /// The name of its ServiceAccount, without the release's prefix.
+    /// The name of the component's ServiceAccount, without the release's prefix.
     pub name: String,
-    /// What it does.
+    /// The component's function, which determines its ACL rules.
     pub duty: Duty,
-    /// The Secret of its token. Without one, it logs in.
+    /// The Secret with the component's token. If `None`, the component logs in.
     #[serde(default)]
     pub token: Option<SecretKey>,
 }
 
-/// What a component does.
+/// The function of a component.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase", deny_unknown_fields)]
 pub enum Duty {
@@ -85,22 +85,22 @@ pub enum Duty {
     SyncCatalog {
         /// The node that holds synced services.
         node: String,
-        /// Whether it registers services.
+        /// Whether catalog sync registers services in Consul.
         to_consul: bool,
     },
     /// A mesh gateway.
     MeshGateway {
-        /// Its service name.
+        /// The gateway's service name.
         service: String,
     },
     /// An ingress gateway.
     IngressGateway {
-        /// Its Consul namespace.
+        /// The gateway's Consul namespace.
         namespace: String,
     },
     /// A terminating gateway. Users add `service:write` on the linked services to its role.
     TerminatingGateway {
-        /// Its Consul namespace.
+        /// The gateway's Consul namespace.
         namespace: String,
     },
 }
@@ -115,11 +115,11 @@ pub struct Reviewer {
 
 /// An auth method and all binding rules that the job manages for it.
 pub struct AuthMethod {
-    /// Its name.
+    /// The auth method's name.
     pub name: String,
-    /// Its datacenter, unless that is the local one.
+    /// The auth method's datacenter, or `None` for the local one.
     pub datacenter: Option<String>,
-    /// Its Consul namespace.
+    /// The auth method's Consul namespace.
     pub namespace: String,
     /// The request body.
     pub body: MethodRequest,
@@ -181,13 +181,14 @@ fn in_all_namespaces(rules: &[String]) -> String {
 }
 
 impl Acls {
-    /// The name of a policy or role. These are global, so those of a secondary carry its name.
+    /// Returns the name of a policy or role. Both are global, so in a secondary datacenter the name includes the datacenter.
     pub fn global_name(&self, component: &str, kind: &str) -> String {
         let suffix = if self.primary.is_some() { format!("-{}", self.datacenter) } else { String::new() };
         format!("{}-{component}-{kind}{suffix}", self.full_name)
     }
 
-    /// Rules for reading all services and nodes, in all partitions if this is the default one. Others read what is exported to them.
+    /// Returns rules for reading all services and nodes. In the default partition they cover all partitions; other partitions rely on
+    /// exported services.
     pub fn discovery_rules(&self) -> String {
         let rules = in_all_namespaces(&[rule("service_prefix", "", "read"), rule("node_prefix", "", "read")]);
         self.in_all_partitions(rules)
@@ -247,7 +248,7 @@ impl Acls {
                 rules.push(in_all_namespaces(&inner));
                 rules
             }
-            // It needs a certificate of its own for HTTP services that are exported to peers.
+            // A mesh gateway needs its own leaf certificate for HTTP services that are exported to peers.
             Duty::MeshGateway { service } if self.peering => {
                 let peering = self.in_all_partitions("peering = \"read\"".to_owned());
                 vec![write("mesh"), peering, rule("service", service, "write"), self.discovery_rules()]
@@ -263,7 +264,7 @@ impl Acls {
         rules.join("\n") + "\n"
     }
 
-    /// The datacenters in which a component's policy counts. Empty means all.
+    /// The datacenters in which a component's policy applies. Empty means all.
     pub fn datacenters(&self, duty: &Duty) -> Vec<&str> {
         match duty {
             // Both write to the primary from secondaries.
@@ -272,8 +273,8 @@ impl Acls {
         }
     }
 
-    /// The auth methods, in the order in which to write them. The controller's rule comes last,
-    /// so a controller that has logged in implies that everyone else can.
+    /// Returns the auth methods in write order. The controller's binding rule comes last, so once the controller can log in, all
+    /// other components can too.
     pub fn auth_methods(&self, kubernetes_namespace: &str, reviewer: &Reviewer) -> Vec<AuthMethod> {
         let method = |name: String, host: &str, rules: Vec<(&str, String, String)>| {
             let config = MethodConfig {

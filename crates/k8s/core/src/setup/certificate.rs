@@ -1,4 +1,4 @@
-//! When the servers' certificate must be replaced.
+//! Decides when the servers' certificate must be replaced.
 
 use serde::Deserialize;
 use std::net::IpAddr;
@@ -24,16 +24,16 @@ pub struct ServerCert {
     pub addresses: Vec<IpAddr>,
 }
 
-/// The certificate that they have.
+/// The servers' current certificate.
 #[derive(Clone, Debug)]
 pub struct Existing {
-    /// Whether the current CA signed it.
+    /// Whether the current CA signed the certificate.
     pub trusted: bool,
-    /// Its names.
+    /// The DNS SANs.
     pub dns_names: Vec<String>,
-    /// Its addresses.
+    /// The IP SANs.
     pub addresses: Vec<IpAddr>,
-    /// Its expiry, in Unix seconds.
+    /// The expiry time in Unix seconds.
     pub not_after: i64,
 }
 
@@ -64,10 +64,10 @@ mod tests {
         let wanted = ServerCert { dns_names, addresses, ..ServerCert::default() };
         assert_eq!(wanted.outdated(&good, 0), None);
 
-        let why = |existing| wanted.outdated(&existing, 0).unwrap();
-        assert_eq!(why(Existing { not_after: 5, ..good.clone() }), "it expires within a year");
-        assert_eq!(why(Existing { trusted: false, ..good.clone() }), "another CA signed it");
-        assert_eq!(why(Existing { dns_names: vec![], ..good.clone() }), "it is not valid for consul-server");
-        assert_eq!(why(Existing { addresses: vec![], ..good }), "it is not valid for 10.0.0.1");
+        let reason = |existing| wanted.outdated(&existing, 0).unwrap();
+        assert_eq!(reason(Existing { not_after: 5, ..good.clone() }), "it expires within a year");
+        assert_eq!(reason(Existing { trusted: false, ..good.clone() }), "another CA signed it");
+        assert_eq!(reason(Existing { dns_names: vec![], ..good.clone() }), "it is not valid for consul-server");
+        assert_eq!(reason(Existing { addresses: vec![], ..good }), "it is not valid for 10.0.0.1");
     }
 }

@@ -16,7 +16,7 @@ pub struct Federation {
     pub token: Option<SecretKey>,
     /// The Secret to write.
     pub secret: String,
-    /// Its keys that are copied from other Secrets.
+    /// The keys to copy from other Secrets.
     pub copy: BTreeMap<String, SecretKey>,
     /// The primary datacenter, which is the local one.
     pub datacenter: String,

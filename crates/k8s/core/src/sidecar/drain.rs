@@ -1,9 +1,9 @@
-//! When a sidecar that was told to stop may leave.
+//! Decides when a terminating sidecar has drained and may exit.
 
 use super::Lifecycle;
 use std::time::Duration;
 
-/// How long there must be no traffic. Clients keep sending for a moment, until they learn that the pod is terminating.
+/// The required time without traffic. Clients keep sending briefly, until they learn that the pod is terminating.
 const QUIET: Duration = Duration::from_secs(2);
 
 /// The admin path of the statistics that [`Traffic::from_envoy`] reads.
@@ -26,7 +26,7 @@ impl Traffic {
                 let (name, value) = line.rsplit_once(": ")?;
                 let owner = name.strip_prefix(scope)?.strip_suffix(suffix)?;
                 let last = owner.rsplit('.').next()?;
-                // A listener's connections are listed again for each thread.
+                // Envoy repeats a listener's connection counts per thread, so skip those lines.
                 let repeated = scope == "listener." && (last == "main_thread" || last.starts_with("worker_"));
                 value.parse::<u64>().ok().filter(|_| owner != "admin" && !repeated)
             });
@@ -45,7 +45,7 @@ impl Traffic {
 /// The progress of a graceful shutdown.
 #[derive(Debug)]
 pub struct Drain {
-    /// The longest time that it may take.
+    /// The maximum duration of the drain.
     pub grace: Duration,
     quiet: Duration,
     last_busy: Duration,
@@ -53,7 +53,7 @@ pub struct Drain {
 }
 
 impl Drain {
-    /// At the start of the shutdown.
+    /// Starts tracking a shutdown.
     pub fn new(lifecycle: &Lifecycle) -> Self {
         let grace = Duration::from_secs(lifecycle.shutdown_grace_seconds.into());
         // The application of a native sidecar has exited, so no new request can be served.
@@ -61,7 +61,8 @@ impl Drain {
         Self { grace, quiet, last_busy: Duration::ZERO, total: None }
     }
 
-    /// Takes a sample, `elapsed` after the start. An application that still runs may yet need its upstreams.
+    /// Records a traffic sample taken `elapsed` after the start, and returns whether the drain is complete. The drain waits for a
+    /// running application, which may still need its upstreams.
     pub fn is_done(&mut self, elapsed: Duration, traffic: Traffic, application_runs: bool) -> bool {
         let changed = self.total.replace(traffic.total).is_some_and(|total| total != traffic.total);
         if traffic.active > 0 || changed {

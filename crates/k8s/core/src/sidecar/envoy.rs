@@ -1,4 +1,4 @@
-//! Envoy's bootstrap configuration and command line in a pod. The built-in proxy takes the same.
+//! The bootstrap configuration and command line of Envoy or the built-in proxy in a pod.
 
 use super::{
     ADMIN_PORT, Settings,
@@ -22,7 +22,7 @@ pub fn admin_address(settings: &Settings) -> SocketAddr {
 /// `scraper_cas` is the PEM text that `settings.metrics.tls` names.
 ///
 /// # Errors
-/// Names the invalid key of the proxy's `Config`.
+/// A key of the proxy's `Config` is invalid. The message names it.
 pub fn bootstrap(
     settings: &Settings,
     proxy: &Proxy,
@@ -64,7 +64,7 @@ pub fn bootstrap(
         env,
     };
     let mut document = bootstrap.document()?;
-    // By default Envoy waits up to 30 s between attempts, long after a server is back.
+    // Shorten the reconnect backoff. Envoy's default of up to 30 s would delay recovery after a server outage.
     document["dynamic_resources"]["ads_config"]["grpc_services"] = json!({ "envoy_grpc": {
         "cluster_name": "local_agent",
         "retry_policy": { "retry_back_off": { "base_interval": "0.25s", "max_interval": "3s" } },
@@ -84,7 +84,7 @@ fn access_logs(logs: &LogFields) -> Option<AccessLogs> {
     })
 }
 
-/// Envoy's arguments. Envoy refuses a repeated option, so the user's replace ours.
+/// Builds Envoy's arguments. User options replace the defaults, because Envoy rejects repeated options.
 pub fn arguments(settings: &Settings, bootstrap_file: &str) -> Vec<String> {
     let given = |options: &[&str]| {
         settings.envoy_args.iter().any(|arg| options.contains(&arg.split([' ', '=']).next().unwrap_or(arg)))

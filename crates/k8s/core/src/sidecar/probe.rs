@@ -3,12 +3,12 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// The most requests of one HTTP probe, as in the kubelet.
+/// The maximum number of requests per HTTP probe, including redirects, as in the kubelet.
 pub const REQUESTS_MAX: usize = 10;
-/// The path that the kubelet requests instead of a TCP probe. It is that of the sidecar's readiness, for [`Probe::exposed_path`].
+/// The HTTP path of a rewritten TCP probe. It equals the sidecar's readiness path, which [`Probe::exposed_path`] relies on.
 pub const TCP_PATH: &str = "/ready";
 
-/// One probe. Its listener needs no authentication, so callers choose nothing about it and learn only its status.
+/// One application probe. Its listener is unauthenticated, so callers cannot influence the request and see only the status.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Probe {
@@ -26,7 +26,7 @@ pub struct Probe {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Http {
-    /// Whether it is HTTPS. The certificate is not verified.
+    /// Whether to use HTTPS. The certificate is not verified.
     pub tls: bool,
     /// The path and query.
     pub path: String,
@@ -40,9 +40,9 @@ impl Probe {
         decode(path) == decode(self.path())
     }
 
-    /// The entry of `Expose.Paths` with which Envoy serves the listener for a sidecar that is too old to run probes.
+    /// Builds the `Expose.Paths` entry that makes Envoy serve the listener if the sidecar is too old to run probes.
     ///
-    /// As with the injector of that version, a TCP probe then tests the proxy, and an HTTPS probe fails.
+    /// A TCP probe then tests the proxy and an HTTPS probe fails, as with that release's injector.
     pub fn exposed_path(&self, ready_port: u16) -> Option<Value> {
         let port = match &self.http {
             Some(http) if http.tls => return None,
@@ -62,7 +62,7 @@ impl Probe {
 /// One request in a chain of redirects within the pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hop {
-    /// Whether it is HTTPS.
+    /// Whether to use HTTPS.
     pub tls: bool,
     /// The port.
     pub port: u16,
@@ -81,7 +81,8 @@ impl Hop {
         Self { tls: http.tls, port, path: encode(&http.path), host }
     }
 
-    /// The next request. `None` if the response is final, or redirects to another host, where the kubelet does not follow.
+    /// Returns the next request. `None` if the response is final or redirects to another host, which the kubelet does not follow
+    /// either.
     pub fn follow(&self, status: u16, location: &str, pod_ip: &str) -> Option<Self> {
         let location = location.split('#').next().filter(|location| !location.is_empty())?;
         if !matches!(status, 301..=303 | 307 | 308) {
@@ -111,7 +112,7 @@ fn url_host(ip: &str) -> String {
     if ip.contains(':') { format!("[{ip}]") } else { ip.to_owned() }
 }
 
-/// The path of a path and query.
+/// Strips the query string.
 fn without_query(path: &str) -> &str {
     path.split_once('?').map_or(path, |(path, _)| path)
 }
@@ -139,7 +140,7 @@ fn resolve(base: &str, reference: &str) -> String {
     encode(&format!("/{}{query}", segments.join("/")))
 }
 
-/// Escapes the bytes that a request line cannot hold.
+/// Percent-encodes the bytes that are invalid in a request line.
 fn encode(path: &str) -> String {
     let escape = |byte: u8| match byte.is_ascii_graphic() && !b"\"<>`".contains(&byte) {
         true => char::from(byte).to_string(),

@@ -17,7 +17,7 @@ pub struct Proxy {
     /// The node's datacenter.
     pub datacenter: String,
     pub(super) registration: Registration,
-    /// The same in the form of the HTTP API, which [`mesh::redirect::Plan`] reads.
+    /// The registration as HTTP API JSON, which [`mesh::redirect::Plan`] reads.
     pub(super) document: Value,
 }
 
@@ -121,7 +121,7 @@ impl Proxy {
             .filter(|proxy| proxy.registration.meta.pod_uid.as_deref() == Some(pod_uid))
             .filter(|proxy| proxy.registration.kind == SIDECAR || proxy.is_gateway())
             .filter(|proxy| service.is_none_or(|name| proxy.service().eq_ignore_ascii_case(name)));
-        // While a pod moves to another service it has two; the newer one stays.
+        // A pod briefly has two proxies while it moves to another service. Pick the newer one, which will remain.
         Ok(candidates.max_by_key(|proxy| proxy.registration.create_index))
     }
 
@@ -139,12 +139,12 @@ impl Proxy {
         Settings::of(Some(self.registration.proxy.config.clone().into()))
     }
 
-    /// Whether it is a gateway instead of a sidecar.
+    /// Whether the proxy is a gateway instead of a sidecar.
     pub fn is_gateway(&self) -> bool {
         GATEWAYS.contains(&self.registration.kind.as_str())
     }
 
-    /// The service that it represents, and on which its token needs `service:write`.
+    /// The service that the proxy represents. Its token needs `service:write` on this service.
     pub fn service(&self) -> &str {
         match self.is_gateway() {
             true => &self.registration.service,
@@ -162,7 +162,7 @@ impl Proxy {
         self.registration.address.parse().ok()
     }
 
-    /// Whether an IPv6 address is registered beside that one. An earlier controller registers none, nor those of Services.
+    /// Whether an IPv6 address is registered in addition to the IPv4 one. Older controllers register none for pods or Services.
     pub fn is_dual_stack(&self) -> bool {
         let tag = mesh::ipv6_tag(&self.registration.address);
         self.registration.tagged_addresses.contains_key(&tag)

@@ -1,4 +1,4 @@
-//! The NAT rules that send a pod's traffic through its proxy. The chains have Consul's names, which users' scripts know.
+//! The NAT rules that send a pod's traffic through its proxy. The chains keep Consul's names, which users' scripts depend on.
 
 use super::{Redirect, Settings, UID, dns, proxy::Proxy, report::Installed};
 use ipnet::IpNet;
@@ -11,7 +11,7 @@ const INBOUND: &str = CHAINS[1].1;
 const OUTPUT_REDIRECT: &str = "CONSUL_PROXY_REDIRECT";
 const INBOUND_REDIRECT: &str = "CONSUL_PROXY_IN_REDIRECT";
 const DNS_REDIRECT: &str = "CONSUL_DNS_REDIRECT";
-/// Nothing can listen on it.
+/// A port that nothing can listen on, so that connections redirected to it are refused.
 const CLOSED_PORT: u16 = 0;
 
 /// The first and last port of a range.
@@ -45,10 +45,10 @@ fn each<T: Ord>(items: &[String], what: &str, parse: fn(&str) -> Option<T>) -> R
 }
 
 impl Exclusions {
-    /// Reads the four lists. A port range is `8000:8010` or `8000-8010`.
+    /// Parses the exclusion lists. A port range is `8000:8010` or `8000-8010`.
     ///
     /// # Errors
-    /// Names the invalid item.
+    /// An item is invalid. The message names it.
     pub fn parse(redirect: &Redirect) -> Result<Self, String> {
         Ok(Self {
             inbound: each(&redirect.exclude_inbound_ports, "inbound port", ports)?,
@@ -84,7 +84,7 @@ impl From<Exclusions> for Redirect {
     }
 }
 
-/// The rules of one pod. As JSON, they are the request to the CNI agent, which refuses a field that it does not know.
+/// The rules of one pod. Their JSON form is the request to the CNI agent, which rejects unknown fields.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Rules {
@@ -100,8 +100,11 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// Also excludes the proxy's own traffic and ports, the ports that Services expose, and the Kubernetes API server. Only the built-in
-    /// proxy gets IPv6 connections, and only if IPv6 addresses are registered: it would otherwise pass calls to mesh services through.
+    /// Builds the rules, also excluding the proxy's own traffic and ports, the ports that Services expose, and the Kubernetes API
+    /// server.
+    ///
+    /// IPv6 is redirected only to the built-in proxy, and only if IPv6 addresses are registered. Without them, the proxy would treat
+    /// calls to mesh services as passthrough traffic.
     ///
     /// # Errors
     /// The registration has no inbound port, or invalid exposed ports.
@@ -145,7 +148,7 @@ impl Rules {
         !self.ipv6
     }
 
-    /// What the rules take from the registration, which can change after they are installed.
+    /// Reports the parts of the rules that came from the registration, which can change after installation.
     pub fn report(&self) -> Installed {
         Installed { exposed_ports: self.exposed.iter().flat_map(|(first, last)| *first..=*last).collect() }
     }
@@ -165,7 +168,8 @@ impl Rules {
         script(&[INBOUND, INBOUND_REDIRECT, OUTPUT, OUTPUT_REDIRECT, DNS_REDIRECT], &rules)
     }
 
-    /// The input for `ip6tables-restore --noflush`. A refusal is immediate, so that a dual-stack client falls back to IPv4.
+    /// The input for `ip6tables-restore --noflush`. Refused connections fail immediately, so that a dual-stack client falls back to
+    /// IPv4.
     pub fn ipv6(&self) -> String {
         let [inbound, outbound] =
             if self.ipv6 { [self.inbound_port, self.outbound_port] } else { [CLOSED_PORT; 2] };
@@ -218,18 +222,19 @@ fn script(chains: &[&str], rules: &[String]) -> String {
     out + "COMMIT\n"
 }
 
-/// Whether the output of `iptables-save` or `ip6tables-save` has the rules. A script is applied atomically, so one rule tells.
+/// Whether the output of `iptables-save` or `ip6tables-save` has the rules. Scripts are applied atomically, so checking one rule
+/// suffices.
 pub fn is_applied(saved: &str) -> bool {
     saved.lines().any(|line| line.starts_with("-A PREROUTING ") && line.ends_with(INBOUND))
 }
 
-/// Whether saved rules show that traffic was redirected. Flushing a table leaves its chains.
+/// Whether the saved rules contain the redirection chains, which survive a table flush.
 pub fn has_chains(saved: &str) -> bool {
     let mut declared = saved.lines().filter_map(|line| line.strip_prefix(':')?.split(' ').next());
     declared.any(|chain| chain == INBOUND_REDIRECT || chain == OUTPUT_REDIRECT)
 }
 
-/// The chain and target of the first step on the way to the proxy that saved rules lack. Others may have added rules.
+/// Returns the chain and target of the first jump towards the proxy that is missing from the saved rules. Extra rules are ignored.
 pub fn missing_jump(saved: &str) -> Option<(&'static str, &'static str)> {
     let jump = |line| {
         let rule = str::strip_prefix(line, "-A ")?;
@@ -247,12 +252,12 @@ pub fn missing_jump(saved: &str) -> Option<(&'static str, &'static str)> {
     required.into_iter().find(|jump| !present.contains(jump))
 }
 
-/// How far a pod can be reached over IPv6.
+/// The scope of a pod's IPv6 addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Ipv6Scope {
-    /// Only from its own link.
+    /// Link-local only.
     Link,
-    /// From the cluster.
+    /// Reachable from the cluster.
     Global,
 }
 

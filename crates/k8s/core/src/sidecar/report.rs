@@ -1,4 +1,4 @@
-//! What the injected containers report about themselves. Readers ignore fields that they do not know.
+//! Status reports of the injected containers. Readers ignore unknown fields.
 
 use super::INIT;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -7,17 +7,17 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 
-/// The path, on the ports of the lifecycle hooks and of readiness, whose response is a [`State`].
+/// The endpoint that returns a [`State`]. It is served on the lifecycle and readiness ports.
 pub const STATE_PATH: &str = "/praetor/state";
 
-/// How a sidecar is connected to the servers.
+/// The state of a sidecar's connection to the servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct State {
-    /// `None` while it reaches them.
+    /// `None` while the servers are reachable.
     pub outage: Option<Outage>,
-    /// The [`fingerprints`] of the CA certificates that it trusts: none without TLS or with the system's, and `None` if it
-    /// cannot read its CA file.
+    /// The [`fingerprints`] of the trusted CA certificates. Empty without TLS or with the system trust store, and `None` if the CA
+    /// file is unreadable.
     pub ca_fingerprints: Option<BTreeSet<String>>,
     /// The application's default port, if it listens there but not on the address that the proxy connects to.
     pub unreachable_port: Option<u16>,
@@ -36,9 +36,9 @@ pub fn fingerprints(pem: &str) -> BTreeSet<String> {
 /// A sidecar's failure to reach the servers. Its proxy keeps running with the last configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outage {
-    /// How long it has lasted.
+    /// The duration of the outage so far.
     pub seconds: u64,
-    /// The latest error. Only the loopback port tells it.
+    /// The latest error. It is reported only on the loopback port.
     pub error: Option<String>,
 }
 

@@ -2,7 +2,7 @@
 
 const LISTEN: &str = "0A";
 
-/// The concatenated text of both tables.
+/// The concatenated contents of `/proc/net/tcp` and `/proc/net/tcp6`.
 #[derive(Debug)]
 pub struct Sockets(pub String);
 

@@ -25,9 +25,9 @@ pub type Instances = BTreeMap<(String, String), Instance>;
 /// The Kubernetes Service behind an instance.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Origin {
-    /// Its namespace.
+    /// The Service's namespace.
     pub namespace: String,
-    /// Its name.
+    /// The Service's name.
     pub name: String,
 }
 
@@ -40,7 +40,7 @@ impl fmt::Display for Origin {
 /// A service instance on the sync node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Instance {
-    /// Its Consul namespace.
+    /// The instance's Consul namespace.
     pub namespace: String,
     pub(super) id: String,
     pub(super) name: String,
@@ -61,13 +61,13 @@ pub(super) struct Check {
 }
 
 impl Instance {
-    /// The Service that it was registered for.
+    /// Returns the Service that the instance was registered for.
     pub fn origin(&self) -> Origin {
         let get = |key| self.meta.get(key).cloned().unwrap_or_default();
         Origin { namespace: get(meta::NAMESPACE), name: get(meta::SERVICE) }
     }
 
-    /// Its key in [`Instances`].
+    /// Returns the instance's key in [`Instances`].
     pub fn key(&self) -> (String, String) {
         (self.namespace.clone(), self.id.clone())
     }
@@ -105,7 +105,7 @@ pub struct NodeServices {
     services: Vec<ServiceRow>,
 }
 
-/// The numbers are wider than those of an [`Instance`], because others may register on the node too.
+/// Uses wider integer types than [`Instance`], because other clients may also register services on the node.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct ServiceRow {

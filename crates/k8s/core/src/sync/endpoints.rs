@@ -34,11 +34,11 @@ pub(super) enum Port<'a> {
 
 /// One address of a Service.
 pub(super) struct Target<'a> {
-    /// What the instance ID is derived from. For a node port it is the pod's address, since pods share nodes.
+    /// The address that the instance ID is derived from. For a node port it is the pod's address, since pods share nodes.
     pub(super) identity: &'a str,
     pub(super) address: &'a str,
     pub(super) port: u16,
-    /// `None` if Kubernetes knows nothing about its health.
+    /// `None` if Kubernetes has no health information for the address.
     pub(super) ready: Option<bool>,
     pub(super) endpoint: Option<&'a Endpoint>,
 }

@@ -1,4 +1,4 @@
-//! Plans the ExternalName Services that stand for catalog services.
+//! Plans the ExternalName Services that mirror catalog services.
 
 use super::Config;
 use crate::{

@@ -17,7 +17,7 @@ const NAME_LEN_MAX: usize = 255;
 /// The number of metadata pairs that describe an endpoint.
 const ENDPOINT_PAIRS: usize = 4;
 
-/// What the catalog should have.
+/// The desired state of the catalog.
 #[derive(Debug, Default)]
 pub struct Desired {
     /// The instances.
@@ -26,7 +26,7 @@ pub struct Desired {
     pub problems: BTreeMap<Origin, String>,
 }
 
-/// What a Service's annotations say about all of its instances.
+/// The settings from a Service's annotations that all its instances share.
 struct Template<'a> {
     name: String,
     port: Port<'a>,
@@ -60,7 +60,8 @@ pub fn desired<'a>(
         match Template::new(config, owner, &origin, service, spec) {
             Ok(None) => {}
             Ok(Some(template)) => {
-                // The servers answer the creation of such a namespace like an outage, which would stop all other Services.
+                // Validate the namespace here: the servers' error for an invalid name looks like an outage, which would block the
+                // sync of all Services.
                 if let Err(reason) = types::validate::owner_name("Consul namespace", &consul_namespace) {
                     desired.problems.insert(origin, reason.to_string());
                     continue;

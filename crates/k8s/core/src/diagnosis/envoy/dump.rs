@@ -4,7 +4,7 @@ use serde::{Deserialize, Deserializer, de::DeserializeOwned};
 use serde_json::Value;
 use std::fmt;
 
-/// A value that is left out if it cannot be decoded, so that it does not hide the rest of the dump.
+/// A value that decodes to `None` on error, so that one bad value does not fail the whole dump.
 #[derive(Default)]
 pub(super) struct Lenient<T>(pub(super) Option<T>);
 
@@ -16,7 +16,7 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for Lenient<T> {
 
 type Entries<T> = Vec<Lenient<T>>;
 
-/// The entries of these lists that could be decoded. The others are added to `skipped`.
+/// Returns the successfully decoded entries of the lists, and counts the failures in `skipped`.
 pub(super) fn decoded<T, const N: usize>(
     lists: [Entries<T>; N],
     skipped: &mut usize,
@@ -30,7 +30,7 @@ pub(super) struct Dump {
     pub(super) configs: Entries<Part>,
 }
 
-/// Envoy has one part for each type of resource. The built-in proxy has one, with `plans` and `rejected`.
+/// A section of the dump. Envoy has one per resource type. The built-in proxy has a single one, with `plans` and `rejected`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Part {
@@ -195,7 +195,7 @@ pub(super) struct CidrRange {
 #[serde(default)]
 pub(super) struct Filter {
     pub(super) name: String,
-    /// An extension may give the same names other types.
+    /// Lenient, because an extension may use the same field names with other types.
     pub(super) typed_config: Lenient<FilterConfig>,
 }
 

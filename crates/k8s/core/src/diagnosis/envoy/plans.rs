@@ -57,7 +57,7 @@ pub(super) fn add(
             }
         }
     }
-    // These could not be decoded.
+    // Also list the rejected plans that matched no listener, because they could not be decoded.
     summary.listeners.extend(rejected.into_iter().map(|(name, why)| Listener {
         name,
         rejected: Some(why),

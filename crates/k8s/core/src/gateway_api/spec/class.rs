@@ -24,7 +24,7 @@ structs! {
         map_privileged_container_ports: u16,
         metrics: MetricsConfig,
         deployment: DeploymentConfig,
-        /// From an annotation of the class.
+        /// Set from an annotation on the GatewayClass.
         #[serde(skip)]
         detects_misdirected_requests: bool,
     }

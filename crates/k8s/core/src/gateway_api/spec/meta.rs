@@ -1,4 +1,4 @@
-//! What all kinds share: metadata and references.
+//! Metadata and references, shared by all kinds.
 
 use crate::gateway_api::keys::{Key, Kind};
 use serde::Serialize;
@@ -27,7 +27,7 @@ structs! {
         uid: String,
     }
 
-    /// A reference to a parent, backend, target or other object. A status repeats it as it was written.
+    /// A reference to a parent, backend, target or other object. Statuses echo it verbatim.
     #[derive(Serialize)]
     struct Reference {
         group: Option<String>,
@@ -54,18 +54,18 @@ impl Metadata {
 }
 
 impl Reference {
-    /// Whether it means `kind`. A missing group or kind is that of `default`.
+    /// Whether the reference is to `kind`. An unset group or kind is taken from `default`.
     pub(in crate::gateway_api) fn is(&self, kind: Kind, default: Kind) -> bool {
         self.group.as_deref().unwrap_or(default.group()) == kind.group()
             && self.kind.as_ref().map_or(default == kind, |name| *name == kind.to_string())
     }
 
-    /// What it names as a part of the object `from`.
+    /// Returns the key of the referenced object. The namespace defaults to that of `from`.
     pub(in crate::gateway_api) fn target(&self, kind: Kind, from: &Key) -> Key {
         Key::new(kind, self.namespace.as_ref().unwrap_or(&from.namespace), &self.name)
     }
 
-    /// Empty for the whole object.
+    /// Returns `sectionName`, or `""` for a reference to the whole object.
     pub(in crate::gateway_api) fn section(&self) -> &str {
         self.section_name.as_deref().unwrap_or_default()
     }

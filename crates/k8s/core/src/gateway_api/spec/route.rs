@@ -22,7 +22,7 @@ constants!(FilterType {
 pub(in crate::gateway_api) struct RuleSpec {
     #[serde(default)]
     pub(in crate::gateway_api) matches: Vec<MatchSpec>,
-    /// If it is malformed, the matches still tell which requests must fail.
+    /// Decoded separately, so that if the action is malformed the matches still identify the requests to fail.
     #[serde(flatten)]
     pub(in crate::gateway_api) action: Isolated<Action>,
 }

@@ -6,11 +6,11 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 structs! {
-    /// Each kind has some of these fields. A patch leaves out those that are `None`.
+    /// The union of the status fields of all kinds. A patch omits the fields that are `None`.
     #[derive(Serialize)]
     struct Status {
         conditions: Option<Vec<StoredCondition>>,
-        /// It has another type in some versions of the Gateway API.
+        /// This field has a different type in some Gateway API versions.
         #[serde(default, deserialize_with = "or_none")]
         supported_features: Option<Vec<Feature>>,
         addresses: Option<Vec<Address>>,
@@ -57,7 +57,7 @@ structs! {
         parent_ref: Reference,
         controller_name: String,
         conditions: Option<Vec<StoredCondition>>,
-        /// The items of other controllers are written back whole.
+        /// Preserves unknown fields, so that other controllers' items are written back intact.
         #[serde(flatten)]
         unknown: Map<String, Value>,
     }

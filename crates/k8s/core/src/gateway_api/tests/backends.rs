@@ -5,7 +5,7 @@ use crate::{annotations::key as annotation, model};
 use std::sync::Arc;
 
 impl World {
-    /// Has the route `edge/r` to port 80 of `edge/web`, a name that the mesh does not know.
+    /// Builds a world with the route `edge/r` to port 80 of `edge/web`, which is outside the mesh.
     pub(super) fn outside() -> Self {
         let mut world = Self::http();
         let ports = json!([{ "name": "http", "port": 80 }, { "name": "h2", "port": 81, "appProtocol": "kubernetes.io/h2c" }]);
@@ -186,13 +186,13 @@ fn a_plan_names_what_it_depends_on() {
     world.snapshot.mesh_names.insert(MeshName::new("edge", "web"), false);
     world.pod("10.0.0.1", &[]);
     world.pod("10.0.0.2", &[]);
-    let followed = plan(&world.release, &world.snapshot, "t").followed;
+    let watched_endpoints = plan(&world.release, &world.snapshot, "t").watched_endpoints;
     let Endpoints { pods, slices } = world.snapshot.endpoints.unwrap();
-    assert_eq!([followed.of_pod(&pods[0]), followed.of_pod(&pods[1])], [Some(Concern::Addresses), None]);
-    assert_eq!(followed.of_slice(&slices[0]), Some(Concern::Addresses));
+    assert_eq!([watched_endpoints.of_pod(&pods[0]), watched_endpoints.of_pod(&pods[1])], [Some(Impact::Addresses), None]);
+    assert_eq!(watched_endpoints.of_slice(&slices[0]), Some(Impact::Addresses));
 }
 
-/// Pods come and go at a few addresses, and the slice lags behind or runs ahead.
+/// Pods are created and deleted on a few reused addresses, while the EndpointSlice lags behind or runs ahead.
 #[test]
 fn no_mesh_pod_is_dialed_directly_in_the_model() {
     model::run(|mut random| {

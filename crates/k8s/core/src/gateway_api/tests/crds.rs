@@ -110,7 +110,8 @@ fn an_entry_of_an_earlier_version_is_deleted_only_while_its_crds_exist() {
     }
 }
 
-/// CRDs are deleted and created again, and their objects applied again, in any order. The plan has no state, so each is a restart.
+/// Deletes and recreates CRDs and reapplies their objects in random order. Planning is stateless, so every plan also models a
+/// restart.
 #[test]
 fn no_entry_is_lost_in_the_model() {
     model::run(|mut random| {

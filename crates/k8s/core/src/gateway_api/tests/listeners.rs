@@ -1,4 +1,4 @@
-//! The status of classes, Gateways and listeners, and what guards a listener.
+//! The status of classes, Gateways and listeners, and access restrictions on listeners.
 
 use super::*;
 
@@ -37,7 +37,7 @@ fn add_access(world: &mut World, name: &str, access: Value) {
     world.add(Kind::GatewayPolicy, name, spec);
 }
 
-/// Access rules as an entry spells them.
+/// Converts access rules to their config entry form.
 fn stored(access: &Value) -> Value {
     let entry = json!({ "Kind": "api-gateway", "Listeners": [{ "Access": access }] });
     encode_entry(&decode_entry(&entry).unwrap())["Listeners"][0]["Access"].take()

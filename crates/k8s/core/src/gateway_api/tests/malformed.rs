@@ -87,7 +87,7 @@ fn mutations(value: &Value, typos: bool) -> Vec<Value> {
     }
     for (name, field) in value.as_object().into_iter().flatten() {
         let mut edits = Vec::from_iter(mutations(field, typos).into_iter().map(|new| (name.clone(), new)));
-        // A reference is well-formed without these.
+        // These keys are optional, so misspelling them leaves a well-formed reference.
         if typos && !["group", "kind", "sectionName"].contains(&name.as_str()) {
             edits.push((format!("{name}x"), field.clone()));
         }
@@ -101,7 +101,7 @@ fn mutations(value: &Value, typos: bool) -> Vec<Value> {
     all
 }
 
-/// Each listener, rule and backend is as it was, or denies everything that it matched.
+/// Whether each listener, rule and backend is either unchanged or denies everything that it matched.
 fn is_no_wider(before: &Value, after: &Value) -> bool {
     let each = |list: &str, denies: fn(&Value) -> bool| {
         items(&after[list]).iter().all(|item| items(&before[list]).contains(item) || denies(item))

@@ -3,7 +3,7 @@
 use super::*;
 use std::collections::BTreeSet;
 
-/// An update leaves the pods of a Deployment that [`finish_rollout`] has started.
+/// Simulates a Deployment update, in which the pods started by [`finish_rollout`] keep running.
 pub(super) fn start_rollout(old: &Value, new: &mut Value) {
     if let Some(observed) = old["status"]["observedGeneration"].as_i64() {
         new["status"] = old["status"].clone();
@@ -28,7 +28,7 @@ fn published(world: &mut World) -> BTreeSet<String> {
     all.map(|reference| text(&reference["Name"]).replace("gw_", "")).collect()
 }
 
-/// Each name starts with that of its Secret.
+/// Sets the Gateway's listeners. Each listener name starts with the name of its Secret.
 fn listen(world: &mut World, names: &[&str]) {
     let listener = |name: &&str| {
         let tls = json!({ "certificateRefs": [{ "name": &name[..1] }] });

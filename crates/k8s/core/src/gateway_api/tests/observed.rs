@@ -40,12 +40,12 @@ pub(super) fn entry_key(entry: &Value) -> EntryKey {
     EntryKey::of(&decode_entry(entry).unwrap())
 }
 
-/// A string, or `""`.
+/// Returns the value as a string, or `""`.
 pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// A list, or an empty one.
+/// Returns the value as an array, or an empty slice.
 pub(super) fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }

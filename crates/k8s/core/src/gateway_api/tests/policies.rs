@@ -16,7 +16,7 @@ fn shown(entry: &Value) -> Value {
 }
 
 impl World {
-    /// The last rule of the entry for a route with this one rule.
+    /// Translates a route with a single rule, and returns the last rule of the resulting entry.
     fn translated(&mut self, rule: Value) -> Value {
         self.route("edge/r", json!([rule]));
         let entry = shown(&self.entries("http-route")[0]);

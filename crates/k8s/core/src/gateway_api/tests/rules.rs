@@ -10,7 +10,7 @@ fn path(how: &str, value: &str) -> Value {
     json!({ "path": { "type": how, "value": value } })
 }
 
-/// The second rule must win, but plain entries prefer the first.
+/// Two rules of which the second must win, although the default order prefers the first.
 fn misordered() -> Value {
     json!([rule(path("PathPrefix", "/a")), rule(path("Exact", "/a"))])
 }

@@ -9,7 +9,7 @@ use super::{
 const ROUTER: &str = "service-router";
 
 impl World {
-    /// Has the mesh services `web`, `v1` and `v2` in `edge`. Only `web` has a pod.
+    /// Builds a world with the mesh services `web`, `v1` and `v2` in `edge`. Only `web` has a pod.
     fn mesh() -> Self {
         let mut world = Self::http();
         world.release.mesh_routes = MeshRoutes { enabled: true, consumer_routes: true };
@@ -105,7 +105,7 @@ fn a_release_that_does_not_serve_them_writes_neither_routers_nor_statuses() {
     world.web_route("edge/later", json!([rule("/", "v1")]));
     assert_eq!(world.router(), Value::Null);
     assert_eq!(world.object(Kind::HTTPRoute, "edge/later")["status"], Value::Null);
-    // Another release may have written this one.
+    // This status is kept, because another release may have written it.
     assert_eq!(world.of_route("edge/r", "Accepted"), "True Accepted");
 }
 
@@ -129,9 +129,9 @@ fn a_parent_whose_calls_pass_no_router_is_refused() {
             |world| world.object(Kind::Service, "edge/web")["spec"]["selector"] = Value::Null,
             "False NoMatchingParent",
         ),
-        // Its pods have another name in the mesh.
+        // The Service's pods are registered under another name.
         (|world| world.name_in_mesh("edge/web", false), "False NoMatchingParent"),
-        // Only its name is in the mesh.
+        // The Service shares its name with a mesh service, but its pods are outside the mesh.
         (
             |world| {
                 world.slice(json!([of_pod("10.1.0.2")]));

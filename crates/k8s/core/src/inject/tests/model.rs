@@ -1,4 +1,4 @@
-//! Injects generated pods in generated namespaces, and judges them with an independent model of the API server.
+//! Injects random pods in random namespaces, and checks the results against an independent model of the API server.
 
 use super::*;
 use crate::{
@@ -24,7 +24,7 @@ fn all_resources(spec: &Value) -> Vec<&Value> {
     items(&spec["initContainers"]).chain(items(&spec["containers"])).map(|one| &one["resources"]).collect()
 }
 
-/// Amounts for some of the resources.
+/// Generates amounts for a random subset of the resources.
 fn amounts(random: &mut Random, choices: &[u64]) -> Value {
     let mut amounts = json!({});
     for (name, unit) in RESOURCES {
@@ -35,7 +35,7 @@ fn amounts(random: &mut Random, choices: &[u64]) -> Value {
     amounts
 }
 
-/// Fills the gaps in `own`.
+/// Returns `own` with missing values taken from `defaults`.
 fn or(own: &Value, defaults: &Value) -> Value {
     Value::Object([defaults, own].into_iter().filter_map(Value::as_object).flat_map(Clone::clone).collect())
 }
@@ -79,7 +79,7 @@ struct Namespace {
 }
 
 impl Namespace {
-    /// Only a `tight` namespace bounds a pod's totals so that a sidecar may not fit.
+    /// Generates a namespace. Only with `tight` can its limits on a pod's totals leave no room for a sidecar.
     fn generate(random: &mut Random, tight: bool) -> Self {
         let mut container = json!({ "type": "Container" });
         let mut pod = json!({ "type": "Pod" });
@@ -177,7 +177,7 @@ fn generate_pod(random: &mut Random, tight: bool, annotated: bool) -> Case {
     }))
 }
 
-/// Returns whether the pod was accepted without the mesh, and so was tested.
+/// Tests one random pod. Returns false if it was skipped because it is rejected even without the mesh.
 fn admit_one(random: &mut Random) -> bool {
     let [tight, annotated, guaranteed] = [3, 3, 2].map(|chances| random.one_in(chances));
     let namespace = Namespace::generate(random, tight);

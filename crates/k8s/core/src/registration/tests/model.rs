@@ -153,7 +153,7 @@ impl World {
                     (cluster(&with_acls()), Ledger::default(), true);
             }
             14 => {
-                // Somebody deregisters a proxy, or edits a check.
+                // Simulate an external change: deregister a proxy or edit a check.
                 let id = format!("p{}-web-sidecar-proxy", self.random.below(5));
                 self.catalog.index += 1;
                 if self.random.one_in(2) {

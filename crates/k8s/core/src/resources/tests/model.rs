@@ -76,7 +76,7 @@ impl World {
         self.store(resource);
     }
 
-    /// Takes the next step in the life of the CRD: its deletion, that of one resource, its removal or its creation.
+    /// Advances the CRD's lifecycle by one step: starts its deletion, deletes one resource, removes it or recreates it.
     fn change_crd(&mut self) {
         let next = self.resources.objects.values().find(|resource| !resource.deleting).cloned();
         if self.crd.is_null() {
@@ -103,7 +103,7 @@ impl World {
         self.history.replace(&old, &new);
     }
 
-    /// Whether a request of the controller arrives. The cluster may change before it does.
+    /// Simulates a controller request and returns whether it arrives. The cluster may change first.
     fn request(&mut self) -> bool {
         while self.faults && self.random.one_in(4) {
             self.act();
