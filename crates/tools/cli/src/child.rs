@@ -1,4 +1,4 @@
-//! Programs that commands start: `watch`, `lock`.
+//! Child processes of the `watch` and `lock` commands.
 
 use crate::{Env, text::os_words};
 use platform::{
@@ -12,23 +12,23 @@ use std::{
 };
 use tokio::io::AsyncWriteExt;
 
-/// How a child reads.
+/// The standard input of a child.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Stdin<'a> {
-    /// Nothing.
+    /// No input.
     Null,
-    /// What we would read.
-    Ours,
-    /// These bytes.
+    /// Inherited from this process.
+    Inherit,
+    /// A pipe that delivers these bytes.
     Bytes(&'a [u8]),
 }
 
-/// A child in a process group of its own, so that a signal reaches what it started, too.
+/// A child in its own process group, so that signals also reach its descendants.
 #[derive(Debug)]
-pub(crate) struct Running(Group);
+pub(crate) struct ChildProcess(Group);
 
-impl Running {
-    /// Starts `words`, joined for a shell or as program and arguments. A guarded child dies with this process.
+impl ChildProcess {
+    /// Starts `words` as a shell command, or as a program with arguments. A guarded child is killed when this process dies.
     pub(crate) async fn start(
         words: &[String],
         shell: bool,
@@ -47,15 +47,15 @@ impl Running {
         };
         command.envs(more.iter().copied()).stdin(match stdin {
             Stdin::Null => Stdio::null(),
-            Stdin::Ours => Stdio::inherit(),
+            Stdin::Inherit => Stdio::inherit(),
             Stdin::Bytes(_) => Stdio::piped(),
         });
         let program = command.as_std().get_program().to_string_lossy().into_owned();
         let mut child =
-            Group::spawn(command, Options { reads_terminal: stdin == Stdin::Ours, is_guarded })
+            Group::spawn(command, Options { reads_terminal: stdin == Stdin::Inherit, is_guarded })
                 .map_err(|e| format!("Error starting handler: fork/exec {program}: {}", os_words(&e)))?;
         if let (Stdin::Bytes(bytes), Some(mut pipe)) = (stdin, child.stdin()) {
-            // A child that does not read its input is free to do so.
+            // It is not an error if the child does not read its input.
             match tokio::time::timeout(Duration::from_secs(60), pipe.write_all(bytes)).await {
                 Err(_elapsed) => tracing::debug!("the handler does not read its input"),
                 Ok(Err(e)) if e.kind() != io::ErrorKind::BrokenPipe => {
@@ -67,12 +67,11 @@ impl Running {
         Ok(Self(child))
     }
 
-    /// Its process id.
     pub(crate) fn id(&self) -> u32 {
         self.0.id().unwrap_or(0)
     }
 
-    /// Waits for its end: `Err` says how it failed. Cancel safe.
+    /// Waits for the child to exit. `Err` describes a failure. Cancel safe.
     pub(crate) async fn wait(&mut self) -> Result<(), String> {
         match self.0.wait().await {
             Ok(status) if status.success() => Ok(()),
@@ -81,19 +80,19 @@ impl Running {
         }
     }
 
-    /// Passes on a request to stop.
+    /// Forwards a termination signal to the child.
     pub(crate) fn send(&mut self, signal: Signal) {
         self.0.stop(signal);
     }
 
-    /// Ends the child and what it has started within `grace`, and says how it ended.
+    /// Terminates the child's process group, killing it after `grace`. Returns the exit result.
     pub(crate) async fn end(&mut self, grace: Duration) -> Result<(), String> {
         self.0.terminate(grace).await;
         self.wait().await
     }
 }
 
-/// How a program ended, in the words scripts know.
+/// Formats an exit status in the wording that existing scripts expect.
 fn describe(status: ExitStatus) -> String {
     match (status.code(), fatal_signal(status)) {
         (Some(code), _) => format!("exit status {code}"),
@@ -111,11 +110,11 @@ fn describe(status: ExitStatus) -> String {
             };
             format!("signal: {name}")
         }
-        (None, None) => "it ended in an unknown way".to_owned(),
+        (None, None) => "unknown exit status".to_owned(),
     }
 }
 
-/// The signals that would end this process, from now on.
+/// Intercepts the signals that would terminate this process.
 pub(crate) struct Signals(signal::Signals);
 
 impl Signals {
@@ -127,8 +126,8 @@ impl Signals {
         signal::Signals::new(&all).map(Self).map_err(|e| format!("cannot listen for signals: {e}"))
     }
 
-    /// Waits for the next one, and returns the signal that stops a child: SIGINT as it is, SIGTERM for the others, which a
-    /// child may take as a request to reload. Cancel safe.
+    /// Waits for a signal and returns the signal to send to a child. SIGINT is passed through. All others become SIGTERM, because a
+    /// child may treat them as a reload request. Cancel safe.
     pub(crate) async fn next(&mut self) -> Signal {
         match self.0.next().await {
             Signal::Interrupt => Signal::Interrupt,

@@ -1,11 +1,11 @@
-//! What the binary does itself, without asking an agent.
+//! Operations that the binary performs locally, without an agent's API.
 
 use serde::Serialize;
 use std::{fmt, io::Read, path::Path};
 
-/// The parts of the program that know its files.
+/// Local operations that the binary implements for the CLI.
 pub trait Local {
-    /// Runs the agent with the arguments after `agent`; its exit code.
+    /// Runs the agent with the arguments after `agent`, and returns its exit code.
     fn agent(&self, args: Vec<String>) -> i32;
 
     /// Applies the checks that an agent makes at startup and that need no port or server.
@@ -14,7 +14,7 @@ pub trait Local {
     /// The message with which the agent would exit.
     fn check_startup(&self, config: &config::RuntimeConfig) -> Result<(), String>;
 
-    /// What an agent needs of its host, and may not find on this one.
+    /// Returns the host requirements of an agent that this host may not meet.
     fn host_problems(&self, _config: &config::RuntimeConfig) -> Vec<String> {
         Vec::new()
     }
@@ -22,70 +22,70 @@ pub trait Local {
     /// Validates `auto_config.authorization.static`.
     ///
     /// # Errors
-    /// Why a server would refuse all intro tokens.
+    /// The settings would make a server reject all intro tokens.
     fn check_auto_config(&self, _settings: &config::settings::AutoConfigSettings) -> Result<(), String> {
         Ok(())
     }
 
-    /// Shows each record of the state in a snapshot archive.
+    /// Calls `each` for every record of the state in a snapshot archive.
     ///
     /// # Errors
-    /// What is wrong with the state.
+    /// The state cannot be decoded.
     fn walk_state(&self, state: &mut dyn Read, each: &mut dyn FnMut(&StateRecord<'_>)) -> Result<(), String>;
 
-    /// The records of the state in a snapshot archive that a restore would drop. Only Consul's snapshots have any.
+    /// Returns the records in a snapshot's state that a restore would drop. Only Consul's snapshots have any.
     ///
     /// # Errors
-    /// What is wrong with the state.
+    /// The state cannot be decoded.
     fn state_losses(&self, state: &mut dyn Read) -> Result<Vec<Loss>, String>;
 
-    /// What the data directory of a server that does not run holds.
+    /// Reads the Raft state from the data directory of a stopped server.
     ///
     /// # Errors
-    /// It cannot be read, is in use, or is not a server's.
+    /// The directory is unreadable, in use, or not a server's.
     fn server_record(&self, data_dir: &Path) -> Result<ServerRecord, String>;
 
-    /// Makes `plan` the set of servers of a data directory.
+    /// Replaces the Raft configuration in a data directory with `plan`.
     ///
     /// # Errors
-    /// What could not be done; the directory is as it was, or the same call may be repeated.
+    /// Recovery failed. Either the directory is unchanged, or the call can be repeated.
     fn recover(&self, data_dir: &Path, plan: &RecoveryPlan) -> Result<(), String>;
 
-    /// What somebody logs in with whose keys are from AWS.
+    /// Builds the bearer token for an AWS IAM login.
     ///
     /// # Errors
-    /// Where this machine has no such keys, or AWS does not say whose they are.
+    /// The host has no AWS credentials, or AWS does not return their identity.
     fn aws_bearer_token(&self, login: &AwsLogin) -> Result<String, String>;
 }
 
-/// How keys of AWS are found and used. Empty texts mean what the machine is set to.
+/// The settings of an AWS IAM login. Empty strings select the host's defaults.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct AwsLogin {
-    /// Id of the keys.
+    /// The access key ID.
     pub access_key_id: String,
-    /// Their secret.
+    /// The secret access key.
     pub secret_access_key: String,
-    /// Their session.
+    /// The session token.
     pub session_token: String,
-    /// Region.
+    /// The AWS region.
     pub region: String,
-    /// Where STS is.
+    /// The STS endpoint URL.
     pub sts_endpoint: String,
-    /// What the auth method asks for as `ServerIDHeaderValue`.
+    /// The auth method's `ServerIDHeaderValue`.
     pub server_id: String,
-    /// Also shows path and tags of whom the keys belong to.
+    /// Whether to include the IAM entity's path and tags.
     pub include_entity: bool,
 }
 
-/// One record of a state.
+/// One record of a snapshot's state.
 pub struct StateRecord<'a> {
-    /// What it is, such as `KVS`.
+    /// The record type, such as `KVS`.
     pub kind: &'a str,
-    /// Bytes it takes.
+    /// The size in bytes.
     pub bytes: u64,
-    /// The key, of a key-value pair.
+    /// The key, if the record is a KV entry.
     pub key: Option<&'a str>,
-    /// Makes its JSON.
+    /// Encodes the record as JSON.
     pub data: &'a dyn Fn() -> String,
 }
 
@@ -93,15 +93,15 @@ pub struct StateRecord<'a> {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Loss {
-    /// What they are, such as `ACL policy`.
+    /// The record type, such as `ACL policy`.
     pub kind: String,
-    /// Why they cannot be restored.
+    /// Why the records cannot be restored.
     pub reason: String,
-    /// How many there are.
+    /// The number of records.
     pub count: u64,
-    /// The names of the first few.
+    /// The names of the first few records.
     pub names: Vec<String>,
-    /// All of this in one line.
+    /// A one-line summary of the other fields.
     #[serde(skip)]
     pub summary: String,
 }
@@ -112,39 +112,39 @@ impl fmt::Display for Loss {
     }
 }
 
-/// A server that a data directory knows.
+/// A server in the Raft configuration of a data directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RecoveryServer {
     /// Node id.
     pub id: String,
-    /// Address of its server port.
+    /// The address of the server port.
     pub address: String,
     /// Name, if known.
     pub name: String,
-    /// Whether it votes.
+    /// Whether the server is a voter.
     pub voter: bool,
 }
 
-/// What a data directory holds.
+/// The Raft state in a data directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ServerRecord {
     /// The server's own node id.
     pub id: String,
-    /// Last term that it knows.
+    /// The last known term.
     pub term: u64,
-    /// Last entry of its log.
+    /// The index of the last log entry.
     pub last_index: u64,
-    /// Last entry that is certainly decided.
+    /// The highest index known to be committed.
     pub committed_index: u64,
-    /// Last entry of its newest snapshot, 0 if none.
+    /// The last index in the newest snapshot, or 0 if there is none.
     pub snapshot_index: u64,
-    /// The servers it knows.
+    /// The servers in the Raft configuration.
     pub servers: Vec<RecoveryServer>,
 }
 
-/// The servers that there shall be.
+/// The Raft configuration to recover to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RecoveryPlan {
-    /// At least one that votes.
+    /// The servers, including at least one voter.
     pub servers: Vec<RecoveryServer>,
 }

@@ -1,4 +1,4 @@
-//! Guesses what a command line meant. No hint repeats an argument or a flag's value, which may be a secret.
+//! Suggests corrections for a mistyped command line. Hints never repeat an argument or a flag's value, which may be a secret.
 
 use crate::{
     commands::{Command, table},
@@ -18,7 +18,7 @@ const EQUIVALENTS: [(&str, &str); 8] = [
     ("services list", "catalog services"),
 ];
 
-/// Words for the same thing, of which each group of commands has one.
+/// Sets of synonyms. Each command group uses one word of a set.
 const SYNONYMS: [&[&str]; 6] = [
     &["list", "ls"],
     &["read", "get", "show", "describe"],
@@ -31,7 +31,7 @@ const SYNONYMS: [&[&str]; 6] = [
 /// Commands whose arguments are another program's command line.
 const WITH_CHILD: [&str; 5] = ["connect envoy", "exec", "k8s", "lock", "watch"];
 
-/// The command that an unknown `word` in `group` may mean. The top level is `""`.
+/// Suggests a command for an unknown `word` in `group`. The top level is `""`.
 pub(crate) fn command(group: &str, word: &str) -> Option<&'static str> {
     let written = format!("{group} {word}");
     if let Some((_, meant)) = EQUIVALENTS.iter().find(|(other, _)| *other == written.trim_start()) {
@@ -43,13 +43,13 @@ pub(crate) fn command(group: &str, word: &str) -> Option<&'static str> {
     if let Some(name) = names().find(|name| synonyms.contains(name)).or_else(|| nearest(word, names())) {
         return children.iter().find(|entry| entry.name() == name).map(|entry| entry.path());
     }
-    // A group may be left out, as in `token list`.
+    // The user may have omitted a group, as in `token list` for `acl token list`.
     let mut deeper =
         table::ALL.iter().filter(|entry| entry.path().starts_with(group) && entry.name() == word);
     deeper.next().filter(|_| deeper.next().is_none()).map(table::Entry::path)
 }
 
-/// The flags that an unknown one may mean.
+/// Suggests flags for an unknown flag.
 pub(crate) fn flag(flags: &[Flag], written: &str) -> Option<String> {
     let written = match written {
         "addr" | "address" | "url" => "http-addr",
@@ -99,7 +99,7 @@ pub(crate) fn misread_flag(command: &Command, words: &[String], args: &[String])
     Some(format!("-{name} was read as an argument. Flags must come first, before the arguments."))
 }
 
-/// A warning for a command that succeeds in spite of surplus arguments, as Consul's does.
+/// Returns a warning for extra arguments that the command ignores, as Consul does.
 pub(crate) fn ignored_arguments(command: &Command, args: &[String]) -> Option<String> {
     (takes_no_arguments(command) && !args.is_empty())
         .then(|| "This command takes no arguments, and ignored them.".to_owned())

@@ -27,7 +27,7 @@ struct Fired {
     id: String,
 }
 
-/// Refuses filters that no agent could use.
+/// Validates the filter flags.
 pub(super) fn check_filters(flags: &Parsed) -> Outcome {
     if !flags.text("tag").is_empty() && flags.text("service").is_empty() {
         return Err(Failure::new("Cannot provide tag filter without service filter."));
@@ -40,7 +40,7 @@ pub(super) fn check_filters(flags: &Parsed) -> Outcome {
     Ok(())
 }
 
-/// The filters as parameters of an event.
+/// Adds the filter flags to an event's query parameters.
 pub(super) fn filters(flags: &Parsed, query: Params) -> Params {
     ["node", "service", "tag"].into_iter().fold(query, |q, name| q.with_some(name, flags.text(name)))
 }
@@ -57,7 +57,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         _ => return Err(Failure::with_help("Too many command line arguments.")),
     };
     let client = session.client()?;
-    // An agent that cannot be reached is told from one that refuses.
+    // Contact the agent first, to distinguish an unreachable agent from a rejected event.
     client.get("/v1/agent/self", Params::new()).map_err(Failure::request("Error querying Consul agent"))?;
     let fired: Fired = client
         .put(Path::of("/v1/event/fire/", &name), filters(&session.flags, Params::new()), payload)

@@ -1,11 +1,11 @@
-//! `exec`: a command on many nodes, over the key-value store and events.
+//! `exec`: runs a command on many nodes, using the KV store and user events.
 
 use super::{Command, Common, Context, Failure, Outcome, event::check_filters};
 use crate::{
     child::Signals,
     flags::{Flag, Kind},
 };
-use api_client::{Answer, Client, ClientError};
+use api_client::{ApiResponse, Client, ClientError};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use http::Method;
@@ -44,11 +44,11 @@ pub(super) static COMMAND: Command = Command {
 /// Name of the event that agents listen to.
 const EVENT: &str = "_rexec";
 const TTL: Duration = Duration::from_secs(15);
-const ANSWER_LIMIT: Duration = Duration::from_secs(60);
-/// Longest script that fits a value of the store.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// The maximum script size that fits in a KV value.
 const SCRIPT_BYTES_MAX: usize = 384 << 10;
 
-/// What agents read.
+/// The job specification that agents read from the KV store.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Job {
@@ -62,7 +62,7 @@ struct Job {
     wait: i64,
 }
 
-struct Wanted {
+struct Options {
     prefix: String,
     job: Job,
     wait: Duration,
@@ -71,11 +71,11 @@ struct Wanted {
 }
 
 fn run(session: &mut Context<'_, '_>) -> Outcome {
-    let wanted = wanted(session)?;
-    session.with_link(async |session, link| serve(session, link, &wanted).await)
+    let options = parse_options(session)?;
+    session.with_link(async |session, link| serve(session, link, &options).await)
 }
 
-fn wanted(session: &mut Context<'_, '_>) -> Result<Wanted, Failure> {
+fn parse_options(session: &mut Context<'_, '_>) -> Result<Options, Failure> {
     let time = |session: &Context<'_, '_>, name: &str, usual: Duration| match session.flags.given(name) {
         None => Ok(usual),
         Some(text) => ::api::duration::parse(text).map_err(|e| Failure::duration(name, text, &e)),
@@ -96,7 +96,7 @@ fn wanted(session: &mut Context<'_, '_>) -> Result<Wanted, Failure> {
                 session.io.0.read_stdin().map_err(|e| Failure::new(format!("Failed to read stdin: {e}")))?;
             if script.len() > SCRIPT_BYTES_MAX {
                 return Err(Failure::new(format!(
-                    "The script has {} bytes, {SCRIPT_BYTES_MAX} are possible",
+                    "The script has {} bytes; the limit is {SCRIPT_BYTES_MAX}",
                     script.len()
                 )));
             }
@@ -110,10 +110,10 @@ fn wanted(session: &mut Context<'_, '_>) -> Result<Wanted, Failure> {
     }
     check_filters(&session.flags)?;
     let prefix = session.flags.given("prefix").unwrap_or("_rexec").trim_matches('/').to_owned();
-    Ok(Wanted { prefix, job, wait, wait_repl, verbose: session.flags.bool("verbose") })
+    Ok(Options { prefix, job, wait, wait_repl, verbose: session.flags.bool("verbose") })
 }
 
-/// The requests of one run.
+/// The API client and session of one run.
 struct Remote<'a> {
     link: &'a Client,
     /// `<prefix>/<session>/`.
@@ -128,32 +128,32 @@ impl Remote<'_> {
         path: &str,
         more: &[(&'static str, String)],
         body: impl Into<Bytes>,
-    ) -> Result<Answer, ClientError> {
+    ) -> Result<ApiResponse, ClientError> {
         let scope = self.link.scope().into_iter().filter(|(n, _)| *n != "stale");
         let query: Vec<_> = scope.chain(more.iter().cloned()).collect();
-        self.link.call(method, path, &query, body, ANSWER_LIMIT).await
+        self.link.call(method, path, &query, body, REQUEST_TIMEOUT).await
     }
 
-    /// Deletes requests and answers, and the session.
+    /// Deletes the job's keys and results, and destroys the session.
     async fn clean_up(&self) {
         let session = format!("/v1/session/destroy/{}", self.session);
         let tree = format!("/v1/kv/{}", self.base);
         for (method, path, query) in
             [(Method::PUT, session, vec![]), (Method::DELETE, tree, vec![("recurse", String::new())])]
         {
-            // What stays goes with the session's time to live.
+            // Anything left behind is deleted when the session's TTL expires.
             if let Err(error) = self.call(method, &path, &query, "").await {
                 tracing::debug!(%error, "failed to clean up");
             }
         }
     }
 
-    /// Keeps the session; answers only if that fails.
+    /// Renews the session. Returns only on failure.
     async fn keep_alive(&self) -> Failure {
         let path = format!("/v1/session/renew/{}", self.session);
         loop {
             tokio::time::sleep(TTL / 3).await;
-            if let Err(e) = self.call(Method::PUT, &path, &[], "").await.and_then(Answer::ok) {
+            if let Err(e) = self.call(Method::PUT, &path, &[], "").await.and_then(ApiResponse::ok) {
                 return Failure::new(format!("Session keep-alive failed: {e}"));
             }
         }
@@ -166,7 +166,7 @@ impl Remote<'_> {
     }
 }
 
-async fn serve(session: &mut Context<'_, '_>, link: &Client, wanted: &Wanted) -> Outcome {
+async fn serve(session: &mut Context<'_, '_>, link: &Client, options: &Options) -> Outcome {
     #[derive(Deserialize)]
     struct Created {
         #[serde(rename = "ID")]
@@ -174,27 +174,27 @@ async fn serve(session: &mut Context<'_, '_>, link: &Client, wanted: &Wanted) ->
     }
     let begun = Instant::now();
     let mut signals = Signals::new().map_err(Failure::new)?;
-    link.call(Method::GET, "/v1/agent/self", &[], "", ANSWER_LIMIT)
+    link.call(Method::GET, "/v1/agent/self", &[], "", REQUEST_TIMEOUT)
         .await
-        .and_then(Answer::ok)
+        .and_then(ApiResponse::ok)
         .map_err(Failure::request("Error querying Consul agent"))?;
     let body = json!({ "Name": "Remote Exec", "Behavior": "delete", "TTL": format!("{}s", TTL.as_secs()) });
     let mut remote = Remote { link, base: String::new(), session: String::new() };
     let created: Created = remote
         .call(Method::PUT, "/v1/session/create", &[], body.to_string())
         .await
-        .and_then(Answer::ok)
+        .and_then(ApiResponse::ok)
         .map_err(Failure::request("Failed to create session"))
         .and_then(|b| {
             serde_json::from_slice(&b).map_err(|e| Failure::new(format!("Failed to create session: {e}")))
         })?;
-    remote.base = format!("{}/{}/", wanted.prefix, created.id);
+    remote.base = format!("{}/{}/", options.prefix, created.id);
     remote.session = created.id;
-    if wanted.verbose {
+    if options.verbose {
         session.io.say(format!("Created remote execution session: {}", remote.session));
     }
     let outcome = tokio::select! {
-        outcome = execute(session, &remote, wanted, begun) => outcome,
+        outcome = execute(session, &remote, options, begun) => outcome,
         failed = remote.keep_alive() => Err(failed),
         _ = signals.next() => Err(Failure::silent(1)),
     };
@@ -205,7 +205,7 @@ async fn serve(session: &mut Context<'_, '_>, link: &Client, wanted: &Wanted) ->
 async fn execute(
     session: &mut Context<'_, '_>,
     remote: &Remote<'_>,
-    wanted: &Wanted,
+    options: &Options,
     begun: Instant,
 ) -> Outcome {
     #[derive(Deserialize)]
@@ -213,86 +213,86 @@ async fn execute(
         #[serde(rename = "ID")]
         id: String,
     }
-    let job = serde_json::to_string(&wanted.job).map_err(|e| Failure::new(e.to_string()))?;
+    let job = serde_json::to_string(&options.job).map_err(|e| Failure::new(e.to_string()))?;
     let acquire = [("acquire", remote.session.clone())];
     let stored = remote
         .call(Method::PUT, &format!("/v1/kv/{}job", remote.base), &acquire, job)
         .await
-        .and_then(Answer::ok)
+        .and_then(ApiResponse::ok)
         .map_err(Failure::request("Failed to create job file"))?;
     if stored.trim_ascii() != b"true" {
         return Err(Failure::new("Failed to create job file: the session does not hold it"));
     }
-    if wanted.verbose {
+    if options.verbose {
         session.io.say("Uploaded remote execution spec");
     }
-    tokio::time::sleep(wanted.wait_repl).await;
+    tokio::time::sleep(options.wait_repl).await;
     let filters: Vec<(&'static str, String)> = ["node", "service", "tag"]
         .into_iter()
         .map(|n| (n, session.flags.text(n).to_owned()))
         .filter(|(_, v)| !v.is_empty())
         .collect();
-    let payload = json!({ "Prefix": wanted.prefix, "Session": remote.session });
+    let payload = json!({ "Prefix": options.prefix, "Session": remote.session });
     let fired: Fired = remote
         .call(Method::PUT, &format!("/v1/event/fire/{EVENT}"), &filters, payload.to_string())
         .await
-        .and_then(Answer::ok)
+        .and_then(ApiResponse::ok)
         .map_err(Failure::request("Failed to fire event"))
         .and_then(|b| {
             serde_json::from_slice(&b).map_err(|e| Failure::new(format!("Failed to fire event: {e}")))
         })?;
-    if wanted.verbose {
+    if options.verbose {
         session.io.say(format!("Fired remote execution event: {}", fired.id));
     }
     let mut seen = Seen::default();
     let mut nodes = Nodes::default();
     let mut after: Option<u64> = None;
     let mut quiet_since = Instant::now();
-    while quiet_since.elapsed() < wanted.wait {
-        let left = wanted.wait.saturating_sub(quiet_since.elapsed()).max(Duration::from_millis(50));
+    while quiet_since.elapsed() < options.wait {
+        let left = options.wait.saturating_sub(quiet_since.elapsed()).max(Duration::from_millis(50));
         let mut query = vec![("keys", String::new()), ("wait", format!("{}ms", left.as_millis()))];
         query.extend(after.map(|index| ("index", index.to_string())));
         let answer = remote
             .call(Method::GET, &format!("/v1/kv/{}", remote.base), &query, "")
             .await
-            .map_err(Failure::request("Failed to look for answers"))?;
+            .map_err(Failure::request("Failed to read results"))?;
         after = Some(answer.index);
         if answer.status == 404 {
             return Err(Failure::new(
-                "Failed to look for answers: the request is gone, and its session with it",
+                "Failed to read results: the job and its session no longer exist",
             ));
         }
-        let body = answer.ok().map_err(Failure::request("Failed to look for answers"))?;
+        let body = answer.ok().map_err(Failure::request("Failed to read results"))?;
         let keys: Vec<String> = serde_json::from_slice(&body).map_err(|e| Failure::new(e.to_string()))?;
         for found in seen.fresh(&remote.base, keys) {
             quiet_since = Instant::now();
-            nodes.show(session, remote, found, wanted.verbose).await?;
+            nodes.show(session, remote, found, options.verbose).await?;
         }
     }
     session.io.say(format!("{} / {} node(s) completed / acknowledged", nodes.exits.len(), nodes.acks));
-    if wanted.verbose {
+    if options.verbose {
         session.io.say(format!("Completed in {:.2} seconds", begun.elapsed().as_secs_f64()));
     }
     if nodes.exits.values().any(|code| *code != 0) { Err(Failure::silent(2)) } else { Ok(()) }
 }
 
-/// A new key of an answer.
+/// A newly written result key.
 #[derive(PartialEq, Eq, Debug)]
-enum Found {
+enum ResultKey {
     Ack(String),
-    /// Node, key.
+    /// An output chunk: the node and the key.
     Output(String, String),
-    /// Node, key.
+    /// An exit code: the node and the key.
     Exit(String, String),
 }
 
-/// Which keys were seen.
+/// The result keys already processed.
 #[derive(Default)]
 struct Seen(BTreeSet<String>);
 
 impl Seen {
-    /// Those of `keys` that are new: acknowledgements, then output in its order, then ends.
-    fn fresh(&mut self, base: &str, keys: Vec<String>) -> Vec<Found> {
+    /// Returns the unseen keys: acknowledgements first, then output in order, then exit codes.
+    fn fresh(&mut self, base: &str, keys: Vec<String>) -> Vec<ResultKey> {
         let mut out = Vec::new();
         for key in keys {
             let Some((node, rest)) = key.strip_prefix(base).and_then(|k| k.split_once('/')) else { continue };
@@ -301,13 +301,13 @@ impl Seen {
                 continue;
             }
             out.push(match rest.as_str() {
-                "ack" => (0, Found::Ack(node)),
-                "exit" => (2, Found::Exit(node, key)),
-                part if part.starts_with("out/") => (1, Found::Output(node, key)),
+                "ack" => (0, ResultKey::Ack(node)),
+                "exit" => (2, ResultKey::Exit(node, key)),
+                part if part.starts_with("out/") => (1, ResultKey::Output(node, key)),
                 _ => continue,
             });
         }
-        // Keys come in their order, and parts of an output are numbered with leading zeros.
+        // The stable sort keeps output in order, because keys arrive sorted and chunk numbers are zero-padded.
         out.sort_by_key(|(rank, _)| *rank);
         out.into_iter().map(|(_, found)| found).collect()
     }
@@ -324,28 +324,28 @@ impl Nodes {
         &mut self,
         session: &mut Context<'_, '_>,
         remote: &Remote<'_>,
-        found: Found,
+        found: ResultKey,
         verbose: bool,
     ) -> Outcome {
         match found {
-            Found::Ack(node) => {
+            ResultKey::Ack(node) => {
                 self.acks += 1;
                 if verbose {
                     session.io.say(format!("==> {node}: acknowledged"));
                 }
             }
-            Found::Output(node, key) => {
+            ResultKey::Output(node, key) => {
                 let bytes = remote.value(&key).await.map_err(Failure::request("Failed to read an output"))?;
                 for line in String::from_utf8_lossy(&bytes).split('\n') {
                     session.io.say(format!("    {node}: {line}"));
                 }
             }
-            Found::Exit(node, key) => {
+            ResultKey::Exit(node, key) => {
                 let bytes =
                     remote.value(&key).await.map_err(Failure::request("Failed to read an exit code"))?;
                 let text = String::from_utf8_lossy(&bytes);
                 let Ok(code) = text.trim().parse::<i64>() else {
-                    session.io.warn(format!("{node}: its exit code {:?} is no number", text.trim()));
+                    session.io.warn(format!("{node}: its exit code {:?} is not a number", text.trim()));
                     return Ok(());
                 };
                 session.io.say(format!("==> {node}: finished with exit code {code}"));
@@ -361,7 +361,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_key_is_shown_once_and_output_before_its_end() {
+    fn each_key_is_shown_once_and_output_precedes_the_exit_code() {
         let mut seen = Seen::default();
         let keys = |list: &[&str]| list.iter().map(|k| format!("_rexec/s/{k}")).collect::<Vec<_>>();
         let first =
@@ -370,12 +370,12 @@ mod tests {
         assert_eq!(
             first,
             [
-                Found::Ack("n1".into()),
-                Found::Output("n1".into(), key("n1/out/00000")),
-                Found::Output("n1".into(), key("n1/out/00001")),
-                Found::Exit("n1".into(), key("n1/exit")),
+                ResultKey::Ack("n1".into()),
+                ResultKey::Output("n1".into(), key("n1/out/00000")),
+                ResultKey::Output("n1".into(), key("n1/out/00001")),
+                ResultKey::Exit("n1".into(), key("n1/exit")),
             ]
         );
-        assert_eq!(seen.fresh("_rexec/s/", keys(&["job", "n1/ack", "n2/ack"])), [Found::Ack("n2".into())]);
+        assert_eq!(seen.fresh("_rexec/s/", keys(&["job", "n1/ack", "n2/ack"])), [ResultKey::Ack("n2".into())]);
     }
 }

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 const ALL: &str = "/v1/connect/intentions";
 const EXACT: &str = "/v1/connect/intentions/exact";
-/// Prefixes of a source that is not local, and the fields that hold what follows them.
+/// The prefixes of remote sources, each with its API field.
 const REMOTE: [(&str, &str); 2] = [("peer:", "Peer"), ("sameness-group:", "SamenessGroup")];
 
 pub(super) static CHECK: Command = Command {
@@ -95,7 +95,7 @@ fn text<'a>(intention: &'a Value, key: &str) -> &'a str {
     intention[key].as_str().unwrap_or_default()
 }
 
-/// Notes a service that is written as `name`, `namespace/name` or `partition/namespace/name`.
+/// Parses `name`, `namespace/name` or `partition/namespace/name` into the source or destination fields of an intention.
 fn put_service(intention: &mut Value, side: &str, written: &str) -> Result<(), Failure> {
     let mut parts: Vec<&str> = written.split('/').collect();
     for (prefix, key) in REMOTE {
@@ -136,7 +136,7 @@ fn remote(intention: &Value, side: &str) -> Option<String> {
     })
 }
 
-/// A service as people write it: what is the default is not named.
+/// Formats an intention's source or destination for display, omitting a default partition and namespace.
 fn service(intention: &Value, side: &str) -> String {
     let part = |key: &str| match text(intention, &format!("{side}{key}")) {
         "" => "default",
@@ -151,8 +151,9 @@ fn service(intention: &Value, side: &str) -> String {
     }
 }
 
-/// The same for a request, which might be for another namespace by default.
-fn asked(intention: &Value, side: &str) -> String {
+/// Formats an intention's source or destination for a query. An explicit `default` is kept, because the request may default to
+/// another namespace.
+fn query_name(intention: &Value, side: &str) -> String {
     let part = |key: &str| text(intention, &format!("{side}{key}"));
     let remote = remote(intention, side).unwrap_or_default();
     let all = [if remote.is_empty() { part("Partition") } else { "" }, part("NS"), part("Name")];
@@ -160,13 +161,13 @@ fn asked(intention: &Value, side: &str) -> String {
     remote + &written.join("/")
 }
 
-/// `web => db (allow)`
-fn shown(intention: &Value) -> String {
-    let says = match text(intention, "Action") {
+/// Formats an intention as `web => db (allow)`.
+fn summary(intention: &Value) -> String {
+    let effect = match text(intention, "Action") {
         "" => format!("{} permissions", intention["Permissions"].as_array().map_or(0, Vec::len)),
         action => action.to_owned(),
     };
-    format!("{} => {} ({says})", service(intention, "Source"), service(intention, "Destination"))
+    format!("{} => {} ({effect})", service(intention, "Source"), service(intention, "Destination"))
 }
 
 fn between(source: &str, destination: &str) -> Params {
@@ -199,8 +200,8 @@ fn check(session: &mut Context<'_, '_>) -> Outcome {
     Err(Failure::silent(1))
 }
 
-/// What the arguments ask for.
-fn wanted(session: &Context<'_, '_>) -> Result<Vec<Value>, Failure> {
+/// Builds the intentions to create from the arguments.
+fn from_arguments(session: &Context<'_, '_>) -> Result<Vec<Value>, Failure> {
     let flags = &session.flags;
     if flags.bool("allow") && flags.bool("deny") {
         return Err(Failure::new("Only one of -allow or -deny may be specified."));
@@ -210,9 +211,9 @@ fn wanted(session: &Context<'_, '_>) -> Result<Vec<Value>, Failure> {
         let read = |file: &String| {
             let text = text_file(file).map_err(|e| Failure::new(format!("Error: {e}")))?;
             let value: Value = serde_json::from_str(&text)
-                .map_err(|e| Failure::new(format!("Error: {file} is no intention in JSON: {e}")))?;
+                .map_err(|e| Failure::new(format!("Error: {file} is not a valid JSON intention: {e}")))?;
             if !value.is_object() {
-                return Err(Failure::new(format!("Error: {file} is no intention in JSON")));
+                return Err(Failure::new(format!("Error: {file} is not a valid JSON intention")));
             }
             Ok(value)
         };
@@ -232,11 +233,11 @@ fn wanted(session: &Context<'_, '_>) -> Result<Vec<Value>, Failure> {
 }
 
 fn create(session: &mut Context<'_, '_>) -> Outcome {
-    let (all, replace) = (wanted(session)?, session.flags.bool("replace"));
+    let (all, replace) = (from_arguments(session)?, session.flags.bool("replace"));
     let client = session.client()?;
     for one in all {
-        let failed = || Failure::request(format!("Error creating intention {}", quote(&shown(&one))));
-        let (source, destination) = (asked(&one, "Source"), asked(&one, "Destination"));
+        let failed = || Failure::request(format!("Error creating intention {}", quote(&summary(&one))));
+        let (source, destination) = (query_name(&one, "Source"), query_name(&one, "Destination"));
         let exact = || client.put(EXACT, client.scoped(between(&source, &destination)), one.to_string());
         if replace && let Some(old) = find(&client, &source, &destination).map_err(failed())? {
             match text(&old, "ID") {
@@ -250,20 +251,20 @@ fn create(session: &mut Context<'_, '_>) -> Outcome {
             .map_err(failed())?;
             continue;
         }
-        // The legacy API knows neither peers nor sameness groups.
+        // The legacy API supports neither peers nor sameness groups.
         if remote(&one, "Source").is_some() {
             if find(&client, &source, &destination).map_err(failed())?.is_some() {
                 let text = format!("Error: an intention from {source} to {destination} exists; use -replace");
                 return Err(Failure::new(text));
             }
             exact().map_err(failed())?;
-            session.io.say(format!("Created: {}", shown(&one)));
+            session.io.say(format!("Created: {}", summary(&one)));
             continue;
         }
-        // Only intentions that are made so have an id; those for requests cannot.
-        let made = client.post(ALL, client.scoped(Params::new()), one.to_string());
+        // Try the legacy API first, because only it assigns an ID. It does not support L7 intentions.
+        let created = client.post(ALL, client.scoped(Params::new()), one.to_string());
         let refused = |e: &ClientError| e.rejection() == Some(Rejection::LegacyIntentionApi);
-        match made {
+        match created {
             Err(e) if refused(&e) && find(&client, &source, &destination).map_err(failed())?.is_none() => {
                 exact().map_err(failed())?;
             }
@@ -277,13 +278,13 @@ fn create(session: &mut Context<'_, '_>) -> Outcome {
             }
             other => drop(other.map_err(failed())?),
         }
-        session.io.say(format!("Created: {}", shown(&one)));
+        session.io.say(format!("Created: {}", summary(&one)));
     }
     Ok(())
 }
 
 /// The arguments `SRC DST` or `ID`.
-fn one_or_two<'s>(session: &'s Context<'_, '_>) -> Result<(&'s str, Option<&'s str>), Failure> {
+fn id_or_pair<'s>(session: &'s Context<'_, '_>) -> Result<(&'s str, Option<&'s str>), Failure> {
     match session.flags.args.as_slice() {
         [id] => Ok((id, None)),
         [source, destination] => Ok((source, Some(destination))),
@@ -292,7 +293,7 @@ fn one_or_two<'s>(session: &'s Context<'_, '_>) -> Result<(&'s str, Option<&'s s
 }
 
 fn delete(session: &mut Context<'_, '_>) -> Outcome {
-    let (first, second) = one_or_two(session)?;
+    let (first, second) = id_or_pair(session)?;
     let (path, query) = match second {
         Some(destination) => (Path::from(EXACT), between(first, destination)),
         None => (Path::of(&format!("{ALL}/"), first), Params::new()),
@@ -306,7 +307,7 @@ fn delete(session: &mut Context<'_, '_>) -> Outcome {
 }
 
 fn get(session: &mut Context<'_, '_>) -> Outcome {
-    let (first, second) = one_or_two(session)?;
+    let (first, second) = id_or_pair(session)?;
     let (first, second) = (first.to_owned(), second.map(str::to_owned));
     let client = session.client()?;
     let failed = Failure::request("Error reading the intention");
@@ -385,7 +386,7 @@ fn matching(session: &mut Context<'_, '_>) -> Outcome {
         .and_then(|a| a.json())
         .map_err(Failure::request("Error matching the connection"))?;
     for one in all.into_values().flatten().flatten() {
-        session.io.say(shown(&one));
+        session.io.say(summary(&one));
     }
     Ok(())
 }

@@ -37,7 +37,8 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     Err(Failure::new(format!("Failed to run {}: {}", program.display(), os_words(&error))))
 }
 
-/// The first executable beside `own` or in `path`. Relative directories are skipped, so the working directory never supplies it.
+/// Finds `praetor-k8s` next to `own` or in `path`. Relative directories are skipped, so that it is never run from the working
+/// directory.
 fn find(own: Option<&Path>, path: &str) -> Option<PathBuf> {
     let beside = own.and_then(Path::parent).map(Path::to_owned);
     let directories = beside.into_iter().chain(std::env::split_paths(path)).filter(|dir| dir.is_absolute());

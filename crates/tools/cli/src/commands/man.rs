@@ -29,7 +29,7 @@ fn run(context: &mut Context<'_, '_>) -> Outcome {
 }
 
 fn write_pages(command: &clap::Command, directory: &Path) -> io::Result<()> {
-    // No date, for reproducible packages. Unquoted, an empty argument would shift the later ones.
+    // Omit the date, for reproducible packages. The empty argument must be quoted, or the later ones would shift.
     let page = Man::new(command.clone())
         .date("\"\"")
         .source(concat!("Praetor ", env!("CARGO_PKG_VERSION")))

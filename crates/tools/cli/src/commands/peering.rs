@@ -240,7 +240,7 @@ fn exported_services(session: &mut Context<'_, '_>) -> Outcome {
     Ok(())
 }
 
-/// The peering that `-name` names, and whether `-format` is JSON.
+/// Fetches the peering selected by `-name`. Also returns whether `-format` is JSON.
 fn fetch(session: &mut Context<'_, '_>) -> Result<(Answer, bool), Failure> {
     let name = required(session, "name")?;
     let as_json = wants_json(session)?;
@@ -295,7 +295,7 @@ fn describe(p: &Peering) -> String {
         format!("Create Index: {}", p.create_index),
         format!("Modify Index: {}", p.modify_index),
     ]);
-    // Addresses and errors may come from the peer, which must not control the terminal.
+    // Strip control characters, because addresses and errors may come from the peer.
     out.iter().map(|line| line.replace(char::is_control, " ") + "\n").collect()
 }
 
@@ -331,7 +331,7 @@ fn decode<T: DeserializeOwned>(answer: &Answer) -> Result<T, Failure> {
     answer.json().map_err(Failure::request("Error decoding the response"))
 }
 
-/// The response on one line, also from a development agent, which indents it.
+/// Compacts the JSON response to one line, because a dev-mode agent indents it.
 fn compact(answer: &Answer) -> String {
     let (mut quoted, mut escaped) = (false, false);
     let mut text = answer.text();

@@ -16,15 +16,15 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::{collections::BTreeMap, fmt::Write as _};
 
-/// What both have in common, under the names that each has for it.
-struct Sort {
-    word: &'static str,
-    one: &'static str,
-    all: &'static str,
+/// The display name and endpoints of namespaces or partitions.
+struct TenancyKind {
+    noun: &'static str,
+    item_path: &'static str,
+    list_path: &'static str,
 }
 
-const NAMESPACE: Sort = Sort { word: "Namespace", one: "/v1/namespace/", all: "/v1/namespaces" };
-const PARTITION: Sort = Sort { word: "Partition", one: "/v1/partition/", all: "/v1/partitions" };
+const NAMESPACE: TenancyKind = TenancyKind { noun: "Namespace", item_path: "/v1/namespace/", list_path: "/v1/namespaces" };
+const PARTITION: TenancyKind = TenancyKind { noun: "Partition", item_path: "/v1/partition/", list_path: "/v1/partitions" };
 
 const NAME: Flag = Flag::new("name", Kind::Text, "Name, which must be a valid DNS label.");
 const DESCRIPTION: Flag = Flag::new("description", Kind::Text, "Free-form description.");
@@ -32,7 +32,7 @@ const META: Flag = Flag::new("meta", Kind::Bool, "Also show the Raft indexes.");
 const SHOW_META: Flag = Flag::new("show-meta", Kind::Bool, "Also show the Raft indexes.");
 const PAIRS: Flag = Flag::new("meta", Kind::Map, "Metadata, as key=value. May be repeated.");
 
-/// Flags for what tokens of a namespace get, with the member and the key that each of them fills.
+/// The flags for a namespace's default policies and roles, each with the list field and link key that it sets.
 const DEFAULTS: [(Flag, &str, &str); 4] = [
     (
         Flag::new("default-policy-id", Kind::List, "ID of a default policy for all tokens in the namespace."),
@@ -206,7 +206,7 @@ pub(super) static PARTITION_DELETE: Command = Command {
     run: |session| delete(session, &PARTITION),
 };
 
-/// One of either sort, as the API shows it.
+/// A namespace or partition, as returned by the API.
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "PascalCase", default)]
 struct Shown {
@@ -234,26 +234,26 @@ struct Link {
     name: String,
 }
 
-fn alone(shown: &Shown, indexes: bool) -> String {
+fn format_single(shown: &Shown, indexes: bool) -> String {
     let mut out = format!("Name: {}\n", shown.name);
     if !shown.description.is_empty() {
         let _ = writeln!(out, "Description:\n   {}", shown.description);
     }
-    rest(&mut out, shown, indexes, "");
+    format_details(&mut out, shown, indexes, "");
     out.trim_end().to_owned()
 }
 
-fn among(shown: &Shown, indexes: bool) -> String {
+fn format_list_item(shown: &Shown, indexes: bool) -> String {
     let mut out = format!("{}:\n   Description:\n", shown.name);
     if !shown.description.is_empty() {
         let _ = writeln!(out, "      {}", shown.description);
     }
-    rest(&mut out, shown, indexes, "   ");
+    format_details(&mut out, shown, indexes, "   ");
     out
 }
 
-/// What follows the description. Writing to a text cannot fail.
-fn rest(out: &mut String, shown: &Shown, indexes: bool, indent: &str) {
+/// Appends the ACL defaults, metadata and indexes. Writing to a `String` cannot fail.
+fn format_details(out: &mut String, shown: &Shown, indexes: bool, indent: &str) {
     if let Some(acls) = &shown.acls {
         let _ = writeln!(out, "{indent}ACLs:");
         for (title, links) in [("Policies", &acls.policy_defaults), ("Roles", &acls.role_defaults)] {
@@ -262,8 +262,8 @@ fn rest(out: &mut String, shown: &Shown, indexes: bool, indent: &str) {
                 let _ = writeln!(out, "{indent}   Default {title}:");
             }
             for Link { id, name } in links {
-                let both = if id.is_empty() || name.is_empty() { "" } else { " / " };
-                let _ = writeln!(out, "{indent}      {id}{both}{name}");
+                let separator = if id.is_empty() || name.is_empty() { "" } else { " / " };
+                let _ = writeln!(out, "{indent}      {id}{separator}{name}");
             }
         }
     }
@@ -279,7 +279,7 @@ fn rest(out: &mut String, shown: &Shown, indexes: bool, indent: &str) {
     }
 }
 
-/// The name of `-name`, which may not be missing.
+/// Returns the required `-name` flag.
 fn required(session: &Context<'_, '_>) -> Result<String, Failure> {
     session.at_most(0)?;
     match session.flags.text("name") {
@@ -296,16 +296,16 @@ fn argument(session: &Context<'_, '_>, what: &str) -> Result<String, Failure> {
     }
 }
 
-fn found(client: &Client, sort: &Sort, name: &str) -> Result<Option<Answer>, Failure> {
-    client.find(Path::of(sort.one, name), client.scoped(Params::new())).map_err(Failure::request(format!(
+fn fetch(client: &Client, kind: &TenancyKind, name: &str) -> Result<Option<Answer>, Failure> {
+    client.find(Path::of(kind.item_path, name), client.scoped(Params::new())).map_err(Failure::request(format!(
         "Error reading {} {}",
-        sort.word.to_lowercase(),
+        kind.noun.to_lowercase(),
         quote(name)
     )))
 }
 
-/// Puts what flags say into a definition; lists and maps are added to what is there if `merge` says so.
-fn fill(session: &Context<'_, '_>, object: &mut Map<String, Value>, merge: [bool; 2]) {
+/// Applies the flags to a definition. `merge` selects whether metadata and ACL defaults are merged instead of replaced.
+fn apply_flags(session: &Context<'_, '_>, object: &mut Map<String, Value>, merge: [bool; 2]) {
     let flags = &session.flags;
     let [merge_meta, merge_acls] = merge;
     if let Some(description) = flags.given("description") {
@@ -318,11 +318,11 @@ fn fill(session: &Context<'_, '_>, object: &mut Map<String, Value>, merge: [bool
         meta.extend(pairs.into_iter().map(|(key, value)| (key.to_owned(), Value::from(value))));
         object.insert("Meta".into(), meta.into());
     }
-    let given = DEFAULTS.iter().flat_map(|(flag, member, key)| {
+    let given = DEFAULTS.iter().flat_map(|(flag, field, key)| {
         flags
             .list(flag.name)
             .iter()
-            .map(move |value| (*member, Map::from_iter([((*key).to_owned(), json!(value))])))
+            .map(move |value| (*field, Map::from_iter([((*key).to_owned(), json!(value))])))
     });
     let given: Vec<_> = given.collect();
     if given.is_empty() {
@@ -330,8 +330,8 @@ fn fill(session: &Context<'_, '_>, object: &mut Map<String, Value>, merge: [bool
     }
     let old = object.remove("ACLs").filter(|_| merge_acls);
     let mut acls = old.and_then(|acls| acls.as_object().cloned()).unwrap_or_default();
-    for (member, link) in given {
-        let links = acls.entry(member).or_insert(Value::Null);
+    for (field, link) in given {
+        let links = acls.entry(field).or_insert(Value::Null);
         match links {
             Value::Array(links) => links.push(link.into()),
             other => *other = Value::Array(vec![link.into()]),
@@ -340,99 +340,99 @@ fn fill(session: &Context<'_, '_>, object: &mut Map<String, Value>, merge: [bool
     object.insert("ACLs".into(), acls.into());
 }
 
-/// Sends a definition, and shows what was stored.
+/// Writes a definition, and prints the stored result.
 fn put(
     session: &mut Context<'_, '_>,
     client: &Client,
     format: Format,
-    (sort, name): (&Sort, &str),
+    (kind, name): (&TenancyKind, &str),
     object: Map<String, Value>,
 ) -> Outcome {
-    let has_rights = object.iter().any(|(key, value)| key.eq_ignore_ascii_case("acls") && !value.is_null());
+    let has_acl_defaults = object.iter().any(|(key, value)| key.eq_ignore_ascii_case("acls") && !value.is_null());
     let answer = client
-        .put(Path::of(sort.one, name), client.scoped(Params::new()), Value::Object(object).to_string())
-        .map_err(Failure::request(format!("Error writing {} {}", sort.word.to_lowercase(), quote(name))))?;
-    if has_rights {
+        .put(Path::of(kind.item_path, name), client.scoped(Params::new()), Value::Object(object).to_string())
+        .map_err(Failure::request(format!("Error writing {} {}", kind.noun.to_lowercase(), quote(name))))?;
+    if has_acl_defaults {
         session
             .io
             .warn("WARNING: default policies and roles of namespaces are kept, but have no effect yet.");
     }
-    format.show(session, &answer, alone)
+    format.show(session, &answer, format_single)
 }
 
-fn create(session: &mut Context<'_, '_>, sort: &Sort) -> Outcome {
+fn create(session: &mut Context<'_, '_>, kind: &TenancyKind) -> Outcome {
     let (name, format) = (required(session)?, Format::of(session)?);
     let client = session.client()?;
-    if found(&client, sort, &name)?.is_some() {
-        let (word, path) = (sort.word, sort.word.to_lowercase());
+    if fetch(&client, kind, &name)?.is_some() {
+        let (noun, path) = (kind.noun, kind.noun.to_lowercase());
         return Err(Failure::new(format!(
-            "{word} {} exists already; \"{path} update\" changes it",
+            "{noun} {} exists already; \"{path} update\" changes it",
             quote(&name)
         )));
     }
     let mut object = Map::from_iter([("Name".to_owned(), json!(name))]);
-    fill(session, &mut object, [false; 2]);
-    put(session, &client, format, (sort, &name), object)
+    apply_flags(session, &mut object, [false; 2]);
+    put(session, &client, format, (kind, &name), object)
 }
 
-fn update(session: &mut Context<'_, '_>, sort: &Sort) -> Outcome {
+fn update(session: &mut Context<'_, '_>, kind: &TenancyKind) -> Outcome {
     let (name, format) = (required(session)?, Format::of(session)?);
     let client = session.client()?;
-    let old = found(&client, sort, &name)?.ok_or_else(|| not_found(sort, &name))?;
+    let old = fetch(&client, kind, &name)?.ok_or_else(|| not_found(kind, &name))?;
     let mut object = old.json().map_err(|e| Failure::new(e.to_string()))?;
-    fill(session, &mut object, [session.flags.bool("merge-meta"), session.flags.bool("merge-acls")]);
-    put(session, &client, format, (sort, &name), object)
+    apply_flags(session, &mut object, [session.flags.bool("merge-meta"), session.flags.bool("merge-acls")]);
+    put(session, &client, format, (kind, &name), object)
 }
 
-fn not_found(sort: &Sort, name: &str) -> Failure {
-    Failure::new(format!("{} not found: {name}", sort.word))
+fn not_found(kind: &TenancyKind, name: &str) -> Failure {
+    Failure::new(format!("{} not found: {name}", kind.noun))
 }
 
-fn write(session: &mut Context<'_, '_>, sort: &Sort) -> Outcome {
+fn write(session: &mut Context<'_, '_>, kind: &TenancyKind) -> Outcome {
     let file = argument(session, "a file with the definition, or - for stdin")?;
     let format = Format::of(session)?;
     let source = if file == "-" { file } else { format!("@{file}") };
     let refuse =
-        |why: String| Failure::new(format!("Failed to decode {} input: {why}", sort.word.to_lowercase()));
+        |reason: String| Failure::new(format!("Failed to decode {} input: {reason}", kind.noun.to_lowercase()));
     let text =
         text_argument(&source, session.io).map_err(|e| Failure::new(format!("Failed to load data: {e}")))?;
     let value =
         ::config::free_value(&text, ::config::text::Format::Hcl).map_err(|e| refuse(e.to_string()))?;
-    let Value::Object(object) = value else { return Err(refuse("it is no object".into())) };
+    let Value::Object(object) = value else { return Err(refuse("expected an object".into())) };
     let name =
         object.iter().find(|(key, _)| key.eq_ignore_ascii_case("name")).and_then(|(_, name)| name.as_str());
     let name =
         name.filter(|name| !name.is_empty()).ok_or_else(|| refuse("Name is missing".into()))?.to_owned();
     let client = session.client()?;
-    put(session, &client, format, (sort, &name), object)
+    put(session, &client, format, (kind, &name), object)
 }
 
-fn read(session: &mut Context<'_, '_>, sort: &Sort) -> Outcome {
+fn read(session: &mut Context<'_, '_>, kind: &TenancyKind) -> Outcome {
     let (name, format) = (argument(session, "the name")?, Format::of(session)?);
     let client = session.client()?;
-    let answer = found(&client, sort, &name)?.ok_or_else(|| not_found(sort, &name))?;
-    format.show(session, &answer, alone)
+    let answer = fetch(&client, kind, &name)?.ok_or_else(|| not_found(kind, &name))?;
+    format.show(session, &answer, format_single)
 }
 
-fn list(session: &mut Context<'_, '_>, sort: &Sort) -> Outcome {
+fn list(session: &mut Context<'_, '_>, kind: &TenancyKind) -> Outcome {
     session.at_most(0)?;
     let format = Format::of(session)?;
     let client = session.client()?;
     let answer = client
-        .get(sort.all, client.scoped(Params::new()))
-        .map_err(Failure::request(format!("Error listing {}s", sort.word.to_lowercase())))?;
+        .get(kind.list_path, client.scoped(Params::new()))
+        .map_err(Failure::request(format!("Error listing {}s", kind.noun.to_lowercase())))?;
     format.show(session, &answer, |all: &Vec<Shown>, indexes| {
-        all.iter().map(|one| among(one, indexes)).collect()
+        all.iter().map(|one| format_list_item(one, indexes)).collect()
     })
 }
 
-fn delete(session: &mut Context<'_, '_>, sort: &Sort) -> Outcome {
+fn delete(session: &mut Context<'_, '_>, kind: &TenancyKind) -> Outcome {
     let name = argument(session, "the name")?;
     let client = session.client()?;
-    let word = sort.word.to_lowercase();
+    let noun = kind.noun.to_lowercase();
     client
-        .delete(Path::of(sort.one, &name), client.scoped(Params::new()), "")
-        .map_err(Failure::request(format!("Error deleting {word} {}", quote(&name))))?;
-    session.io.say(format!("{} {} deleted", sort.word, quote(&name)));
+        .delete(Path::of(kind.item_path, &name), client.scoped(Params::new()), "")
+        .map_err(Failure::request(format!("Error deleting {noun} {}", quote(&name))))?;
+    session.io.say(format!("{} {} deleted", kind.noun, quote(&name)));
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `tls ca create` and `tls cert create`: files for agents, made without an agent.
+//! `tls ca create` and `tls cert create`, which generate agent certificates offline.
 
 use super::{Command, Common, Context, Failure, Outcome};
 use crate::{
@@ -11,7 +11,7 @@ use rand::TryRngCore;
 use runtime::{SystemClock, WallClock};
 use std::{fs, io::Write, path::Path};
 
-/// Stands for the domain in the names of the authority's files.
+/// The placeholder for the domain in the CA's file names.
 const DOMAIN: &str = "#DOMAIN#";
 const CA_FILE: &str = "#DOMAIN#-agent-ca.pem";
 const CA_KEY_FILE: &str = "#DOMAIN#-agent-ca-key.pem";
@@ -74,7 +74,7 @@ fn create_ca(session: &mut Context<'_, '_>) -> Outcome {
             return Err(Failure::new(format!("{file} already exists.")));
         }
     }
-    let made = agent_ca(
+    let issued = agent_ca(
         &key()?,
         &AgentCa {
             domain,
@@ -86,8 +86,8 @@ fn create_ca(session: &mut Context<'_, '_>) -> Outcome {
             now: now(),
         },
     );
-    let made = made.map_err(|e| Failure::new(e.to_string()))?;
-    save(session, &made, &cert_file, &key_file)
+    let issued = issued.map_err(|e| Failure::new(e.to_string()))?;
+    save(session, &issued, &cert_file, &key_file)
 }
 
 fn create_cert(session: &mut Context<'_, '_>) -> Outcome {
@@ -120,7 +120,7 @@ fn create_cert(session: &mut Context<'_, '_>) -> Outcome {
     })?;
     let ca_key_pem = read(&ca_key).map_err(|e| Failure::new(format!("Error reading CA key: {e}")))?;
     let (cert_file, key_file) = free_names(&format!("{datacenter}-{}-{domain}", role.label()));
-    let wanted = AgentCert {
+    let spec = AgentCert {
         role,
         datacenter,
         domain,
@@ -135,14 +135,14 @@ fn create_cert(session: &mut Context<'_, '_>) -> Outcome {
         session.io.say(
             "==> WARNING: Server Certificates grants authority to become a\n    \
              server of the datacenter, with access to all of its state and its keys.\n    \
-             Give such a certificate to servers alone, and keep its key secret.",
+             Give such a certificate only to servers, and keep its key secret.",
         );
     }
     session.io.say(format!("==> Using {ca} and {ca_key}"));
-    let made = agent_cert(&key()?, &ca_pem, &ca_key_pem, &wanted).map_err(|e| Failure::new(e.to_string()))?;
+    let issued = agent_cert(&key()?, &ca_pem, &ca_key_pem, &spec).map_err(|e| Failure::new(e.to_string()))?;
     let covers_nodes = |name: &String| name.contains(&format!(".server.{datacenter}."));
-    let lacks_node = role == Role::Server && node.is_empty() && !wanted.dns_names.iter().any(covers_nodes);
-    save(session, &made, &cert_file, &key_file)?;
+    let lacks_node = role == Role::Server && node.is_empty() && !spec.dns_names.iter().any(covers_nodes);
+    save(session, &issued, &cert_file, &key_file)?;
     if lacks_node {
         // Scripts read the file names from the standard output.
         session
@@ -152,7 +152,7 @@ fn create_cert(session: &mut Context<'_, '_>) -> Outcome {
     Ok(())
 }
 
-/// The first numbered pair of names that nothing has.
+/// Returns the first numbered certificate and key file names that are both unused.
 fn free_names(stem: &str) -> (String, String) {
     let names = |n: u32| (format!("{stem}-{n}.pem"), format!("{stem}-{n}-key.pem"));
     let free = |(cert, key): &(String, String)| !Path::new(cert).exists() && !Path::new(key).exists();
@@ -164,8 +164,8 @@ fn read(path: &str) -> Result<String, String> {
     Ok(types::text::pem(&bytes).into_owned())
 }
 
-fn save(session: &mut Context<'_, '_>, made: &Issued, cert_file: &str, key_file: &str) -> Outcome {
-    let files = [(cert_file, made.cert_pem.as_str(), CERT_MODE), (key_file, made.key_pem.expose(), KEY_MODE)];
+fn save(session: &mut Context<'_, '_>, issued: &Issued, cert_file: &str, key_file: &str) -> Outcome {
+    let files = [(cert_file, issued.cert_pem.as_str(), CERT_MODE), (key_file, issued.key_pem.expose(), KEY_MODE)];
     for (file, text, mode) in files {
         write(file, text, mode).map_err(|e| Failure::new(os_error(&format!("open {file}"), &e)))?;
         session.io.say(format!("==> Saved {file}"));
@@ -173,7 +173,7 @@ fn save(session: &mut Context<'_, '_>, made: &Issued, cert_file: &str, key_file:
     Ok(())
 }
 
-/// A new file: one that appeared meanwhile is not overwritten, and nobody else can read a key for a moment.
+/// Creates a file exclusively and with its final mode, so that nothing is overwritten and a key is never readable by other users.
 pub(super) fn write(path: impl AsRef<Path>, text: &str, mode: u32) -> std::io::Result<()> {
     let mut file = platform::fs::create(path, Existing::Refuse, mode)?;
     file.write_all(text.as_bytes())?;

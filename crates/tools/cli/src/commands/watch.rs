@@ -2,12 +2,12 @@
 
 use super::{Command, Common, Context, Failure, Outcome};
 use crate::{
-    child::{Running, Signals, Stdin},
+    child::{ChildProcess, Signals, Stdin},
     flags::{Flag, Kind},
     text::choices,
 };
 use ::watch::{Progress, Step};
-use api_client::{Answer, Client, ClientError, parse_bool};
+use api_client::{ApiResponse, Client, ClientError, parse_bool};
 use http::Method;
 use serde_json::{Map, Value};
 use std::time::Duration;
@@ -46,8 +46,8 @@ pub(super) static COMMAND: Command = Command {
 const TYPES: [&str; 7] = ["key", "keyprefix", "services", "nodes", "service", "checks", "event"];
 const STATES: [&str; 4] = ["any", "passing", "warning", "critical"];
 
-/// Longest a blocked request may take: the agent's own wait is at most eleven minutes.
-const ANSWER_LIMIT: Duration = Duration::from_secs(15 * 60);
+/// The timeout of a blocking query. The agent itself waits at most eleven minutes.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 fn run(session: &mut Context<'_, '_>) -> Outcome {
     let flags = &session.flags;
@@ -83,30 +83,30 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         put("passingonly", Value::from(parse_bool(text).ok_or_else(|| Failure::new(wrong()))?));
     }
     let plan = config::watch::plan(params).map_err(Failure::with_help)?;
-    session.with_link(async |session, link| {
-        // An agent that does not answer at all is an error; later it is waited for.
-        ask(link, Method::GET, "/v1/status/leader", &[])
+    session.with_link(async |session, client| {
+        // Fail if the agent is unreachable at startup. Later failures are retried.
+        send_request(client, Method::GET, "/v1/status/leader", &[])
             .await
             .map_err(Failure::request("Error querying Consul agent"))?;
-        follow(session, link, Progress::new(plan)).await
+        run_watch(session, client, Progress::new(plan)).await
     })
 }
 
-async fn ask(
-    link: &Client,
+async fn send_request(
+    client: &Client,
     method: Method,
     path: &str,
     query: &[(&'static str, String)],
-) -> Result<Answer, ClientError> {
-    link.call(method, path, query, "", ANSWER_LIMIT).await
+) -> Result<ApiResponse, ClientError> {
+    client.call(method, path, query, "", REQUEST_TIMEOUT).await
 }
 
-async fn follow(session: &mut Context<'_, '_>, link: &Client, mut watch: Progress) -> Outcome {
+async fn run_watch(session: &mut Context<'_, '_>, client: &Client, mut watch: Progress) -> Outcome {
     let mut signals = Signals::new().map_err(Failure::new)?;
     loop {
-        // A question that is dropped is asked again or not needed any more.
+        // Cancelling the query is safe: it is either repeated or no longer needed.
         let step = tokio::select! {
-            step = step(link, &mut watch) => step,
+            step = step(client, &mut watch) => step,
             _ = signals.next() => return Ok(()),
         };
         match step {
@@ -132,9 +132,9 @@ async fn follow(session: &mut Context<'_, '_>, link: &Client, mut watch: Progres
     }
 }
 
-async fn step(link: &Client, watch: &mut Progress) -> Result<Step, String> {
+async fn step(client: &Client, watch: &mut Progress) -> Result<Step, String> {
     let request = watch.request();
-    let answer = ask(link, Method::GET, &request.path, &request.query).await.map_err(|e| e.to_string())?;
+    let answer = send_request(client, Method::GET, &request.path, &request.query).await.map_err(|e| e.to_string())?;
     let (index, hash) = (answer.index, answer.hash.clone());
     let missing = request.absent.contains(&answer.status);
     let body = if missing { None } else { Some(answer.ok().map_err(|e| e.to_string())?) };
@@ -142,7 +142,7 @@ async fn step(link: &Client, watch: &mut Progress) -> Result<Step, String> {
     watch.answered(index, hash.as_deref(), text)
 }
 
-/// Runs the child to its end; answers whether to go on.
+/// Runs the handler to completion. Returns whether to keep watching.
 async fn handle(
     session: &Context<'_, '_>,
     signals: &mut Signals,
@@ -151,21 +151,21 @@ async fn handle(
 ) -> Result<bool, Failure> {
     let shell = session.flags.given("shell").is_none() || session.flags.bool("shell");
     let input = format!("{json}\n");
-    let more = [("CONSUL_INDEX", index)];
+    let extra_env = [("CONSUL_INDEX", index)];
     let mut child =
-        Running::start(&session.flags.args, shell, session.env, &more, Stdin::Bytes(input.as_bytes()), false)
+        ChildProcess::start(&session.flags.args, shell, session.env, &extra_env, Stdin::Bytes(input.as_bytes()), false)
             .await
             .map_err(Failure::new)?;
-    let mut go_on = true;
+    let mut keep_watching = true;
     loop {
         tokio::select! {
             ended = child.wait() => match ended {
-                // One that was told to end has not failed, whatever it ends with.
-                Err(e) if go_on => return Err(Failure::new(format!("Error executing handler: {e}"))),
-                _ => return Ok(go_on),
+                // Ignore the exit status of a handler that was signalled to stop.
+                Err(e) if keep_watching => return Err(Failure::new(format!("Error executing handler: {e}"))),
+                _ => return Ok(keep_watching),
             },
             signal = signals.next() => {
-                go_on = false;
+                keep_watching = false;
                 child.send(signal);
             }
         }

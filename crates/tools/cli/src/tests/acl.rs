@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 const ID: &str = "11111111-1111-1111-1111-111111111111";
 const OTHER: &str = "11122222-2222-2222-2222-222222222222";
 
-/// The JSON that was sent last to `request`.
+/// Returns the JSON body of the last request that matches `request`.
 fn sent(fake: &Fake, request: &str) -> Value {
     let seen = fake.seen.lock().unwrap();
     let last = seen
@@ -61,7 +61,7 @@ fn a_token_is_updated_list_by_list() {
 }
 
 #[test]
-fn ids_may_be_cut_short_while_they_are_unique() {
+fn unique_id_prefixes_are_expanded() {
     let one = token(&json!({}));
     let all = format!("[{one},{{\"AccessorID\":\"{OTHER}\"}}]");
     let fake = Fake::start(&[
@@ -111,7 +111,7 @@ fn rules_are_read_however_they_were_saved() {
 }
 
 #[test]
-fn a_role_adds_what_is_given_unless_told_otherwise() {
+fn role_update_merges_by_default() {
     let role = json!({
         "ID": ID, "Name": "r", "Description": "d", "NodeIdentities": [{ "NodeName": "n", "Datacenter": "dc1" }],
     });
@@ -209,7 +209,7 @@ fn binding_rules_are_written_and_shown() {
 }
 
 #[test]
-fn a_login_fills_its_file_or_leaves_it_alone() {
+fn login_writes_the_sink_file_only_on_success() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let (bearer, sink) = (path("jwt"), path("sink"));
@@ -256,7 +256,7 @@ fn a_login_fills_its_file_or_leaves_it_alone() {
 }
 
 #[test]
-fn the_first_token_may_have_a_secret_from_a_file() {
+fn bootstrap_reads_the_secret_from_a_file() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("secret");
     std::fs::write(&file, format!("{OTHER}\n")).unwrap();
@@ -269,7 +269,7 @@ fn the_first_token_may_have_a_secret_from_a_file() {
     }
     let done = "Permission denied: ACL bootstrap no longer allowed (reset index: 9)";
     let fake = Fake::start(&[("PUT /v1/acl/bootstrap", 403, done)]);
-    assert!(fake.run(&["acl", "bootstrap"]).err.contains("There is a first token already."));
+    assert!(fake.run(&["acl", "bootstrap"]).err.contains("ACLs are already bootstrapped."));
 }
 
 #[test]
@@ -329,7 +329,7 @@ fn a_decision_is_explained() {
 }
 
 #[test]
-fn keys_of_aws_log_in_without_a_file() {
+fn aws_login_needs_no_bearer_token_file() {
     let dir = tempfile::tempdir().unwrap();
     let sink = dir.path().join("sink").display().to_string();
     let fake = Fake::start(&[("POST /v1/acl/login", 200, r#"{"AccessorID":"a","SecretID":"the-secret"}"#)]);

@@ -1,4 +1,4 @@
-//! The mistakes of a new user, and the help that each gets.
+//! Common mistakes of new users, and the hints for them.
 
 use super::*;
 

@@ -22,7 +22,7 @@ pub(in crate::commands) static COMMAND: Command = Command {
     run,
 };
 
-/// Types as they are written here and in the API.
+/// The token types, each with its CLI name and its API name.
 const TYPES: [(&str, &str); 7] = [
     ("default", "default"),
     ("agent", "agent"),

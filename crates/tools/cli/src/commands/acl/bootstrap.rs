@@ -22,9 +22,9 @@ pub(in crate::commands) static COMMAND: Command = Command {
     run,
 };
 
-/// What to do when it was done before.
-const DONE: &str = "There is a first token already. Whoever holds a token with acl:write makes more with `acl token create`.\n\
-                    If nobody does, write the index into the file acl-bootstrap-reset in the data directory of the server that leads, and try again.";
+/// The hint shown if ACLs are already bootstrapped.
+const ALREADY_BOOTSTRAPPED_HINT: &str = "ACLs are already bootstrapped. Use a token with acl:write to create more tokens with `acl token create`.\n\
+                    If no such token is left, write the reset index to the file acl-bootstrap-reset in the leader's data directory, and try again.";
 
 fn run(session: &mut Context<'_, '_>) -> Outcome {
     if session.flags.args.len() > 1 {
@@ -38,7 +38,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
             let text = text_argument(&source, session.io)
                 .map_err(|e| Failure::new(format!("Error reading the secret: {e}")))?;
             match text.trim() {
-                "" => return Err(Failure::new("Error reading the secret: there is none")),
+                "" => return Err(Failure::new("Error reading the secret: it is empty")),
                 text => Some(text.to_owned()),
             }
         }
@@ -46,9 +46,9 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let body = secret.map(|s| serde_json::json!({ "BootstrapSecret": s }).to_string()).unwrap_or_default();
     let client = session.client()?;
     let answer = client.put("/v1/acl/bootstrap", client.scoped(Params::new()), body).map_err(|e| {
-        // It needs no token, so another one would not help.
-        let done = e.rejection() == Some(Rejection::AlreadyBootstrapped);
-        Failure { hint: done.then(|| DONE.to_owned()), ..Failure::request("Failed ACL bootstrapping")(e) }
+        // Bootstrapping needs no token, so omit the usual hint to use another one.
+        let is_bootstrapped = e.rejection() == Some(Rejection::AlreadyBootstrapped);
+        Failure { hint: is_bootstrapped.then(|| ALREADY_BOOTSTRAPPED_HINT.to_owned()), ..Failure::request("Failed ACL bootstrapping")(e) }
     })?;
     format.show(session, &answer, Token::pretty)
 }

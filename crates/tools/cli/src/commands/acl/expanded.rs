@@ -1,4 +1,4 @@
-//! A token with the rules that it has, for `acl token read -expanded`.
+//! Formats a token with its effective rules, for `acl token read -expanded`.
 
 use super::{
     format::Lines,
@@ -9,7 +9,7 @@ use super::{
 };
 use serde::Deserialize;
 
-/// The answer with `?expanded`.
+/// The response to a token read with `?expanded`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Expanded {
@@ -25,7 +25,7 @@ pub(super) struct Expanded {
     resolved_by_agent: String,
 }
 
-/// The token, then rules by where they come from, then what counts where no rule does.
+/// Formats the token, then its rules grouped by source, then the defaults that apply if no rule matches.
 pub(super) fn pretty(e: &Expanded, meta: bool) -> String {
     let mut lines = head(&e.token, meta);
     let policies = e.expanded_policies.as_deref().unwrap_or_default();
@@ -58,8 +58,8 @@ pub(super) fn pretty(e: &Expanded, meta: bool) -> String {
         + &format!(
             "\n=== End of Authorizer Layer 0: Token ===\n\
              === Start of Authorizer Layer 2: Agent Configuration Defaults (Inherited) ===\n\
-             Default Policy: {default}\n   Description: Decides where no rule does (acl.default_policy of agent {})\n\n\
-             Down Policy: {down}\n   Description: Decides while no server can be asked about a token (acl.down_policy)\n",
+             Default Policy: {default}\n   Description: Applies if no rule matches (acl.default_policy of agent {})\n\n\
+             Down Policy: {down}\n   Description: Applies while no server is available to resolve a token (acl.down_policy)\n",
             e.resolved_by_agent
         )
 }

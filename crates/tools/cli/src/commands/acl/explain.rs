@@ -25,7 +25,7 @@ pub(in crate::commands) static COMMAND: Command = Command {
     run,
 };
 
-/// What the API says.
+/// The API's explanation of an access decision.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Explanation {
@@ -54,14 +54,14 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     };
     let (resource, level) = what.split_once(':').unwrap_or((&what, "read"));
     let name = session.flags.args.get(1).cloned().unwrap_or_default();
-    let mut question = json!({ "Resource": resource, "Segment": name, "Access": level });
+    let mut params = json!({ "Resource": resource, "Segment": name, "Access": level });
     let given = session.flags.text("accessor-id").to_owned();
     let client = session.client()?;
     if !given.is_empty() {
-        question["AccessorID"] = full_accessor(&client, &given)?.into();
+        params["AccessorID"] = full_accessor(&client, &given)?.into();
     }
     let answer = client
-        .post("/v1/internal/acl/explain", client.scoped(Params::new()), question.to_string())
+        .post("/v1/internal/acl/explain", client.scoped(Params::new()), params.to_string())
         .map_err(Failure::request("Error explaining the decision"))?;
     format.show(session, &answer, |e: &Explanation, _| {
         let target = if name.is_empty() { String::new() } else { format!(" on {name:?}") };

@@ -1,4 +1,4 @@
-//! How objects of access control are shown: lines of labels, or the JSON of the API.
+//! Formats ACL objects as labelled lines or as API JSON.
 
 use super::{Context, Failure, Outcome};
 use crate::flags::{Flag, Kind};
@@ -7,14 +7,14 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Deserialize, de::DeserializeOwned};
 use std::fmt::{Display, Write as _};
 
-/// Width of the column of labels, of all objects but tokens.
+/// The width of the label column for all objects except tokens.
 pub(super) const LABELS: usize = 14;
 
 pub(in crate::commands) const FORMAT: Flag =
     Flag::new("format", Kind::Text, "Output format: pretty (default) or json.");
 pub(super) const META: Flag = Flag::new("meta", Kind::Bool, "Also show the hash and Raft indexes.");
 
-/// What `-format` and `-meta` ask for.
+/// The output format that `-format` and `-meta` select.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::commands) enum Format {
     Json,
@@ -22,10 +22,10 @@ pub(in crate::commands) enum Format {
 }
 
 impl Format {
-    /// Refuses what is no format. Commands that write ask first.
+    /// Parses the format flags. Commands call this before writing, so that an invalid format changes nothing.
     pub(in crate::commands) fn of(session: &Context<'_, '_>) -> Result<Self, Failure> {
         match session.flags.text("format") {
-            // Where `-meta` is something else, this one has another name.
+            // Commands that use `-meta` for metadata call this flag `-show-meta`.
             "" | "pretty" => {
                 let meta = session.flags.bool("meta") || session.flags.bool("show-meta");
                 Ok(Self::Pretty { meta })
@@ -35,7 +35,7 @@ impl Format {
         }
     }
 
-    /// Shows an answer; `pretty` makes the text of what it holds, with hash and indexes if its second argument is true.
+    /// Prints a response. `pretty` formats the decoded body, with hash and indexes if its second argument is true.
     pub(in crate::commands) fn show<T: DeserializeOwned>(
         self,
         session: &mut Context<'_, '_>,
@@ -47,7 +47,7 @@ impl Format {
             Self::Pretty { meta } => {
                 let object = answer.json().map_err(|e| Failure::new(e.to_string()))?;
                 let text = pretty(&object, meta);
-                // An empty list has no line.
+                // Print nothing for an empty list.
                 if !text.is_empty() {
                     session.io.say(text);
                 }
@@ -57,7 +57,7 @@ impl Format {
     }
 }
 
-/// What every object has.
+/// The fields common to all ACL objects.
 #[derive(Deserialize, Default, Debug)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct Record {
@@ -69,7 +69,7 @@ pub(super) struct Record {
     partition: String,
 }
 
-/// Lines of labels with their values in one column.
+/// Builds `Label: value` lines with aligned values.
 pub(super) struct Lines {
     text: String,
     indent: usize,
@@ -77,12 +77,12 @@ pub(super) struct Lines {
 }
 
 impl Lines {
-    /// `width` is that of the column of labels, with colon and blanks.
+    /// `width` is the width of the label column, including the colon and padding.
     pub(super) fn new(width: usize) -> Self {
         Self { text: String::new(), indent: 0, width }
     }
 
-    /// Lines below a title, as in lists.
+    /// Starts a block of lines under a title, as used in lists.
     pub(super) fn below(title: &str, width: usize) -> Self {
         Self { text: format!("{title}:\n"), indent: 3, width }
     }
@@ -97,20 +97,20 @@ impl Lines {
         lines
     }
 
-    /// A label and its value. The blanks stay if there is none.
+    /// Adds a label and its value. The padding is kept even if the value is empty.
     pub(super) fn label(&mut self, label: &str, value: impl Display) {
         let width = self.width;
         self.line(0, format!("{:<width$}{value}", format!("{label}: ")));
     }
 
-    /// The same, unless the value is empty.
+    /// Like `label`, but skips an empty value.
     pub(super) fn some(&mut self, label: &str, value: &str) {
         if !value.is_empty() {
             self.label(label, value);
         }
     }
 
-    /// A label and a text that may have several lines, unless it is empty. All begin in the same column.
+    /// Adds a label with a multi-line value, aligning all its lines. Skips an empty value.
     pub(super) fn text(&mut self, label: &str, text: &str) {
         let mut lines = text.trim().lines();
         if let Some(first) = lines.next() {
@@ -122,38 +122,38 @@ impl Lines {
         }
     }
 
-    /// A line of its own, so many steps further in.
-    pub(super) fn line(&mut self, steps: usize, line: impl Display) {
-        let indent = self.indent + 3 * steps;
-        // Writing to a text cannot fail.
+    /// Adds a line, indented by `depth` levels.
+    pub(super) fn line(&mut self, depth: usize, line: impl Display) {
+        let indent = self.indent + 3 * depth;
+        // Writing to a `String` cannot fail.
         let _ = writeln!(self.text, "{:indent$}{line}", "");
     }
 
-    /// A text of any lines, so many steps further in.
-    pub(super) fn block(&mut self, steps: usize, text: &str) {
+    /// Adds multi-line text, indented by `depth` levels.
+    pub(super) fn block(&mut self, depth: usize, text: &str) {
         for line in text.trim_matches('\n').lines() {
             if line.is_empty() {
                 self.text.push('\n');
             } else {
-                self.line(steps, line);
+                self.line(depth, line);
             }
         }
     }
 
-    /// Lines so many steps further in.
-    pub(super) fn nested(&mut self, steps: usize, add: impl FnOnce(&mut Self)) {
-        self.indent += 3 * steps;
+    /// Indents the lines that `add` writes by `depth` levels.
+    pub(super) fn nested(&mut self, depth: usize, add: impl FnOnce(&mut Self)) {
+        self.indent += 3 * depth;
         add(self);
-        self.indent -= 3 * steps;
+        self.indent -= 3 * depth;
     }
 
-    /// Namespace and partition, of those that have one.
+    /// Adds the partition and namespace, if set.
     pub(super) fn owner(&mut self, record: &Record) {
         self.some("Partition", &record.partition);
         self.some("Namespace", &record.namespace);
     }
 
-    /// Hash and indexes, if `meta`.
+    /// Adds the hash and indexes if `meta` is set.
     pub(super) fn meta(&mut self, record: &Record, meta: bool) {
         if !meta {
             return;
@@ -165,13 +165,13 @@ impl Lines {
         self.label("Modify Index", record.modify_index);
     }
 
-    /// All lines, each with its end.
+    /// Returns the text, with a newline after every line.
     pub(super) fn finish(self) -> String {
         self.text
     }
 }
 
-/// Base64 as hexadecimal digits.
+/// Converts base64 to hex.
 fn hex(base64: &str) -> String {
     STANDARD.decode(base64).unwrap_or_default().iter().fold(String::new(), |mut out, byte| {
         let _ = write!(out, "{byte:02x}");
@@ -179,7 +179,7 @@ fn hex(base64: &str) -> String {
     })
 }
 
-/// A time of the API the way people read it: `2006-01-02 15:04:05.9 +0000 UTC`.
+/// Converts an RFC 3339 time to Go's default format: `2006-01-02 15:04:05.9 +0000 UTC`.
 pub(super) fn time(rfc3339: &str) -> String {
     let Some((date, rest)) = rfc3339.split_once('T') else { return rfc3339.to_owned() };
     if let Some(clock) = rest.strip_suffix('Z') {
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_stand_in_a_column() {
+    fn labels_are_aligned() {
         let mut lines = Lines::below("p1", 14);
         lines.label("ID", "x");
         lines.label("Description", "");

@@ -1,4 +1,4 @@
-//! What gives permissions to a token or role: flags that name it, and how it is shown.
+//! The policies, roles and identities of a token or role: their flags and their output.
 
 use super::{Context, Failure, format::Lines, object::Object as _, policy::Policy, role::Role, templates};
 use crate::flags::{Flag, Kind, Parsed};
@@ -41,15 +41,15 @@ pub(super) const REPLACE_TEMPLATED_POLICY_FILE: Flag = Flag::new(
     "File of templated policies that replace all existing ones.",
 );
 
-/// A list of a token or role.
+/// A list field of a token or role, such as its policies.
 pub(super) struct List {
-    /// What is in it.
+    /// The name of the list in messages.
     pub(super) what: &'static str,
-    /// Flags that fill it.
+    /// The flags that add to the list.
     pub(super) flags: &'static [&'static str],
 }
 
-/// All lists. Roles have no roles, and no flags for them.
+/// All list fields. The `roles` list and its flags apply only to tokens.
 pub(super) const LISTS: [List; 5] = [
     List { what: "policies", flags: &["policy-id", "policy-name"] },
     List { what: "roles", flags: &["role-id", "role-name"] },
@@ -59,27 +59,27 @@ pub(super) const LISTS: [List; 5] = [
 ];
 
 impl List {
-    /// Whether one of its flags is given, with `prefix` before its name.
+    /// Whether one of the list's flags is set. `prefix` is prepended to the flag names.
     pub(super) fn is_given(&self, flags: &Parsed, prefix: &str) -> bool {
         self.flags.iter().any(|flag| !flags.list(&format!("{prefix}{flag}")).is_empty())
     }
 }
 
-/// Lists by their name in the API.
+/// List items by API field name.
 pub(super) type Grants = BTreeMap<&'static str, Vec<Value>>;
 
-/// The lists that flags fill, with `prefix` before their names; only those that are given.
+/// Collects the lists whose flags are set. `prefix` is prepended to the flag names.
 pub(super) fn of_flags(session: &Context<'_, '_>, client: &Client, prefix: &str) -> Result<Grants, Failure> {
     let flags = &session.flags;
     let all = |name: &str| flags.list(&format!("{prefix}{name}"));
     let mut out = Grants::new();
-    let mut put = |member, value| out.entry(member).or_default().push(value);
-    // What is malformed is said before anything is asked.
-    for given in all("service-identity") {
-        put("ServiceIdentities", service_identity(given)?);
+    let mut put = |field_name, value| out.entry(field_name).or_default().push(value);
+    // Validate the arguments before making any request.
+    for argument in all("service-identity") {
+        put("ServiceIdentities", service_identity(argument)?);
     }
-    for given in all("node-identity") {
-        put("NodeIdentities", node_identity(given)?);
+    for argument in all("node-identity") {
+        put("NodeIdentities", node_identity(argument)?);
     }
     for name in all("templated-policy") {
         put("TemplatedPolicies", templates::of_flags(name, flags.list("var"))?);
@@ -98,21 +98,21 @@ pub(super) fn of_flags(session: &Context<'_, '_>, client: &Client, prefix: &str)
     Ok(out)
 }
 
-fn service_identity(given: &str) -> Result<Value, Failure> {
-    match given.split(':').collect::<Vec<_>>()[..] {
+fn service_identity(argument: &str) -> Result<Value, Failure> {
+    match argument.split(':').collect::<Vec<_>>()[..] {
         [name] => Ok(json!({ "ServiceName": name })),
         [name, datacenters] => {
             Ok(json!({ "ServiceName": name, "Datacenters": datacenters.split(',').collect::<Vec<_>>() }))
         }
-        _ => Err(Failure::new(format!("Malformed -service-identity argument: {given:?}"))
+        _ => Err(Failure::new(format!("Malformed -service-identity argument: {argument:?}"))
             .advise("Write SERVICE or SERVICE:DC1,DC2.")),
     }
 }
 
-fn node_identity(given: &str) -> Result<Value, Failure> {
-    match given.split(':').collect::<Vec<_>>()[..] {
+fn node_identity(argument: &str) -> Result<Value, Failure> {
+    match argument.split(':').collect::<Vec<_>>()[..] {
         [name, datacenter] => Ok(json!({ "NodeName": name, "Datacenter": datacenter })),
-        _ => Err(Failure::new(format!("Malformed -node-identity argument: {given:?}"))
+        _ => Err(Failure::new(format!("Malformed -node-identity argument: {argument:?}"))
             .advise("Write NODE:DATACENTER, such as web-1:dc1.")),
     }
 }
@@ -122,29 +122,29 @@ pub(super) fn replace(object: &mut Map<String, Value>, grants: Grants) {
     object.extend(grants.into_iter().map(|(field, list)| (field.to_owned(), list.into())));
 }
 
-/// Adds to a list of `object` what is not in it.
-pub(super) fn append(object: &mut Map<String, Value>, member: &str, new: Vec<Value>) {
-    let list = object.entry(member).or_insert(Value::Null);
+/// Appends items to a list field of `object`, skipping duplicates.
+pub(super) fn append(object: &mut Map<String, Value>, field_name: &str, new: Vec<Value>) {
+    let list = object.entry(field_name).or_insert(Value::Null);
     if !list.is_array() {
         *list = json!([]);
     }
     let Some(list) = list.as_array_mut() else { return };
     for item in new {
-        if !list.iter().any(|old| is_same(member, old, &item)) {
+        if !list.iter().any(|old| is_same(field_name, old, &item)) {
             list.push(item);
         }
     }
 }
 
-/// Whether the flags' `new` says what the API's `old` says. A link has an id and a name there, and one of them here.
-fn is_same(member: &str, old: &Value, new: &Value) -> bool {
+/// Whether `new`, from the flags, duplicates `old`, from the API. An API link has both ID and name, while a flag gives only one.
+fn is_same(field_name: &str, old: &Value, new: &Value) -> bool {
     let (Some(old), Some(new)) = (old.as_object(), new.as_object()) else { return false };
-    let is_link = matches!(member, "Policies" | "Roles");
+    let is_link = matches!(field_name, "Policies" | "Roles");
     let has_all = new.iter().all(|(k, v)| old.get(k) == Some(v));
     has_all && (is_link || old.keys().all(|k| k == "TemplateID" || new.contains_key(k)))
 }
 
-/// What a token or role holds.
+/// The policies, roles and identities of a token or role.
 #[derive(Deserialize, Default, Debug)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct Held {
@@ -155,7 +155,7 @@ pub(super) struct Held {
     templated_policies: Option<Vec<TemplatedPolicy>>,
 }
 
-/// A policy or role that is referred to.
+/// A link to a policy or role.
 #[derive(Deserialize, Default, Debug)]
 #[serde(default)]
 pub(super) struct Link {
@@ -187,11 +187,11 @@ struct TemplatedPolicy {
     datacenters: Option<Vec<String>>,
 }
 
-fn places(datacenters: Option<&Vec<String>>) -> String {
+fn format_datacenters(datacenters: Option<&Vec<String>>) -> String {
     datacenters.filter(|d| !d.is_empty()).map_or_else(|| "all".to_owned(), |d| d.join(", "))
 }
 
-/// A section for each list that is not empty.
+/// Prints a section for each non-empty list.
 pub(super) fn show(held: &Held, lines: &mut Lines) {
     show_links("Policies", held.policies.as_ref(), lines);
     show_links("Roles", held.roles.as_ref(), lines);
@@ -202,10 +202,10 @@ fn show_links(title: &str, links: Option<&Vec<Link>>, lines: &mut Lines) {
     section(title, links, lines, |link, lines| lines.line(1, format!("{} - {}", link.id, link.name)));
 }
 
-/// The sections of what is neither policy nor role.
+/// Prints the service identities, node identities and templated policies.
 pub(super) fn show_identities(held: &Held, lines: &mut Lines) {
     section("Service Identities", held.service_identities.as_ref(), lines, |i, lines| {
-        lines.line(1, format!("{} (Datacenters: {})", i.service_name, places(i.datacenters.as_ref())));
+        lines.line(1, format!("{} (Datacenters: {})", i.service_name, format_datacenters(i.datacenters.as_ref())));
     });
     section("Node Identities", held.node_identities.as_ref(), lines, |i, lines| {
         lines.line(1, format!("{} (Datacenter: {})", i.node_name, i.datacenter));
@@ -218,7 +218,7 @@ pub(super) fn show_identities(held: &Held, lines: &mut Lines) {
             let first = letters.next().map(|c| c.to_ascii_uppercase());
             lines.line(2, format!("{}: {value}", first.into_iter().chain(letters).collect::<String>()));
         }
-        lines.line(2, format!("Datacenters: {}", places(p.datacenters.as_ref())));
+        lines.line(2, format!("Datacenters: {}", format_datacenters(p.datacenters.as_ref())));
     });
 }
 
@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_there_is_not_added_again() {
+    fn append_skips_duplicates() {
         let mut token = json!({
             "Policies": [{ "ID": "1", "Name": "p" }],
             "ServiceIdentities": [{ "ServiceName": "web", "Datacenters": ["dc1"] }],
@@ -245,7 +245,7 @@ mod tests {
         append(token, "ServiceIdentities", vec![json!({ "ServiceName": "web" })]);
         append(token, "TemplatedPolicies", vec![json!({ "TemplateName": "builtin/dns" })]);
         append(token, "NodeIdentities", vec![json!({ "NodeName": "n", "Datacenter": "dc1" })]);
-        let count = |member: &str| token[member].as_array().unwrap().len();
+        let count = |field_name: &str| token[field_name].as_array().unwrap().len();
         assert_eq!(
             [
                 count("Policies"),

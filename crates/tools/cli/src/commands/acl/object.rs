@@ -88,7 +88,7 @@ pub(super) trait Object: DeserializeOwned {
         Self::full_id(&client, &prefix).map(|id| (client, id))
     }
 
-    /// Connects and resolves `-id` or else `-name`. `unknown` precedes a name that does not exist.
+    /// Connects and resolves `-id` or else `-name`. `unknown` is the error prefix for a name that does not exist.
     fn select_by_id_or_name(
         context: &mut Context<'_, '_>,
         unknown: &str,
@@ -202,7 +202,7 @@ impl Found {
     }
 }
 
-/// Fetches one object. `missing` is the message for a 404, `action` the start of any other.
+/// Fetches one object. `missing` is the error message for a 404, and `action` the prefix for other errors.
 pub(super) fn find(client: &Client, path: Path, action: String, missing: &str) -> Result<Found, Failure> {
     let found = client.find(path, client.scoped(Params::new())).map_err(Failure::request(&action))?;
     Ok(Found { answer: found.ok_or_else(|| Failure::new(missing))?, action })

@@ -1,18 +1,18 @@
-//! Adds the file and the quoted line to what the agent says about a policy's rules. `argument` is the value of `-rules`.
+//! Adds the file name and source line to the agent's errors and warnings about policy rules. `argument` is the value of `-rules`.
 
 use super::Failure;
 use crate::text::missing_at_sign;
 use api_client::{ClientError, Rejection};
 
-/// Minified JSON has all rules on one line, which is not worth quoting.
+/// The maximum length of a quoted line. Minified JSON has all rules on one line, which is not worth quoting.
 const QUOTED_BYTES_MAX: usize = 200;
 
-/// What precedes a line number.
+/// Returns the prefix for a line number: `FILE:` or `line `.
 fn origin(argument: &str) -> String {
     argument.strip_prefix('@').map_or_else(|| "line ".to_owned(), |file| format!("{file}:"))
 }
 
-/// The failure for a rejected write, which quotes `rules` if they are the reason.
+/// Builds the failure for a rejected write, quoting the offending line if the rules are invalid.
 pub(super) fn failure(action: &str, error: ClientError, argument: &str, rules: &str) -> Failure {
     let Some(Rejection::InvalidRules { line, reason }) = error.rejection() else {
         return Failure::request(action)(error);
@@ -23,7 +23,7 @@ pub(super) fn failure(action: &str, error: ClientError, argument: &str, rules: &
     Failure { hint, ..Failure::new(message) }
 }
 
-/// The warnings of a response header, one on each line.
+/// Formats the warnings in a response header, one per line.
 pub(super) fn warnings(header: &str, argument: &str) -> String {
     let Some(numbered) = header.strip_prefix("line ") else { return format!("Warning: {header}") };
     let origin = origin(argument);

@@ -68,7 +68,7 @@ struct Template {
     description: String,
 }
 
-/// What of its schema says which variables there are.
+/// The part of a template's JSON schema that lists its variables.
 #[derive(Deserialize, Default)]
 #[serde(default)]
 struct Schema {
@@ -87,7 +87,7 @@ fn pretty(template: &Template, meta: bool) -> String {
     let mut lines = Lines::new(LABELS);
     lines.label("Name", &template.template_name);
     lines.label("Description", &template.description);
-    // Scripts and people paste this line; it has the name that they know.
+    // Keep `consul` as the program name, because users and scripts copy this line.
     let mut example = format!("\tconsul acl token create -templated-policy {}", template.template_name);
     if schema.properties.is_empty() {
         lines.label("Input variables", "None");
@@ -162,7 +162,7 @@ fn preview(session: &mut Context<'_, '_>) -> Outcome {
     format.show(session, &answer, Policy::pretty)
 }
 
-/// Name and variables of the one templated policy that a file holds.
+/// Returns the name and variables of a file's only templated policy.
 fn single(all: Vec<Value>) -> Result<(String, Value), Failure> {
     let [one] = all.as_slice() else {
         return Err(Failure::new("Can only preview a single templated policy per file"));

@@ -1,14 +1,14 @@
-//! Templated policies of flags and files.
+//! Parses templated policies from flags and files.
 
 use super::Failure;
 use crate::text::text_file;
 use ::config::text::Format;
 use serde_json::{Map, Value, json};
 
-/// Members that hold templated policies in a file, without underscores and in lower case.
+/// The keys that hold templated policies in a file, lowercased and without underscores.
 const MEMBERS: [&str; 2] = ["templatedpolicies", "templatedpolicy"];
 
-/// One templated policy, as the API takes it. `variables` are of the form `name:value`.
+/// Builds a templated policy in API form. `variables` have the form `name:value`.
 pub(super) fn of_flags(template: &str, variables: &[String]) -> Result<Value, Failure> {
     let mut object = Map::from_iter([("TemplateName".to_owned(), Value::from(template))]);
     if !variables.is_empty() {
@@ -17,7 +17,7 @@ pub(super) fn of_flags(template: &str, variables: &[String]) -> Result<Value, Fa
     Ok(Value::Object(object))
 }
 
-/// The variables of `-var`.
+/// Parses the values of `-var`.
 pub(super) fn variables_of(given: &[String]) -> Result<Value, Failure> {
     let mut out = Map::new();
     for pair in given {
@@ -29,7 +29,7 @@ pub(super) fn variables_of(given: &[String]) -> Result<Value, Failure> {
     Ok(Value::Object(out))
 }
 
-/// The templated policies of a file.
+/// Reads the templated policies in a file.
 pub(super) fn of_file(path: &str) -> Result<Vec<Value>, Failure> {
     let refuse = |why: String| Failure::new(format!("Error reading templated policies of {path}: {why}"));
     let text = text_file(path).map_err(|e| refuse(e.to_string()))?;
@@ -37,14 +37,14 @@ pub(super) fn of_file(path: &str) -> Result<Vec<Value>, Failure> {
     from_value(&value).map_err(refuse)
 }
 
-/// HCL and JSON alike: a list of objects with `TemplateName`, or blocks whose label is the name.
+/// Accepts, in both HCL and JSON, a list of objects with `TemplateName` or blocks labelled with the template name.
 fn from_value(file: &Value) -> Result<Vec<Value>, String> {
     let plain = |key: &str| key.replace('_', "").to_ascii_lowercase();
     let found =
         file.as_object().and_then(|all| all.iter().find(|(k, _)| MEMBERS.contains(&plain(k).as_str())));
     let Some((_, found)) = found else {
         return Err(
-            "there is no TemplatedPolicies; write TemplatedPolicies \"builtin/service\" { Name = \"web\" }"
+            "no TemplatedPolicies found; write TemplatedPolicies \"builtin/service\" { Name = \"web\" }"
                 .to_owned(),
         );
     };
@@ -54,7 +54,7 @@ fn from_value(file: &Value) -> Result<Vec<Value>, String> {
         let item = item.as_object().ok_or("each templated policy must be a block or an object")?;
         let member = |name: &str| item.iter().find(|(k, _)| plain(k) == name).map(|(_, v)| v);
         if let Some(name) = member("templatename") {
-            let name = name.as_str().ok_or("TemplateName must be a text")?;
+            let name = name.as_str().ok_or("TemplateName must be a string")?;
             out.push(templated(name, member("templatevariables"), member("datacenters"))?);
             continue;
         }
@@ -85,7 +85,7 @@ fn templated(name: &str, variables: Option<&Value>, datacenters: Option<&Value>)
         out.insert("TemplateVariables".to_owned(), Value::Object(own));
     }
     match datacenters {
-        // A list of one element is read as its element.
+        // The parser unwraps single-element lists, so wrap the value again.
         Some(Value::String(one)) => out.insert("Datacenters".to_owned(), json!([one])),
         Some(list) if !list.is_null() => out.insert("Datacenters".to_owned(), list.clone()),
         _ => None,
@@ -117,7 +117,7 @@ mod tests {
         }
         let one = "TemplatedPolicy \"builtin/service\" { Name = \"web\" }";
         assert_eq!(read(one).unwrap(), [web]);
-        assert!(read("name = \"x\"").unwrap_err().starts_with("there is no TemplatedPolicies"));
+        assert!(read("name = \"x\"").unwrap_err().starts_with("no TemplatedPolicies found"));
         assert!(read("TemplatedPolicies = 1").is_err());
     }
 }

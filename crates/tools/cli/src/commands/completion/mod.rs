@@ -90,7 +90,7 @@ fn candidates(line: &str, describe: bool) -> Option<String> {
     Some(lines.collect())
 }
 
-/// Whether `words` contain a positional argument or an unknown command. Unlike in clap, no flag may follow one.
+/// Whether `words` contain a positional argument or an unknown command. Unlike clap, the real parser accepts no flags after either.
 fn follows_argument(words: &[String]) -> bool {
     let (flags, used) = match table::find(words) {
         Some((Entry::Command(command), used)) => (command.all_flags(), used),
@@ -99,7 +99,7 @@ fn follows_argument(words: &[String]) -> bool {
     Parsed::parse(&flags, &words[used..]).is_ok_and(|parsed| !parsed.args.is_empty())
 }
 
-/// A flag as clap spells it; other words are unchanged.
+/// Converts a flag to clap's double-dash form. Other words are unchanged.
 fn with_two_dashes(word: &str) -> OsString {
     let one_dash = word.len() > 1 && word.starts_with('-') && !word.starts_with("--");
     if one_dash { format!("-{word}").into() } else { word.into() }

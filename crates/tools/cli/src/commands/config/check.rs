@@ -71,7 +71,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     if findings.is_empty() { Ok(()) } else { Err(Failure::silent(2)) }
 }
 
-/// The cluster's entries as they would be with these.
+/// Returns the cluster's stored entries overlaid with the given ones.
 pub(super) fn with_stored(
     client: &Client,
     entries: &[Arc<ConfigEntry>],
@@ -81,7 +81,7 @@ pub(super) fn with_stored(
     Ok(by_key.into_values().collect())
 }
 
-/// The findings of a report, with those that the cluster confirms. This uses only endpoints that every release has.
+/// Returns a report's findings, plus the findings confirmed by querying the cluster. Uses only endpoints that every release has.
 pub(super) fn confirm(client: &Client, report: Report) -> Result<Vec<Finding>, Failure> {
     let mut findings = report.findings;
     for (target, if_empty) in report.targets {
@@ -129,7 +129,7 @@ pub(in crate::commands) fn stored(client: &Client) -> Result<Vec<ConfigEntry>, F
     let values = values.iter().filter(|value| value["Kind"] != EntryKind::BoundApiGateway.as_str());
     let decode = |value: &Value| {
         let mut entry = api::entry::decode(value).map_err(|e| Failure::new(format!("{WHAT}: {e}")))?;
-        // This restores the stored form. An entry from before a rule was added may break it, and is checked all the same.
+        // Normalize to the stored form. Ignore errors: an old entry may violate a newer validation rule, and must still be checked.
         entries::prepare(&mut entry).ok();
         entry.index.modify = value["ModifyIndex"].as_u64().unwrap_or_default();
         Ok(entry)

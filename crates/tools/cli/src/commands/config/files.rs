@@ -1,4 +1,4 @@
-//! Reads config entries from files, and points to the lines of their mistakes.
+//! Reads config entries from files, and maps errors to line numbers.
 
 use crate::{
     commands::{Context, Failure},
@@ -24,12 +24,12 @@ pub(super) struct File {
     node: Node,
     /// The values that the HCL parser has dropped.
     dropped: Vec<Finding>,
-    /// The content, as the API takes it.
+    /// The entry as API JSON.
     pub(super) value: Value,
     pub(super) entry: ConfigEntry,
 }
 
-/// Why a file holds no entry.
+/// The error for a file that cannot be decoded as an entry.
 pub(super) struct Undecodable {
     /// The decoder's message, which scripts match.
     error: String,
@@ -42,13 +42,13 @@ fn read(session: &mut Context<'_, '_>, name: &str) -> Result<String, Failure> {
     text_argument(&source, session.io).map_err(|e| Failure::new(format!("Failed to load data: {e}")))
 }
 
-fn place(name: &str, line: Option<u32>) -> String {
+fn location(name: &str, line: Option<u32>) -> String {
     let name = if name == "-" { "stdin" } else { name };
     line.map_or_else(|| name.to_owned(), |line| format!("{name}:{line}"))
 }
 
 fn lines(name: &str, mistakes: &[Mistake]) -> Vec<String> {
-    mistakes.iter().map(|one| format!("{}: {}", place(name, Some(one.line)), one.message)).collect()
+    mistakes.iter().map(|one| format!("{}: {}", location(name, Some(one.line)), one.message)).collect()
 }
 
 impl File {
@@ -81,7 +81,7 @@ impl File {
         let entry = decoded.map_err(|error| {
             let mistakes = Document::new(&node).decoding_mistakes();
             let error = match error {
-                // The mistakes have the details, with their lines.
+                // Print only the count, because `mistakes` lists the details with line numbers.
                 EntryError::Types(all) if !mistakes.is_empty() => format!("{} error(s) decoding:", all.len()),
                 other => other.to_string(),
             };
@@ -90,7 +90,7 @@ impl File {
         Ok(Self { name: name.to_owned(), node, dropped: dropped(name, text), value, entry })
     }
 
-    /// The namespace and partition that the file names. Otherwise the flags, the token and the agent decide.
+    /// Returns the namespace and partition set in the file. If unset, they default from the flags, the token and the agent.
     pub(super) fn owner(&self) -> Params {
         let given = |name: &str| {
             let mut fields = self.value.as_object().into_iter().flatten();
@@ -114,7 +114,7 @@ impl File {
         Err(choices.into_iter().map(|one| invalid(&self.name, Some(one.line), one.message)).collect())
     }
 
-    /// The misspelt keys that decoding has skipped, and the values that parsing has.
+    /// Reports misspelt keys that the decoder ignored, and values that the parser dropped.
     pub(super) fn ignored_keys(&self) -> Vec<Finding> {
         let misspelt = Document::new(&self.node).ignored_keys().into_iter();
         let all =
@@ -123,14 +123,14 @@ impl File {
     }
 
     /// `FILE:LINE` of a field.
-    pub(super) fn place_of(&self, field: &str) -> String {
-        // Stored sources are sorted by precedence, so their positions are not those of the file.
+    pub(super) fn location_of(&self, field: &str) -> String {
+        // Intention sources are stored sorted by precedence, so their indexes do not match the file.
         let line = Document::new(&self.node).line_of(field).filter(|_| !field.contains("Sources["));
-        place(&self.name, line)
+        location(&self.name, line)
     }
 }
 
-/// HCL accepts a key that is set twice, and a last key without a value.
+/// Reports what the HCL parser silently accepts: a duplicate key, or a final key without a value.
 fn dropped(name: &str, text: &str) -> Vec<Finding> {
     let mut found = Vec::new();
     if let Err(OnceError::Repeated(Repeated { key, line, .. })) = hcl::read_once(text) {
@@ -147,23 +147,23 @@ fn dropped(name: &str, text: &str) -> Vec<Finding> {
     found
 }
 
-/// A finding about a file, with the line in place of a field.
+/// Builds a finding about a file, with the line number as its field.
 fn invalid(name: &str, line: Option<u32>, message: String) -> Finding {
     let field = line.map(|line| format!("line {line}")).unwrap_or_default();
     Finding { entry: name.to_owned(), field, problem: Problem::Invalid, message }
 }
 
-/// Such a finding as `FILE:LINE: MESSAGE`.
+/// Formats a finding about a file as `FILE:LINE: MESSAGE`.
 pub(super) fn describe(finding: &Finding) -> String {
     let line = finding.field.strip_prefix("line ").and_then(|line| line.parse().ok());
-    format!("{}: {}", place(&finding.entry, line), finding.message)
+    format!("{}: {}", location(&finding.entry, line), finding.message)
 }
 
 pub(super) fn one_line(message: &str) -> String {
     Vec::from_iter(message.split_whitespace()).join(" ").trim_start_matches("1 error occurred: * ").to_owned()
 }
 
-/// Whether the kind is a list. Elsewhere a list of one is read as its element.
+/// Whether `Kind` is written as a list. The decoder would not notice, because it unwraps single-element lists.
 fn lists_kind(written: &Node) -> bool {
     let Data::Object(members) = &written.data else { return false };
     members.iter().any(|m| matches!(m.key.as_str(), "Kind" | "kind") && matches!(m.value.data, Data::List(_)))
@@ -172,9 +172,9 @@ fn lists_kind(written: &Node) -> bool {
 /// The files that the arguments name.
 #[derive(Default)]
 pub(super) struct Files {
-    /// Each with its prepared entry.
+    /// The valid files, each with its normalized entry.
     pub(super) valid: Vec<(File, Arc<ConfigEntry>)>,
-    /// What is wrong with the others.
+    /// The errors of the invalid files.
     pub(super) invalid: Vec<Finding>,
 }
 
@@ -212,7 +212,7 @@ impl Files {
     }
 }
 
-/// The HCL and JSON files of a directory, or the argument itself.
+/// Expands a directory to its HCL and JSON files. Any other argument is returned unchanged.
 fn files_of(argument: &str) -> Result<Vec<String>, Failure> {
     if argument.len() > 1 && argument.starts_with('-') && !Path::new(argument).exists() {
         let flag = argument.split('=').next().unwrap_or_default();
@@ -241,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_decoder_drops_is_reported() {
+    fn dropped_keys_are_reported() {
         for (rest, expected) in [
             ("Kind = \"mesh\"", "a:2: \"Kind\" is set twice"),
             ("Meta =", "a:2: the last key has no value"),
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kind_is_no_list() {
+    fn kind_must_not_be_a_list() {
         let lists = |written: &str| lists_kind(&syntax::read(written, Format::Hcl).unwrap());
         assert!(lists("Kind = [\"mesh\"]") && lists("{\"kind\": [\"mesh\"]}"));
         assert!(!lists("Kind = \"mesh\"\nTLS { Incoming = [{}] }"));

@@ -75,8 +75,8 @@ fn failed(kind: &str, what: String) -> impl FnOnce(ClientError) -> Failure {
     move |error| with_kinds(kind, Failure::request(what)(error))
 }
 
-/// `-kind` and `-name`, of which neither may be missing.
-fn named(session: &Context<'_, '_>) -> Result<(String, String), Failure> {
+/// Returns the required flags `-kind` and `-name`.
+fn kind_and_name(session: &Context<'_, '_>) -> Result<(String, String), Failure> {
     let (kind, name) = (session.flags.text("kind"), session.flags.text("name"));
     if kind.is_empty() {
         return Err(with_kinds("", Failure::new("Must specify the -kind parameter")));
@@ -93,10 +93,10 @@ fn path(kind: &str, name: &str) -> String {
 }
 
 fn read(session: &mut Context<'_, '_>) -> Outcome {
-    let (kind, name) = named(session)?;
+    let (kind, name) = kind_and_name(session)?;
     let what = format!("Error reading config entry {kind}/{name}");
     if EntryKind::parse(&kind).is_none() {
-        // No agent need be asked for that.
+        // Reject an invalid kind without contacting the agent.
         return Err(with_kinds(&kind, Failure::new(format!("{what}: invalid config entry kind: {kind}"))));
     }
     let client = session.client()?;
@@ -104,10 +104,10 @@ fn read(session: &mut Context<'_, '_>) -> Outcome {
         client.get(&path(&kind, &name), client.scoped(Params::new())).map_err(Failure::request(&what))?;
     let mut entry: Value = answer.json().map_err(Failure::request(&what))?;
     if let Some(fields) = entry.as_object_mut() {
-        // A detail of the servers.
+        // The hash is internal to the servers.
         fields.remove("Hash");
     }
-    // Without the key, a field that is deleted from the output stays deleted when that is written back.
+    // Remove the marker for Praetor-only fields, so that a user can delete such a field by editing the output and writing it back.
     if let Some(Value::String(names)) = take_fields_key(&mut entry)
         && session.flags.bool("consul")
     {
@@ -172,7 +172,7 @@ fn delete(session: &mut Context<'_, '_>) -> Outcome {
     }
     let mut query = Params::new();
     let (kind, name) = if file.is_empty() {
-        named(session)?
+        kind_and_name(session)?
     } else {
         let file = files::File::load(session, &file)?;
         query = file.owner();

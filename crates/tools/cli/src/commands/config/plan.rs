@@ -1,4 +1,4 @@
-//! `config plan`: what writing entries would change.
+//! `config plan`: previews the effects of writing config entries.
 
 use super::{
     check::{FORMAT, wants_json},
@@ -47,7 +47,7 @@ const OLDER_AGENT: &str =
     "This needs an agent of Praetor 0.3.0 or later. With an older one, write one file at a time.";
 const FAIL_ON: [&str; 5] = ["denied", "allowed", "rerouted", "conditions", "change"];
 
-/// A part of a server's refusal, and what to do about it.
+/// Substrings of server errors, each with a suggested fix.
 const REMEDIES: [(&str, &str); 6] = [
     ("does not permit advanced routing", NEEDS_HTTP),
     ("incompatible with L7 intentions", NEEDS_HTTP),
@@ -127,25 +127,25 @@ pub(super) fn request(
     )
 }
 
-/// A call that is left out, or whose access is not settled, may have the effect too.
+/// Whether the plan may have `effect`. Calls that were omitted, or whose access is conditional or unknown, count conservatively.
 fn has_effect(plan: &Plan, effect: &str) -> bool {
     let is_changed = plan.changes.iter().any(|change| change.action != Action::None);
-    let may_have_it = |call: &Call| {
-        let is_open = call.effects.contains(&report::Effect::Conditions)
+    let may_have_effect = |call: &Call| {
+        let is_undetermined = call.effects.contains(&report::Effect::Conditions)
             || call.after.iter().any(|one| one.access == Access::Unknown);
         call.effects.iter().any(|one| word(one) == effect)
-            || (is_open && matches!(effect, "denied" | "allowed"))
+            || (is_undetermined && matches!(effect, "denied" | "allowed"))
     };
     is_changed
-        && (effect == "change" || plan.truncated || plan.is_filtered || plan.calls.iter().any(may_have_it))
+        && (effect == "change" || plan.truncated || plan.is_filtered || plan.calls.iter().any(may_have_effect))
 }
 
-/// The name of an enum's variant in the API.
+/// Returns the serialized name of an enum variant.
 fn word(variant: impl Serialize) -> String {
     json!(variant).as_str().unwrap_or_default().to_owned()
 }
 
-/// Other teams' names and keys must not move the cursor over a line of the plan.
+/// Replaces control characters, so that names and keys written by other users cannot overwrite the plan in the terminal.
 fn printable(line: &str) -> String {
     line.replace(char::is_control, "\u{fffd}")
 }

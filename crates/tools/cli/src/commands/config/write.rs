@@ -147,7 +147,7 @@ fn warn(session: &mut Context<'_, '_>, client: &Client, files: &Files) {
     let written: Vec<Arc<ConfigEntry>> = files.valid.iter().map(|(_, entry)| entry.clone()).collect();
     let live = || {
         let mut report = lint::check(&written);
-        // Most entries refer to no other, and are checked without reading all of them.
+        // Fetch the stored entries only if needed. Most entries reference no others and can be checked alone.
         if !(report.findings.is_empty() && report.targets.is_empty()) {
             let all = check::with_stored(client, &written)?;
             report = lint::check_selected(&all, |entry| by_label.contains_key(&lint::label(entry)));
@@ -160,12 +160,12 @@ fn warn(session: &mut Context<'_, '_>, client: &Client, files: &Files) {
             .warn(format!("Warning: references were not checked: {}", failure.message.unwrap_or_default()));
         lint::check(&written).findings.into_iter().filter(|one| one.problem == Problem::Suspicious).collect()
     });
-    // The servers have accepted the entries, so what looks invalid depends on entries that the token cannot read.
+    // Skip validation errors: the servers accepted the entries, so these come from entries that the token cannot read.
     for finding in findings.iter().filter(|finding| finding.problem != Problem::Invalid) {
-        let place =
-            by_label.get(&finding.entry).map(|file| file.place_of(&finding.field)).unwrap_or_default();
+        let location =
+            by_label.get(&finding.entry).map(|file| file.location_of(&finding.field)).unwrap_or_default();
         let colon = if finding.field.is_empty() { "" } else { ": " };
-        session.io.warn(format!("Warning: {place}: {}{colon}{}", finding.field, finding.message));
+        session.io.warn(format!("Warning: {location}: {}{colon}{}", finding.field, finding.message));
     }
     if !findings.is_empty() {
         session.warn_if_filtered(client);

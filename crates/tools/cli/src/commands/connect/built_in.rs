@@ -39,7 +39,7 @@ pub(super) fn serve(options: Options) -> Outcome {
     proxy_process::run(options).map_err(|e| Failure::new(e.to_string()))
 }
 
-/// `connect envoy` without Envoy.
+/// Runs the built-in proxy for `connect envoy`.
 pub(super) fn replace_envoy(session: &mut Context<'_, '_>, client: &Client, proxy: Registered) -> Outcome {
     let (flags, mut options) = (&session.flags, defaults(session.env));
     let given = flags.given("admin-bind");
@@ -54,7 +54,7 @@ pub(super) fn replace_envoy(session: &mut Context<'_, '_>, client: &Client, prox
     serve(options)
 }
 
-/// Sets the sources of a registered proxy, and its bootstrap's listeners for metrics and readiness.
+/// Sets the configuration sources of a registered proxy, and its bootstrap's listeners for metrics and readiness.
 ///
 /// The proxy needs only the HTTP API, so a problem with xDS or the bootstrap is a warning.
 pub(super) fn configure(
@@ -73,15 +73,15 @@ pub(super) fn configure(
     if proxy.kind.ends_with("-gateway") {
         options.startup = Startup::Retry;
     }
-    let about = envoy::agent_self(client);
+    let agent_info = envoy::agent_self(client);
     let warn = |failure: Failure| {
         options.warnings.extend(failure.message.map(|why| format!("using the HTTP API: {why}")));
     };
-    let xds = if use_xds { xds(session, &about).map_err(warn).ok() } else { None };
+    let xds = if use_xds { xds(session, &agent_info).map_err(warn).ok() } else { None };
     let (has_xds, admin) = (xds.is_some(), options.admin);
     let xds = xds.unwrap_or((XdsAddress::Socket("unused".to_owned()), None));
     let document =
-        envoy::document(session, client, proxy, &about, xds).map_err(|f| f.message.unwrap_or_default());
+        envoy::document(session, client, proxy, &agent_info, xds).map_err(|f| f.message.unwrap_or_default());
     match document.and_then(|document| Bootstrap::read(&document).map_err(|e| e.to_string())) {
         Ok(bootstrap) => options.set_bootstrap(bootstrap),
         Err(why) => options.warnings.push(format!("using the HTTP API, without a bootstrap: {why}")),
@@ -90,24 +90,25 @@ pub(super) fn configure(
     Ok(())
 }
 
-/// The xDS server, or why it is unknown. Envoy's guess of `localhost` could be another agent than that of the HTTP API.
-fn xds(session: &mut Context<'_, '_>, about: &Json) -> Result<Xds, Failure> {
+/// Returns the xDS server. Unlike for Envoy, there is no fallback to `localhost`, which could be a different agent from the HTTP
+/// API's.
+fn xds(session: &mut Context<'_, '_>, agent_info: &Json) -> Result<Xds, Failure> {
     let given =
         |flag, variable| session.flags.given(flag).or_else(|| session.env.get(variable)).unwrap_or_default();
     if given("grpc-addr", "CONSUL_GRPC_ADDR").is_empty()
-        && let Some(why) = discovery_problem(given("http-addr", "CONSUL_HTTP_ADDR"), about)
+        && let Some(why) = discovery_problem(given("http-addr", "CONSUL_HTTP_ADDR"), agent_info)
     {
         return Err(Failure::new(format!("-grpc-addr is not set, and {why}")));
     }
-    envoy::xds(session, about)
+    envoy::xds(session, agent_info)
 }
 
-/// Why `about`, the response of `/v1/agent/self`, does not give the gRPC address.
-fn discovery_problem(http_address: &str, about: &Json) -> Option<&'static str> {
-    let has_port = ["Plaintext", "TLS"].iter().any(|kind| about["xDS"]["Ports"][kind].as_i64() > Some(0));
+/// Returns why the gRPC address cannot be discovered from `agent_info`, the response of `/v1/agent/self`.
+fn discovery_problem(http_address: &str, agent_info: &Json) -> Option<&'static str> {
+    let has_port = ["Plaintext", "TLS"].iter().any(|kind| agent_info["xDS"]["Ports"][kind].as_i64() > Some(0));
     if !is_localhost(http_address) {
         Some("the agent is not on localhost")
-    } else if about.is_null() {
+    } else if agent_info.is_null() {
         Some("the agent's gRPC port cannot be read, which needs agent:read")
     } else if !has_port {
         Some("the agent has no gRPC port")
@@ -122,7 +123,7 @@ fn is_localhost(http_address: &str) -> bool {
         || matches!(rest.split(':').next(), Some("" | "localhost" | "127.0.0.1"))
 }
 
-/// Runs Envoy's command line, and returns the exit code.
+/// Runs the built-in proxy from an Envoy command line, and returns the exit code.
 pub(crate) fn as_envoy(words: &[String], env: &Env, io: &mut Io<'_>) -> i32 {
     let outcome = match words.first().map(String::as_str) {
         Some("-h" | "-help" | "--help") => {
@@ -165,12 +166,12 @@ mod tests {
     fn an_unknown_grpc_address_has_a_reason() {
         let with_port = |port: i64| json!({ "xDS": { "Ports": { "Plaintext": port, "TLS": -1 } } });
         assert_eq!(discovery_problem("", &with_port(8502)), None);
-        for (address, about, reason) in [
+        for (address, agent_info, reason) in [
             ("10.0.0.1:8500", with_port(8502), "not on localhost"),
             ("", Json::Null, "agent:read"),
             ("", with_port(-1), "no gRPC port"),
         ] {
-            assert!(discovery_problem(address, &about).is_some_and(|why| why.contains(reason)), "{reason}");
+            assert!(discovery_problem(address, &agent_info).is_some_and(|why| why.contains(reason)), "{reason}");
         }
     }
 

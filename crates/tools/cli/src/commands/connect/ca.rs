@@ -41,7 +41,7 @@ pub(crate) static SET: Command = Command {
     run: set,
 };
 
-/// The settings, in the order in which they are shown.
+/// The CA configuration, with its fields in output order.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Shown {

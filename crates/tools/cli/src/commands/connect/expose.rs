@@ -1,4 +1,4 @@
-//! `connect expose`: lets an ingress gateway show a service to callers outside the mesh.
+//! `connect expose`: exposes a service to callers outside the mesh through an ingress gateway.
 
 use crate::{
     commands::{Command, Common, Context, Failure, Outcome},
@@ -46,11 +46,11 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         .map_err(Failure::request("Error fetching existing ingress configuration"))?;
     let index = stored.as_ref().and_then(|entry| entry["ModifyIndex"].as_u64()).unwrap_or(0);
     let mut entry = stored.unwrap_or_else(|| json!({ "Kind": "ingress-gateway", "Name": gateway }));
-    let wanted = match hosts.is_empty() {
+    let definition = match hosts.is_empty() {
         true => json!({ "Name": service }),
         false => json!({ "Name": service, "Hosts": hosts }),
     };
-    if let Some(text) = add(&mut entry, port, &protocol, &service, wanted)? {
+    if let Some(text) = add(&mut entry, port, &protocol, &service, definition)? {
         session.io.say(text);
     }
     let query = client.scoped(Params::new().with("cas", index.to_string()));
@@ -66,8 +66,8 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let pair =
         || client.scoped(Params::new().with("source", gateway.clone()).with("destination", service.clone()));
     let what = "Error looking for existing intention";
-    let known = client.find("/v1/connect/intentions/exact", pair()).map_err(Failure::request(what))?;
-    if known.is_some() {
+    let existing = client.find("/v1/connect/intentions/exact", pair()).map_err(Failure::request(what))?;
+    if existing.is_some() {
         session.io.say(format!("Intention already exists for {gateway:?} -> {service:?}"));
         return Ok(());
     }
@@ -79,20 +79,20 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     Ok(())
 }
 
-/// Puts a service into the listener of its port; answers what there is to say about one that was there.
+/// Adds a service to the listener on `port`. Returns a message if it replaced an existing definition.
 fn add(
     entry: &mut Json,
     port: u16,
     protocol: &str,
     service: &str,
-    wanted: Json,
+    definition: Json,
 ) -> Result<Option<String>, Failure> {
     if !entry["Listeners"].is_array() {
         entry["Listeners"] = json!([]);
     }
     let Some(listeners) = entry["Listeners"].as_array_mut() else { return Ok(None) };
     let Some(listener) = listeners.iter_mut().find(|l| l["Port"] == port) else {
-        listeners.push(json!({ "Port": port, "Protocol": protocol, "Services": [wanted] }));
+        listeners.push(json!({ "Port": port, "Protocol": protocol, "Services": [definition] }));
         return Ok(None);
     };
     let other = listener["Protocol"].as_str().unwrap_or("tcp").to_owned();
@@ -101,19 +101,19 @@ fn add(
         return Err(Failure::new(text));
     }
     let Some(services) = listener["Services"].as_array_mut() else {
-        listener["Services"] = json!([wanted]);
+        listener["Services"] = json!([definition]);
         return Ok(None);
     };
     match services
         .iter_mut()
         .find(|s| s["Name"].as_str().is_some_and(|name| name.eq_ignore_ascii_case(service)))
     {
-        Some(known) => {
-            *known = wanted;
+        Some(existing) => {
+            *existing = definition;
             Ok(Some(format!("Updating service definition for {service:?} on listener with port {port}")))
         }
         None => {
-            services.push(wanted);
+            services.push(definition);
             Ok(None)
         }
     }

@@ -99,7 +99,7 @@ fn command(session: &mut Context<'_, '_>) -> Outcome {
     serve(session, options, proxy)
 }
 
-/// `connect envoy -gateway=mesh` without Envoy. It also follows Envoy's arguments, and has the listeners of its bootstrap.
+/// Runs the built-in gateway for `connect envoy -gateway=mesh`. It honours Envoy's arguments and serves the bootstrap's listeners.
 pub(super) fn replace_envoy(session: &mut Context<'_, '_>) -> Outcome {
     let options = options(session, true).map_err(Failure::new)?;
     let mut proxy = proxy_options(session).map_err(Failure::new)?;
@@ -206,7 +206,7 @@ fn tunnels(flag: &str, given: u64, most: usize) -> Result<usize, String> {
         Ok(0) => Err(format!("-{flag} must be at least 1")),
         Ok(n) if n <= most => Ok(n),
         _ => Err(format!(
-            "-{flag} {given}: at most {most} are possible here; for more, raise the bound of open files (ulimit -n)"
+            "-{flag} {given}: at most {most} are possible here; for more, raise the open file limit (ulimit -n)"
         )),
     }
 }

@@ -100,7 +100,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
                 let use_xds = !session.flags.text("grpc-addr").is_empty();
                 built_in::configure(session, &client, proxy, use_xds, &mut options)?;
             }
-            // The proxy's token need not be allowed to read its node.
+            // The proxy's token may lack permission to read its node, so continue without a bootstrap.
             Err(failure) if !node.is_empty() => {
                 options
                     .warnings
@@ -131,7 +131,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     built_in::serve(options)
 }
 
-/// The settings of the process that the flags give.
+/// Builds the process options from the flags.
 fn options(session: &Context<'_, '_>) -> Result<Options, Failure> {
     let (flags, mut options) = (&session.flags, built_in::defaults(session.env));
     let level = flags.given("log-level").unwrap_or("INFO").parse();
@@ -156,16 +156,16 @@ fn options(session: &Context<'_, '_>) -> Result<Options, Failure> {
     Ok(options)
 }
 
-/// Host and port; without a host that of this machine alone.
+/// Parses a host and port. The host defaults to loopback.
 fn address(flag: &str, text: &str) -> Result<(String, u16), String> {
     let (host, port) = text.rsplit_once(':').unwrap_or(("", text));
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let port = port.parse().ok().filter(|port| *port > 0);
-    let port = port.ok_or_else(|| format!("-{flag} {text:?}: there is no port from 1 to 65535"))?;
+    let port = port.ok_or_else(|| format!("-{flag} {text:?}: expected a port from 1 to 65535"))?;
     Ok((if host.is_empty() { "127.0.0.1" } else { host }.to_owned(), port))
 }
 
-/// `db:5432`, `db.query:127.0.0.2:5432`
+/// Parses an upstream such as `db:5432` or `db.query:127.0.0.2:5432`.
 fn upstream(text: &str) -> Result<Json, String> {
     let (name, at) = text
         .split_once(':')
@@ -182,7 +182,7 @@ fn upstream(text: &str) -> Result<Json, String> {
     )
 }
 
-/// The proxy that flags describe, as it would be registered.
+/// Builds the proxy's service definition from the flags.
 fn registration(session: &Context<'_, '_>) -> Result<Json, String> {
     let flags = &session.flags;
     let service = flags.text("service");
@@ -203,11 +203,11 @@ fn registration(session: &Context<'_, '_>) -> Result<Json, String> {
             return Err("-register flag requires the -listen flag".to_owned());
         }
         ("", "") if upstreams.is_empty() => {
-            return Err("There is nothing to do: give -upstream, or -listen with -service-addr".to_owned());
+            return Err("No listeners configured: set -upstream, or -listen with -service-addr".to_owned());
         }
         ("", "") => {}
-        (_, "") => return Err("-listen needs -service-addr: where does the application listen?".to_owned()),
-        ("", _) => return Err("-service-addr needs -listen: where do others come in?".to_owned()),
+        (_, "") => return Err("-listen needs -service-addr, the address of the application".to_owned()),
+        ("", _) => return Err("-service-addr needs -listen, the address of the public listener".to_owned()),
         (listen, application) => {
             let (host, port) = address("listen", listen)?;
             let (there, its_port) = address("service-addr", application)?;
@@ -227,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn upstreams_as_people_write_them() {
+    fn upstream_flags_are_parsed() {
         let seen = |text: &str| {
             let u = upstream(text).unwrap();
             let field = |name: &str| u[name].as_str().unwrap_or_default().to_owned();

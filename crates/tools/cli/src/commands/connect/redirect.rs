@@ -56,7 +56,7 @@ fn numbers<T: std::str::FromStr + Ord>(flag: &str, given: &[String]) -> Result<B
     let one = |text: &String| {
         text.trim()
             .parse()
-            .map_err(|_e| Failure::new(format!("-{flag} {text:?} is no number that fits there")))
+            .map_err(|_e| Failure::new(format!("-{flag} {text:?} is not a number in the valid range")))
     };
     given.iter().map(one).collect()
 }
@@ -85,7 +85,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         "" => None,
         text => match text.parse::<IpAddr>() {
             Ok(IpAddr::V4(ip)) => Some((ip, flags.number("consul-dns-port").unwrap_or(53))),
-            _ => return Err(Failure::new(format!("-consul-dns-ip {text:?} is no IPv4 address"))),
+            _ => return Err(Failure::new(format!("-consul-dns-ip {text:?} is not an IPv4 address"))),
         },
     };
     let mut users: BTreeSet<u32> = numbers("exclude-uid", flags.list("exclude-uid"))?;
@@ -145,7 +145,7 @@ fn install(plan: &Plan, families: &[Family], namespace: &str) -> Result<(), Stri
 
 /// Why an external tool failed.
 enum RunError {
-    /// It is not installed.
+    /// The tool is not installed.
     NotInstalled,
     Failed(String),
 }
@@ -153,7 +153,7 @@ enum RunError {
 impl RunError {
     fn text(self, program: &str) -> String {
         match self {
-            Self::NotInstalled => format!("cannot run {program}, which makes the rules: it is not installed"),
+            Self::NotInstalled => format!("cannot run {program} to install the rules: it is not installed"),
             Self::Failed(text) => text,
         }
     }
@@ -178,9 +178,9 @@ fn run_tool(namespace: &str, program: &str, args: &[&str], text: &str) -> Result
     if let Some(mut stdin) = child.stdin.take()
         && !text.is_empty()
     {
-        stdin.write_all(text.as_bytes()).map_err(|e| failed("does not read the rules", &e))?;
+        stdin.write_all(text.as_bytes()).map_err(|e| failed("did not read the rules", &e))?;
     }
-    let out = child.wait_with_output().map_err(|e| failed("does not end", &e))?;
+    let out = child.wait_with_output().map_err(|e| failed("did not finish", &e))?;
     let stderr = String::from_utf8_lossy(&out.stderr).trim().to_owned();
     match out.status.code() {
         Some(0) => Ok(()),

@@ -30,7 +30,7 @@ struct Proxy {
     node: String,
     service: String,
     envoy_version: String,
-    /// Older agents tell of Envoys alone.
+    /// Older agents omit this field and list only Envoy proxies.
     #[serde(default)]
     built_in: bool,
     connected_since: String,
@@ -59,7 +59,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         .get("/v1/agent/connect/proxies", Params::new())
         .and_then(|answer| answer.json())
         .map_err(Failure::request("Error reading the proxies of the agent"))?;
-    let lacking = proxies.iter().any(|p| !p.current || !p.refused.is_empty());
+    let is_incomplete = proxies.iter().any(|p| !p.current || !p.refused.is_empty());
     if format == "json" {
         session.io.say(serde_json::to_string_pretty(&proxies).map_err(|e| Failure::new(e.to_string()))?);
     } else if proxies.is_empty() {
@@ -69,8 +69,8 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
             vec![row(["Proxy", "Service", "Node", "Envoy", "State", "Certificate until", "Resources"])];
         for p in &proxies {
             let state = match (p.current, p.resources.is_empty()) {
-                _ if !p.refused.is_empty() => "lacks something",
-                (_, true) => "waits",
+                _ if !p.refused.is_empty() => "incomplete",
+                (_, true) => "waiting",
                 (true, _) => "current",
                 (false, _) => "changing",
             };
@@ -89,11 +89,11 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         session.io.say(columns(&rows));
         for p in &proxies {
             for r in &p.refused {
-                // What was refused as a whole has no name.
-                let what = format!("{} {}", r.r#type, r.name);
-                session.io.say(format!("{}: {}: {}", p.id, what.trim_end(), r.reason));
+                // The name is empty if a whole update was rejected.
+                let resource = format!("{} {}", r.r#type, r.name);
+                session.io.say(format!("{}: {}: {}", p.id, resource.trim_end(), r.reason));
             }
         }
     }
-    if lacking { Err(Failure::silent(2)) } else { Ok(()) }
+    if is_incomplete { Err(Failure::silent(2)) } else { Ok(()) }
 }

@@ -1,4 +1,4 @@
-//! `debug`: what an agent is and does for a while, in one archive.
+//! `debug`: records an agent's state and activity in an archive.
 
 mod capture;
 mod pack;
@@ -32,42 +32,42 @@ pub(super) static COMMAND: Command = Command {
 
 const TARGETS: [&str; 6] = ["metrics", "logs", "pprof", "host", "agent", "members"];
 
-/// What is collected, and for how long.
-struct Wanted {
+/// The capture options.
+struct Options {
     targets: Vec<String>,
     interval: Duration,
     duration: Duration,
     archive: bool,
-    /// Without `.tar.gz`.
+    /// The output path, without `.tar.gz`.
     output: PathBuf,
 }
 
-impl Wanted {
+impl Options {
     fn has(&self, target: &str) -> bool {
         self.targets.iter().any(|t| t == target)
     }
 
-    /// Whether something is collected more than once.
-    fn goes_on(&self) -> bool {
+    /// Whether any target is captured over time.
+    fn has_dynamic_targets(&self) -> bool {
         ["metrics", "logs", "pprof"].iter().any(|t| self.has(t))
     }
 
-    /// The name that is shown and made.
-    fn shown(&self) -> String {
+    /// Returns the name of the resulting archive or directory.
+    fn output_name(&self) -> String {
         format!("{}{}", self.output.display(), if self.archive { ".tar.gz" } else { "" })
     }
 }
 
 fn run(session: &mut Context<'_, '_>) -> Outcome {
     session.at_most(0)?;
-    let wanted = wanted(session).map_err(|e| Failure::new(format!("==> Capture validation failed: {e}")))?;
-    session.with_link(async |session, link| capture::capture(session, link, wanted).await)
+    let options = parse_options(session).map_err(|e| Failure::new(format!("==> Capture validation failed: {e}")))?;
+    session.with_link(async |session, client| capture::capture(session, client, options).await)
 }
 
-fn wanted(session: &Context<'_, '_>) -> Result<Wanted, String> {
+fn parse_options(session: &Context<'_, '_>) -> Result<Options, String> {
     let flags = &session.flags;
-    let time = |name: &str, usual: u64| match flags.given(name) {
-        None => Ok(Duration::from_secs(usual)),
+    let time = |name: &str, default_seconds: u64| match flags.given(name) {
+        None => Ok(Duration::from_secs(default_seconds)),
         Some(text) => ::api::duration::parse(text).map_err(|e| format!("-{name} {text:?}: {}", e.explain())),
     };
     let (interval, duration) = (time("interval", 30)?, time("duration", 300)?);
@@ -102,12 +102,12 @@ fn wanted(session: &Context<'_, '_>) -> Result<Wanted, String> {
         "" => PathBuf::from(format!("consul-debug-{}", pack::stamp(pack::now_seconds()))),
         given => PathBuf::from(given.strip_suffix(".tar.gz").unwrap_or(given)),
     };
-    let wanted = Wanted { targets, interval, duration, archive, output };
-    if wanted.output.exists() {
-        return Err(format!("output directory already exists: {}", wanted.output.display()));
+    let options = Options { targets, interval, duration, archive, output };
+    if options.output.exists() {
+        return Err(format!("output directory already exists: {}", options.output.display()));
     }
-    if archive && PathBuf::from(wanted.shown()).exists() {
-        return Err(format!("output archive already exists: {}", wanted.shown()));
+    if archive && PathBuf::from(options.output_name()).exists() {
+        return Err(format!("output archive already exists: {}", options.output_name()));
     }
-    Ok(wanted)
+    Ok(options)
 }

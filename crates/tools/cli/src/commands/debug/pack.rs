@@ -11,7 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Seconds since 1970.
+/// Returns the Unix time in seconds.
 pub(super) fn now_seconds() -> u64 {
     SystemClock.unix_ms() / 1000
 }
@@ -20,17 +20,17 @@ fn rfc3339(seconds: u64) -> String {
     api::time::rfc3339(seconds.cast_signed().saturating_mul(1000))
 }
 
-/// A time as the name of a file: `2006-01-02T15-04-05Z`.
+/// Formats a time for a file name: `2006-01-02T15-04-05Z`.
 pub(super) fn stamp(seconds: u64) -> String {
     rfc3339(seconds).replace(':', "-")
 }
 
-/// A time for people.
-pub(super) fn spoken(seconds: u64) -> String {
+/// Formats a time for display.
+pub(super) fn display_time(seconds: u64) -> String {
     rfc3339(seconds).replace('T', " ").replace('Z', " +0000 UTC")
 }
 
-/// Where files are collected. Only its owner may read them.
+/// The capture directory. Only its owner can read the files.
 pub(super) struct Directory {
     root: PathBuf,
 }
@@ -63,12 +63,12 @@ impl Directory {
         file.write_all(bytes).map_err(|e| os_error(&format!("write {name}"), &e))
     }
 
-    /// JSON, indented by tabs.
+    /// Writes a value as tab-indented JSON.
     pub(super) fn json(&self, name: &str, value: &serde_json::Value) -> Result<(), String> {
         self.write(name, json_with_tabs(value)?.as_bytes())
     }
 
-    /// JSON as the agent sent it, indented by tabs.
+    /// Writes a JSON response body, reindented with tabs.
     pub(super) fn indented(&self, name: &str, body: &[u8]) -> Result<(), String> {
         let value: serde_json::Value = serde_json::from_slice(body).map_err(|e| format!("{name}: {e}"))?;
         self.json(name, &value)
@@ -105,7 +105,7 @@ impl Directory {
     }
 }
 
-/// All files below a directory, in the order of their names.
+/// Lists all files under a directory, sorted by name.
 fn files(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut out = Vec::new();
     let mut entries: Vec<PathBuf> =
@@ -129,7 +129,7 @@ mod tests {
     fn times_of_day() {
         assert_eq!(stamp(0), "1970-01-01T00-00-00Z");
         assert_eq!(stamp(951_782_400), "2000-02-29T00-00-00Z");
-        assert_eq!(spoken(1_795_306_116), "2026-11-22 00:08:36 +0000 UTC");
+        assert_eq!(display_time(1_795_306_116), "2026-11-22 00:08:36 +0000 UTC");
         assert_eq!(stamp(1_709_251_199), "2024-02-29T23-59-59Z");
     }
 }

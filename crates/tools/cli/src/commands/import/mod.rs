@@ -194,7 +194,7 @@ fn write_files(directory: &Path, files: &[OutputFile]) -> io::Result<Vec<Note>> 
         .collect::<io::Result<BTreeSet<_>>>()?;
     for file in files {
         let path = directory.join(&file.name);
-        // A new file has the right mode, and is not a link to somewhere else.
+        // Recreate an existing file instead of overwriting it, so that it gets the right mode and no link is followed.
         if others.remove(&file.name) {
             fs::remove_file(&path)?;
         }

@@ -16,7 +16,7 @@ pub(crate) static COMMAND: Command = Command {
     run,
 };
 
-/// An entry as it stands in a file.
+/// A KV entry in the export format.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Entry {
     pub(super) key: String,

@@ -36,13 +36,13 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         failure.advise(r#"DATA must be as `kv export` prints it: [{"key": "a", "value": "BASE64"}]"#)
     })?;
     let prefix = session.flags.text("prefix").to_owned();
-    // All of them are looked at before the first is written.
+    // Validate all entries before writing any.
     let entries: Vec<(String, Vec<u8>, Entry)> =
-        entries.into_iter().map(|entry| checked(&prefix, entry)).collect::<Result<_, _>>()?;
+        entries.into_iter().map(|entry| decode_entry(&prefix, entry)).collect::<Result<_, _>>()?;
     let client = session.client()?;
     for (key, value, entry) in entries {
         let flags = if entry.flags == 0 { String::new() } else { entry.flags.to_string() };
-        // What the command line names counts more than what the file does.
+        // The command line's namespace and partition override the file's.
         let mut query = client.scoped(Params::new().with_some("flags", &flags));
         for (name, from_file) in [("ns", &entry.namespace), ("partition", &entry.partition)] {
             if !query.has(name) {
@@ -55,8 +55,8 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     Ok(())
 }
 
-/// The entries of an export. What the HTTP API answers for `?recurse` is taken, too: it has `Key` for `key`, and `null` for an
-/// empty value.
+/// Parses an export. Also accepts the HTTP API's `?recurse` response, which has capitalized field names and `null` for an empty
+/// value.
 fn entries(data: &str) -> Result<Vec<Entry>, String> {
     let list: Vec<BTreeMap<String, Value>> = serde_json::from_str(data).map_err(|e| e.to_string())?;
     let entry = |(i, fields): (usize, BTreeMap<String, Value>)| {
@@ -71,12 +71,12 @@ fn failed(key: &str) -> String {
     format!("Error! Failed writing data for key {key}")
 }
 
-/// Key and value of an entry.
-fn checked(prefix: &str, entry: Entry) -> Result<(String, Vec<u8>, Entry), Failure> {
+/// Validates an entry, and returns its prefixed key and decoded value.
+fn decode_entry(prefix: &str, entry: Entry) -> Result<(String, Vec<u8>, Entry), Failure> {
     let key = format!("{prefix}{}", entry.key);
     if key.starts_with('/') {
-        let why = format!("{}: Invalid key. Key must not begin with a '/': {key}", failed(&key));
-        return Err(Failure::new(why));
+        let message = format!("{}: Invalid key. Key must not begin with a '/': {key}", failed(&key));
+        return Err(Failure::new(message));
     }
     match STANDARD.decode(&entry.value) {
         Ok(value) => Ok((key, value, entry)),

@@ -1,7 +1,7 @@
-//! What a lock and a semaphore have in common: a session, and keys below a prefix.
+//! The session and KV operations shared by locks and semaphores.
 
 use super::{mutex, semaphore};
-use api_client::{Answer, Client, ClientError};
+use api_client::{ApiResponse, Client, ClientError};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use http::Method;
@@ -10,39 +10,39 @@ use serde_json::json;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Time to live of the session; a dead holder is free of its lock after at most twice that, and the lock delay.
+/// The session TTL. A dead holder's lock becomes available after at most twice the TTL plus the lock delay.
 const TTL: Duration = Duration::from_secs(15);
-/// Longest wait for news of a lock in one request.
+/// The wait time of a blocking query on the lock.
 pub(super) const WAIT: Duration = Duration::from_secs(15);
-/// Wait between attempts while the servers hold a lock back (lock delay).
+/// The retry interval during a lock delay.
 pub(super) const RETRY: Duration = Duration::from_secs(5);
-/// Patience with a request that does not wait.
-const ANSWER_LIMIT: Duration = Duration::from_secs(60);
+/// The timeout of a non-blocking request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why a lock is not held.
+/// An error acquiring or holding a lock.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LockError {
-    /// A signal, or no time left.
+    /// A signal arrived or the timeout expired.
     #[error("Shutdown triggered or timeout during lock acquisition")]
     Stopped,
-    /// The agent refused or did not answer.
+    /// The agent rejected a request or did not respond.
     #[error("{0}")]
     Request(#[from] ClientError),
-    /// The key belongs to somebody else's scheme.
+    /// The key exists, but its flags do not mark it as a lock.
     #[error("existing key does not match lock use")]
     NotALock,
-    /// The key belongs to somebody else's scheme.
+    /// The key exists, but its flags do not mark it as a semaphore.
     #[error("existing key does not match semaphore use")]
     NotASemaphore,
-    /// Others give another number of holders.
+    /// The semaphore exists with a different limit.
     #[error("semaphore limit conflict (lock: {theirs}, local: {ours})")]
     Limit { theirs: u32, ours: u32 },
     /// The session cannot be renewed.
     #[error("the session is gone: {0}")]
-    Context(String),
+    SessionLost(String),
 }
 
-/// A stored pair.
+/// A KV entry.
 #[derive(Clone, Deserialize, Debug)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Pair {
@@ -61,15 +61,15 @@ impl Pair {
     }
 }
 
-/// The store, and our session in it.
+/// A KV client with a session.
 pub(crate) struct Kv<'a> {
-    link: &'a Client,
+    client: &'a Client,
     pub(super) session: String,
 }
 
 impl<'a> Kv<'a> {
-    /// Makes a session. `delete`: its keys go with it.
-    pub(crate) async fn create(link: &'a Client, name: &str, delete: bool) -> Result<Self, String> {
+    /// Creates a session. With `delete`, its keys are deleted when it ends.
+    pub(crate) async fn create(client: &'a Client, name: &str, delete: bool) -> Result<Self, String> {
         #[derive(Deserialize)]
         struct Created {
             #[serde(rename = "ID")]
@@ -79,52 +79,52 @@ impl<'a> Kv<'a> {
         if delete {
             body["Behavior"] = "delete".into();
         }
-        let query: Vec<_> = link.scope().into_iter().filter(|(n, _)| *n != "stale").collect();
-        let answer = link
-            .call(Method::PUT, "/v1/session/create", &query, body.to_string(), ANSWER_LIMIT)
+        let query: Vec<_> = client.scope().into_iter().filter(|(n, _)| *n != "stale").collect();
+        let answer = client
+            .call(Method::PUT, "/v1/session/create", &query, body.to_string(), REQUEST_TIMEOUT)
             .await
-            .and_then(Answer::ok)
+            .and_then(ApiResponse::ok)
             .map_err(|e| e.to_string())?;
         let created: Created = serde_json::from_slice(&answer).map_err(|e| e.to_string())?;
-        Ok(Self { link, session: created.id })
+        Ok(Self { client, session: created.id })
     }
 
-    fn query(&self, more: &[(&'static str, String)]) -> Vec<(&'static str, String)> {
-        let scope = self.link.scope().into_iter().filter(|(n, _)| *n != "stale");
-        scope.chain(more.iter().cloned()).collect()
+    fn query(&self, extra: &[(&'static str, String)]) -> Vec<(&'static str, String)> {
+        let scope = self.client.scope().into_iter().filter(|(n, _)| *n != "stale");
+        scope.chain(extra.iter().cloned()).collect()
     }
 
-    /// Renews the session for as long as this is polled; answers only when that is not possible any more.
+    /// Renews the session while polled. Returns only when the session can no longer be renewed.
     pub(crate) async fn keep_alive(&self) -> LockError {
         let path = format!("/v1/session/renew/{}", self.session);
         let mut renewed = Instant::now();
         loop {
             let failing = renewed.elapsed() > TTL / 2;
             tokio::time::sleep(if failing { Duration::from_secs(1) } else { TTL / 2 }).await;
-            let answer = self.link.call(Method::PUT, &path, &self.query(&[]), "", TTL / 2).await;
+            let answer = self.client.call(Method::PUT, &path, &self.query(&[]), "", TTL / 2).await;
             match answer {
                 Ok(answer) if answer.status == 200 => renewed = Instant::now(),
                 Ok(answer) if answer.status == 404 => {
-                    return LockError::Context("it was invalidated".to_owned());
+                    return LockError::SessionLost("it was invalidated".to_owned());
                 }
                 Ok(_) | Err(_) if renewed.elapsed() < TTL => {}
                 Ok(answer) => {
-                    return LockError::Context(format!("renewing it failed with status {}", answer.status));
+                    return LockError::SessionLost(format!("renewing it failed with status {}", answer.status));
                 }
-                Err(e) => return LockError::Context(e.to_string()),
+                Err(e) => return LockError::SessionLost(e.to_string()),
             }
         }
     }
 
-    /// Gives the session up. One that cannot be reached ends by its time to live.
+    /// Destroys the session. If that fails, the session expires by its TTL.
     pub(crate) async fn destroy(&self) {
         let path = format!("/v1/session/destroy/{}", self.session);
-        if let Err(error) = self.link.call(Method::PUT, &path, &self.query(&[]), "", ANSWER_LIMIT).await {
+        if let Err(error) = self.client.call(Method::PUT, &path, &self.query(&[]), "", REQUEST_TIMEOUT).await {
             tracing::debug!(%error, "failed to destroy the session");
         }
     }
 
-    /// The pairs at or below a key, and the index to wait after. With an index, waits for a change, at most `wait`.
+    /// Reads a key or prefix, and returns the entries and the index. With `after`, blocks for up to `wait` until there is a change.
     pub(super) async fn read(
         &self,
         key: &str,
@@ -133,19 +133,19 @@ impl<'a> Kv<'a> {
         wait: Duration,
         consistent: bool,
     ) -> Result<(Vec<Pair>, u64), ClientError> {
-        let mut more = Vec::new();
+        let mut extra = Vec::new();
         if recurse {
-            more.push(("recurse", String::new()));
+            extra.push(("recurse", String::new()));
         }
         if consistent {
-            more.push(("consistent", String::new()));
+            extra.push(("consistent", String::new()));
         }
         if let Some(index) = after {
-            more.extend([("index", index.to_string()), ("wait", format!("{}ms", wait.as_millis()))]);
+            extra.extend([("index", index.to_string()), ("wait", format!("{}ms", wait.as_millis()))]);
         }
         let answer = self
-            .link
-            .call(Method::GET, &format!("/v1/kv/{key}"), &self.query(&more), "", wait * 2 + ANSWER_LIMIT)
+            .client
+            .call(Method::GET, &format!("/v1/kv/{key}"), &self.query(&extra), "", wait * 2 + REQUEST_TIMEOUT)
             .await?;
         let index = answer.index;
         if answer.status == 404 {
@@ -163,7 +163,7 @@ impl<'a> Kv<'a> {
         read.is_ok_and(|(pairs, _)| pairs.first().is_some_and(|pair| pair.session == self.session))
     }
 
-    /// A write under a condition; answers whether it was met.
+    /// Writes a key conditionally, and returns whether the write was applied.
     pub(super) async fn put(
         &self,
         key: &str,
@@ -173,21 +173,21 @@ impl<'a> Kv<'a> {
     ) -> Result<bool, ClientError> {
         let query = self.query(&[condition, ("flags", flags.to_string())]);
         let answer =
-            self.link.call(Method::PUT, &format!("/v1/kv/{key}"), &query, body, ANSWER_LIMIT).await?.ok()?;
+            self.client.call(Method::PUT, &format!("/v1/kv/{key}"), &query, body, REQUEST_TIMEOUT).await?.ok()?;
         Ok(answer.trim_ascii() == b"true")
     }
 
-    /// A deletion, under a condition if there is an index; answers whether it was met.
+    /// Deletes a key, with a check-and-set if `index` is set. Returns whether the deletion was applied.
     pub(super) async fn delete(&self, key: &str, index: Option<u64>) -> Result<bool, ClientError> {
-        let more: Vec<_> = index.map(|i| ("cas", i.to_string())).into_iter().collect();
-        let query = self.query(&more);
+        let extra: Vec<_> = index.map(|i| ("cas", i.to_string())).into_iter().collect();
+        let query = self.query(&extra);
         let answer =
-            self.link.call(Method::DELETE, &format!("/v1/kv/{key}"), &query, "", ANSWER_LIMIT).await?.ok()?;
+            self.client.call(Method::DELETE, &format!("/v1/kv/{key}"), &query, "", REQUEST_TIMEOUT).await?.ok()?;
         Ok(answer.trim_ascii() == b"true")
     }
 }
 
-/// One of both.
+/// A lock or a semaphore slot.
 #[derive(Debug)]
 pub(crate) enum Claim {
     Mutex { key: String },
@@ -202,7 +202,7 @@ impl Claim {
         Self::Semaphore { prefix: prefix.trim_end_matches('/').to_owned(), limit }
     }
 
-    /// The key that all agree on.
+    /// Returns the coordination key that all contenders share.
     pub(super) fn key(&self) -> String {
         match self {
             Self::Mutex { key } => key.clone(),
@@ -210,19 +210,19 @@ impl Claim {
         }
     }
 
-    /// Waits until it is ours.
-    pub(crate) async fn acquire(&self, kv: &Kv<'_>, until: Option<Instant>) -> Result<(), LockError> {
+    /// Waits until the lock or slot is acquired.
+    pub(crate) async fn acquire(&self, kv: &Kv<'_>, deadline: Option<Instant>) -> Result<(), LockError> {
         match self {
-            Self::Mutex { key } => mutex::acquire(kv, key, until).await,
-            Self::Semaphore { prefix, limit } => semaphore::acquire(kv, prefix, *limit, until).await,
+            Self::Mutex { key } => mutex::acquire(kv, key, deadline).await,
+            Self::Semaphore { prefix, limit } => semaphore::acquire(kv, prefix, *limit, deadline).await,
         }
     }
 
-    /// Answers when it is not ours any more. Failures of the servers are ridden out up to `retries` times in a row.
+    /// Returns when the lock is lost. Tolerates up to `retries` consecutive failed reads.
     pub(crate) async fn watch(&self, kv: &Kv<'_>, retries: u32) {
         let key = match self {
             Self::Mutex { key } => key.clone(),
-            // Our own entry goes when the session does.
+            // Watch this session's contender key, which is deleted when the session ends.
             Self::Semaphore { prefix, .. } => format!("{prefix}/{}", kv.session),
         };
         let (mut after, mut failures) = (None, 0);
@@ -244,7 +244,7 @@ impl Claim {
         }
     }
 
-    /// Gives it back.
+    /// Releases the lock or slot.
     pub(super) async fn release(&self, kv: &Kv<'_>) -> Result<(), LockError> {
         match self {
             Self::Mutex { key } => mutex::release(kv, key).await,
@@ -252,14 +252,14 @@ impl Claim {
         }
     }
 
-    /// Takes back what was prepared for an acquisition that did not come about.
+    /// Cleans up after a failed acquisition.
     pub(crate) async fn abandon(&self, kv: &Kv<'_>) {
         if let Err(error) = self.release(kv).await {
-            tracing::debug!(%error, "failed to give up the lock; it goes with the session");
+            tracing::debug!(%error, "failed to release the lock; it is released when the session ends");
         }
     }
 
-    /// Removes the key unless somebody uses it; answers whether it is gone.
+    /// Deletes the coordination key unless it is in use. Returns whether it is gone.
     pub(super) async fn clean_up(&self, kv: &Kv<'_>) -> Result<bool, LockError> {
         match self {
             Self::Mutex { key } => mutex::clean_up(kv, key).await,
@@ -268,11 +268,11 @@ impl Claim {
     }
 }
 
-/// What is left until `until`, at most `most`.
-pub(super) fn left(until: Option<Instant>, most: Duration) -> Result<Duration, LockError> {
-    let Some(until) = until else { return Ok(most) };
-    match until.saturating_duration_since(Instant::now()) {
+/// Returns the time remaining before `deadline`, capped at `max`. Fails if the deadline has passed.
+pub(super) fn remaining(deadline: Option<Instant>, max: Duration) -> Result<Duration, LockError> {
+    let Some(deadline) = deadline else { return Ok(max) };
+    match deadline.saturating_duration_since(Instant::now()) {
         Duration::ZERO => Err(LockError::Stopped),
-        left => Ok(left.min(most)),
+        remaining => Ok(remaining.min(max)),
     }
 }

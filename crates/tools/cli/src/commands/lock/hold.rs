@@ -1,54 +1,54 @@
-//! The time while the lock is held.
+//! Supervises the child while the lock is held.
 
-use super::{Claim, Context, GRACE, Kv, Running, Signals, Stdin, Wanted};
+use super::{Claim, Context, GRACE, Kv, ChildProcess, Signals, Stdin, Options};
 
-/// Runs the child to its end, or ends it when the lock is lost or we are told to end; answers whether it did well.
+/// Runs the child, terminating it if the lock is lost or a signal arrives. Returns whether the child succeeded.
 pub(super) async fn hold(
     session: &mut Context<'_, '_>,
     kv: &Kv<'_>,
     claim: &Claim,
-    wanted: &Wanted,
+    options: &Options,
     signals: &mut Signals,
 ) -> bool {
     let say = |session: &mut Context<'_, '_>, text: &str| {
-        if wanted.verbose {
+        if options.verbose {
             session.io.say(text);
         }
     };
-    let stdin = if wanted.stdin { Stdin::Ours } else { Stdin::Null };
+    let stdin = if options.stdin { Stdin::Inherit } else { Stdin::Null };
     let held = [("CONSUL_LOCK_HELD", "true")];
-    let mut child = match Running::start(&wanted.child, wanted.shell, session.env, &held, stdin, true).await {
+    let mut child = match ChildProcess::start(&options.child, options.shell, session.env, &held, stdin, true).await {
         Ok(child) => child,
         Err(e) => {
             session.io.warn(e);
             return false;
         }
     };
-    let (ended, why) = tokio::select! {
-        ended = child.wait() => (Some(ended), "Child terminated, releasing lock"),
-        () = lost(kv, claim, wanted.retries) => (None, "Lock lost, killing child"),
+    let (exit, reason) = tokio::select! {
+        exit = child.wait() => (Some(exit), "Child terminated, releasing lock"),
+        () = lost(kv, claim, options.retries) => (None, "Lock lost, killing child"),
         _ = signals.next() => (None, "Shutdown triggered, killing child"),
     };
-    say(session, why);
-    let ended = match ended {
-        Some(ended) => ended,
+    say(session, reason);
+    let exit = match exit {
+        Some(exit) => exit,
         None => {
             say(session, &format!("Terminating child pid {}", child.id()));
-            let ended = child.end(GRACE).await;
+            let exit = child.end(GRACE).await;
             say(session, "Child terminated");
-            ended
+            exit
         }
     };
-    if let Err(e) = &ended {
+    if let Err(e) = &exit {
         session.io.warn(format!("Error running handler: {e}"));
     }
-    ended.is_ok()
+    exit.is_ok()
 }
 
-/// Answers when the lock is not ours any more, or its session cannot be kept.
+/// Returns when the lock is lost or the session cannot be renewed.
 async fn lost(kv: &Kv<'_>, claim: &Claim, retries: u32) {
     tokio::select! {
         () = claim.watch(kv, retries) => {}
-        _broken = kv.keep_alive() => {}
+        _error = kv.keep_alive() => {}
     }
 }

@@ -7,10 +7,10 @@ mod semaphore;
 
 use super::{Command, Common, Context, Failure, Outcome};
 use crate::{
-    child::{Running, Signals, Stdin},
+    child::{ChildProcess, Signals, Stdin},
     flags::{Flag, Kind},
 };
-use api_client::{Answer, Client};
+use api_client::{ApiResponse, Client};
 use claim::{Claim, Kv, LockError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -49,10 +49,10 @@ pub(super) static COMMAND: Command = Command {
     run,
 };
 
-/// Patience with a child that was asked to end.
+/// The time that a child gets to exit before it is killed.
 const GRACE: Duration = Duration::from_secs(5);
 
-struct Wanted {
+struct Options {
     prefix: String,
     name: String,
     limit: u32,
@@ -66,11 +66,11 @@ struct Wanted {
 }
 
 fn run(session: &mut Context<'_, '_>) -> Outcome {
-    let wanted = wanted(session)?;
-    session.with_link(async |session, link| serve(session, link, &wanted).await)
+    let options = parse_options(session)?;
+    session.with_link(async |session, client| serve(session, client, &options).await)
 }
 
-fn wanted(session: &Context<'_, '_>) -> Result<Wanted, Failure> {
+fn parse_options(session: &Context<'_, '_>) -> Result<Options, Failure> {
     let flags = &session.flags;
     let [prefix, child @ ..] = flags.args.as_slice() else {
         return Err(Failure::new("Key prefix and child command must be specified")
@@ -103,7 +103,7 @@ fn wanted(session: &Context<'_, '_>) -> Result<Wanted, Failure> {
         "" => format!("Consul lock for '{}' at '{prefix}'", child.join(" ")),
         name => name.to_owned(),
     };
-    Ok(Wanted {
+    Ok(Options {
         prefix,
         name,
         limit,
@@ -117,43 +117,43 @@ fn wanted(session: &Context<'_, '_>) -> Result<Wanted, Failure> {
     })
 }
 
-fn claim(wanted: &Wanted) -> Claim {
-    if wanted.limit == 1 {
-        Claim::mutex(&wanted.prefix)
+fn claim(options: &Options) -> Claim {
+    if options.limit == 1 {
+        Claim::mutex(&options.prefix)
     } else {
-        Claim::semaphore(&wanted.prefix, wanted.limit)
+        Claim::semaphore(&options.prefix, options.limit)
     }
 }
 
-async fn serve(session: &mut Context<'_, '_>, link: &Client, wanted: &Wanted) -> Outcome {
+async fn serve(session: &mut Context<'_, '_>, client: &Client, options: &Options) -> Outcome {
     let mut signals = Signals::new().map_err(Failure::new)?;
-    let claim = claim(wanted);
-    let tell = |session: &mut Context<'_, '_>, text: &str| {
-        if wanted.verbose {
+    let claim = claim(options);
+    let log_verbose = |session: &mut Context<'_, '_>, text: &str| {
+        if options.verbose {
             session.io.say(text);
         }
     };
-    tell(
+    log_verbose(
         session,
-        &match wanted.limit {
+        &match options.limit {
             1 => format!("Setting up lock at path: {}", claim.key()),
-            n => format!("Setting up semaphore (limit {n}) at prefix: {}", wanted.prefix),
+            n => format!("Setting up semaphore (limit {n}) at prefix: {}", options.prefix),
         },
     );
-    // An agent that does not answer at all is told before anything is made.
-    link.call(http::Method::GET, "/v1/agent/self", &[], "", Duration::from_secs(60))
+    // Report an unreachable agent before creating the session.
+    client.call(http::Method::GET, "/v1/agent/self", &[], "", Duration::from_secs(60))
         .await
-        .and_then(Answer::ok)
+        .and_then(ApiResponse::ok)
         .map_err(Failure::request("Error querying Consul agent"))?;
-    let kv = Kv::create(link, &wanted.name, wanted.limit > 1)
+    let kv = Kv::create(client, &options.name, options.limit > 1)
         .await
         .map_err(|e| Failure::new(format!("Lock setup failed: failed to create session: {e}")))?;
-    tell(session, "Attempting lock acquisition");
-    let until = wanted.timeout.map(|t| Instant::now() + t);
-    // What was begun for the lock is taken back by giving up the session.
+    log_verbose(session, "Attempting lock acquisition");
+    let deadline = options.timeout.map(|t| Instant::now() + t);
+    // Cancelling the acquisition is safe, because destroying the session undoes any partial work.
     let acquired = tokio::select! {
-        acquired = claim.acquire(&kv, until) => acquired,
-        broken = kv.keep_alive() => Err(broken),
+        acquired = claim.acquire(&kv, deadline) => acquired,
+        error = kv.keep_alive() => Err(error),
         _ = signals.next() => Err(LockError::Stopped),
     };
     if let Err(e) = acquired {
@@ -164,16 +164,16 @@ async fn serve(session: &mut Context<'_, '_>, link: &Client, wanted: &Wanted) ->
             other => format!("Lock acquisition failed: {other}"),
         }));
     }
-    tell(session, "Starting handler");
-    let ended = hold::hold(session, &kv, &claim, wanted, &mut signals).await;
+    log_verbose(session, "Starting handler");
+    let succeeded = hold::hold(session, &kv, &claim, options, &mut signals).await;
     if let Err(e) = claim.release(&kv).await {
         session.io.warn(format!("Lock release failed: {e}"));
     }
     kv.destroy().await;
     match claim.clean_up(&kv).await {
-        Ok(true) => tell(session, "Cleanup succeeded"),
-        Ok(false) => tell(session, "Cleanup aborted, lock in use"),
+        Ok(true) => log_verbose(session, "Cleanup succeeded"),
+        Ok(false) => log_verbose(session, "Cleanup aborted, lock in use"),
         Err(e) => session.io.warn(format!("Lock cleanup failed: {e}")),
     }
-    if ended || !wanted.exit_code { Ok(()) } else { Err(Failure::silent(2)) }
+    if succeeded || !options.exit_code { Ok(()) } else { Err(Failure::silent(2)) }
 }

@@ -1,15 +1,15 @@
 //! A lock: a key that one session holds.
 
-use super::claim::{Kv, LockError, RETRY, WAIT, left};
+use super::claim::{Kv, LockError, RETRY, WAIT, remaining};
 use tokio::time::Instant;
 
-/// Marks keys of locks; every client writes the same number.
+/// The KV flags value that marks a lock. All Consul clients use the same value.
 pub(super) const FLAGS: u64 = 0x2ddc_cbc0_58a5_0c18;
 
-pub(super) async fn acquire(kv: &Kv<'_>, key: &str, until: Option<Instant>) -> Result<(), LockError> {
+pub(super) async fn acquire(kv: &Kv<'_>, key: &str, deadline: Option<Instant>) -> Result<(), LockError> {
     let mut after = None;
     loop {
-        let (pairs, index) = kv.read(key, false, after, left(until, WAIT)?, false).await?;
+        let (pairs, index) = kv.read(key, false, after, remaining(deadline, WAIT)?, false).await?;
         let holder = pairs.first();
         if holder.is_some_and(|p| p.flags != FLAGS) {
             return Err(LockError::NotALock);
@@ -25,11 +25,12 @@ pub(super) async fn acquire(kv: &Kv<'_>, key: &str, until: Option<Instant>) -> R
         if kv.put(key, FLAGS, ("acquire", kv.session.clone()), "").await? {
             return Ok(());
         }
-        // Somebody was faster, which the next look shows, or its last holder died and the servers wait (lock delay).
+        // The acquire failed, either because another session won the race or because of a lock delay. Read the key again to find out
+        // which.
         let (pairs, index) = kv.read(key, false, None, WAIT, false).await?;
         after = pairs.first().is_some_and(|p| !p.session.is_empty()).then_some(index);
         if after.is_none() {
-            tokio::time::sleep(left(until, RETRY)?).await;
+            tokio::time::sleep(remaining(deadline, RETRY)?).await;
         }
     }
 }

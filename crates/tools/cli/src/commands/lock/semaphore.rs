@@ -1,11 +1,11 @@
-//! A semaphore: a key that lists its holders, and an entry of each contender that goes with its session.
+//! A semaphore: one key that lists the holders, and one key per contender that is deleted with its session.
 
-use super::claim::{Kv, LockError, Pair, WAIT, left};
+use super::claim::{Kv, LockError, Pair, WAIT, remaining};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
-/// Marks keys of semaphores; every client writes the same number.
+/// The KV flags value that marks a semaphore. All Consul clients use the same value.
 const FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -15,19 +15,19 @@ struct Holders {
     holders: BTreeMap<String, bool>,
 }
 
-/// What to do about the places.
+/// The next step in acquiring a slot.
 #[derive(PartialEq, Eq, Debug)]
-enum Place {
-    /// It is ours already.
-    Ours,
-    /// Write this, if the key still has that index (0: there is none).
+enum SlotAction {
+    /// This session already holds a slot.
+    Held,
+    /// Write these holders with a check-and-set on the index, which is 0 if the key does not exist.
     Write(Holders, u64),
-    /// Wait for one to become free.
+    /// Wait for a free slot.
     Full,
 }
 
-/// Decides from all keys below the prefix. Holders whose session is gone are dropped.
-fn decide(pairs: &[Pair], lock: &str, own: &str, limit: u32) -> Result<Place, LockError> {
+/// Decides the next step from all keys under the prefix. Holders whose session has ended are pruned.
+fn decide(pairs: &[Pair], lock: &str, own: &str, limit: u32) -> Result<SlotAction, LockError> {
     let pair = pairs.iter().find(|p| p.key == lock);
     if pair.is_some_and(|p| p.flags != FLAGS) {
         return Err(LockError::NotASemaphore);
@@ -40,13 +40,13 @@ fn decide(pairs: &[Pair], lock: &str, own: &str, limit: u32) -> Result<Place, Lo
     let alive = |id: &str| pairs.iter().any(|p| p.key != lock && p.session == id);
     holders.retain(|id, _| alive(id));
     if holders.contains_key(own) {
-        return Ok(Place::Ours);
+        return Ok(SlotAction::Held);
     }
     if holders.len() >= limit as usize {
-        return Ok(Place::Full);
+        return Ok(SlotAction::Full);
     }
     holders.insert(own.to_owned(), true);
-    Ok(Place::Write(Holders { limit, holders }, pair.map_or(0, |p| p.modify_index)))
+    Ok(SlotAction::Write(Holders { limit, holders }, pair.map_or(0, |p| p.modify_index)))
 }
 
 fn lock_key(prefix: &str) -> String {
@@ -62,18 +62,18 @@ pub(super) async fn acquire(
     kv: &Kv<'_>,
     prefix: &str,
     limit: u32,
-    until: Option<Instant>,
+    deadline: Option<Instant>,
 ) -> Result<(), LockError> {
     let lock = lock_key(prefix);
     kv.put(&format!("{prefix}/{}", kv.session), FLAGS, ("acquire", kv.session.clone()), "").await?;
     let mut after = None;
     loop {
         let (pairs, index) =
-            kv.read(&format!("{prefix}/"), true, after, left(until, WAIT)?, after.is_none()).await?;
+            kv.read(&format!("{prefix}/"), true, after, remaining(deadline, WAIT)?, after.is_none()).await?;
         match decide(&pairs, &lock, &kv.session, limit)? {
-            Place::Ours => return Ok(()),
-            Place::Full => after = Some(index),
-            Place::Write(holders, index) => {
+            SlotAction::Held => return Ok(()),
+            SlotAction::Full => after = Some(index),
+            SlotAction::Write(holders, index) => {
                 if store(kv, &lock, &holders, index).await? {
                     return Ok(());
                 }
@@ -129,18 +129,18 @@ mod tests {
     }
 
     #[test]
-    fn places_are_given_up_to_the_limit_and_dead_holders_make_room() {
+    fn slots_are_limited_and_dead_holders_are_pruned() {
         let lock = pair("p/.lock", "", r#"{"Limit":2,"Holders":{"a":true,"b":true}}"#);
         let (a, b, c) = (pair("p/a", "a", ""), pair("p/b", "b", ""), pair("p/c", "c", ""));
         let of = |pairs: &[&Pair], own: &str| {
             let pairs: Vec<Pair> = pairs.iter().map(|p| (*p).clone()).collect();
             decide(&pairs, "p/.lock", own, 2)
         };
-        assert_eq!(of(&[&lock, &a, &b, &c], "c").unwrap(), Place::Full);
-        assert_eq!(of(&[&lock, &a, &b], "b").unwrap(), Place::Ours);
-        let Place::Write(holders, 7) = of(&[&lock, &a, &c], "c").unwrap() else { panic!("a place is free") };
+        assert_eq!(of(&[&lock, &a, &b, &c], "c").unwrap(), SlotAction::Full);
+        assert_eq!(of(&[&lock, &a, &b], "b").unwrap(), SlotAction::Held);
+        let SlotAction::Write(holders, 7) = of(&[&lock, &a, &c], "c").unwrap() else { panic!("a place is free") };
         assert_eq!(holders.holders.keys().collect::<Vec<_>>(), ["a", "c"]);
-        let Place::Write(first, 0) = of(&[&c], "c").unwrap() else { panic!("nobody holds it") };
+        let SlotAction::Write(first, 0) = of(&[&c], "c").unwrap() else { panic!("nobody holds it") };
         assert_eq!(serde_json::to_string(&first).unwrap(), r#"{"Limit":2,"Holders":{"c":true}}"#);
         let other = decide(&[lock.clone(), c.clone()], "p/.lock", "c", 3).unwrap_err();
         assert_eq!(other.to_string(), "semaphore limit conflict (lock: 2, local: 3)");

@@ -1,4 +1,5 @@
-//! `login -type oidc`: the provider asks somebody in a browser, which comes back with a code to an address that this command serves.
+//! `login -type oidc`: the user authenticates in a browser, which is redirected with an authorization code to a local callback
+//! listener.
 
 use super::{Context, Failure, LoggedIn};
 use api_client::{
@@ -17,13 +18,13 @@ use std::{
     time::Duration,
 };
 
-/// Where the browser comes back to, without `-oidc-callback-listen-addr`.
+/// The default of `-oidc-callback-listen-addr`.
 pub(super) const LISTEN: &str = "localhost:8550";
 const PATH: &str = "/oidc/callback";
-/// Longest first line of a request, bytes.
+/// The maximum size of the request line and headers, in bytes.
 const LINE_MAX: u64 = 64 << 10;
-/// How long a browser may take over a request. Some open connections that they never use.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// The read timeout of a callback connection. Some browsers open connections that they never use.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Deserialize)]
 struct Begun {
@@ -31,15 +32,15 @@ struct Begun {
     url: String,
 }
 
-/// What the provider sends back with the browser.
-struct Returned {
+/// The provider's callback request.
+struct Callback {
     state: String,
     code: String,
-    /// The browser, which waits to be told how it went.
+    /// The browser's connection, which is waiting for the result page.
     stream: TcpStream,
 }
 
-/// Lets somebody log in, and answers the secret of the new token.
+/// Runs the browser login, and returns the new token's secret.
 pub(super) fn log_in(session: &mut Context<'_, '_>, client: &Client) -> Result<String, Failure> {
     let given = session.flags.text("oidc-callback-listen-addr");
     let address = if given.is_empty() { LISTEN } else { given }.to_owned();
@@ -48,45 +49,45 @@ pub(super) fn log_in(session: &mut Context<'_, '_>, client: &Client) -> Result<S
     let (method, meta) = (session.flags.text("method").to_owned(), json!(session.flags.map("meta")));
     let nonce = format!("{:032x}", rand::random::<u128>());
     let failed = |e: ClientError| Failure::new(format!("Error logging in: {e}"));
-    let begin = json!({
+    let auth_request = json!({
         "AuthMethod": method, "RedirectURI": format!("http://{address}{PATH}"), "ClientNonce": nonce, "Meta": meta,
     });
-    let begun: Begun = client
-        .post("/v1/acl/oidc/auth-url", client.scoped(Params::new()), begin.to_string())
+    let auth_response: Begun = client
+        .post("/v1/acl/oidc/auth-url", client.scoped(Params::new()), auth_request.to_string())
         .and_then(|a| a.json())
         .map_err(failed)?;
     session.io.say(format!(
-        "Log in with your browser. If it does not open by itself, go to\n\n    {}\n",
-        begun.url
+        "Log in with your browser. If it does not open automatically, go to\n\n    {}\n",
+        auth_response.url
     ));
-    open(&begun.url);
-    let (returns, returned) = sync_channel(1);
+    open(&auth_response.url);
+    let (sender, receiver) = sync_channel(1);
     thread::Builder::new()
         .name("browser".into())
-        .spawn(move || serve(&listener, &returns))
+        .spawn(move || serve(&listener, &sender))
         .map_err(|e| Failure::new(format!("Error listening for the browser: {e}")))?;
-    let mut returned = next(&returned)?;
-    let end = json!({
-        "AuthMethod": method, "State": returned.state, "Code": returned.code, "ClientNonce": nonce, "Meta": meta,
+    let mut callback = wait_for_callback(&receiver)?;
+    let callback_request = json!({
+        "AuthMethod": method, "State": callback.state, "Code": callback.code, "ClientNonce": nonce, "Meta": meta,
     });
     let token = client
-        .post("/v1/acl/oidc/callback", client.scoped(Params::new()), end.to_string())
+        .post("/v1/acl/oidc/callback", client.scoped(Params::new()), callback_request.to_string())
         .and_then(|a| a.json::<LoggedIn>());
-    let text = if token.is_ok() { "You are logged in" } else { "That did not work: the terminal says why" };
-    // A browser that is gone does not matter.
-    let _ = page(&mut returned.stream, "200 OK", &format!("{text}. This page can be closed."));
+    let text = if token.is_ok() { "You are logged in" } else { "Login failed: see the terminal for details" };
+    // Ignore the error if the browser has disconnected.
+    let _ = page(&mut callback.stream, "200 OK", &format!("{text}. This page can be closed."));
     token.map(|token| token.secret_id).map_err(failed)
 }
 
-fn next(returned: &Receiver<Result<Returned, String>>) -> Result<Returned, Failure> {
-    match returned.recv() {
-        Ok(Ok(returned)) => Ok(returned),
-        Ok(Err(why)) => Err(Failure::new(format!("Error logging in: the provider refused: {why}"))),
+fn wait_for_callback(receiver: &Receiver<Result<Callback, String>>) -> Result<Callback, Failure> {
+    match receiver.recv() {
+        Ok(Ok(callback)) => Ok(callback),
+        Ok(Err(reason)) => Err(Failure::new(format!("Error logging in: the provider refused: {reason}"))),
         Err(_gone) => Err(Failure::new("Error listening for the browser")),
     }
 }
 
-/// The address is on the terminal, too, so a machine without a browser is no error. Only pages are opened, whatever an agent says.
+/// Opens the agent's URL in a browser, but only if it is HTTP or HTTPS. Failures are ignored, because the URL is also printed.
 fn open(url: &str) {
     if !url.starts_with("https://") && !url.starts_with("http://") {
         return;
@@ -94,22 +95,22 @@ fn open(url: &str) {
     let _ = platform::process::open_browser(url);
 }
 
-/// Each connection has a thread of its own: one on which nothing comes must not hold up the one that counts.
-fn serve(listener: &TcpListener, returns: &SyncSender<Result<Returned, String>>) {
+/// Serves each connection on its own thread, so that an idle connection cannot block the callback.
+fn serve(listener: &TcpListener, sender: &SyncSender<Result<Callback, String>>) {
     for stream in listener.incoming().flatten() {
-        let returns = returns.clone();
+        let sender = sender.clone();
         let _ = thread::Builder::new().name("browser-request".into()).spawn(move || {
-            if let Ok(Some(found)) = answer(stream) {
-                // Only the first one counts.
-                let _ = returns.try_send(found);
+            if let Ok(Some(found)) = read_callback(stream) {
+                // Only the first callback is used.
+                let _ = sender.try_send(found);
             }
         });
     }
 }
 
-/// Reads a request. One that does not come from the provider is answered here.
-fn answer(mut stream: TcpStream) -> io::Result<Option<Result<Returned, String>>> {
-    stream.set_read_timeout(Some(PATIENCE))?;
+/// Reads a request and returns the callback's result. Any other request gets a 404 and yields `None`.
+fn read_callback(mut stream: TcpStream) -> io::Result<Option<Result<Callback, String>>> {
+    stream.set_read_timeout(Some(READ_TIMEOUT))?;
     let mut reader = BufReader::new(stream.try_clone()?.take(LINE_MAX));
     let mut line = String::new();
     reader.read_line(&mut line)?;
@@ -121,22 +122,22 @@ fn answer(mut stream: TcpStream) -> io::Result<Option<Result<Returned, String>>>
     let target = line.split(' ').nth(1).unwrap_or("");
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     if path != PATH || !line.starts_with("GET ") {
-        page(&mut stream, "404 Not Found", "There is nothing here.")?;
+        page(&mut stream, "404 Not Found", "Not found.")?;
         return Ok(None);
     }
     let mut all = parameters(query);
     let mut take = |name: &str| all.remove(name).unwrap_or_default();
     let (state, code, error) = (take("state"), take("code"), take("error"));
     if state.is_empty() || code.is_empty() {
-        page(&mut stream, "400 Bad Request", "You are not logged in: the terminal says why.")?;
-        let why = format!("{error} {}", take("error_description"));
+        page(&mut stream, "400 Bad Request", "You are not logged in: see the terminal for details.")?;
+        let reason = format!("{error} {}", take("error_description"));
         return Ok(Some(Err(if error.is_empty() {
             "it sent no code".to_owned()
         } else {
-            why.trim().to_owned()
+            reason.trim().to_owned()
         })));
     }
-    Ok(Some(Ok(Returned { state, code, stream })))
+    Ok(Some(Ok(Callback { state, code, stream })))
 }
 
 fn parameters(query: &str) -> BTreeMap<String, String> {

@@ -68,31 +68,31 @@ pub(super) static LOGOUT: Command = Command {
     run: logout,
 };
 
-/// A file that gets its name when it is written: whoever reads it finds the old token or the new one.
+/// The token sink file. It is written to a temporary file and renamed, so readers see either the old token or the new one.
 struct Sink {
     path: PathBuf,
-    unfinished: PathBuf,
+    temporary: PathBuf,
     file: File,
 }
 
 impl Sink {
     fn open(path: &Path) -> io::Result<Self> {
-        let unfinished = PathBuf::from(format!("{}.{:016x}", path.display(), rand::random::<u64>()));
-        let file = platform::fs::create(&unfinished, Existing::Refuse, 0o600)?;
-        Ok(Self { path: path.to_owned(), unfinished, file })
+        let temporary = PathBuf::from(format!("{}.{:016x}", path.display(), rand::random::<u64>()));
+        let file = platform::fs::create(&temporary, Existing::Refuse, 0o600)?;
+        Ok(Self { path: path.to_owned(), temporary, file })
     }
 
     fn write(&mut self, secret: &str) -> io::Result<()> {
         self.file.write_all(secret.as_bytes())?;
         self.file.sync_all()?;
-        platform::fs::rename(&self.unfinished, &self.path)
+        platform::fs::rename(&self.temporary, &self.path)
     }
 }
 
 impl Drop for Sink {
     fn drop(&mut self) {
-        // It is there only if no token was written.
-        let _ = std::fs::remove_file(&self.unfinished);
+        // The temporary file still exists only if no token was written.
+        let _ = std::fs::remove_file(&self.temporary);
     }
 }
 
@@ -128,7 +128,7 @@ fn login(session: &mut Context<'_, '_>) -> Outcome {
         return Err(Failure::new("Missing '-aws-auto-bearer-token' flag"));
     }
     let sink_file = PathBuf::from(flags.text("token-sink-file"));
-    let broken = |e: io::Error| {
+    let sink_error = |e: io::Error| {
         let action = format!("open {}", sink_file.display());
         Failure::new(format!("Error writing token to file sink: {}", os_error(&action, &e)))
     };
@@ -137,14 +137,14 @@ fn login(session: &mut Context<'_, '_>) -> Outcome {
             return Err(Failure::new("Cannot use '-bearer-token-file' flag with '-type=oidc'"));
         }
         let client = session.client()?;
-        // Whether it can be written; nothing of it stays where somebody gives up before the browser is back.
-        drop(Sink::open(&sink_file).map_err(broken)?);
+        // Check that the sink is writable, but drop it, so that an aborted browser login leaves no temporary file.
+        drop(Sink::open(&sink_file).map_err(sink_error)?);
         let token = browser::log_in(session, &client)?;
-        return Sink::open(&sink_file).and_then(|mut sink| sink.write(&token)).map_err(broken);
+        return Sink::open(&sink_file).and_then(|mut sink| sink.write(&token)).map_err(sink_error);
     }
     let bearer = if by_aws {
-        let made = session.local.aws_bearer_token(&aws);
-        made.map_err(|e| Failure::new(format!("Error generating AWS bearer token: {e}")))?
+        let generated = session.local.aws_bearer_token(&aws);
+        generated.map_err(|e| Failure::new(format!("Error generating AWS bearer token: {e}")))?
     } else {
         let bearer_file = flags.text("bearer-token-file");
         let bearer =
@@ -160,14 +160,14 @@ fn login(session: &mut Context<'_, '_>) -> Outcome {
         "Meta": flags.map("meta"),
     });
     let client = session.client()?;
-    // Before there is a token that nobody could use or give back.
-    let mut sink = Sink::open(&sink_file).map_err(broken)?;
+    // Open the sink first, so that a failure does not leak a token that cannot be used or logged out.
+    let mut sink = Sink::open(&sink_file).map_err(sink_error)?;
     let token: LoggedIn = client
         .post("/v1/acl/login", client.scoped(Params::new()), body.to_string())
         .and_then(|a| a.json())
-        // What was presented is the bearer token, so another ACL token would not help.
+        // Omit the usual hint about ACL tokens, because login authenticates with the bearer token.
         .map_err(|e| Failure::new(format!("Error logging in: {e}")))?;
-    sink.write(&token.secret_id).map_err(broken)
+    sink.write(&token.secret_id).map_err(sink_error)
 }
 
 fn logout(session: &mut Context<'_, '_>) -> Outcome {

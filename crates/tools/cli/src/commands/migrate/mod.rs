@@ -8,7 +8,7 @@ use super::Failure;
 /// Exit code when the command ran and found problems.
 const PROBLEMS: i32 = 2;
 
-/// Runs `work` in a runtime of its own, with the owner of its connections.
+/// Runs `work` on a new runtime, passing it the `Tasks` that owns its connections.
 fn in_runtime<T>(work: impl AsyncFnOnce(runtime::Tasks) -> Result<T, Failure>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|e| Failure::new(format!("cannot start: {e}")))?;

@@ -65,7 +65,7 @@ struct Replication {
     last_error: String,
 }
 
-/// `1.25ms`, `3.0s`, `-`.
+/// Formats a duration as `1.25ms` or `3.0s`, or `-` if it is unknown.
 fn span(ms: Option<f64>) -> String {
     match ms {
         None => "-".to_owned(),
@@ -128,7 +128,7 @@ fn federation(session: &mut Context<'_, '_>) -> Outcome {
                 ]));
             }
             if d.gateways.is_empty() {
-                rows.push(row([&d.name, "-", "-", "0", "0", "-", "no mesh gateway leads there"]));
+                rows.push(row([&d.name, "-", "-", "0", "0", "-", "no mesh gateway route"]));
             }
         }
         session.io.say("");

@@ -19,7 +19,7 @@ pub(crate) static COMMAND: Command = Command {
     run,
 };
 
-/// Most names in one row.
+/// The maximum number of names per row.
 const NAMES_MAX: usize = 5;
 
 #[derive(Deserialize)]

@@ -50,7 +50,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     }
     session.io.say(explained(&record, &plan));
     if !yes {
-        session.io.put(b"Type yes to go on: ");
+        session.io.put(b"Type yes to continue: ");
         let answer = session.io.0.read_line().unwrap_or_default();
         if answer.trim() != "yes" {
             return Err(Failure::new("Nothing was changed."));
@@ -86,7 +86,7 @@ fn plan(record: &ServerRecord, named: &[String], address: Option<&str>) -> Resul
                 voter: true,
             })
         });
-        let own = own.ok_or("this server is none of those that its log knows; give its -address")?;
+        let own = own.ok_or("this server is not in its own Raft configuration; set its -address")?;
         servers.push(RecoveryServer { voter: true, ..own });
     }
     let own = servers
@@ -104,26 +104,26 @@ fn shown(r: &ServerRecord) -> String {
         row(["Server:", &r.id]),
         row(["Last term:", &r.term.to_string()]),
         row(["Last index:", &r.last_index.to_string()]),
-        row(["Decided up to:", &r.committed_index.to_string()]),
+        row(["Commit index:", &r.committed_index.to_string()]),
         row(["Snapshot up to:", &r.snapshot_index.to_string()]),
     ];
     let mut rows = vec![row(["Node", "ID", "Address", "Voter"])];
     rows.extend(r.servers.iter().map(|s| row([&s.name, &s.id, &s.address, &s.voter.to_string()])));
-    format!("{}\n\nServers that it knows:\n{}\n", columns(&facts), columns(&rows))
+    format!("{}\n\nCurrent Raft configuration:\n{}\n", columns(&facts), columns(&rows))
 }
 
 fn explained(record: &ServerRecord, plan: &RecoveryPlan) -> String {
     let voters = record.servers.iter().filter(|s| s.voter).count();
-    let undecided = record.last_index.saturating_sub(record.committed_index);
+    let uncommitted = record.last_index.saturating_sub(record.committed_index);
     let mut rows = vec![row(["Node", "ID", "Address"])];
     rows.extend(plan.servers.iter().map(|s| row([&s.name, &s.id, &s.address])));
     let quorum = voters / 2 + 1;
     format!(
-        "Its log wants {quorum} of {voters} voters for a leader. If that many can come back, start them instead\n\
-         of going on: a recovery may lose what this server was never told.\n\n\
-         From now on the servers of the datacenter are:\n{}\n\n\
-         Everything this server holds stays, also its {undecided} entries of which it does not know whether they\n\
-         were decided.\n",
+        "Electing a leader needs {quorum} of {voters} voters. If that many can come back, start them instead\n\
+         of continuing: a recovery may lose writes that were not replicated to this server.\n\n\
+         New Raft configuration:\n{}\n\n\
+         All of this server's data is kept, including its {uncommitted} entries that are not known to be\n\
+         committed.\n",
         columns(&rows)
     )
 }
@@ -150,14 +150,14 @@ mod tests {
     }
 
     #[test]
-    fn this_server_alone_or_those_that_are_named() {
+    fn the_plan_has_the_named_servers_or_only_this_one() {
         let alone = plan(&record(), &[], None).unwrap();
         assert_eq!((alone.servers.len(), alone.servers[0].address.as_str()), (1, "10.0.0.1:1"));
         assert_eq!(plan(&record(), &[], Some("10.9.9.9:1")).unwrap().servers[0].address, "10.9.9.9:1");
         let two = plan(&record(), &["A=10.0.0.1:1".into(), "b=10.0.0.7:1".into()], None).unwrap();
         assert_eq!((two.servers[1].name.as_str(), two.servers[1].address.as_str()), ("name-b", "10.0.0.7:1"));
         assert!(plan(&record(), &["b=10.0.0.7:1".into()], None).unwrap_err().contains("not among those"));
-        assert!(explained(&record(), &alone).contains("wants 2 of 3 voters"));
+        assert!(explained(&record(), &alone).contains("needs 2 of 3 voters"));
         assert!(explained(&record(), &alone).contains("its 2 entries"));
     }
 }

@@ -1,4 +1,4 @@
-//! `secure`: a datacenter that lets nobody in who does not belong, from nothing.
+//! `secure`: generates the TLS, gossip encryption and ACL configuration of a new datacenter.
 
 mod plan;
 
@@ -23,7 +23,7 @@ use types::SecretToken;
 const PLAN: &str = "datacenter.json";
 const CA: &str = "ca.pem";
 const CA_KEY: &str = "ca-key.pem";
-/// Where an agent's directory has its certificates: what stands beside `agent.hcl` would be taken for configuration.
+/// The subdirectory for an agent's certificates. Files next to `agent.hcl` would be treated as configuration.
 const TLS: &str = "tls";
 const TOKEN: &str = "management.token";
 const ENV: &str = "env";
@@ -73,42 +73,42 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     };
     let of = |flag, server| session.flags.list(flag).iter().map(move |text| (text.clone(), server));
     let added: Vec<(String, bool)> = of("add-server", true).chain(of("add-client", false)).collect();
-    let stored = stored(&dir)?;
+    let stored = load_plan(&dir)?;
     let given = !session.flags.list("server").is_empty() || !session.flags.list("client").is_empty();
     let mut plan = match stored {
-        Some(plan) if given => same(session, plan)?,
+        Some(plan) if given => check_same_agents(session, plan)?,
         Some(plan) => plan,
         None if !added.is_empty() => {
             return Err(Failure::new(format!(
-                "There is no {PLAN} in {}: -add-client and -add-server add to a datacenter that this command made",
+                "There is no {PLAN} in {}: -add-client and -add-server need a datacenter that this command generated",
                 dir.display()
             )));
         }
         None => {
             let plan = new_plan(session)?;
             make_dir(&dir)?;
-            keep(&dir, &plan)?;
+            save_plan(&dir, &plan)?;
             plan
         }
     };
     change_options(session, &dir, &mut plan)?;
-    let mut grown = plan.clone();
+    let mut extended = plan.clone();
     for (text, server) in added {
-        if let Some((name, address)) = grown.addition(&text, server).map_err(Failure::new)? {
-            grown.agents.push(Agent { name, address, server, added: server, token: new_secret()? });
+        if let Some((name, address)) = extended.addition(&text, server).map_err(Failure::new)? {
+            extended.agents.push(Agent { name, address, server, added: server, token: new_secret()? });
         }
     }
-    let mut made = authority(&dir, &plan)?;
-    for agent in grown.agents.split_off(plan.agents.len()) {
-        // Its token comes first: a directory whose agent is let in nowhere helps nobody.
-        admit(session, &dir, &plan, &agent)?;
+    let mut created = write_ca_and_credentials(&dir, &plan)?;
+    for agent in extended.agents.split_off(plan.agents.len()) {
+        // Create the token first, so that a failure leaves no configuration with an invalid token.
+        create_agent_token(session, &dir, &plan, &agent)?;
         plan.agents.push(agent);
-        keep(&dir, &plan)?;
+        save_plan(&dir, &plan)?;
     }
     for agent in &plan.agents {
-        made |= files_of(session, &dir, &plan, agent)?;
+        created |= write_agent_files(session, &dir, &plan, agent)?;
     }
-    if made {
+    if created {
         session.io.say(format!(
             "\nCopy each agent's directory to its machine, and start it there:\n    praetor agent -config-dir=.\n\
              Then, on the machine of a server:\n    . {}\n    praetor members",
@@ -132,7 +132,7 @@ fn change_options(session: &mut Context<'_, '_>, dir: &Path, plan: &mut Plan) ->
             ));
         }
     }
-    if changed { keep(dir, plan) } else { Ok(()) }
+    if changed { save_plan(dir, plan) } else { Ok(()) }
 }
 
 fn failed(what: &str, path: &Path) -> impl FnOnce(std::io::Error) -> Failure {
@@ -140,22 +140,22 @@ fn failed(what: &str, path: &Path) -> impl FnOnce(std::io::Error) -> Failure {
     move |e| Failure::new(os_error(&what, &e))
 }
 
-/// What an earlier run decided.
-fn stored(dir: &Path) -> Result<Option<Plan>, Failure> {
+/// Loads the plan saved by an earlier run.
+fn load_plan(dir: &Path) -> Result<Option<Plan>, Failure> {
     let path = dir.join(PLAN);
     let text = match fs::read_to_string(&path) {
         Ok(text) => text,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(e) => return Err(failed("open", &path)(e)),
     };
-    // The text of the error would show a part of the file.
+    // Report only the line number, because the error text could quote secrets from the file.
     serde_json::from_str(&text)
         .map(Some)
         .map_err(|e| Failure::new(format!("{} is damaged (line {})", path.display(), e.line())))
 }
 
-/// Replaces the plan in one step.
-fn keep(dir: &Path, plan: &Plan) -> Outcome {
+/// Saves the plan atomically.
+fn save_plan(dir: &Path, plan: &Plan) -> Outcome {
     let (path, new) = (dir.join(PLAN), dir.join(format!("{PLAN}.new")));
     let text = serde_json::to_string_pretty(plan).map_err(|e| Failure::new(e.to_string()))?;
     let _ = fs::remove_file(&new);
@@ -176,18 +176,18 @@ fn new_plan(session: &Context<'_, '_>) -> Result<Plan, Failure> {
     let mut agents = of(servers, true)?;
     agents.extend(of(flags.list("client"), false)?);
     let mut names = BTreeSet::new();
-    if let Some(twice) = agents.iter().find(|a| !names.insert(a.name.to_ascii_lowercase())) {
-        return Err(Failure::new(format!("Two agents are named {}", twice.name)));
+    if let Some(duplicate) = agents.iter().find(|a| !names.insert(a.name.to_ascii_lowercase())) {
+        return Err(Failure::new(format!("Two agents are named {}", duplicate.name)));
     }
     let mut addresses = BTreeSet::new();
-    if let Some(twice) = agents.iter().find(|a| !a.address.is_empty() && !addresses.insert(&a.address)) {
-        return Err(Failure::new(format!("Two agents have the address {}", twice.address)));
+    if let Some(duplicate) = agents.iter().find(|a| !a.address.is_empty() && !addresses.insert(&a.address)) {
+        return Err(Failure::new(format!("Two agents have the address {}", duplicate.address)));
     }
     let name = |flag: &str, default: &str| {
         let given = flags.given(flag).unwrap_or(default).to_lowercase();
-        let good = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c) || (flag == "domain" && c == '.');
-        if given.is_empty() || !given.chars().all(good) {
-            return Err(Failure::new(format!("-{flag}: {given:?} is no name")));
+        let is_valid = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c) || (flag == "domain" && c == '.');
+        if given.is_empty() || !given.chars().all(is_valid) {
+            return Err(Failure::new(format!("-{flag}: {given:?} is not a valid name")));
         }
         Ok(given)
     };
@@ -202,17 +202,17 @@ fn new_plan(session: &Context<'_, '_>) -> Result<Plan, Failure> {
     })
 }
 
-/// The stored plan, if the command line asks for the same.
-fn same(session: &Context<'_, '_>, stored: Plan) -> Result<Plan, Failure> {
-    let asked = new_plan(session)?;
-    let who = |plan: &Plan, server| {
+/// Returns the stored plan if the agents on the command line match it.
+fn check_same_agents(session: &Context<'_, '_>, stored: Plan) -> Result<Plan, Failure> {
+    let requested = new_plan(session)?;
+    let agents_of = |plan: &Plan, server| {
         let of = plan.agents.iter().filter(|a| a.server == server);
         of.map(|a| (a.name.clone(), a.address.clone())).collect::<BTreeSet<_>>()
     };
-    // Agents may have been added since.
+    // The stored plan may also have agents that were added later.
     let original = stored.servers().filter(|a| !a.added);
-    if !original.map(|a| (a.name.clone(), a.address.clone())).all(|a| who(&asked, true).contains(&a))
-        || [true, false].into_iter().any(|server| !who(&asked, server).is_subset(&who(&stored, server)))
+    if !original.map(|a| (a.name.clone(), a.address.clone())).all(|a| agents_of(&requested, true).contains(&a))
+        || [true, false].into_iter().any(|server| !agents_of(&requested, server).is_subset(&agents_of(&stored, server)))
     {
         return Err(Failure::new(
             "The directory holds a datacenter with other agents. Add agents with -add-client or -add-server",
@@ -222,7 +222,7 @@ fn same(session: &Context<'_, '_>, stored: Plan) -> Result<Plan, Failure> {
 }
 
 fn new_agent(text: &str, server: bool, number: usize) -> Result<Agent, Failure> {
-    let (name, address) = plan::named(text, server, number).map_err(Failure::new)?;
+    let (name, address) = plan::parse_agent(text, server, number).map_err(Failure::new)?;
     Ok(Agent { name, address, server, added: false, token: new_secret()? })
 }
 
@@ -242,8 +242,8 @@ fn make_dir(dir: &Path) -> Outcome {
     platform::fs::create_dirs(dir, 0o700).map_err(failed("mkdir", dir))
 }
 
-/// Writes a file that is not there yet. Answers whether it was written.
-fn add(path: &Path, text: &str, mode: u32) -> Result<bool, Failure> {
+/// Writes a file unless it exists. Returns whether it was written.
+fn write_if_missing(path: &Path, text: &str, mode: u32) -> Result<bool, Failure> {
     match tls::write(path, text, mode) {
         Ok(()) => Ok(true),
         Err(e) if e.kind() == std::io::ErrorKind::AlreadyExists => Ok(false),
@@ -251,14 +251,14 @@ fn add(path: &Path, text: &str, mode: u32) -> Result<bool, Failure> {
     }
 }
 
-/// The authority, and what lets an operator in.
-fn authority(dir: &Path, plan: &Plan) -> Result<bool, Failure> {
+/// Creates the CA, the management token file and the `env` script, if missing. Returns whether anything was written.
+fn write_ca_and_credentials(dir: &Path, plan: &Plan) -> Result<bool, Failure> {
     let (ca, key) = (dir.join(CA), dir.join(CA_KEY));
-    let mut made = false;
+    let mut created = false;
     match (ca.exists(), key.exists()) {
         (true, true) => {}
         (false, false) => {
-            let wanted = AgentCa {
+            let spec = AgentCa {
                 domain: &plan.domain,
                 common_name: "",
                 cluster_id: "",
@@ -267,33 +267,34 @@ fn authority(dir: &Path, plan: &Plan) -> Result<bool, Failure> {
                 serial: tls::serial()?,
                 now: tls::now(),
             };
-            let issued = agent_ca(&tls::key()?, &wanted).map_err(|e| Failure::new(e.to_string()))?;
-            // The key first: with it alone the next run says what is wrong, and no agent has trusted the other half.
-            add(&key, issued.key_pem.expose(), KEY_MODE)?;
-            made = add(&ca, &issued.cert_pem, CERT_MODE)?;
+            let issued = agent_ca(&tls::key()?, &spec).map_err(|e| Failure::new(e.to_string()))?;
+            // Write the key first. After an interruption the next run reports the missing certificate, and no agent trusts a CA
+            // whose key is lost.
+            write_if_missing(&key, issued.key_pem.expose(), KEY_MODE)?;
+            created = write_if_missing(&ca, &issued.cert_pem, CERT_MODE)?;
         }
-        (there, _) => {
-            let missing = if there { &key } else { &ca };
+        (has_cert, _) => {
+            let missing = if has_cert { &key } else { &ca };
             return Err(Failure::new(format!(
-                "{} is missing, which belongs to the other file of the authority. Bring it back, or begin in a new directory",
+                "{} is missing, and the CA needs both its certificate and its key. Restore it, or start in a new directory",
                 missing.display()
             )));
         }
     }
-    made |= add(&dir.join(TOKEN), &format!("{}\n", plan.management.expose()), KEY_MODE)?;
-    let whole = fs::canonicalize(dir).map_err(failed("open", dir))?;
+    created |= write_if_missing(&dir.join(TOKEN), &format!("{}\n", plan.management.expose()), KEY_MODE)?;
+    let absolute = fs::canonicalize(dir).map_err(failed("open", dir))?;
     let quoted = |path: PathBuf| format!("'{}'", path.display().to_string().replace('\'', r"'\''"));
     let url = plan.servers().next().map(Agent::url).unwrap_or_default();
     let text = format!(
         "export CONSUL_HTTP_ADDR={url}\nexport CONSUL_CACERT={}\nexport CONSUL_HTTP_TOKEN_FILE={}\n",
-        quoted(whole.join(CA)),
-        quoted(whole.join(TOKEN))
+        quoted(absolute.join(CA)),
+        quoted(absolute.join(TOKEN))
     );
-    Ok(made | add(&dir.join(ENV), &text, CERT_MODE)?)
+    Ok(created | write_if_missing(&dir.join(ENV), &text, CERT_MODE)?)
 }
 
-/// Makes the token of a new agent in the running datacenter.
-fn admit(session: &mut Context<'_, '_>, dir: &Path, plan: &Plan, agent: &Agent) -> Outcome {
+/// Creates a new agent's token in the running datacenter.
+fn create_agent_token(session: &mut Context<'_, '_>, dir: &Path, plan: &Plan, agent: &Agent) -> Outcome {
     let url = plan.servers().next().map(Agent::url).unwrap_or_default();
     let (ca, token) = (dir.join(CA).display().to_string(), dir.join(TOKEN).display().to_string());
     let own = |name: &str| match name {
@@ -303,7 +304,7 @@ fn admit(session: &mut Context<'_, '_>, dir: &Path, plan: &Plan, agent: &Agent) 
         _ => None,
     };
     let (flags, env) = (&session.flags, session.env);
-    // Flags count, the environment does not: it may be that of another datacenter.
+    // Honour flags but not the `CONSUL_*` variables, which may point to another datacenter.
     let (has_token, system) =
         (flags.given("token").is_some(), |name: &str| env.get(name).filter(|_| name.starts_with("SSL_")));
     let flag =
@@ -317,28 +318,28 @@ fn admit(session: &mut Context<'_, '_>, dir: &Path, plan: &Plan, agent: &Agent) 
         "TemplatedPolicies": [{ "TemplateName": "builtin/dns" }],
     });
     client.put("/v1/acl/token", blocking::Params::new(), body.to_string()).map_err(|e| Failure {
-        hint: Some("The datacenter must run. -http-addr=https://ADDRESS:8501 names an agent that can be reached from here.".into()),
-        ..Failure::request(format!("Failed to make the token of {}", agent.name))(e)
+        hint: Some("The datacenter must be running. Select a reachable agent with -http-addr=https://ADDRESS:8501.".into()),
+        ..Failure::request(format!("Failed to create the token of {}", agent.name))(e)
     })?;
     Ok(())
 }
 
-/// The directory of an agent. Answers whether something was missing there.
-fn files_of(session: &mut Context<'_, '_>, dir: &Path, plan: &Plan, agent: &Agent) -> Result<bool, Failure> {
+/// Creates the missing files in an agent's directory. Returns whether anything was written.
+fn write_agent_files(session: &mut Context<'_, '_>, dir: &Path, plan: &Plan, agent: &Agent) -> Result<bool, Failure> {
     let own = dir.join(&agent.name);
     make_dir(&own)?;
-    let mut made = add(&own.join("agent.hcl"), &plan.configuration(agent), KEY_MODE)?;
+    let mut created = write_if_missing(&own.join("agent.hcl"), &plan.configuration(agent), KEY_MODE)?;
     let read = |name: &str| fs::read_to_string(dir.join(name)).map_err(failed("open", &dir.join(name)));
     let ca = read(CA)?;
     let tls_dir = own.join(TLS);
     make_dir(&tls_dir)?;
-    made |= add(&tls_dir.join(CA), &ca, CERT_MODE)?;
+    created |= write_if_missing(&tls_dir.join(CA), &ca, CERT_MODE)?;
     let (cert, key) = (tls_dir.join("cert.pem"), tls_dir.join("key.pem"));
     if !cert.exists() || !key.exists() {
         let is_address = agent.address.parse::<std::net::IpAddr>().is_ok();
         let address = Some(agent.address.clone()).filter(|a| !a.is_empty());
         let (addresses, hosts): (Vec<_>, Vec<_>) = address.into_iter().partition(|_| is_address);
-        let wanted = AgentCert {
+        let spec = AgentCert {
             role: if agent.server { Role::Server } else { Role::Client },
             datacenter: &plan.datacenter,
             domain: &plan.domain,
@@ -349,17 +350,17 @@ fn files_of(session: &mut Context<'_, '_>, dir: &Path, plan: &Plan, agent: &Agen
             serial: tls::serial()?,
             now: tls::now(),
         };
-        let issued = agent_cert(&tls::key()?, &ca, &read(CA_KEY)?, &wanted)
+        let issued = agent_cert(&tls::key()?, &ca, &read(CA_KEY)?, &spec)
             .map_err(|e| Failure::new(e.to_string()))?;
-        // Half a pair is of no use.
+        // Remove a leftover certificate or key, which would not match the new pair.
         for old in [&cert, &key] {
             let _ = fs::remove_file(old);
         }
-        add(&key, issued.key_pem.expose(), KEY_MODE)?;
-        made |= add(&cert, &issued.cert_pem, CERT_MODE)?;
+        write_if_missing(&key, issued.key_pem.expose(), KEY_MODE)?;
+        created |= write_if_missing(&cert, &issued.cert_pem, CERT_MODE)?;
     }
-    if made {
+    if created {
         session.io.say(format!("==> Made {}", own.display()));
     }
-    Ok(made)
+    Ok(created)
 }

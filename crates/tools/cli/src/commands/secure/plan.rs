@@ -1,11 +1,11 @@
-//! Who is in a datacenter and what they know of each other, as `datacenter.json` keeps it, and the configuration of each agent.
+//! The agents and secrets of a datacenter, as stored in `datacenter.json`, and each agent's configuration.
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::net::IpAddr;
 use types::SecretToken;
 
-/// Where agents answer over TLS.
+/// The agents' HTTPS port.
 pub(super) const HTTPS: u16 = 8501;
 /// The gRPC port with TLS, which servers open by default.
 const GRPC_TLS: u16 = 8503;
@@ -15,9 +15,9 @@ const GRPC_TLS: u16 = 8503;
 pub(super) struct Plan {
     pub(super) datacenter: String,
     pub(super) domain: String,
-    /// `encrypt` of all agents.
+    /// The gossip encryption key.
     pub(super) gossip_key: SecretToken,
-    /// Secret of the token that may do everything.
+    /// The secret of the management token.
     pub(super) management: SecretToken,
     pub(super) agents: Vec<Agent>,
     /// Whether client agents open the gRPC port.
@@ -31,23 +31,23 @@ pub(super) struct Plan {
 /// One agent.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct Agent {
-    /// Its node's name, and the name of its directory.
+    /// The node name, which is also the name of the agent's directory.
     pub(super) name: String,
-    /// IP address or host name, `""` where the agent finds its address itself.
+    /// The IP address or host name. Empty if the agent detects its own address.
     pub(super) address: String,
     pub(super) server: bool,
     /// A server that was added to the running datacenter. It takes no part in bootstrapping.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) added: bool,
-    /// Secret of its token.
+    /// The secret of the agent's token.
     pub(super) token: SecretToken,
 }
 
-/// An agent as the command line names it: `ADDRESS`, `NAME` or `NAME=ADDRESS`.
+/// Parses an agent argument: `ADDRESS`, `NAME` or `NAME=ADDRESS`.
 ///
 /// # Errors
-/// A name that is none, or an address with what does not belong there.
-pub(super) fn named(text: &str, server: bool, number: usize) -> Result<(String, String), String> {
+/// The name or address is invalid.
+pub(super) fn parse_agent(text: &str, server: bool, number: usize) -> Result<(String, String), String> {
     let (name, address) = match text.split_once('=') {
         Some((name, address)) => (name.to_owned(), address),
         None if server || text.parse::<IpAddr>().is_ok() => {
@@ -57,13 +57,13 @@ pub(super) fn named(text: &str, server: bool, number: usize) -> Result<(String, 
     };
     let letter = |c: char| c.is_ascii_alphanumeric() || c == '-';
     if name.is_empty() || name.len() > 63 || !name.chars().all(letter) || name.starts_with('-') {
-        return Err(format!("{name:?} is no name of a node: 1 to 63 letters, digits and dashes"));
+        return Err(format!("{name:?} is not a valid node name: use 1 to 63 letters, digits and dashes"));
     }
     let in_host = |c: char| c.is_ascii_alphanumeric() || "-.".contains(c);
     let is_host = !address.is_empty() && address.chars().all(in_host) && !address.starts_with('-');
     let missing = address.is_empty() && !server && !text.ends_with('=');
     if !missing && !is_host && address.parse::<IpAddr>().is_err() {
-        return Err(format!("{address:?} is no address: an IP address or a host name without a port"));
+        return Err(format!("{address:?} is not a valid address: use an IP address or a host name without a port"));
     }
     Ok((name, address.to_owned()))
 }
@@ -73,35 +73,34 @@ impl Agent {
         self.address.parse().ok()
     }
 
-    /// Where its API is for programs of its machine. Several agents of one machine have loopback addresses of their own.
+    /// Returns the loopback address of the agent's API. Agents that share a host have different loopback addresses.
     pub(super) fn local_address(&self) -> IpAddr {
         self.ip().filter(IpAddr::is_loopback).unwrap_or(IpAddr::from([127, 0, 0, 1]))
     }
 
-    /// `https://…` of its API.
+    /// Returns the HTTPS URL of the agent's API.
     pub(super) fn url(&self) -> String {
         format!("https://{}", std::net::SocketAddr::from((self.local_address(), HTTPS)))
     }
 }
 
 impl Plan {
-    /// The servers.
     pub(super) fn servers(&self) -> impl Iterator<Item = &Agent> {
         self.agents.iter().filter(|a| a.server)
     }
 
-    /// The name and address of an agent to add; `None` if it exists.
+    /// Parses the name and address of an agent to add. Returns `None` if the agent already exists.
     ///
     /// # Errors
-    /// It is invalid, or another agent has its name or address.
+    /// The argument is invalid, or another agent has the same name or address.
     pub(super) fn addition(&self, text: &str, server: bool) -> Result<Option<(String, String)>, String> {
         let by_name = |name: &str| self.agents.iter().find(|a| a.name.eq_ignore_ascii_case(name));
         let mut number = self.agents.iter().filter(|a| a.server == server).count() + 1;
-        let (mut name, address) = named(text, server, number)?;
+        let (mut name, address) = parse_agent(text, server, number)?;
         let is_named = address != text;
         while !is_named && by_name(&name).is_some() {
             number += 1;
-            (name, _) = named(text, server, number)?;
+            (name, _) = parse_agent(text, server, number)?;
         }
         let by_address = || self.agents.iter().find(|a| !address.is_empty() && a.address == address);
         let Some(other) = by_name(&name).or_else(by_address) else { return Ok(Some((name, address))) };
@@ -114,11 +113,11 @@ impl Plan {
         Ok(None)
     }
 
-    /// The configuration of an agent, which finds its other files beside it.
+    /// Renders an agent's configuration. File paths are relative to the agent's directory.
     pub(super) fn configuration(&self, agent: &Agent) -> String {
         let text = |text: &str| json!(text).to_string();
         let mut out = format!(
-            "# Secrets are in here: keep this file readable by the agent alone.\n\
+            "# This file contains secrets: keep it readable only by the agent.\n\
              datacenter = {}\nnode_name  = {}\nserver     = {}\n",
             text(&self.datacenter),
             text(&agent.name),
@@ -147,7 +146,7 @@ impl Plan {
         }
         out += "\ntls {\n  defaults {\n    ca_file         = \"tls/ca.pem\"\n    cert_file       = \"tls/cert.pem\"\n    \
                 key_file        = \"tls/key.pem\"\n    verify_incoming = true\n    verify_outgoing = true\n  }\n  \
-                # Callers of the API show a token, not a certificate.\n  https { verify_incoming = false }\n  \
+                # API clients authenticate with a token, not a certificate.\n  https { verify_incoming = false }\n  \
                 grpc { verify_incoming = false }\n  internal_rpc { verify_server_hostname = true }\n}\n";
         out += "\nacl {\n  enabled                  = true\n  default_policy           = \"deny\"\n  \
                 enable_token_persistence = true\n  tokens {\n";
@@ -170,18 +169,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn agents_are_named_by_what_was_given() {
-        let named = |text, server| named(text, server, 2).map_err(|_bad| ());
+    fn agent_arguments_are_parsed() {
+        let parse_agent = |text, server| parse_agent(text, server, 2).map_err(|_bad| ());
         let both = |name: &str, address: &str| Ok((name.to_owned(), address.to_owned()));
-        assert_eq!(named("10.0.0.1", true), both("server-2", "10.0.0.1"));
-        assert_eq!(named("::1", false), both("client-2", "::1"));
-        assert_eq!(named("db.example.com", true), both("server-2", "db.example.com"));
-        assert_eq!(named("web-1", false), both("web-1", ""));
-        assert_eq!(named("web-1=10.0.0.9", false), both("web-1", "10.0.0.9"));
+        assert_eq!(parse_agent("10.0.0.1", true), both("server-2", "10.0.0.1"));
+        assert_eq!(parse_agent("::1", false), both("client-2", "::1"));
+        assert_eq!(parse_agent("db.example.com", true), both("server-2", "db.example.com"));
+        assert_eq!(parse_agent("web-1", false), both("web-1", ""));
+        assert_eq!(parse_agent("web-1=10.0.0.9", false), both("web-1", "10.0.0.9"));
         for bad in ["", "=", "a b", "../up=10.0.0.1", "web=", "web=10.0.0.1:8301", "-x", "a=\"b"] {
-            assert_eq!(named(bad, false), Err(()), "{bad:?}");
+            assert_eq!(parse_agent(bad, false), Err(()), "{bad:?}");
         }
-        assert_eq!(named("", true), Err(()));
+        assert_eq!(parse_agent("", true), Err(()));
     }
 
     #[test]

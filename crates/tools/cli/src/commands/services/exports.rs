@@ -60,7 +60,7 @@ fn export(session: &mut Context<'_, '_>) -> Outcome {
         return Err(Failure::new("Missing the required -consumer-peers or -consumer-partitions flag"));
     }
     let client = session.client()?;
-    // A partition has one at most, which is called like it.
+    // A partition has at most one `exported-services` entry, which is named after it.
     let found: Vec<Value> = client
         .get("/v1/config/exported-services", client.scoped(Params::new()))
         .and_then(|answer| answer.json())
@@ -83,18 +83,18 @@ fn export(session: &mut Context<'_, '_>) -> Outcome {
     Ok(())
 }
 
-/// Adds those who may use a service, if they are not there yet.
+/// Adds consumers to an exported service, skipping duplicates.
 fn add(entry: &mut Value, namespace: &str, service: &str, consumers: &[(&str, &str)]) {
     if !entry["Services"].is_array() {
         entry["Services"] = json!([]);
     }
     let Some(services) = entry["Services"].as_array_mut() else { return };
     let text = |of: &Value, key: &str| of[key].as_str().unwrap_or_default().to_owned();
-    let is_it = |s: &Value| {
+    let is_match = |s: &Value| {
         let its = Some(text(s, "Namespace")).filter(|n| !n.is_empty());
         text(s, "Name") == service && its.as_deref().unwrap_or(DEFAULT) == namespace
     };
-    let at = services.iter().position(is_it).unwrap_or_else(|| {
+    let at = services.iter().position(is_match).unwrap_or_else(|| {
         let mut new = json!({ "Name": service, "Consumers": [] });
         if namespace != DEFAULT {
             new["Namespace"] = namespace.into();
@@ -138,7 +138,7 @@ fn list(session: &mut Context<'_, '_>, kind: &str, table: fn(&[Value]) -> String
     format.show(session, &answer, |all: &Vec<Value>, _| table(all))
 }
 
-/// Owners and partitions have columns where there are any.
+/// Formats exported services. The tenancy and consumer partition columns appear only if a row uses one.
 fn table(all: &[Value]) -> String {
     let text = |of: &Value, key: &str| of[key].as_str().unwrap_or(DEFAULT).to_owned();
     let names = |row: &Value, key: &str| {
@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_may_already_stays_and_nobody_is_there_twice() {
+    fn consumers_are_kept_and_not_duplicated() {
         let mut entry = json!({ "Services": [{ "Name": "web", "Consumers": [{ "Peer": "a" }] }] });
         add(&mut entry, DEFAULT, "web", &[("Peer", "a, b"), ("Partition", "")]);
         add(&mut entry, "team", "web", &[("Peer", ""), ("Partition", "p,p")]);
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_have_a_column_where_there_are_any() {
+    fn partition_columns_appear_only_if_used() {
         let of = |consumers: Value| json!({ "Service": "web", "Consumers": consumers });
         assert_eq!(table(&[of(json!({ "Peers": ["a", "b"] }))]), "Service  Consumer Peers\nweb      a, b");
         let wide = table(&[of(json!({ "Partitions": ["p"] }))]);

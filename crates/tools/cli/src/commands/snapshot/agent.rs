@@ -17,11 +17,11 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// Wait before contending again, in which another instance can take over.
+/// The delay before contending for the lock again, so that another instance can take over.
 const PAUSE: Duration = Duration::from_secs(5);
 /// Timeout for giving up the lock; otherwise the session expires.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Failed reads of the lock in a row that the leader rides out.
+/// The number of consecutive failed lock reads that the leader tolerates.
 const WATCH_RETRIES: u32 = 10;
 
 pub(crate) static COMMAND: Command = Command {
@@ -66,7 +66,7 @@ const fn flags() -> [Flag; KEYS.len() + OTHER_FLAGS.len()] {
 fn run(session: &mut Context<'_, '_>) -> Outcome {
     session.at_most(0)?;
     let flags = &session.flags;
-    // A bare command would start to fill the working directory with the cluster's secrets.
+    // Require a flag: the defaults would write snapshots, which contain secrets, to the working directory.
     if COMMAND.all_flags().iter().all(|flag| flags.list(flag.name).is_empty()) {
         return Err(Failure::new(
             "Give -config-file, -config-dir or a destination such as -local-path. See -help for all options.",
@@ -134,7 +134,7 @@ impl Agent<'_> {
         }
     }
 
-    /// One login and one session, from contending to stepping down. Returns false after a signal.
+    /// Runs one election term with its own login and session. Returns false after a signal.
     async fn term(&mut self, registration: &mut Registration<'_>) -> bool {
         let Self { config, backups, env, tasks, signals } = self;
         let connected = async {
@@ -184,7 +184,7 @@ async fn contend(config: &Config, backups: &Backups<'_>, client: &Client, signal
             if let Some(reason) = &reason {
                 tracing::warn!(target: "backup", reason, "Not the leader");
             }
-            // Unlike the end of the session, a release imposes no lock delay on the successor.
+            // Release the lock explicitly, because ending the session would impose a lock delay on the successor.
             let release = async {
                 lock.abandon(&kv).await;
                 kv.destroy().await;
@@ -203,7 +203,7 @@ async fn contend(config: &Config, backups: &Backups<'_>, client: &Client, signal
 /// Returns why this instance is not, or no longer, the leader.
 async fn lead(config: &Config, backups: &Backups<'_>, client: &Client, kv: &Kv<'_>, lock: &Claim) -> String {
     tracing::info!(target: "backup", "Waiting to obtain leadership...");
-    // A free lock is acquired at once.
+    // A free lock is acquired immediately, so a delay means that this instance is a standby.
     let standby = async {
         sleep(PAUSE).await;
         backups.stand_by();

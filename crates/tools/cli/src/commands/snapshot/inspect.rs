@@ -1,4 +1,4 @@
-//! `snapshot inspect` and `snapshot decode`: what an archive holds, without an agent.
+//! `snapshot inspect` and `snapshot decode`, which read an archive without an agent.
 
 use super::transfer::{file_argument, progress};
 use crate::{
@@ -46,7 +46,7 @@ pub(crate) static DECODE: Command = Command {
     run: decode,
 };
 
-/// The state of an archive, verified, in a file without a name.
+/// Verifies an archive and extracts its state to an unnamed temporary file.
 fn open(path: &Path) -> Result<(Meta, File), Failure> {
     let file = File::open(path).map_err(|e| {
         Failure::new(format!(
@@ -63,7 +63,7 @@ fn open(path: &Path) -> Result<(Meta, File), Failure> {
         let json = text_file(&beside.display().to_string()).map_err(|e| bad(e.to_string()))?;
         return Ok((Meta::from_json(json.as_bytes()).map_err(|e| bad(e.to_string()))?, file));
     }
-    let mut state = scratch(path).map_err(|e| bad(format!("no room to unpack it: {}", os_words(&e))))?;
+    let mut state = scratch(path).map_err(|e| bad(format!("cannot create a temporary file to unpack it: {}", os_words(&e))))?;
     let file = progress("Verifying", file.metadata().map_or(0, |m| m.len())).wrap_read(file);
     let meta =
         archive::read(BufReader::new(file), Limits::default(), &mut state).map_err(|e| bad(e.to_string()))?;
@@ -71,7 +71,7 @@ fn open(path: &Path) -> Result<(Meta, File), Failure> {
     Ok((meta, state))
 }
 
-/// A file in the directory of temporary files that goes when it is closed.
+/// Creates an unnamed file in the temporary directory, or else next to `beside`.
 fn scratch(beside: &Path) -> io::Result<File> {
     let name = format!("praetor-{}-{:016x}.state", std::process::id(), rand::random::<u64>());
     let dirs = [std::env::temp_dir(), beside.parent().map(Path::to_owned).unwrap_or_default()];
@@ -136,13 +136,13 @@ struct Report<'a> {
     losses: Vec<Loss>,
 }
 
-/// Counts by name.
+/// The total size and number of records, by name.
 #[derive(Default)]
 struct Counts(BTreeMap<String, (u64, u64)>);
 
 impl Counts {
     fn add(&mut self, name: &str, bytes: u64) {
-        // Most names are there already.
+        // Look up before inserting, to avoid allocating the name in the common case.
         let (sum, count) = match self.0.get_mut(name) {
             Some(slot) => slot,
             None => self.0.entry(name.to_owned()).or_default(),
@@ -150,7 +150,7 @@ impl Counts {
         (*sum, *count) = (*sum + bytes, *count + 1);
     }
 
-    /// The largest first.
+    /// Returns the statistics, largest first, and the total size.
     fn sorted(self) -> (Vec<Stat>, u64) {
         let mut all: Vec<Stat> =
             self.0.into_iter().map(|(name, (sum, count))| Stat { name, sum, count }).collect();
@@ -229,7 +229,7 @@ fn table(title: &str, stats: &[Stat], total: u64) -> String {
     columns(&rows)
 }
 
-/// `12B`, `3.4KB`, `5MB`.
+/// Formats a size as `12B`, `3.4KB` or `5MB`.
 fn bytes(n: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KB", "MB", "GB", "TB"];
     let (mut value, mut unit) = (n as f64, 0);
@@ -265,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_as_a_human_reads_them() {
+    fn sizes_are_human_readable() {
         let shown = [0, 12, 1023, 1024, 3482, 5 << 20].map(bytes);
         assert_eq!(shown, ["0B", "12B", "1023B", "1KB", "3.4KB", "5MB"]);
     }

@@ -47,7 +47,7 @@ pub(crate) static RESTORE: Command = Command {
     run: restore,
 };
 
-/// The one argument.
+/// Returns the required file argument.
 pub(super) fn file_argument(session: &Context<'_, '_>) -> Result<PathBuf, Failure> {
     match session.flags.args.as_slice() {
         [] => Err(Failure::with_help("Missing FILE argument")),
@@ -78,10 +78,10 @@ struct AgentConfig {
     version: String,
 }
 
-/// The name with parts of the agent's own names before its extension.
-fn named(file: &Path, wanted: &str, agent: &AgentSelf) -> Result<PathBuf, String> {
+/// Inserts the agent attributes selected by `-append-filename` before the file's extension.
+fn append_filename(file: &Path, attributes: &str, agent: &AgentSelf) -> Result<PathBuf, String> {
     let mut name = file.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-    for part in wanted.split(',').map(str::trim).filter(|p| !p.is_empty()) {
+    for part in attributes.split(',').map(str::trim).filter(|p| !p.is_empty()) {
         let value = match part {
             "version" => agent.config.version.clone(),
             "dc" => agent.config.datacenter.clone(),
@@ -91,7 +91,7 @@ fn named(file: &Path, wanted: &str, agent: &AgentSelf) -> Result<PathBuf, String
                 raft.unwrap_or("client").to_lowercase()
             }
             other => {
-                return Err(format!("-append-filename {other:?}: there are version, dc, node and status"));
+                return Err(format!("-append-filename {other:?}: valid values are version, dc, node and status"));
             }
         };
         name.push('-');
@@ -107,13 +107,13 @@ fn named(file: &Path, wanted: &str, agent: &AgentSelf) -> Result<PathBuf, String
 fn save(session: &mut Context<'_, '_>) -> Outcome {
     let mut file = file_argument(session)?;
     let client = session.client()?;
-    let wanted = session.flags.text("append-filename").to_owned();
-    if !wanted.is_empty() {
+    let attributes = session.flags.text("append-filename").to_owned();
+    if !attributes.is_empty() {
         let agent: AgentSelf = client
             .get("/v1/agent/self", Params::new())
             .and_then(|a| a.json())
             .map_err(Failure::request("Error saving snapshot"))?;
-        file = named(&file, &wanted, &agent).map_err(Failure::new)?;
+        file = append_filename(&file, &attributes, &agent).map_err(Failure::new)?;
     }
     let unverified = PathBuf::from(format!("{}.unverified", file.display()));
     let open = platform::fs::create(&unverified, Existing::Truncate, 0o600);
@@ -148,7 +148,7 @@ fn save(session: &mut Context<'_, '_>) -> Outcome {
         Ok(meta)
     })();
     if saved.is_err() {
-        // What is not a snapshot should not look like one; it may be gone already.
+        // Remove the unverified file, if it still exists, so that it is not mistaken for a snapshot.
         let _ = std::fs::remove_file(&unverified);
     }
     session.io.say(format!("Saved and verified snapshot to index {}", saved?.index));

@@ -5,38 +5,38 @@ mod plans;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Listener of everything that the machine redirects.
-const REDIRECTED: &str = "outbound_listener";
+/// The name prefix of the transparent proxy's outbound listener.
+const OUTBOUND_LISTENER: &str = "outbound_listener";
 
-/// Where an application reaches another service.
+/// An upstream of the proxy.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct Upstream {
-    /// Its name among those of the proxy; `""` where it is found by address.
+    /// The upstream's Envoy ID. Empty for a transparent proxy upstream, which is matched by address.
     pub(super) id: String,
-    /// Addresses by which redirected connections find it.
+    /// The destination addresses of a transparent proxy upstream.
     pub(super) addresses: Vec<String>,
-    /// Clusters that it leads to.
+    /// The clusters that the upstream routes to.
     pub(super) clusters: BTreeSet<String>,
-    /// The resource with its routes, if they have one of their own, and whether it is there.
+    /// The name of the upstream's RDS route configuration, if it uses one, and whether the proxy has received it.
     pub(super) route: Option<(String, bool)>,
 }
 
-/// Everything that was read.
+/// A parsed config dump.
 #[derive(Default, Debug)]
 pub(super) struct Dump {
     pub(super) upstreams: Vec<Upstream>,
-    /// What the proxy refused and why.
+    /// The resources that the proxy rejected, with the errors.
     pub(super) refused: Vec<String>,
-    /// Clusters, with those that they are made of.
+    /// The clusters by name, each with its members if it is an aggregate cluster.
     clusters: BTreeMap<String, Vec<String>>,
 }
 
-/// How an instance is seen by the proxy.
+/// The endpoint statistics of a cluster.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(super) struct Hosts {
     pub(super) all: usize,
     pub(super) healthy: usize,
-    /// Connections that failed.
+    /// The number of failed connections.
     pub(super) failures: u64,
 }
 
@@ -48,8 +48,8 @@ fn list<'a>(of: &'a Json, name: &str) -> impl Iterator<Item = &'a Json> {
     of[name].as_array().into_iter().flatten()
 }
 
-/// Names of clusters that a filter or a route leads to, wherever they stand.
-fn leads_to(value: &Json, out: &mut BTreeSet<String>) {
+/// Recursively collects the destination clusters of a filter or route.
+fn collect_clusters(value: &Json, out: &mut BTreeSet<String>) {
     match value {
         Json::Object(fields) => {
             for (name, value) in fields {
@@ -60,13 +60,13 @@ fn leads_to(value: &Json, out: &mut BTreeSet<String>) {
                     ("weighted_clusters", shares) => {
                         out.extend(list(shares, "clusters").map(|share| text(share, "name").to_owned()));
                     }
-                    // What filters ask on the way is not where the call goes.
+                    // Clusters that HTTP filters and access logs call are not destinations of the request.
                     ("http_filters" | "access_log", _) => {}
-                    _ => leads_to(value, out),
+                    _ => collect_clusters(value, out),
                 }
             }
         }
-        Json::Array(values) => values.iter().for_each(|value| leads_to(value, out)),
+        Json::Array(values) => values.iter().for_each(|value| collect_clusters(value, out)),
         _ => {}
     }
 }
@@ -101,14 +101,14 @@ impl Dump {
             }
             let parts = part.as_object().into_iter().flatten().filter_map(|(_, list)| list.as_array());
             for refused in parts.flatten().filter(|entry| entry["error_state"].is_object()) {
-                let (name, why) = (named(refused), text(&refused["error_state"], "details"));
-                out.refused.push(format!("{name}: {why}"));
+                let (name, details) = (resource_name(refused), text(&refused["error_state"], "details"));
+                out.refused.push(format!("{name}: {details}"));
             }
         }
         for listener in listeners.into_iter().filter(|l| text(l, "traffic_direction") == "OUTBOUND") {
             let name = text(listener, "name");
             let chains = list(listener, "filter_chains");
-            if name.starts_with(REDIRECTED) {
+            if name.starts_with(OUTBOUND_LISTENER) {
                 for chain in chains {
                     let mut upstream = upstream(String::new(), chain, &routes);
                     let ranges = list(&chain["filter_chain_match"], "prefix_ranges");
@@ -127,7 +127,7 @@ impl Dump {
         self.clusters.contains_key(cluster)
     }
 
-    /// A cluster, or those that it is made of.
+    /// Returns the members of an aggregate cluster, or else the cluster itself.
     pub(super) fn members<'a>(&'a self, cluster: &'a str) -> Vec<&'a str> {
         match self.clusters.get(cluster) {
             Some(members) if !members.is_empty() => members.iter().map(String::as_str).collect(),
@@ -136,40 +136,40 @@ impl Dump {
     }
 }
 
-fn named(entry: &Json) -> String {
+fn resource_name(entry: &Json) -> String {
     let failed = &entry["error_state"]["failed_configuration"];
     let names = [text(entry, "name"), text(failed, "name"), text(failed, "cluster_name")];
     names.into_iter().find(|name| !name.is_empty()).unwrap_or("a resource").to_owned()
 }
 
-/// The name of an upstream is that of its listener without the place.
+/// Returns an upstream's ID, which is its listener's name without the address suffix.
 fn id(listener: &Json) -> &str {
     let (name, address) = (text(listener, "name"), &listener["address"]);
-    let place = match text(&address["pipe"], "path") {
+    let suffix = match text(&address["pipe"], "path") {
         "" => {
             let at = &address["socket_address"];
             format!(":{}:{}", text(at, "address"), at["port_value"])
         }
         path => format!(":{path}"),
     };
-    name.strip_suffix(place.as_str()).unwrap_or(name)
+    name.strip_suffix(suffix.as_str()).unwrap_or(name)
 }
 
 fn upstream(id: String, chain: &Json, routes: &BTreeMap<&str, &Json>) -> Upstream {
     let mut out = Upstream { id, ..Upstream::default() };
     for filter in list(chain, "filters").map(|f| &f["typed_config"]) {
-        leads_to(filter, &mut out.clusters);
+        collect_clusters(filter, &mut out.clusters);
         let route = text(&filter["rds"], "route_config_name");
         if !route.is_empty() {
             let found = routes.get(route);
-            found.into_iter().for_each(|found| leads_to(found, &mut out.clusters));
+            found.into_iter().for_each(|found| collect_clusters(found, &mut out.clusters));
             out.route = Some((route.to_owned(), found.is_some()));
         }
     }
     out
 }
 
-/// Reads `/clusters?format=json`: the instances of each cluster.
+/// Parses `/clusters?format=json` into the endpoint statistics of each cluster.
 pub(super) fn hosts(clusters: &Json) -> BTreeMap<String, Hosts> {
     let each = list(clusters, "cluster_statuses").map(|cluster| {
         let mut out = Hosts::default();
@@ -188,15 +188,16 @@ pub(super) fn hosts(clusters: &Json) -> BTreeMap<String, Hosts> {
     each.collect()
 }
 
-/// Reads `/certs`: which certificates ended before `now`, a time as Envoy writes it. `None` when there are none at all.
-pub(super) fn ended(certificates: &Json, now: &str) -> Option<(bool, bool)> {
+/// Parses `/certs` and returns whether a CA certificate and whether a leaf certificate has expired, or `None` without certificates.
+/// `now` is in Envoy's time format.
+pub(super) fn expired(certificates: &Json, now: &str) -> Option<(bool, bool)> {
     let all: Vec<&Json> = list(certificates, "certificates").collect();
-    let over = |part: &str| {
-        let ends = all.iter().flat_map(|c| list(c, part)).map(|c| text(c, "expiration_time"));
-        ends.filter(|end| !end.is_empty()).any(|end| end < now)
+    let has_expired = |part: &str| {
+        let expiries = all.iter().flat_map(|c| list(c, part)).map(|c| text(c, "expiration_time"));
+        expiries.filter(|expiry| !expiry.is_empty()).any(|expiry| expiry < now)
     };
     let any = all.iter().any(|c| list(c, "cert_chain").next().is_some());
-    any.then(|| (over("ca_cert"), over("cert_chain")))
+    any.then(|| (has_expired("ca_cert"), has_expired("cert_chain")))
 }
 
 #[cfg(test)]
@@ -205,7 +206,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn upstreams_are_found_with_what_they_lead_to() {
+    fn upstreams_and_their_clusters_are_parsed() {
         let manager = |routes: Json| json!({ "filters": [{ "typed_config": routes }] });
         let listener = |name: &str, chains: Json| {
             json!({ "active_state": { "listener": { "name": name, "traffic_direction": "OUTBOUND",
@@ -234,17 +235,17 @@ mod tests {
     }
 
     #[test]
-    fn instances_and_certificates_are_judged() {
+    fn endpoint_health_and_certificate_expiry_are_parsed() {
         let host = |health: Json| json!({ "health_status": health, "stats": [{ "name": "cx_connect_fail", "value": "2" }] });
         let found = hosts(&json!({ "cluster_statuses": [{ "name": "c", "host_statuses": [
             host(json!({ "eds_health_status": "HEALTHY" })),
             host(json!({ "eds_health_status": "HEALTHY", "failed_outlier_check": true })),
             host(json!({ "eds_health_status": "UNHEALTHY" })) ] }] }));
         assert_eq!(found["c"], Hosts { all: 3, healthy: 1, failures: 6 });
-        let until = |end: &str| json!({ "certificates": [{ "ca_cert": [{ "expiration_time": "2030-01-01T00:00:00Z" }], "cert_chain": [{ "expiration_time": end }] }] });
+        let until = |expiry: &str| json!({ "certificates": [{ "ca_cert": [{ "expiration_time": "2030-01-01T00:00:00Z" }], "cert_chain": [{ "expiration_time": expiry }] }] });
         let now = "2026-12-20T00:00:00Z";
-        assert_eq!(ended(&until("2026-12-20T00:00:01Z"), now), Some((false, false)));
-        assert_eq!(ended(&until("2026-12-19T00:00:00Z"), now), Some((false, true)));
-        assert_eq!(ended(&json!({}), now), None);
+        assert_eq!(expired(&until("2026-12-20T00:00:01Z"), now), Some((false, false)));
+        assert_eq!(expired(&until("2026-12-19T00:00:00Z"), now), Some((false, true)));
+        assert_eq!(expired(&json!({}), now), None);
     }
 }

@@ -1,4 +1,4 @@
-//! `troubleshoot`: asks an application's proxy why a call fails.
+//! `troubleshoot`: queries a proxy's admin API to diagnose failing calls.
 
 mod dump;
 
@@ -62,7 +62,7 @@ pub(super) static PORTS: Command = Command {
     run: ports,
 };
 
-/// The value of a flag, or of the variable that stands for it.
+/// Returns the value of a flag, or else of its environment variable.
 fn given(session: &Context<'_, '_>, flag: &str, variable: &str) -> String {
     let flag = session.flags.given(flag).filter(|text| !text.is_empty());
     flag.or_else(|| session.env.get(variable)).unwrap_or_default().to_owned()
@@ -71,25 +71,25 @@ fn given(session: &Context<'_, '_>, flag: &str, variable: &str) -> String {
 /// The admin API of Envoy or the built-in proxy.
 pub(super) struct Admin {
     client: Client,
-    at: String,
+    endpoint: String,
 }
 
 impl Admin {
     pub(super) fn new(session: &Context<'_, '_>) -> Result<Self, Failure> {
-        let at = match given(session, "envoy-admin-endpoint", "ENVOY_ADMIN_ENDPOINT") {
+        let endpoint = match given(session, "envoy-admin-endpoint", "ENVOY_ADMIN_ENDPOINT") {
             none if none.is_empty() => "localhost:19000".to_owned(),
             given => given,
         };
-        let address = |name: &str| (name == "http-addr").then_some(at.as_str());
+        let address = |name: &str| (name == "http-addr").then_some(endpoint.as_str());
         let settings = Settings::read(&address, &|_| None, |_| {});
         let client = settings.and_then(Client::new);
-        let client = client.map_err(|e| Failure::new(format!("-envoy-admin-endpoint {at}: {e}")))?;
-        Ok(Self { client, at })
+        let client = client.map_err(|e| Failure::new(format!("-envoy-admin-endpoint {endpoint}: {e}")))?;
+        Ok(Self { client, endpoint })
     }
 
     pub(super) fn get(&self, path: &str, query: Params) -> Result<Json, Failure> {
         let answer = self.client.get(path, query).and_then(|answer| answer.json());
-        answer.map_err(|e| Failure::new(format!("The proxy's admin port {} does not answer: {e}", self.at)))
+        answer.map_err(|e| Failure::new(format!("The proxy's admin port {} does not answer: {e}", self.endpoint)))
     }
 
     fn dump(&self) -> Result<Dump, Failure> {
@@ -113,24 +113,24 @@ fn upstreams(session: &mut Context<'_, '_>) -> Outcome {
         rows.push(row([&upstream.addresses.join(", "), &all_virtual, &clusters.join(", ")]));
     }
     io.say(columns(&rows));
-    io.say("\nA transparent proxy has those services alone that an intention lets it call.");
-    io.say("`dig NAME.virtual.consul` says which address an application is given.");
+    io.say("\nA transparent proxy only has the upstreams that intentions allow it to call.");
+    io.say("`dig NAME.virtual.consul` shows a service's virtual IP.");
     Ok(())
 }
 
-/// Tells what was looked at, and what to do where something is wrong.
+/// Prints the result of each check, with advice for failures.
 struct Report<'a, 'io> {
     io: &'a mut crate::io::Io<'io>,
-    good: bool,
+    passed: bool,
 }
 
 impl Report<'_, '_> {
-    fn check(&mut self, good: bool, yes: &str, no: &str, advice: &[&str]) {
-        if good {
-            return self.io.say(format!(" ✓ {yes}"));
+    fn check(&mut self, passed: bool, success: &str, failure: &str, advice: &[&str]) {
+        if passed {
+            return self.io.say(format!(" ✓ {success}"));
         }
-        self.good = false;
-        self.io.say(format!(" ! {no}"));
+        self.passed = false;
+        self.io.say(format!(" ! {failure}"));
         advice.iter().for_each(|text| self.io.say(format!("  -> {text}")));
     }
 }
@@ -154,9 +154,9 @@ fn proxy(session: &mut Context<'_, '_>) -> Outcome {
     );
 
     session.io.say("==> Validation");
-    let mut report = Report { io: session.io, good: true };
-    let renew = ["\"connect status\" on the agent says whether the proxy still gets news."];
-    match dump::ended(&certificates, &now) {
+    let mut report = Report { io: session.io, passed: true };
+    let renew = ["\"connect status\" on the agent shows whether the proxy still receives updates."];
+    match dump::expired(&certificates, &now) {
         None => report.check(false, "", "No certificates found", &renew),
         Some((false, false)) => report.check(true, "Certificates are valid", "", &[]),
         Some((roots, own)) => {
@@ -165,8 +165,8 @@ fn proxy(session: &mut Context<'_, '_>) -> Outcome {
         }
     }
     let refused = format!("Envoy has {} rejected configurations", dump.refused.len());
-    let why: Vec<&str> = dump.refused.iter().map(String::as_str).collect();
-    report.check(why.is_empty(), &refused, &refused, &why);
+    let reasons: Vec<&str> = dump.refused.iter().map(String::as_str).collect();
+    report.check(reasons.is_empty(), &refused, &refused, &reasons);
 
     let is_wanted = |u: &&Upstream| match id.is_empty() {
         true => u.addresses.contains(&ip),
@@ -178,23 +178,23 @@ fn proxy(session: &mut Context<'_, '_>) -> Outcome {
         upstream.iter().flat_map(|u| &u.clusters).flat_map(|c| members(c)).map(|h| h.failures).sum();
     let failed = format!("Envoy has detected {failures} connection failure(s)");
     let advice =
-        ["The proxy of the upstream does not take connections: is it running, and is its port open?"];
+        ["The proxy of the upstream does not accept connections: is it running, and is its port open?"];
     report.check(failures == 0, &failed, &failed, &advice);
 
-    let (yes, no) =
+    let (success, failure) =
         (format!("Listener for upstream {name:?} found"), format!("No listener for upstream {name:?}"));
     let advice = [
-        "Is the name right? \"troubleshoot upstreams\" lists those that there are.",
+        "Is the name right? \"troubleshoot upstreams\" lists the available upstreams.",
         "A transparent proxy has a service only when an intention allows the call, and the service is registered.",
-        "\"connect status\" on the agent says what was left out of the proxy's configuration.",
+        "\"connect status\" on the agent shows what was omitted from the proxy's configuration.",
     ];
-    report.check(upstream.is_some(), &yes, &no, &advice);
-    let nothing = Upstream::default();
-    let upstream = upstream.unwrap_or(&nothing);
+    report.check(upstream.is_some(), &success, &failure, &advice);
+    let empty = Upstream::default();
+    let upstream = upstream.unwrap_or(&empty);
     if let Some((_, found)) = &upstream.route {
-        let (yes, no) =
+        let (success, failure) =
             (format!("Route for upstream {name:?} found"), format!("No route for upstream {name:?}"));
-        report.check(*found, &yes, &no, &advice[2..]);
+        report.check(*found, &success, &failure, &advice[2..]);
     }
     if upstream.clusters.is_empty() {
         report.check(false, "", "No clusters found on route or listener", &[]);
@@ -205,7 +205,7 @@ fn proxy(session: &mut Context<'_, '_>) -> Outcome {
         let healthy = members(cluster).any(|h| h.healthy > 0);
         let advice = [
             "Is an instance of the service registered, and are its checks and those of its proxy passing?",
-            "\"connect explain SOURCE DESTINATION\" walks the whole way and names the first obstacle.",
+            "\"connect explain SOURCE DESTINATION\" traces the request and reports the first failure.",
         ];
         report.check(
             healthy,
@@ -214,20 +214,19 @@ fn proxy(session: &mut Context<'_, '_>) -> Outcome {
             &advice,
         );
     }
-    if report.good {
+    if report.passed {
         report.check(true, "Upstream resources are valid", "", &[]);
         session.io.say(
-            "  The proxy has all that it needs. What it does not know is whether the other side lets it in:",
+            "  The proxy's configuration is complete, but the upstream may still deny the call:",
         );
-        session.io.say("  -> \"connect explain SOURCE DESTINATION\" tells what intentions say.");
+        session.io.say("  -> \"connect explain SOURCE DESTINATION\" evaluates the intentions.");
     }
     Ok(())
 }
 
-/// What agents listen on if nobody says otherwise.
-const USUAL: &str = "8600,8500,8501,8502,8503,8301,8302,8300";
-/// How long a port may take to answer.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// The default agent ports.
+const DEFAULT_PORTS: &str = "8600,8500,8501,8502,8503,8301,8302,8300";
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn ports(session: &mut Context<'_, '_>) -> Outcome {
     session.at_most(0)?;
@@ -236,7 +235,7 @@ fn ports(session: &mut Context<'_, '_>) -> Outcome {
         return Err(Failure::new("-host is required. or set environment variable CONSUL_HTTP_ADDR"));
     }
     let host = host.trim_start_matches("http://").trim_start_matches("https://").trim_end_matches('/');
-    // The variable has a port, which is not what is asked for.
+    // Strip the port that `CONSUL_HTTP_ADDR` usually includes.
     let host = match host.rsplit_once(':') {
         Some((name, port)) if port.parse::<u16>().is_ok() && (!name.contains(':') || name.ends_with(']')) => {
             name
@@ -244,22 +243,22 @@ fn ports(session: &mut Context<'_, '_>) -> Outcome {
         _ => host,
     };
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-    let wanted = session.flags.given("ports").filter(|text| !text.is_empty()).unwrap_or(USUAL);
+    let port_list = session.flags.given("ports").filter(|text| !text.is_empty()).unwrap_or(DEFAULT_PORTS);
     let port = |text: &str| {
         let text = text.trim();
         text.parse::<u16>().map_err(|_not_a_port| Failure::new(format!("-ports: {text:?} is not a port")))
     };
-    let wanted = wanted.split(',').map(port).collect::<Result<Vec<_>, _>>()?;
+    let port_list = port_list.split(',').map(port).collect::<Result<Vec<_>, _>>()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(|e| Failure::new(format!("cannot start: {e}")))?;
     runtime.block_on(async {
         let mut tries = JoinSet::new();
-        for port in wanted {
+        for port in port_list {
             let host = host.clone();
             tries.spawn(async move {
-                let connected = timeout(PATIENCE, TcpStream::connect((host.as_str(), port))).await;
+                let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect((host.as_str(), port))).await;
                 let open = matches!(connected, Ok(Ok(_)));
                 (port, open)
             });

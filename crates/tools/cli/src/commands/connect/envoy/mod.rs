@@ -1,4 +1,4 @@
-//! `connect envoy`: runs Envoy as a proxy of the mesh, or shows what it would be started with.
+//! `connect envoy`: runs Envoy as a mesh proxy, or prints its bootstrap configuration.
 
 mod pipe;
 
@@ -27,7 +27,7 @@ const KINDS: [(&str, &str); 4] = [
 const DRAINING: [(&str, &str); 2] = [("--drain-time-s", "30"), ("--drain-strategy", "immediate")];
 /// Envoy's admin address unless `-admin-bind` is set.
 pub(super) const ADMIN: &str = "localhost:19000";
-/// Where the configuration is served if nobody says otherwise.
+/// The default xDS port.
 const GRPC_PORT: u16 = 8502;
 
 pub(crate) static COMMAND: Command = Command {
@@ -145,7 +145,7 @@ pub(super) struct Registered {
 }
 
 impl Registered {
-    /// What the API will show once this service definition is registered.
+    /// Converts a service definition to the form that the API returns after registration.
     pub(super) fn from_definition(definition: &Json) -> Option<Self> {
         Some(Self { service: definition["Name"].as_str()?.to_owned(), ..Self::deserialize(definition).ok()? })
     }
@@ -214,10 +214,10 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     if is_built_in {
         return built_in::replace_envoy(session, &client, proxy);
     }
-    let about = agent_self(&client);
-    let xds = xds(session, &about)?;
-    let document = document(session, &client, proxy, &about, xds)?;
-    if session.settings()?.token().expose().is_empty() && about["DebugConfig"]["ACLsEnabled"] == true {
+    let agent_info = agent_self(&client);
+    let xds = xds(session, &agent_info)?;
+    let document = document(session, &client, proxy, &agent_info, xds)?;
+    if session.settings()?.token().expose().is_empty() && agent_info["DebugConfig"]["ACLsEnabled"] == true {
         session.io.warn("No ACL token was provided to Envoy. Because the ACL system is enabled, pass a suitable token to the command.");
     }
     let text = serde_json::to_string_pretty(&document).map_err(|e| Failure::new(e.to_string()))?;
@@ -225,10 +225,10 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         session.io.say(text);
         return Ok(());
     }
-    become_envoy(session, &text)
+    exec_envoy(session, &text)
 }
 
-/// The kind of gateway that is wanted, and whether flags fit together.
+/// Validates the flags and returns the requested gateway kind.
 fn gateway_kind(session: &Context<'_, '_>) -> Result<Option<&'static str>, Failure> {
     let flags = &session.flags;
     let refuse = |text: &str| Err(Failure::new(text));
@@ -261,9 +261,9 @@ fn gateway_kind(session: &Context<'_, '_>) -> Result<Option<&'static str>, Failu
         return refuse("Auto-Registration can only be used for gateways");
     }
     let tls = ["prometheus-cert-file", "prometheus-key-file"].map(|name| !flags.text(name).is_empty());
-    let authority =
+    let has_ca =
         ["prometheus-ca-file", "prometheus-ca-path"].iter().any(|name| !flags.text(name).is_empty());
-    if (tls[0] || tls[1] || authority) && !(tls[0] && tls[1] && authority) {
+    if (tls[0] || tls[1] || has_ca) && !(tls[0] && tls[1] && has_ca) {
         return refuse(
             "Must provide a CA (-prometheus-ca-file or -prometheus-ca-path) as well as -prometheus-cert-file and \
              -prometheus-key-file to enable TLS for prometheus metrics",
@@ -277,7 +277,7 @@ fn register(session: &mut Context<'_, '_>, client: &Client, kind: Option<&'stati
     let flags = &session.flags;
     let text = |name: &str| flags.text(name).to_owned();
     let service = if flags.text("service").is_empty() { kind.to_owned() } else { text("service") };
-    let wanted = Registration {
+    let requested = Registration {
         service: service.clone(),
         address: text("address"),
         wan_address: text("wan-address"),
@@ -285,7 +285,7 @@ fn register(session: &mut Context<'_, '_>, client: &Client, kind: Option<&'stati
         expose_servers: flags.bool("expose-servers"),
         deregister_after: text("deregister-after-critical"),
     };
-    let plan = Plan::new(&wanted, &config::load::interfaces()).map_err(Failure::new)?;
+    let plan = Plan::new(&requested, &config::load::interfaces()).map_err(Failure::new)?;
     let mut body = plan.registration().cloned().unwrap_or_default();
     body["Kind"] = kind.into();
     match kind {
@@ -294,7 +294,7 @@ fn register(session: &mut Context<'_, '_>, client: &Client, kind: Option<&'stati
         }
         _ => {
             body["Check"]["Name"] = format!("{kind} listening").into();
-            // Envoy is not there yet.
+            // Drop the check's initial status, because Envoy is not running yet.
             body["Check"].as_object_mut().map(|fields| fields.remove("Status"));
         }
     }
@@ -310,18 +310,18 @@ fn register(session: &mut Context<'_, '_>, client: &Client, kind: Option<&'stati
     Ok(())
 }
 
-/// The proxy that flags and environment mean.
+/// Looks up the proxy registration that the flags and environment select.
 pub(super) fn find(
     session: &Context<'_, '_>,
     client: &Client,
     kind: Option<&'static str>,
 ) -> Result<Registered, Failure> {
     let flags = &session.flags;
-    let either = |flag: &str, var: &str| {
+    let flag_or_env = |flag: &str, var: &str| {
         let given = flags.text(flag);
         if given.is_empty() { session.env.get(var).unwrap_or_default() } else { given }.to_owned()
     };
-    let id = either("proxy-id", "CONNECT_PROXY_ID");
+    let id = flag_or_env("proxy-id", "CONNECT_PROXY_ID");
     let node = flags.text("node-name");
     if !node.is_empty() {
         #[derive(Deserialize)]
@@ -357,7 +357,7 @@ pub(super) fn find(
             .and_then(|answer| answer.json())
             .map_err(Failure::request(what));
     }
-    let sidecar_for = either("sidecar-for", "CONNECT_SIDECAR_FOR");
+    let sidecar_for = flag_or_env("sidecar-for", "CONNECT_SIDECAR_FOR");
     if sidecar_for.is_empty() && kind.is_none() {
         return Err(Failure::new(
             "No proxy ID specified. One of -proxy-id, -sidecar-for, or -gateway is required",
@@ -367,13 +367,13 @@ pub(super) fn find(
         .get("/v1/agent/services", client.scoped(Params::new()))
         .and_then(|answer| answer.json())
         .map_err(Failure::request(what))?;
-    let fits = |s: &Registered| match kind {
+    let is_match = |s: &Registered| match kind {
         Some(kind) => s.kind == kind,
         None => {
             s.kind == "connect-proxy" && s.proxy.destination_service_id.eq_ignore_ascii_case(&sidecar_for)
         }
     };
-    let mut found: Vec<Registered> = all.into_values().filter(fits).collect();
+    let mut found: Vec<Registered> = all.into_values().filter(is_match).collect();
     match (found.len(), kind) {
         (1, _) => Ok(found.remove(0)),
         (0, Some(kind)) => Err(Failure::new(format!("No {kind} services registered with this agent"))),
@@ -407,7 +407,7 @@ pub(super) fn document(
     session: &mut Context<'_, '_>,
     client: &Client,
     proxy: Registered,
-    about: &Json,
+    agent_info: &Json,
     (xds, ca_pem): Xds,
 ) -> Result<Json, Failure> {
     let service = match proxy.kind.as_str() {
@@ -451,7 +451,7 @@ pub(super) fn document(
         namespace: &or_default(&proxy.namespace),
         partition: &or_default(&proxy.partition),
         datacenter: match proxy.datacenter.as_str() {
-            "" => about["Config"]["Datacenter"].as_str().unwrap_or_default(),
+            "" => agent_info["Config"]["Datacenter"].as_str().unwrap_or_default(),
             own => own,
         },
         admin,
@@ -461,7 +461,7 @@ pub(super) fn document(
         xds,
         token: &token,
         config: Settings::of(Some(Json::Object(config))),
-        // Scripts edit a printed bootstrap, so it keeps Consul's form unless a version is named.
+        // Scripts edit the printed bootstrap, so it keeps Consul's layout unless `-envoy-version` is set.
         traces_by_listener: !flags.bool("bootstrap") || flags.given("envoy-version").is_some(),
         deprecated_tags: !flags.bool("omit-deprecated-tags"),
         ready: ready(session, &proxy)?,
@@ -471,18 +471,18 @@ pub(super) fn document(
     bootstrap.document().map_err(Failure::new)
 }
 
-/// The xDS server that flags, the environment or the agent name.
-pub(super) fn xds(session: &mut Context<'_, '_>, about: &Json) -> Result<Xds, Failure> {
+/// Returns the xDS server from the flags, the environment or the agent's configuration.
+pub(super) fn xds(session: &mut Context<'_, '_>, agent_info: &Json) -> Result<Xds, Failure> {
     let given = session.flags.given("grpc-addr").or_else(|| session.env.get("CONSUL_GRPC_ADDR"));
     let text = match given.filter(|text| !text.is_empty()) {
         Some(text) => text.to_owned(),
         None => {
-            let ports = &about["xDS"]["Ports"];
+            let ports = &agent_info["xDS"]["Ports"];
             let port = |name: &str| ports[name].as_i64().filter(|port| *port > 0);
-            // Who names authorities wants them to be asked.
-            let trusts =
+            // A gRPC CA flag implies TLS, so ignore the plaintext port.
+            let has_ca_flag =
                 ["grpc-ca-file", "grpc-ca-path"].iter().any(|name| !session.flags.text(name).is_empty());
-            match (port("TLS"), port("Plaintext").filter(|_| !trusts), ports.is_object()) {
+            match (port("TLS"), port("Plaintext").filter(|_| !has_ca_flag), ports.is_object()) {
                 (Some(port), None, _) => format!("https://localhost:{port}"),
                 (_, Some(port), _) => format!("localhost:{port}"),
                 (None, None, true) => {
@@ -504,16 +504,16 @@ pub(super) fn xds(session: &mut Context<'_, '_>, about: &Json) -> Result<Xds, Fa
         Some((scheme, rest)) => (scheme.eq_ignore_ascii_case("https"), rest),
         None => (false, text.as_str()),
     };
-    let tls_port = about["xDS"]["Ports"]["TLS"].as_i64().filter(|port| *port > 0);
+    let tls_port = agent_info["xDS"]["Ports"]["TLS"].as_i64().filter(|port| *port > 0);
     let at = resolve(rest).map_err(|e| Failure::new(format!("Invalid grpc address {text:?}: {e}")))?;
     let secure = secure || tls_port == Some(i64::from(at.port()));
-    Ok((XdsAddress::Port(at), secure.then(|| authorities(session)).transpose()?))
+    Ok((XdsAddress::Port(at), secure.then(|| grpc_ca_pem(session)).transpose()?))
 }
 
-/// One address of a host and port.
+/// Resolves `host:port` to one address.
 pub(super) fn resolve(text: &str) -> Result<SocketAddr, String> {
     let found: Vec<SocketAddr> = text.to_socket_addrs().map_err(|e| format!("{text:?}: {e}"))?.collect();
-    // Most listen on IPv4 alone.
+    // Prefer IPv4, because most servers listen only on IPv4.
     let first = found.iter().find(|at| at.is_ipv4()).or_else(|| found.first());
     first.copied().ok_or_else(|| format!("{text:?} has no address"))
 }
@@ -531,7 +531,7 @@ fn certificates(file: &str, directory: &str) -> Result<String, String> {
     files.map(|path| crate::text::text_file(&path.to_string_lossy()).map_err(|e| e.to_string())).collect()
 }
 
-fn authorities(session: &Context<'_, '_>) -> Result<String, Failure> {
+fn grpc_ca_pem(session: &Context<'_, '_>) -> Result<String, Failure> {
     let (flags, env) = (&session.flags, session.env);
     let named =
         |flag: &str, var: &str| flags.given(flag).or_else(|| env.get(var)).unwrap_or_default().to_owned();
@@ -543,13 +543,13 @@ fn authorities(session: &Context<'_, '_>) -> Result<String, Failure> {
     if file.is_empty() && directory.is_empty() {
         // Envoy has no trust store of its own, and verifies nothing without a bundle.
         let pem = tls::HostAuthorities::at(env.get("SSL_CERT_FILE"), env.get("SSL_CERT_DIR")).pem();
-        let none = || Failure::new("Error loading CA: this host trusts none; set -grpc-ca-file");
+        let none = || Failure::new("Error loading CA: the system trust store is empty; set -grpc-ca-file");
         return Some(pem).filter(|pem| !pem.is_empty()).ok_or_else(none);
     }
     certificates(&file, &directory).map_err(|e| Failure::new(format!("Error loading CA: {e}")))
 }
 
-/// Port of a gateway where none is said.
+/// The default gateway port.
 const GATEWAY_PORT: u16 = 8443;
 
 fn ready(session: &Context<'_, '_>, proxy: &Registered) -> Result<Option<SocketAddr>, Failure> {
@@ -559,13 +559,14 @@ fn ready(session: &Context<'_, '_>, proxy: &Registered) -> Result<Option<SocketA
     if !address.is_empty() && port != 0 {
         let ip = address
             .parse()
-            .map_err(|_e| Failure::new(format!("-envoy-ready-bind-address {address:?} is no IP address")))?;
+            .map_err(|_e| Failure::new(format!("-envoy-ready-bind-address {address:?} is not an IP address")))?;
         return Ok(Some(SocketAddr::new(ip, port)));
     }
-    // An ingress gateway listens on ports of its entry alone: this is what the check looks at that is registered with it.
+    // An ingress gateway listens only on the ports of its config entry, so its registered health check needs this readiness
+    // listener.
     let own = || proxy.address.parse().unwrap_or(std::net::Ipv4Addr::LOCALHOST.into());
     let registered = flags.bool("register") || !flags.text("address").is_empty();
-    // Agents take any number, so one that is no port is possible.
+    // Agents do not validate the registered port, so it may be out of range.
     let port = u16::try_from(proxy.port).ok().filter(|port| registered && *port > 0).unwrap_or(GATEWAY_PORT);
     Ok((proxy.kind == "ingress-gateway").then(|| SocketAddr::new(own(), port)))
 }
@@ -593,22 +594,22 @@ fn binary<'a>(session: &'a Context<'_, '_>) -> &'a str {
     session.flags.given("envoy-binary").unwrap_or("envoy")
 }
 
-/// Whether there is an Envoy to run.
+/// Whether the Envoy binary exists.
 fn has_envoy(session: &Context<'_, '_>) -> bool {
     api_client::program::exists(binary(session), session.env.get("PATH").unwrap_or_default())
 }
 
-/// Puts Envoy in the place of this process.
-fn become_envoy(session: &Context<'_, '_>, document: &str) -> Outcome {
+/// Replaces this process with Envoy.
+fn exec_envoy(session: &Context<'_, '_>, document: &str) -> Outcome {
     platform::Feature::Envoy.require().map_err(|e| Failure::new(e.to_string()))?;
     let binary = binary(session);
     if !has_envoy(session) {
         return Err(Failure::new(format!(
-            "Couldn't find envoy binary: {binary:?} is not there. Install Envoy, or name it with -envoy-binary"
+            "Couldn't find envoy binary: {binary:?} does not exist. Install Envoy, or name it with -envoy-binary"
         )));
     }
     let pipe = pipe::offer(document)
-        .map_err(|e| Failure::new(format!("cannot hand over the configuration: {e}")))?;
+        .map_err(|e| Failure::new(format!("cannot pass the bootstrap configuration to Envoy: {e}")))?;
     let given = &session.flags.args;
     let restarts = |arg: &String| {
         ["--restart-epoch", "--base-id", "--use-dynamic-base-id"].iter().any(|option| arg.starts_with(option))

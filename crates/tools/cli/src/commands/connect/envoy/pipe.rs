@@ -1,7 +1,7 @@
-//! Hands a document to the program that takes the place of this one.
+//! Passes the bootstrap configuration to Envoy across `exec`.
 //!
-//! It may hold a token, so it stands neither in a file nor in the arguments. Envoy reads no file without a path of its own, so there is a
-//! named pipe, and a small process beside Envoy that fills it once and goes.
+//! The bootstrap may contain a token, so it must not appear in a file or in the arguments. Envoy needs a real path, so it gets a
+//! named pipe, which a helper process writes once before exiting.
 
 use std::{
     fs::{self, File},
@@ -13,12 +13,12 @@ use std::{
     time::Duration,
 };
 
-/// First argument of the process that fills the pipe.
+/// The first argument of the helper process that writes the pipe.
 pub(super) const COMMAND: &str = "pipe-bootstrap";
 /// How long Envoy may take to open the pipe.
-const PATIENCE: Duration = Duration::from_secs(60);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Makes the pipe and has it filled.
+/// Creates the named pipe and starts the helper process that writes `document` to it.
 pub(super) fn offer(document: &str) -> io::Result<PathBuf> {
     let name = format!("envoy-{:016x}-bootstrap.json", rand::random::<u64>());
     let path = std::env::temp_dir().join(name);
@@ -44,9 +44,9 @@ fn start(path: &Path, step: &str, document: &[u8]) -> io::Result<std::process::C
     Ok(child)
 }
 
-/// The other process: the first step starts the second and ends, so that Envoy has no child that nobody waits for.
+/// The helper process. It spawns a second process and exits, as in a double fork, so that Envoy is not left with a zombie child.
 pub(super) fn run(args: &[String]) -> io::Result<()> {
-    let [step, path] = args else { return Err(io::Error::other("this command is for connect envoy alone")) };
+    let [step, path] = args else { return Err(io::Error::other("this command is internal to connect envoy")) };
     let (mut document, path) = (Vec::new(), PathBuf::from(path));
     io::stdin().lock().read_to_end(&mut document)?;
     if step == "begin" {
@@ -54,12 +54,12 @@ pub(super) fn run(args: &[String]) -> io::Result<()> {
     }
     let (done, ended) = mpsc::channel();
     let pipe = path.clone();
-    // Opening waits for a reader.
+    // Use a thread, because opening a named pipe blocks until there is a reader.
     thread::spawn(move || {
         let filled = File::options().write(true).open(pipe).and_then(|mut pipe| pipe.write_all(&document));
         let _ = done.send(filled);
     });
-    let filled = ended.recv_timeout(PATIENCE).map_err(|_elapsed| io::Error::from(io::ErrorKind::TimedOut));
+    let filled = ended.recv_timeout(OPEN_TIMEOUT).map_err(|_elapsed| io::Error::from(io::ErrorKind::TimedOut));
     fs::remove_file(&path)?;
     filled?
 }

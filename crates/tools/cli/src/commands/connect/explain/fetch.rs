@@ -1,9 +1,9 @@
-//! Follows a request through the API, and passes each response to `decide`.
+//! Makes the API calls needed to trace a request, and passes each response to `decide`.
 
 use super::{
     call::{Call, Service},
     decide::{
-        chain::ends,
+        chain::walk_chain,
         dry_run,
         intentions::{intention, missing_upstream},
         peers::{self, decided_by_peer},
@@ -22,9 +22,9 @@ use api_client::{
 use serde_json::Value as Json;
 use types::names::{ANY, DEFAULT};
 
-/// The partition that is meant where nobody says one: that of the flags, or of the agent.
+/// Returns the default partition, from the flags or else the agent.
 pub(super) fn own_partition(client: &Client, destination: Service<'_>) -> Result<String, Failure> {
-    // Whatever is compiled says whose it is, and nobody needs a right for this name that he does not need anyway.
+    // A compiled discovery chain names its partition, and reading the destination's chain needs no additional permission.
     let own = read(client, Path::of("/v1/discovery-chain/", destination.name), Params::new())?;
     Ok(Some(text(&own["Chain"], "Partition")).filter(|p| !p.is_empty()).unwrap_or(DEFAULT).to_owned())
 }
@@ -33,28 +33,28 @@ fn read(client: &Client, path: impl Into<Path>, query: Params) -> Result<Json, F
     client
         .get(path, client.scoped(query))
         .and_then(|answer| answer.json())
-        .map_err(Failure::request("Error reading what the mesh knows"))
+        .map_err(Failure::request("Error reading the mesh configuration"))
 }
 
 /// How a local source sends the request, and the upstream that it uses, if any.
 fn origin(client: &Client, call: &Call<'_>) -> Result<(Step, Json), Failure> {
     let source = call.source;
-    let query = owner(source).flag("merge-central-config", true);
+    let query = tenancy_params(source).flag("merge-central-config", true);
     let proxies = read(client, Path::of("/v1/health/connect/", source.name), query)?;
     if !list(&proxies).is_empty() {
         return Ok(of_proxies(&proxies, call));
     }
-    let exposed = read(client, Path::of("/v1/catalog/gateway-services/", source.name), owner(source))?;
+    let exposed = read(client, Path::of("/v1/catalog/gateway-services/", source.name), tenancy_params(source))?;
     // Only an API gateway has such an entry.
     let bound = client
-        .get(Path::of("/v1/config/bound-api-gateway/", source.name), owner(source))
+        .get(Path::of("/v1/config/bound-api-gateway/", source.name), tenancy_params(source))
         .and_then(|answer| answer.json())
         .ok();
     Ok((of_gateway(&exposed, bound.as_ref(), call), Json::Null))
 }
 
-/// All findings for a call, in the order in which the request meets them.
-pub(super) fn follow(client: &Client, call: &Call<'_>) -> Result<Vec<Step>, Failure> {
+/// Returns all findings for a call, in order along the request path.
+pub(super) fn trace_request(client: &Client, call: &Call<'_>) -> Result<Vec<Step>, Failure> {
     let (source, destination) = (call.source, call.destination);
     let (mut steps, upstream) = match source.peer {
         "" => origin(client, call).map(|(step, upstream)| (vec![step], upstream))?,
@@ -62,8 +62,8 @@ pub(super) fn follow(client: &Client, call: &Call<'_>) -> Result<Vec<Step>, Fail
     };
     let call = &Call { mode: text(&upstream["MeshGateway"], "Mode"), ..*call };
     let chain = if destination.peer.is_empty() {
-        let there = owner(destination).with_some("compile-dc", text(&upstream, "Datacenter"));
-        read(client, Path::of("/v1/discovery-chain/", destination.name), there)?
+        let query = tenancy_params(destination).with_some("compile-dc", text(&upstream, "Datacenter"));
+        read(client, Path::of("/v1/discovery-chain/", destination.name), query)?
     } else {
         // An upstream of a peer has no discovery chain.
         steps.extend(outbound(client, destination, call.mode)?);
@@ -71,21 +71,21 @@ pub(super) fn follow(client: &Client, call: &Call<'_>) -> Result<Vec<Step>, Fail
         Json::Null
     };
     let chain = &chain["Chain"];
-    let ends = if chain.is_null() {
+    let chain_targets = if chain.is_null() {
         Vec::new()
     } else {
-        ends(chain, text(chain, "StartNode"), call, 100.0, &mut steps)
+        walk_chain(chain, text(chain, "StartNode"), call, 100.0, &mut steps)
     };
-    // Whoever answers in the end decides who may call.
-    let mut judged = Vec::new();
-    for end in &ends {
-        let (found, answering) = targets::choose(chain, end, call, |target| inspect(client, target, call))?;
-        let there = Call { destination: answering, path: &end.path, ..*call };
-        if !judged.contains(&(answering, &end.path)) {
-            judged.push((answering, &end.path));
-            steps.extend(match answering.peer {
-                "" => judge(client, text(chain, "Protocol"), &there)?,
-                _ => vec![decided_by_peer(answering)],
+    // Intentions are evaluated against the final target, after routing and failover.
+    let mut evaluated = Vec::new();
+    for end in &chain_targets {
+        let (found, final_service) = targets::choose(chain, end, call, |target| inspect(client, target, call))?;
+        let final_call = Call { destination: final_service, path: &end.path, ..*call };
+        if !evaluated.contains(&(final_service, &end.path)) {
+            evaluated.push((final_service, &end.path));
+            steps.extend(match final_service.peer {
+                "" => evaluate(client, text(chain, "Protocol"), &final_call)?,
+                _ => vec![decided_by_peer(final_service)],
             });
         }
         steps.extend(found);
@@ -94,10 +94,10 @@ pub(super) fn follow(client: &Client, call: &Call<'_>) -> Result<Vec<Step>, Fail
         let (found, default_allow) = intentions_of(client, destination)?;
         steps.extend(missing_upstream(&found, default_allow, call));
     }
-    // Nobody but the agent beside a proxy knows how that one is.
+    // Only a proxy's local agent knows its state.
     let served = client.get("/v1/agent/connect/proxies", Params::new()).and_then(|answer| answer.json());
     if let Ok(served) = served {
-        let all = std::iter::once(source).chain(judged.iter().map(|(service, _)| *service));
+        let all = std::iter::once(source).chain(evaluated.iter().map(|(service, _)| *service));
         let local: Vec<_> =
             all.filter(|service| service.peer.is_empty()).map(|service| service.name).collect();
         steps.extend(states(&served, &local));
@@ -107,23 +107,23 @@ pub(super) fn follow(client: &Client, call: &Call<'_>) -> Result<Vec<Step>, Fail
 
 /// The intentions of a service by precedence, and whether the default policy allows.
 fn intentions_of(client: &Client, destination: Service<'_>) -> Result<(Json, bool), Failure> {
-    let about = owner(destination).with("by", "destination").with("name", destination.name);
-    let intentions = read(client, "/v1/connect/intentions/match", about)?;
+    let query = tenancy_params(destination).with("by", "destination").with("name", destination.name);
+    let intentions = read(client, "/v1/connect/intentions/match", query)?;
     // No intention can name the partition `*`, so this source gets the default policy.
-    let about = Params::new().with("source", "*/*/*").with("destination", destination.whole());
-    let default_allow = read(client, "/v1/connect/intentions/check", about)?["Allowed"] == true;
+    let query = Params::new().with("source", "*/*/*").with("destination", destination.full_name());
+    let default_allow = read(client, "/v1/connect/intentions/check", query)?["Allowed"] == true;
     let found = intentions.as_object().and_then(|o| o.values().next()).cloned();
     Ok((found.unwrap_or_default(), default_allow))
 }
 
-/// What intentions say of a call to a service.
-fn judge(client: &Client, protocol: &str, call: &Call<'_>) -> Result<Vec<Step>, Failure> {
+/// Evaluates the enforced and dry-run intentions for a call.
+fn evaluate(client: &Client, protocol: &str, call: &Call<'_>) -> Result<Vec<Step>, Failure> {
     let destination = call.destination;
     let (ref found, default_allow) = intentions_of(client, destination)?;
-    // A listing, because the agent logs a warning for each entry that is missing or hidden.
+    // List the entries instead of reading each one, because the agent logs a warning for each missing or hidden entry.
     let listing = |namespace| {
         let listed =
-            read(client, "/v1/config/service-intentions", owner(Service { namespace, ..destination }));
+            read(client, "/v1/config/service-intentions", tenancy_params(Service { namespace, ..destination }));
         listed.map(|listed| list(&listed).to_vec())
     };
     let entries = listing(destination.namespace).and_then(|mut entries| {
@@ -132,7 +132,7 @@ fn judge(client: &Client, protocol: &str, call: &Call<'_>) -> Result<Vec<Step>, 
     });
     let mut steps = vec![intention(found, default_allow, protocol, call)];
     match entries {
-        Ok(entries) => steps.extend(dry_run::judge(&entries.into(), found, default_allow, protocol, call)),
+        Ok(entries) => steps.extend(dry_run::evaluate(&entries.into(), found, default_allow, protocol, call)),
         Err(_) => steps.push(Step::warning(dry_run::ABOUT, "cannot list the service-intentions entries")),
     }
     Ok(steps)
@@ -140,13 +140,13 @@ fn judge(client: &Client, protocol: &str, call: &Call<'_>) -> Result<Vec<Step>, 
 
 /// Whether the source can reach a target, and whether it has healthy instances.
 fn inspect(client: &Client, target: &Json, call: &Call<'_>) -> Result<Vec<Step>, Failure> {
-    let (service, own, place) =
+    let (service, own, target_name) =
         (peers::of_target(target), call.source.partition, targets::name(target, call));
     if !service.peer.is_empty() {
         let mode = Some(call.mode).filter(|m| !m.is_empty()).unwrap_or(text(&target["MeshGateway"], "Mode"));
         return match targets::foreign_peering(target, call) {
             None => outbound(client, service, mode),
-            Some(obstacle) => Ok(vec![obstacle]),
+            Some(blocker) => Ok(vec![blocker]),
         };
     }
     let (datacenter, mut steps) = (text(target, "Datacenter"), Vec::new());
@@ -154,23 +154,23 @@ fn inspect(client: &Client, target: &Json, call: &Call<'_>) -> Result<Vec<Step>,
         let exported = is_exported(client, service, datacenter, "Partitions", own);
         steps.extend(exported.map(|exported| targets::export(exported, service, own)));
     }
-    let query = owner(service).with("dc", datacenter).with_some("filter", text(&target["Subset"], "Filter"));
+    let query = tenancy_params(service).with("dc", datacenter).with_some("filter", text(&target["Subset"], "Filter"));
     let rows = client
         .get(Path::of("/v1/health/connect/", service.name), query)
         .and_then(|answer| answer.json::<Json>())
-        .map_err(Failure::request(format!("Error reading instances of {place}")))?;
-    steps.push(targets::instances(list(&rows), &place));
+        .map_err(Failure::request(format!("Error reading instances of {target_name}")))?;
+    steps.push(targets::instances(list(&rows), &target_name));
     Ok(steps)
 }
 
-/// What the importing side knows about a peer's service. `mode` is the mesh gateway mode.
+/// Checks a call to a peer's service on the importing side. `mode` is the mesh gateway mode.
 fn outbound(client: &Client, service: Service<'_>, mode: &str) -> Result<Vec<Step>, Failure> {
     let (mut steps, peering) = peering(client, service);
     if steps.iter().any(Step::stops) {
         return Ok(steps);
     }
     let rows =
-        |lookup| read(client, Path::of(lookup, service.name), owner(service).with("peer", service.peer));
+        |lookup| read(client, Path::of(lookup, service.name), tenancy_params(service).with("peer", service.peer));
     let (instances, gateways) = (rows("/v1/health/service/")?, rows("/v1/health/connect/")?);
     steps.extend(peers::imports(service, &peering, &instances, &gateways));
     if mode == "local" {
@@ -179,7 +179,7 @@ fn outbound(client: &Client, service: Service<'_>, mode: &str) -> Result<Vec<Ste
     Ok(steps)
 }
 
-/// What the exporting side requires of a call from a peer, besides intentions.
+/// Checks a call from a peer on the exporting side, except for intentions.
 fn inbound(client: &Client, source: Service<'_>, destination: Service<'_>) -> Result<Vec<Step>, Failure> {
     let (mut steps, _) = peering(client, source);
     let exported = is_exported(client, destination, "", "Peers", source.peer);
@@ -236,6 +236,6 @@ pub(super) fn dry_run_counts(session: &Context<'_, '_>) -> Step {
 }
 
 /// The parameters that select the namespace and partition of a service.
-fn owner(service: Service<'_>) -> Params {
+fn tenancy_params(service: Service<'_>) -> Params {
     Params::new().with("ns", service.namespace).with("partition", service.partition)
 }

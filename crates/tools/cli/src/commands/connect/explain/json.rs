@@ -10,12 +10,12 @@ pub(crate) fn text<'a>(of: &'a Json, key: &str) -> &'a str {
     of[key].as_str().unwrap_or_default()
 }
 
-/// How many of the rows of a health query have no critical check.
+/// Counts the instances in a health response that have no critical check.
 pub(crate) fn healthy(rows: &[Json]) -> usize {
     rows.iter().filter(|row| list(&row["Checks"]).iter().all(|c| text(c, "Status") != "critical")).count()
 }
 
-/// A namespace as the API has it, where none is the default one.
+/// Maps an empty namespace to `default`.
 pub(crate) fn or_default(namespace: &str) -> &str {
     if namespace.is_empty() { DEFAULT } else { namespace }
 }

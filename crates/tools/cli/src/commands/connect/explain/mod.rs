@@ -13,7 +13,7 @@ use crate::{
     commands::{Command, Common, Context, Failure, Outcome},
     flags::{Flag, Kind},
 };
-use call::{Call, Given, Service, parted};
+use call::{Call, Attributes, Service, parse_service};
 use decide::dry_run;
 use json::or_default;
 use std::str::FromStr;
@@ -58,10 +58,10 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let (path, method) = (given("path", "/"), given("method", "GET").to_ascii_uppercase());
     let given = &conditions(session)?;
     let client = session.client()?;
-    let near = Service { peer: "", partition: DEFAULT, namespace: or_default(client.namespace()), name: "" };
-    let partition = fetch::own_partition(&client, parted(&asked, near)?)?;
-    let near = Service { partition: &partition, ..near };
-    let (mut source, mut destination) = (parted(&written, near)?, parted(&asked, near)?);
+    let defaults = Service { peer: "", partition: DEFAULT, namespace: or_default(client.namespace()), name: "" };
+    let partition = fetch::own_partition(&client, parse_service(&asked, defaults)?)?;
+    let defaults = Service { partition: &partition, ..defaults };
+    let (mut source, mut destination) = (parse_service(&written, defaults)?, parse_service(&asked, defaults)?);
     // A peering belongs to the partition of the local side.
     match (source.peer, destination.peer) {
         ("", "") => {}
@@ -70,22 +70,22 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         _ => return Err(Failure::new("SOURCE or DESTINATION must be a local service")),
     }
     let call = Call { source, destination, path: &path, method: &method, given, mode: "" };
-    let mut steps = fetch::follow(&client, &call)?;
+    let mut steps = fetch::trace_request(&client, &call)?;
     if let Some(last) = steps.iter().rposition(|step| step.about == dry_run::ABOUT) {
         steps.insert(last + 1, fetch::dry_run_counts(session));
     }
     session.io.say(print::table(&steps));
-    match print::obstacle(&steps, &written, &asked) {
+    match print::blocker(&steps, &written, &asked) {
         None => Ok(()),
-        Some(obstacle) => {
-            session.io.say(obstacle);
+        Some(blocker) => {
+            session.io.say(blocker);
             Err(Failure::silent(2))
         }
     }
 }
 
-fn conditions(session: &Context<'_, '_>) -> Result<Given, Failure> {
-    Ok(Given {
+fn conditions(session: &Context<'_, '_>) -> Result<Attributes, Failure> {
+    Ok(Attributes {
         source_ip: flag(session, "source-ip")?,
         client_ip: flag(session, "client-ip")?,
         port: flag(session, "port")?,

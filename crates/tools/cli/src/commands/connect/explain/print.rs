@@ -10,7 +10,7 @@ pub(super) fn table(steps: &[Step]) -> String {
 }
 
 /// The closing line, if a step blocks the request.
-pub(super) fn obstacle(steps: &[Step], source: &str, destination: &str) -> Option<String> {
+pub(super) fn blocker(steps: &[Step], source: &str, destination: &str) -> Option<String> {
     let first = steps.iter().find(|step| step.stops())?;
     Some(format!("\n{source} does not reach {destination}: {}", first.text))
 }

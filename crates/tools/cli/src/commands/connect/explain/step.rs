@@ -4,7 +4,7 @@
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Severity {
     Ok,
-    /// It has no effect on the request, but the operator should know.
+    /// Informational; the request is not affected.
     Note,
     /// Something is wrong or unknown, but the request may still succeed.
     Warning,
@@ -12,7 +12,7 @@ pub(crate) enum Severity {
     Blocked,
 }
 
-/// A finding on the way.
+/// A finding at one stage of the request path.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Step {
     pub(crate) about: &'static str,

@@ -1,6 +1,6 @@
 //! Reads the built-in proxy's `/config_dump`, which holds plans instead of Envoy's resources.
 
-use super::{Dump, REDIRECTED, Upstream, list};
+use super::{Dump, OUTBOUND_LISTENER, Upstream, list};
 use proxy_plan::{
     Action, Address, Chain, Destination, Direction, Discovery, Handler, Resource, RouteTable, Routes,
 };
@@ -8,7 +8,7 @@ use serde::Deserialize as _;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
-/// Adds the clusters and upstreams. A plan of a newer release is left out.
+/// Adds the clusters and upstreams. Skips plans from a newer release that cannot be decoded.
 pub(super) fn read(part: &Json, out: &mut Dump) {
     let (mut listeners, mut routes) = (Vec::new(), BTreeMap::new());
     for plan in list(part, "plans").filter_map(|entry| Resource::deserialize(&entry["plan"]).ok()) {
@@ -28,7 +28,7 @@ pub(super) fn read(part: &Json, out: &mut Dump) {
         }
     }
     for listener in listeners {
-        if listener.name.starts_with(REDIRECTED) {
+        if listener.name.starts_with(OUTBOUND_LISTENER) {
             out.upstreams.extend(listener.chains.iter().map(|chain| Upstream {
                 addresses: chain.matches.addresses.iter().map(ToString::to_string).collect(),
                 ..upstream(chain, &routes)
@@ -86,7 +86,7 @@ mod tests {
         let plans = [
             listener("api:::1:5000", json!({ "handler": { "Http": { "routes": { "Named": "api" } } } })),
             listener(
-                REDIRECTED,
+                OUTBOUND_LISTENER,
                 json!({ "matches": { "addresses": ["240.0.0.1"] }, "handler": { "Tcp": { "cluster": "db" } } }),
             ),
             json!({ "Routes": { "name": "api", "hosts": [{ "routes": [{ "action": action }] }] } }),

@@ -1,6 +1,6 @@
-//! The way of a request through the routers and splitters of a discovery chain.
+//! Traces a request through the routers and splitters of a discovery chain.
 
-use super::conditions::fits;
+use super::conditions::matches_http;
 use crate::commands::connect::explain::{
     call::Call,
     json::{list, text},
@@ -8,18 +8,18 @@ use crate::commands::connect::explain::{
 };
 use serde_json::Value as Json;
 
-/// A place where requests end, and how many of them.
+/// A resolver target and its share of the requests.
 #[derive(PartialEq, Debug)]
-pub(crate) struct End {
+pub(crate) struct ChainTarget {
     pub(crate) target: String,
-    /// In percent.
+    /// The share of requests, in percent.
     pub(crate) share: f64,
     pub(crate) failover: Vec<String>,
-    /// The path that is asked for there.
+    /// The request path after rewrites.
     pub(crate) path: String,
 }
 
-/// The path after a route, which may write another beginning.
+/// Applies a route's path rewrite.
 pub(super) fn rewritten(path: &str, http: &Json, destination: &Json) -> String {
     match text(destination, "PrefixRewrite") {
         "" => path.to_owned(),
@@ -32,7 +32,7 @@ pub(super) fn rewritten(path: &str, http: &Json, destination: &Json) -> String {
     }
 }
 
-/// Whether a route with these `Callers` is for the source; `None` if that depends on its instance.
+/// Whether a route with these `Callers` applies to the source; `None` if that depends on the source instance.
 fn applies_to_source(callers: &[Json], call: &Call<'_>) -> Option<bool> {
     let is_source = |caller: &&Json| {
         let is = |key: &str, own: &str| {
@@ -50,18 +50,18 @@ fn applies_to_source(callers: &[Json], call: &Call<'_>) -> Option<bool> {
     own.iter().any(|caller| caller["Subset"].is_null() && caller["Meta"].is_null()).then_some(true)
 }
 
-/// The step of a route that the caller's proxy answers itself.
-fn response(place: usize, destination: &Json) -> Option<Step> {
+/// Returns the step for a route with a redirect or direct response.
+fn response(number: usize, destination: &Json) -> Option<Step> {
     if !destination["Redirect"].is_null() {
-        return Some(Step::good("route", format!("route {place} redirects it")));
+        return Some(Step::good("route", format!("route {number} redirects it")));
     }
     let status = destination["DirectResponse"]["Status"].as_u64()?;
-    let text = format!("route {place} answers it with status {status}");
+    let text = format!("route {number} responds with status {status}");
     Some(if status < 400 { Step::good("route", text) } else { Step::bad("route", text) })
 }
 
-/// Follows a request from a node of the chain.
-pub(crate) fn ends(chain: &Json, node: &str, call: &Call<'_>, share: f64, steps: &mut Vec<Step>) -> Vec<End> {
+/// Walks the chain from `node`, and returns the targets that the request can reach.
+pub(crate) fn walk_chain(chain: &Json, node: &str, call: &Call<'_>, share: f64, steps: &mut Vec<Step>) -> Vec<ChainTarget> {
     let found = &chain["Nodes"][node];
     match text(found, "Type") {
         "router" => {
@@ -69,14 +69,14 @@ pub(crate) fn ends(chain: &Json, node: &str, call: &Call<'_>, share: f64, steps:
             for (i, route) in list(&found["Routes"]).iter().enumerate() {
                 let matches = http(route);
                 let applies = applies_to_source(list(&route["Definition"]["Match"]["Callers"]), call);
-                if !fits(&matches, call) || applies == Some(false) {
+                if !matches_http(&matches, call) || applies == Some(false) {
                     continue;
                 }
-                let place = i + 1;
+                let number = i + 1;
                 if applies.is_none() {
                     steps.push(Step::good(
                         "route",
-                        format!("route {place} takes it from some of the caller's instances"),
+                        format!("route {number} matches for some of the caller's instances"),
                     ));
                     continue;
                 }
@@ -84,17 +84,17 @@ pub(crate) fn ends(chain: &Json, node: &str, call: &Call<'_>, share: f64, steps:
                 if conditions {
                     steps.push(Step::good(
                         "route",
-                        format!("route {place} takes it if headers and parameters fit"),
+                        format!("route {number} matches depending on headers and query parameters"),
                     ));
                     continue;
                 }
-                if let Some(step) = response(place, &route["Definition"]["Destination"]) {
+                if let Some(step) = response(number, &route["Definition"]["Destination"]) {
                     steps.push(step);
                     break;
                 }
-                steps.push(Step::good("route", format!("route {place} takes it")));
+                steps.push(Step::good("route", format!("route {number} matches")));
                 let path = rewritten(call.path, &matches, &route["Definition"]["Destination"]);
-                return ends(chain, text(route, "NextNode"), &Call { path: &path, ..*call }, share, steps);
+                return walk_chain(chain, text(route, "NextNode"), &Call { path: &path, ..*call }, share, steps);
             }
             Vec::new()
         }
@@ -102,14 +102,14 @@ pub(crate) fn ends(chain: &Json, node: &str, call: &Call<'_>, share: f64, steps:
             let each = list(&found["Splits"]).iter().filter(|s| s["Weight"].as_f64().unwrap_or(0.0) > 0.0);
             let each = each.flat_map(|split| {
                 let part = split["Weight"].as_f64().unwrap_or(0.0) / 100.0;
-                ends(chain, text(split, "NextNode"), call, share * part, steps)
+                walk_chain(chain, text(split, "NextNode"), call, share * part, steps)
             });
             each.collect()
         }
         _ => {
             let resolver = &found["Resolver"];
             let others = list(&resolver["Failover"]["Targets"]).iter().filter_map(Json::as_str);
-            vec![End {
+            vec![ChainTarget {
                 target: text(resolver, "Target").to_owned(),
                 share,
                 failover: others.map(str::to_owned).collect(),

@@ -1,4 +1,4 @@
-//! The conditions of a permission on paths, methods, addresses, ports, hosts and mutual TLS, and its exclusions.
+//! Evaluates an intention permission's conditions on paths, methods, addresses, ports, hosts and mutual TLS, and its exclusions.
 
 use crate::commands::connect::explain::{
     call::Call,
@@ -16,8 +16,9 @@ pub(super) fn needs_http(permission: &Json) -> bool {
         || list(&permission["Not"]).iter().any(needs_http)
 }
 
-/// `None` if the call does not meet the conditions of a permission or exclusion; otherwise those that the flags leave open.
-pub(super) fn open(permission: &Json, call: &Call<'_>) -> Option<Vec<&'static str>> {
+/// Evaluates a permission or exclusion. Returns `None` if the call does not match, or else the missing inputs that the match still
+/// depends on.
+pub(super) fn undetermined(permission: &Json, call: &Call<'_>) -> Option<Vec<&'static str>> {
     let (given, mut out) = (call.given, Vec::new());
     let within = |item: &Json, ip: IpAddr| {
         item.as_str().and_then(network).is_some_and(|n| n.contains(&ip.to_canonical()))
@@ -33,13 +34,13 @@ pub(super) fn open(permission: &Json, call: &Call<'_>) -> Option<Vec<&'static st
     };
     // The source is a service of the mesh, so it has a certificate.
     let met = permission["MutualTLS"] != false
-        && fits(&permission["HTTP"], call)
+        && matches_http(&permission["HTTP"], call)
         && check("IPs", "-source-ip", &|item| Some(within(item, given.source_ip?)))
         && check("RemoteIPs", "-client-ip", &|item| Some(within(item, given.client_ip?)))
         && check("Ports", "-port", &|item| Some(*item == given.port?))
         && check("Hosts", "-host", &|item| Some(is_host(item, given.host.as_deref()?)));
     for not in list(&permission["Not"]) {
-        let Some(mut unknown) = open(not, call) else { continue };
+        let Some(mut unknown) = undetermined(not, call) else { continue };
         unknown.extend((!list(&not["HTTP"]["Header"]).is_empty()).then_some("the headers"));
         unknown.extend(requires_jwt(not).then_some("the JWT"));
         if unknown.is_empty() {
@@ -56,15 +57,15 @@ pub(super) fn requires_jwt(of: &Json) -> bool {
     !list(&of["JWT"]["Providers"]).is_empty()
 }
 
-/// Whether path and method of a request are those of a match. Its headers and parameters are not known here.
-pub(super) fn fits(http: &Json, call: &Call<'_>) -> bool {
-    let asked = call.path.split_once('?').map_or(call.path, |(path, _query)| path);
+/// Whether the request's path and method satisfy an HTTP match. Headers and query parameters are not checked.
+pub(super) fn matches_http(http: &Json, call: &Call<'_>) -> bool {
+    let request_path = call.path.split_once('?').map_or(call.path, |(path, _query)| path);
     let ignores_case = http["CaseInsensitive"] == true;
     let path = match (text(http, "PathExact"), text(http, "PathPrefix"), text(http, "PathRegex")) {
         ("", "", "") => true,
-        ("", "", regex) => Regex::anchored(regex).is_ok_and(|r| r.is_match(asked)),
-        ("", prefix, _) => Text::Prefix(prefix.into(), ignores_case).matches(asked) == Some(true),
-        (exact, ..) => Text::Exact(exact.into(), ignores_case).matches(asked) == Some(true),
+        ("", "", regex) => Regex::anchored(regex).is_ok_and(|r| r.is_match(request_path)),
+        ("", prefix, _) => Text::Prefix(prefix.into(), ignores_case).matches(request_path) == Some(true),
+        (exact, ..) => Text::Exact(exact.into(), ignores_case).matches(request_path) == Some(true),
     };
     let methods = list(&http["Methods"]);
     path && (methods.is_empty() || methods.iter().any(|m| m == call.method))

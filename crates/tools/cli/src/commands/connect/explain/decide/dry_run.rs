@@ -1,4 +1,4 @@
-//! What the dry run of a destination's intentions would decide, and what its proxy has counted.
+//! Evaluates a destination's dry-run intentions, and reads its proxy's shadow counters.
 
 use super::intentions::intention;
 use crate::commands::connect::explain::{
@@ -11,9 +11,9 @@ use std::cmp::Reverse;
 
 pub(crate) const ABOUT: &str = "dry run";
 
-/// Never stops a request. `entries` are the `service-intentions` of the destination's namespace and `*/*`, and `enforced` the
-/// destination's intentions.
-pub(crate) fn judge(
+/// Evaluates the dry-run intentions, which never block a request. `entries` are the `service-intentions` of the destination's
+/// namespace and `*/*`. `enforced` are the destination's enforced intentions.
+pub(crate) fn evaluate(
     entries: &Json,
     enforced: &Json,
     default_allow: bool,
@@ -55,7 +55,7 @@ pub(crate) fn judge(
     Some(if step.stops() { Step::warning(ABOUT, text) } else { Step::good(ABOUT, text) })
 }
 
-/// The shadow counters in the `stats` of the Envoy `at` an address.
+/// Reports the shadow counters in `stats`, which were read from the proxy at the address `at`.
 pub(crate) fn counts(stats: &Json, at: &str) -> Step {
     let [allowed, denied] = ["rbac.shadow_allowed", "rbac.shadow_denied"].map(|suffix| {
         let counters = list(&stats["stats"]).iter().filter(|stat| text(stat, "name").ends_with(suffix));

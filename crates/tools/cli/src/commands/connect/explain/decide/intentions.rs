@@ -1,4 +1,4 @@
-//! What the intentions of a destination decide.
+//! Evaluates the intentions of a destination.
 
 use super::conditions::{self, requires_jwt};
 use crate::commands::connect::explain::{
@@ -8,8 +8,8 @@ use crate::commands::connect::explain::{
 };
 use serde_json::Value as Json;
 
-/// The first of a destination's intentions that is for the source.
-fn deciding<'a>(found: &'a Json, call: &Call<'_>) -> Option<&'a Json> {
+/// Returns the first of a destination's intentions that matches the source.
+fn first_match<'a>(intentions: &'a Json, call: &Call<'_>) -> Option<&'a Json> {
     let is = |i: &&Json| {
         let (namespace, name) = (or_default(text(i, "SourceNS")), text(i, "SourceName"));
         let partition = Some(text(i, "SourcePartition")).filter(|p| !p.is_empty());
@@ -18,16 +18,17 @@ fn deciding<'a>(found: &'a Json, call: &Call<'_>) -> Option<&'a Json> {
             && (namespace == "*" || namespace.eq_ignore_ascii_case(call.source.namespace))
             && (name == "*" || name.eq_ignore_ascii_case(call.source.name))
     };
-    list(found).iter().find(is)
+    list(intentions).iter().find(is)
 }
 
-/// Why a transparent proxy does not have the destination as an upstream, if it does not. Routes to other services then do not apply.
-pub(crate) fn missing_upstream(found: &Json, default_allow: bool, call: &Call<'_>) -> Option<Step> {
-    let is_near = call.destination.is(Service { name: call.destination.name, ..call.source });
+/// Returns a failure if intentions do not make the destination an upstream of a transparent proxy. The destination's routes to other
+/// services then do not apply.
+pub(crate) fn missing_upstream(intentions: &Json, default_allow: bool, call: &Call<'_>) -> Option<Step> {
+    let is_same_tenancy = call.destination.is(Service { name: call.destination.name, ..call.source });
     let is_upstream =
-        deciding(found, call).map_or(default_allow && is_near, |first| text(first, "Action") != "deny");
+        first_match(intentions, call).map_or(default_allow && is_same_tenancy, |first| text(first, "Action") != "deny");
     let [source, destination] =
-        [call.source, call.destination].map(|service| service.shown(call.source.partition));
+        [call.source, call.destination].map(|service| service.display_name(call.source.partition));
     (!is_upstream).then(|| {
         Step::bad(
             "upstream",
@@ -36,15 +37,15 @@ pub(crate) fn missing_upstream(found: &Json, default_allow: bool, call: &Call<'_
     })
 }
 
-/// What the intention says that counts most; `found` has those of the destination in that order.
-pub(crate) fn intention(found: &Json, default_allow: bool, protocol: &str, call: &Call<'_>) -> Step {
+/// Evaluates the highest-precedence matching intention. `intentions` holds the destination's intentions in precedence order.
+pub(crate) fn intention(intentions: &Json, default_allow: bool, protocol: &str, call: &Call<'_>) -> Step {
     let about = "intention";
-    let Some(first) = deciding(found, call) else {
-        let near = call.source.partition;
-        let both = format!("{} and {}", call.source.shown(near), call.destination.shown(near));
+    let Some(first) = first_match(intentions, call) else {
+        let local_partition = call.source.partition;
+        let both = format!("{} and {}", call.source.display_name(local_partition), call.destination.display_name(local_partition));
         return match default_allow {
-            true => Step::good(about, format!("none is about {both}, and what nobody forbids is allowed")),
-            false => Step::bad(about, format!("none is about {both}, and what nobody allows is denied")),
+            true => Step::good(about, format!("no intention matches {both}, and the default policy allows the call")),
+            false => Step::bad(about, format!("no intention matches {both}, and the default policy denies the call")),
         };
     };
     let side = |side: &str| {
@@ -55,7 +56,7 @@ pub(crate) fn intention(found: &Json, default_allow: bool, protocol: &str, call:
             namespace: or_default(text(first, &format!("{side}NS"))),
             name: text(first, &format!("{side}Name")),
         };
-        service.shown(call.source.partition)
+        service.display_name(call.source.partition)
     };
     let name = format!("{} => {} (precedence {})", side("Source"), side("Destination"), first["Precedence"]);
     match text(first, "Action") {
@@ -65,17 +66,17 @@ pub(crate) fn intention(found: &Json, default_allow: bool, protocol: &str, call:
     }
     let http = matches!(protocol, "http" | "http2" | "grpc");
     if !http && (requires_jwt(first) || list(&first["Permissions"]).iter().any(conditions::needs_http)) {
-        let why = format!("{name} looks at requests, but the protocol is {protocol}: nobody is let in");
-        return Step::bad(about, why);
+        let reason = format!("{name} has L7 conditions, but the protocol is {protocol}: all connections are denied");
+        return Step::bad(about, reason);
     }
     let request = if http { format!("{} {}", call.method, call.path) } else { "the connection".to_owned() };
-    let (allowed, why) = per_request(first, default_allow, &request, call);
-    let text = format!("{name}{why}");
+    let (allowed, reason) = per_request(first, default_allow, &request, call);
+    let text = format!("{name}{reason}");
     if allowed { Step::good(about, text) } else { Step::bad(about, text) }
 }
 
-/// The decision of an L7 intention, and the reason. The request is taken to have no headers and the JWT that it needs; permissions
-/// that could decide otherwise are named.
+/// Returns an L7 intention's decision and the reason. Assumes a request with no headers and with any required JWT, and lists the
+/// permissions that could change the decision.
 fn per_request(intention: &Json, default_allow: bool, request: &str, call: &Call<'_>) -> (bool, String) {
     let with_jwt = |required: bool| if required { " with a valid JWT" } else { "" };
     let permissions = list(&intention["Permissions"]);
@@ -83,27 +84,27 @@ fn per_request(intention: &Json, default_allow: bool, request: &str, call: &Call
         return (true, format!(" allows it{}", with_jwt(true)));
     }
     let mut others = String::new();
-    for (permission, place) in permissions.iter().zip(1..) {
-        let Some(open) = conditions::open(permission, call) else { continue };
+    for (permission, number) in permissions.iter().zip(1..) {
+        let Some(undetermined) = conditions::undetermined(permission, call) else { continue };
         let allow = text(permission, "Action") == "allow";
-        let does = format!("permission {place} {}", if allow { "allows" } else { "denies" });
+        let action = format!("permission {number} {}", if allow { "allows" } else { "denies" });
         let headers = list(&permission["HTTP"]["Header"]);
-        if !open.is_empty() {
-            others += &format!("; {does} it depending on {}", open.join(", "));
+        if !undetermined.is_empty() {
+            others += &format!("; {action} it depending on {}", undetermined.join(", "));
         } else if !headers.iter().all(|h| h["Invert"] == true && (!allow || h["Present"] == true)) {
-            others += &format!("; {does} it if the headers match");
+            others += &format!("; {action} it if the headers match");
         } else if !allow && default_allow && requires_jwt(permission) {
-            others += &format!("; {does} it if the JWT matches");
+            others += &format!("; {action} it if the JWT matches");
         } else {
             let jwt = with_jwt(allow && (requires_jwt(intention) || requires_jwt(permission)));
             let bare = if headers.is_empty() { "" } else { " without headers" };
-            return (allow, format!(", {does} {request}{bare}{jwt}{others}"));
+            return (allow, format!(", {action} {request}{bare}{jwt}{others}"));
         }
     }
-    let does = if default_allow { "allows" } else { "denies" };
+    let action = if default_allow { "allows" } else { "denies" };
     let jwt = with_jwt(default_allow && requires_jwt(intention));
     (
         default_allow,
-        format!(": no permission is about {request}, and the default policy {does} it{jwt}{others}"),
+        format!(": no permission matches {request}, and the default policy {action} it{jwt}{others}"),
     )
 }

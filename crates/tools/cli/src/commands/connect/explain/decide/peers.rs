@@ -9,7 +9,7 @@ use connect_ca::CertFacts;
 use serde_json::Value as Json;
 use std::fmt::Display;
 
-/// The state and trust bundle of a service's peering, from the result of looking it up.
+/// Reports the state and trust bundle of a service's peering, given the lookup result.
 pub(crate) fn peering(found: &Result<Option<Json>, impl Display>, service: Service<'_>) -> Vec<Step> {
     match found {
         Ok(Some(peering)) => state(peering),
@@ -37,7 +37,7 @@ fn state(peering: &Json) -> Vec<Step> {
         _ if list(&peering["PeerCAPems"]).is_empty() => {
             return vec![Step::bad("peering", format!("{name} is {state}, without a trust bundle{detail}"))];
         }
-        // Calls go on with what was imported before the stream broke.
+        // Only a warning: calls keep using the data imported before the stream broke.
         _ => Step::warning("peering", format!("{name} is {state}, so its data may be outdated{detail}")),
     };
     let roots = list(&peering["PeerCAPems"]).iter().filter_map(|pem| CertFacts::read_pem(pem.as_str()?).ok());
@@ -53,7 +53,7 @@ fn state(peering: &Json) -> Vec<Step> {
 
 /// A peer's service is reached through the peer's mesh gateways, which are imported as its sidecars.
 pub(crate) fn imports(service: Service<'_>, peering: &Json, instances: &Json, gateways: &Json) -> Vec<Step> {
-    let (peer, name) = (service.peer, Service { peer: "", ..service }.shown(service.partition));
+    let (peer, name) = (service.peer, Service { peer: "", ..service }.display_name(service.partition));
     let (instances, gateways) = (list(instances), list(gateways));
     let names = list(&peering["StreamStatus"]["ImportedServices"]);
     let listed = names.iter().filter_map(Json::as_str).any(|one| one.eq_ignore_ascii_case(&name));
@@ -96,10 +96,10 @@ pub(crate) fn local_gateways(rows: &[Json], partition: &str) -> Step {
 
 /// Whether `destination` is exported to `peer`; `None` if that is not known.
 pub(crate) fn export(exported: Option<bool>, destination: Service<'_>, peer: &str) -> Step {
-    let shown = destination.shown(destination.partition);
+    let display_name = destination.display_name(destination.partition);
     match exported {
-        Some(true) => Step::good("export", format!("{shown} is exported to peer {peer}")),
-        Some(false) => Step::bad("export", format!("{shown} is not exported to peer {peer}")),
+        Some(true) => Step::good("export", format!("{display_name} is exported to peer {peer}")),
+        Some(false) => Step::bad("export", format!("{display_name} is not exported to peer {peer}")),
         None => Step::warning("export", "cannot read the exported services, which needs mesh:read"),
     }
 }

@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 
 const ABOUT: &str = "proxy";
 
-/// The findings for the proxies of `services` among those that the agent has `served`.
+/// Reports the state of the proxies of `services`. `served` lists the proxies that the agent configures.
 pub(crate) fn states(served: &Json, services: &[&str]) -> Vec<Step> {
     let concerned = |p: &&Json| services.iter().any(|name| text(p, "Service").eq_ignore_ascii_case(name));
     list(served).iter().filter(concerned).flat_map(state).collect()

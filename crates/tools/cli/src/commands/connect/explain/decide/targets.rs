@@ -1,6 +1,6 @@
-//! The target at which a request ends: the primary one, or the first failover target that can take it.
+//! Selects the target of a request: the primary target, or the first usable failover target.
 
-use super::{chain::End, peers};
+use super::{chain::ChainTarget, peers};
 use crate::commands::connect::explain::{
     call::{Call, Service},
     json::{healthy, list, or_default, text},
@@ -8,12 +8,12 @@ use crate::commands::connect::explain::{
 };
 use serde_json::Value as Json;
 
-/// The steps to the target that takes the request, and that target. If none can, the primary one.
+/// Returns the first usable target, or the primary if none is usable, with the steps that led to it.
 ///
-/// `inspect` gives the findings for one target. Those after the chosen one are not inspected.
+/// `inspect` returns the findings for one target. Targets after the chosen one are not inspected.
 pub(crate) fn choose<'c, E>(
     chain: &'c Json,
-    end: &End,
+    end: &ChainTarget,
     call: &Call<'_>,
     inspect: impl Fn(&Json) -> Result<Vec<Step>, E>,
 ) -> Result<(Vec<Step>, Service<'c>), E> {
@@ -55,7 +55,7 @@ pub(crate) fn choose<'c, E>(
 }
 
 pub(crate) fn name(target: &Json, call: &Call<'_>) -> String {
-    let mut name = peers::of_target(target).shown(call.source.partition);
+    let mut name = peers::of_target(target).display_name(call.source.partition);
     for (key, before) in [("ServiceSubset", ", subset "), ("Datacenter", " in ")] {
         if !text(target, key).is_empty() {
             name = format!("{name}{before}{}", text(target, key));
@@ -64,7 +64,7 @@ pub(crate) fn name(target: &Json, call: &Call<'_>) -> String {
     name
 }
 
-/// Why the source cannot call a target at a peer, if it cannot: a peering serves only its own partition.
+/// Returns a failure if the target's peering belongs to another partition. A peering serves only its own partition.
 pub(crate) fn foreign_peering(target: &Json, call: &Call<'_>) -> Option<Step> {
     let partition = peers::of_target(target).partition;
     let usable = call.source.peer.is_empty() && partition.eq_ignore_ascii_case(call.source.partition);
@@ -74,19 +74,19 @@ pub(crate) fn foreign_peering(target: &Json, call: &Call<'_>) -> Option<Step> {
 
 /// Whether a service of another partition is exported to the partition `own`.
 pub(crate) fn export(exported: bool, service: Service<'_>, own: &str) -> Step {
-    let shown = service.shown(own);
+    let display_name = service.display_name(own);
     match exported {
-        true => Step::good("export", format!("{shown} is exported to partition {own}")),
-        false => Step::bad("export", format!("{shown} is not exported to partition {own}")),
+        true => Step::good("export", format!("{display_name} is exported to partition {own}")),
+        false => Step::bad("export", format!("{display_name} is not exported to partition {own}")),
     }
 }
 
-/// Whether the target named `place` has healthy instances.
-pub(crate) fn instances(rows: &[Json], place: &str) -> Step {
+/// Reports whether the target named `target_name` has healthy instances.
+pub(crate) fn instances(rows: &[Json], target_name: &str) -> Step {
     match (rows.len(), healthy(rows)) {
-        (0, _) => Step::bad("instances", format!("{place} has no instance in the mesh")),
-        (all, 0) => Step::bad("instances", format!("none of {all} instances of {place} is healthy")),
-        (all, up) => Step::good("instances", format!("{place}: {up} of {all} healthy")),
+        (0, _) => Step::bad("instances", format!("{target_name} has no instance in the mesh")),
+        (all, 0) => Step::bad("instances", format!("none of {all} instances of {target_name} is healthy")),
+        (all, up) => Step::good("instances", format!("{target_name}: {up} of {all} healthy")),
     }
 }
 

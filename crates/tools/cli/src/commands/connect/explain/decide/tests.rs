@@ -1,11 +1,11 @@
 use super::{
-    chain::{ends, rewritten},
+    chain::{walk_chain, rewritten},
     intentions::intention,
     proxies::states,
     upstream::{of_gateway, of_proxies},
 };
 use crate::commands::connect::explain::{
-    call::{Call, Given, Service, parted},
+    call::{Call, Attributes, Service, parse_service},
     print,
 };
 use serde_json::{Value as Json, json};
@@ -20,7 +20,7 @@ const CALL: Call<'_> = Call {
     destination: service("api"),
     path: "/admin/x",
     method: "GET",
-    given: &Given { source_ip: None, client_ip: None, port: None, host: None },
+    given: &Attributes { source_ip: None, client_ip: None, port: None, host: None },
     mode: "",
 };
 
@@ -37,11 +37,11 @@ fn an_upstream_of_another_namespace_is_another_service() {
         (false, "web calls team/api at 127.0.0.1:9191 (proxy web-proxy)")
     );
     let near = Service { peer: "", partition: "p", namespace: "x", name: "" };
-    let read = |text| parted(text, near).map(|s| s.whole()).ok();
+    let read = |text| parse_service(text, near).map(|s| s.full_name()).ok();
     assert_eq!(read("q/team/api").as_deref(), Some("q/team/api"));
     assert_eq!((read("team/api"), read("api")), (Some("p/team/api".into()), Some("p/x/api".into())));
     assert!(read("a/b/c/d").is_none() && read("/c").is_none() && read("").is_none());
-    // The intentions of a destination are about sources of its own partition, unless they say another.
+    // An intention's source partition defaults to the destination's partition.
     let denied =
         json!([{ "SourceName": "web", "DestinationName": "api", "Precedence": 9, "Action": "deny" }]);
     let far = Service { partition: "far", ..CALL.source };
@@ -55,9 +55,9 @@ fn an_upstream_of_another_namespace_is_another_service() {
 
 #[test]
 fn a_peers_service_is_not_the_local_one() {
-    let west = parted("peer:west/api", CALL.source).ok().unwrap();
+    let west = parse_service("peer:west/api", CALL.source).ok().unwrap();
     assert_eq!(west, Service { peer: "west", ..CALL.destination });
-    assert!(["peer:west", "peer:/api", "peer:west/a/b/c"].iter().all(|s| parted(s, CALL.source).is_err()));
+    assert!(["peer:west", "peer:/api", "peer:west/a/b/c"].iter().all(|s| parse_service(s, CALL.source).is_err()));
     let upstream = json!({ "DestinationName": "api", "DestinationPeer": "west" });
     let proxies = json!([{ "Service": { "Proxy": { "Upstreams": [upstream] } } }]);
     assert!(of_proxies(&proxies, &CALL).0.stops());
@@ -70,7 +70,7 @@ fn a_peers_service_is_not_the_local_one() {
 }
 
 #[test]
-fn the_intention_that_counts_most_decides() {
+fn the_highest_precedence_intention_decides() {
     let one = |source: &str, action: &str| json!({ "SourceName": source, "DestinationName": "api", "Precedence": 9, "Action": action });
     let stops = |found: Json, allowed, protocol| intention(&found, allowed, protocol, &CALL).stops();
     assert!(stops(json!([one("web", "deny"), one("*", "allow")]), false, "tcp"));
@@ -92,7 +92,7 @@ fn routes_lead_from_an_api_gateway() {
     let step = of_gateway(&json!([]), Some(&bound), &CALL);
     assert_eq!(
         (step.stops(), step.text.as_str()),
-        (false, "web is a gateway, and its tcp-route raw leads there")
+        (false, "web is a gateway, and its tcp-route raw routes to the destination")
     );
     let elsewhere = Call { destination: service("db"), ..CALL };
     assert!(of_gateway(&json!([]), Some(&bound), &elsewhere).stops());
@@ -100,7 +100,7 @@ fn routes_lead_from_an_api_gateway() {
 }
 
 #[test]
-fn a_route_may_ask_for_another_path() {
+fn a_route_may_rewrite_the_path() {
     let to = json!({ "PrefixRewrite": "/v2/" });
     assert_eq!(rewritten("/admin/x", &json!({ "PathPrefix": "/admin/" }), &to), "/v2/x");
     assert_eq!(rewritten("/admin/x", &json!({ "PathExact": "/admin/x" }), &to), "/v2/");
@@ -108,7 +108,7 @@ fn a_route_may_ask_for_another_path() {
 }
 
 #[test]
-fn a_request_follows_routes_and_shares() {
+fn a_request_follows_routes_and_splits() {
     let route =
         |http: Json, next: &str| json!({ "Definition": { "Match": { "HTTP": http } }, "NextNode": next });
     let resolver = |target: &str| json!({ "Type": "resolver", "Resolver": { "Target": target } });
@@ -123,11 +123,11 @@ fn a_request_follows_routes_and_shares() {
         "resolver:one": resolver("one"), "resolver:two": resolver("two"),
     } });
     let mut steps = Vec::new();
-    let found = ends(&chain, "router:api", &CALL, 100.0, &mut steps);
+    let found = walk_chain(&chain, "router:api", &CALL, 100.0, &mut steps);
     let shares: Vec<_> = found.iter().map(|e| (e.target.as_str(), e.share.round())).collect();
     assert_eq!(shares, [("one", 90.0), ("two", 10.0)]);
     let texts: Vec<_> = steps.iter().map(|s| s.text.as_str()).collect();
-    assert_eq!(texts, ["route 1 takes it if headers and parameters fit", "route 3 takes it"]);
+    assert_eq!(texts, ["route 1 matches depending on headers and query parameters", "route 3 matches"]);
 }
 
 #[test]
@@ -150,8 +150,8 @@ fn a_setting_that_the_built_in_proxy_ignores_is_only_a_note() {
             ("note", "api-proxy ignores envoy_statsd_url, which needs Envoy")
         ]
     );
-    assert_eq!(print::obstacle(&found, "web", "api"), None);
+    assert_eq!(print::blocker(&found, "web", "api"), None);
 
-    let obstacle = print::obstacle(&steps(json!([ignored, closed])), "web", "api").unwrap();
-    assert_eq!(obstacle.trim(), "web does not reach api: api-proxy lacks a listener: it refuses all traffic");
+    let blocker = print::blocker(&steps(json!([ignored, closed])), "web", "api").unwrap();
+    assert_eq!(blocker.trim(), "web does not reach api: api-proxy lacks a listener: it refuses all traffic");
 }

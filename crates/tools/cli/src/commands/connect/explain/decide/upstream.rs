@@ -1,17 +1,18 @@
-//! Whether the source has a way to the destination.
+//! Checks whether the source has an upstream or gateway route to the destination.
 
 use crate::commands::connect::explain::{
-    call::{Call, parted},
+    call::{Call, parse_service},
     json::{list, text},
     step::Step,
 };
 use serde_json::{Value as Json, json};
 use types::names::ANY;
 
-/// Whether the proxies of the source have the destination as an upstream, and that upstream. That of a transparent proxy is `*`.
+/// Checks whether the source's proxies have the destination as an upstream, and returns that upstream. For a transparent proxy it is
+/// `*`.
 pub(crate) fn of_proxies(rows: &Json, call: &Call<'_>) -> (Step, Json) {
     let (about, mut found) = ("upstream", Json::Null);
-    let (mut with, mut transparent) = (Vec::new(), false);
+    let (mut listeners, mut transparent) = (Vec::new(), false);
     for row in list(rows) {
         let proxy = &row["Service"]["Proxy"];
         transparent |= text(proxy, "Mode") == "transparent";
@@ -34,14 +35,14 @@ pub(crate) fn of_proxies(rows: &Json, call: &Call<'_>) -> (Step, Json) {
                     path => path.to_owned(),
                 };
                 found.clone_from(upstream);
-                with.push(format!("{at} (proxy {})", text(&row["Service"], "ID")));
+                listeners.push(format!("{at} (proxy {})", text(&row["Service"], "ID")));
             }
         }
     }
-    let near = call.source.partition;
-    let (source, destination) = (call.source.shown(near), call.destination.shown(near));
-    let step = match with.is_empty() {
-        false => Step::good(about, format!("{source} calls {destination} at {}", with.join(", "))),
+    let local_partition = call.source.partition;
+    let (source, destination) = (call.source.display_name(local_partition), call.destination.display_name(local_partition));
+    let step = match listeners.is_empty() {
+        false => Step::good(about, format!("{source} calls {destination} at {}", listeners.join(", "))),
         true if transparent => {
             found = json!({ "DestinationName": ANY });
             Step::good(about, format!("proxies of {source} are transparent"))
@@ -51,7 +52,7 @@ pub(crate) fn of_proxies(rows: &Json, call: &Call<'_>) -> (Step, Json) {
     (step, found)
 }
 
-/// Whether a gateway has a way to the destination: one that it exposes itself, or a route that is `bound` to an API gateway.
+/// Checks whether a gateway exposes the destination, directly or through a route that is `bound` to an API gateway.
 pub(crate) fn of_gateway(exposed: &Json, bound: Option<&Json>, call: &Call<'_>) -> Step {
     let (source, destination) = (call.source.name, call.destination.name);
     if !call.destination.peer.is_empty() {
@@ -62,18 +63,18 @@ pub(crate) fn of_gateway(exposed: &Json, bound: Option<&Json>, call: &Call<'_>) 
     }
     if let Some(bound) = bound {
         let services = bound["Services"].as_object().into_iter().flatten();
-        let is = |written: &str| parted(written, call.source).is_ok_and(|found| found.is(call.destination));
+        let is = |written: &str| parse_service(written, call.source).is_ok_and(|found| found.is(call.destination));
         return match services.into_iter().find(|(name, _)| is(name)).and_then(|(_, by)| list(by).first()) {
             Some(route) => Step::good(
                 "upstream",
                 format!(
-                    "{source} is a gateway, and its {} {} leads there",
+                    "{source} is a gateway, and its {} {} routes to the destination",
                     text(route, "Kind"),
                     text(route, "Name")
                 ),
             ),
             None => {
-                Step::bad("upstream", format!("no route leads from the gateway {source} to {destination}"))
+                Step::bad("upstream", format!("the gateway {source} has no route to {destination}"))
             }
         };
     }
