@@ -1,4 +1,4 @@
-//! The schedule. Each destination has its own, so a slow or failing one delays no other.
+//! Schedules backups. Each destination has its own schedule, so a slow or failing one does not delay the others.
 
 use crate::{
     BACKUP_TIMEOUT, Config,
@@ -25,22 +25,22 @@ use tokio::{
 };
 
 /// How often the destinations are listed for the metrics, unless backups are more frequent.
-const SURVEY_INTERVAL: Duration = Duration::from_secs(60);
-/// A destination uses a snapshot that another one requested at most this long before it was due.
+const SCAN_INTERVAL: Duration = Duration::from_secs(60);
+/// A destination reuses another destination's snapshot if that was requested at most this long before its own due time.
 const SHARE_WINDOW: Duration = Duration::from_millis(500);
 
-/// What an instance does in the election.
+/// An instance's role in the leader election.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Role {
     Standby,
     Leader,
-    /// It no longer holds the lock, and does not know of a successor.
+    /// The instance no longer holds the lock, and has not seen a successor.
     FormerLeader,
 }
 
-/// What decides when a leader steps down.
+/// The state that determines when a leader steps down.
 struct Term {
-    /// Destinations that are not waiting for their next backup.
+    /// The number of destinations with work in progress.
     busy: usize,
     /// Whether a destination has reached `max_failures`.
     failed: bool,
@@ -59,7 +59,7 @@ pub struct Backups<'a> {
 }
 
 impl<'a> Backups<'a> {
-    /// Makes no request.
+    /// Sets up the destinations without making a request.
     ///
     /// # Errors
     /// The settings of a destination, or the scratch directory, cannot be used.
@@ -67,7 +67,7 @@ impl<'a> Backups<'a> {
         tempfile::tempfile_in(&config.scratch)
             .map_err(|error| StartError::Scratch { path: config.scratch.clone(), error })?;
         let destinations = config.targets.iter().map(|target| {
-            let storage = Storage::new(&target.place)
+            let storage = Storage::new(&target.location)
                 .map_err(|reason| StartError::Destination { label: target.label.clone(), reason })?;
             Ok(Destination::new(target.label.clone(), storage))
         });
@@ -84,7 +84,7 @@ impl<'a> Backups<'a> {
     /// Makes one backup in every destination, without an election.
     ///
     /// # Errors
-    /// A line for each destination whose backup or retention failed.
+    /// The backup or retention failed in at least one destination.
     pub async fn once(&self, client: &Client) -> Result<(), BackupError> {
         let now = Instant::now();
         let is_leader = async || true;
@@ -93,8 +93,8 @@ impl<'a> Backups<'a> {
         if failures.is_empty() { Ok(()) } else { Err(BackupError { failures }) }
     }
 
-    /// Makes backups on schedule until a destination has failed `max_failures` times and no backup is in progress.
-    /// `is_leader` is asked before each deletion. Call [`Self::step_down`] afterwards, also if this is cancelled.
+    /// Makes backups on schedule until a destination has failed `max_failures` times and no backup is in progress. `is_leader` is
+    /// checked before each deletion. Call [`Self::step_down`] afterwards, even after cancellation.
     pub async fn lead(&self, client: &Client, is_leader: impl AsyncFn() -> bool) {
         self.role.set(Role::Leader);
         self.changed.notify_one();
@@ -115,7 +115,7 @@ impl<'a> Backups<'a> {
         join_all(self.destinations.iter().map(Destination::abort)).await;
     }
 
-    /// Leaves the health of backups to another instance, which holds the lock.
+    /// Marks this instance as a standby. The instance that holds the lock reports the health of backups.
     pub fn stand_by(&self) {
         self.role.set(Role::Standby);
         for destination in &self.destinations {
@@ -124,20 +124,20 @@ impl<'a> Backups<'a> {
         self.changed.notify_one();
     }
 
-    /// Keeps the last good backup of each destination current, whichever instance writes it.
-    pub(crate) async fn follow(&self) -> Infallible {
+    /// Polls each destination for its last good backup, whichever instance wrote it.
+    pub(crate) async fn poll_destinations(&self) -> Infallible {
         join_all(self.destinations.iter().map(async |destination| {
             loop {
-                self.survey(destination).await;
-                sleep(SURVEY_INTERVAL.min(self.config.interval)).await;
+                self.scan(destination).await;
+                sleep(SCAN_INTERVAL.min(self.config.interval)).await;
             }
         }))
         .await;
         std::future::pending().await
     }
 
-    async fn survey(&self, destination: &Destination) {
-        if let Err(error) = within(BACKUP_TIMEOUT, destination.survey(&self.config.scratch, self.clock)).await
+    async fn scan(&self, destination: &Destination) {
+        if let Err(error) = within(BACKUP_TIMEOUT, destination.scan(&self.config.scratch, self.clock)).await
         {
             tracing::warn!(destination = destination.label, error, "cannot find the last backup");
         }
@@ -151,7 +151,7 @@ impl<'a> Backups<'a> {
         term: &watch::Sender<Term>,
     ) {
         let Config { interval, max_failures, .. } = *self.config;
-        self.survey(destination).await;
+        self.scan(destination).await;
         let mut due = {
             let mut status = destination.status.lock();
             let wait = plan::wait(status.last_good.map(|good| good.taken_ms), self.clock.unix_ms(), interval);
@@ -184,7 +184,8 @@ impl<'a> Backups<'a> {
         }
     }
 
-    /// Records the outcome in the destination's status. Returns when the stored snapshot was taken.
+    /// Attempts a backup and records the outcome in the destination's status. Returns the time at which the stored snapshot was
+    /// taken.
     async fn attempt(
         &self,
         destination: &Destination,
@@ -232,7 +233,7 @@ impl<'a> Backups<'a> {
     }
 }
 
-/// What went wrong in the destination's last attempt.
+/// Returns the error of the destination's last attempt.
 pub(crate) fn problem(destination: &Destination) -> Option<DestinationError> {
     let status = destination.status.lock();
     let label = destination.label.clone();

@@ -1,12 +1,12 @@
 //! The API client, and logging in with an auth method.
 
 use crate::{API_TIMEOUT, Config, ConnectError, Lookup};
-use api_client::{Answer, Client, Settings, SetupError, text::text_file};
+use api_client::{ApiResponse, Client, Settings, SetupError, text::text_file};
 use http::Method;
 use runtime::Tasks;
 use serde_json::{Value, json};
 
-/// A client with the configured token, or with that of a new login. Token and certificate files are read each time.
+/// Builds a client with the configured token, or logs in for a new one. Token and certificate files are reread on each call.
 ///
 /// # Errors
 /// The settings cannot be used, or the login failed.
@@ -20,7 +20,7 @@ pub async fn connect(config: &Config, env: Lookup<'_>, tasks: &Tasks) -> Result<
     let anonymous = client(config, Some(""), env, tasks)?;
     let query = scope(&anonymous);
     let answer = anonymous.call(Method::POST, "/v1/acl/login", &query, body.to_string(), API_TIMEOUT).await;
-    let answer = answer.and_then(Answer::ok).map_err(ConnectError::Login)?;
+    let answer = answer.and_then(ApiResponse::ok).map_err(ConnectError::Login)?;
     let token: Value = serde_json::from_slice(&answer).unwrap_or_default();
     let secret = token["SecretID"].as_str().ok_or(ConnectError::NoToken)?;
     Ok(client(config, Some(secret), env, tasks)?)
@@ -38,7 +38,7 @@ pub fn check_settings(config: &Config, env: Lookup<'_>, tasks: &Tasks) -> Result
 pub async fn disconnect(config: &Config, client: Client) {
     if config.get("login-auth-method").is_some() {
         let answer = client.call(Method::POST, "/v1/acl/logout", &scope(&client), "", API_TIMEOUT).await;
-        if let Err(error) = answer.and_then(Answer::ok) {
+        if let Err(error) = answer.and_then(ApiResponse::ok) {
             tracing::warn!(%error, "cannot log out");
         }
     }
@@ -48,7 +48,7 @@ fn scope(client: &Client) -> Vec<(&'static str, String)> {
     client.scope().into_iter().filter(|(name, _)| *name != "stale").collect()
 }
 
-/// `token` replaces all other sources of a token.
+/// Builds a client. `token`, if set, overrides all other token sources.
 fn client(
     config: &Config,
     token: Option<&str>,

@@ -15,26 +15,26 @@ use tokio::time::Instant;
 pub(crate) struct Snapshot {
     pub(crate) archive: Scratch,
     pub(crate) index: u64,
-    /// When it was requested, by both clocks.
+    /// When the snapshot was requested, on the wall clock and on the monotonic clock.
     pub(crate) taken_ms: u64,
     pub(crate) taken: Instant,
 }
 
 /// A backup that this process has verified.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Good {
+pub(crate) struct VerifiedBackup {
     pub(crate) taken_ms: u64,
     pub(crate) size: u64,
 }
 
-/// What metrics and health checks report.
+/// A destination's status, reported by metrics and health checks.
 #[derive(Clone, Default)]
 pub(crate) struct Status {
-    pub(crate) last_good: Option<Good>,
+    pub(crate) last_good: Option<VerifiedBackup>,
     pub(crate) saved_total: u64,
     pub(crate) failed_total: u64,
     pub(crate) failing: Option<Failing>,
-    /// Why the last backup was not followed by the deletion of old ones.
+    /// The error from deleting expired backups after the last backup.
     pub(crate) retention_error: Option<String>,
 }
 
@@ -46,16 +46,16 @@ pub(crate) struct Failing {
     pub(crate) retry_at: Instant,
 }
 
-/// What this process knows about a stored backup.
+/// The verification state of a stored backup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Verdict {
     Intact,
     Corrupt,
-    /// Its upload succeeded, but it could not be read back.
+    /// The upload succeeded, but the backup could not be read back.
     Unverified,
 }
 
-/// By ID and size.
+/// Verification states, keyed by backup ID and size.
 type Verdicts = BTreeMap<(u64, u64), Verdict>;
 
 pub(crate) struct Destination {
@@ -71,9 +71,9 @@ impl Destination {
         Self { label, status: Mutex::default(), storage, verdicts: tokio::sync::Mutex::default() }
     }
 
-    /// Finds the newest intact backup. A name proves nothing, because its writer may have died before verifying it, so each
-    /// backup that this process did not write is downloaded once.
-    pub(crate) async fn survey(&self, scratch: &Path, clock: &dyn WallClock) -> Result<(), String> {
+    /// Finds the newest intact backup. Backups from other processes are downloaded and verified once, because their writer may have
+    /// died before verifying them.
+    pub(crate) async fn scan(&self, scratch: &Path, clock: &dyn WallClock) -> Result<(), String> {
         let mut verdicts = self.verdicts.lock().await;
         let mut stored = self.storage.list().await?;
         stored.sort();
@@ -88,7 +88,7 @@ impl Destination {
             };
             verdicts.insert(key, verdict);
             if verdict == Verdict::Intact {
-                last_good = Some(Good { taken_ms, size: backup.size });
+                last_good = Some(VerifiedBackup { taken_ms, size: backup.size });
                 break;
             }
         }
@@ -107,7 +107,7 @@ impl Destination {
         }
     }
 
-    /// Stores the snapshot, reads it back, then deletes expired backups. `is_leader` is asked before each deletion.
+    /// Stores the snapshot, reads it back, then deletes expired backups. `is_leader` is checked before each deletion.
     pub(crate) async fn save(
         &self,
         snapshot: &Snapshot,
@@ -116,7 +116,7 @@ impl Destination {
     ) -> Result<(), String> {
         let mut verdicts = self.verdicts.lock().await;
         let Snapshot { archive, index, taken_ms, .. } = snapshot;
-        // A backup without retention is better than none.
+        // Store the backup even if listing fails. Only retention then fails.
         let stored = self.storage.list().await;
         if let Ok(stored) = &stored {
             forget_deleted(&mut verdicts, stored);
@@ -142,7 +142,7 @@ impl Destination {
         tracing::info!(destination = self.label, id, index, bytes = archive.size, "Saved snapshot");
         {
             let mut status = self.status.lock();
-            status.last_good = Some(Good { taken_ms: *taken_ms, size: archive.size });
+            status.last_good = Some(VerifiedBackup { taken_ms: *taken_ms, size: archive.size });
             status.saved_total += 1;
             status.failing = None;
         }
@@ -154,7 +154,7 @@ impl Destination {
                 verdicts.get(&(backup.id, backup.size)).is_some_and(|v| *v != Verdict::Intact)
             };
             let mut first_error = None;
-            // One backup that cannot be deleted, such as under a legal hold, must not keep all later ones.
+            // Continue after a failed deletion, such as under a legal hold, so that later backups still expire.
             for id in plan::expired(&stored?, id, retain, suspect) {
                 if !is_leader().await {
                     return Err(NOT_LEADER.to_owned());
@@ -245,8 +245,8 @@ mod tests {
         fs::write(dir.join(name(2)), &good[..good.len() - 9]).unwrap();
 
         let restarted = destination(dir);
-        restarted.survey(dir, &SystemClock).await.unwrap();
-        assert_eq!(restarted.status.lock().last_good, Some(Good { taken_ms: 1, size: good.len() as u64 }));
+        restarted.scan(dir, &SystemClock).await.unwrap();
+        assert_eq!(restarted.status.lock().last_good, Some(VerifiedBackup { taken_ms: 1, size: good.len() as u64 }));
         restarted.save(&snapshot(dir, 3).await, 2, &async || true).await.unwrap();
         assert_eq!(names(dir), [name(1), name(2), name(3)]);
     }

@@ -1,4 +1,4 @@
-//! Why the snapshot agent cannot start, connect or make a backup.
+//! Errors of the snapshot agent.
 
 use api_client::{ClientError, SetupError, text::TextError};
 use std::{io, path::PathBuf};
@@ -12,7 +12,7 @@ pub enum StartError {
     Scratch {
         /// The directory.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         error: io::Error,
     },
     /// The storage client of a destination rejects its settings.
@@ -25,7 +25,7 @@ pub enum StartError {
     },
 }
 
-/// Why there is no API client.
+/// An error creating the API client.
 #[derive(Debug, Error)]
 pub enum ConnectError {
     /// A connection setting cannot be used.
@@ -42,7 +42,7 @@ pub enum ConnectError {
     NoToken,
 }
 
-/// What failed in the last attempt at one destination.
+/// The error of the last attempt at one destination.
 #[derive(Debug, Error)]
 pub enum DestinationError {
     /// No verified backup was stored.
@@ -50,7 +50,7 @@ pub enum DestinationError {
     Backup {
         /// The destination's name in logs.
         label: String,
-        /// Why.
+        /// The error message.
         reason: String,
     },
     /// The backup is stored, but expired ones remain.
@@ -58,7 +58,7 @@ pub enum DestinationError {
     Retention {
         /// The destination's name in logs.
         label: String,
-        /// Why.
+        /// The error message.
         reason: String,
     },
 }
@@ -67,6 +67,6 @@ pub enum DestinationError {
 #[derive(Debug, Error)]
 #[error("{}", .failures.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
 pub struct BackupError {
-    /// At least one.
+    /// The error of each failed destination. Never empty.
     pub failures: Vec<DestinationError>,
 }

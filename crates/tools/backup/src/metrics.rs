@@ -11,12 +11,12 @@ use std::{convert::Infallible, future::ready, time::Duration};
 use telemetry::metrics::PROMETHEUS_CONTENT_TYPE;
 use tokio::net::TcpListener;
 
-/// Most connections at a time; others wait.
+/// The maximum number of concurrent connections. Excess connections wait.
 const CONNECTIONS: usize = 16;
-/// A connection serves one request within this time.
+/// The timeout of a connection, which serves one request.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Serves `/metrics`, and follows the destinations so that a standby reports the leader's backups.
+/// Serves `/metrics`, and polls the destinations so that a standby reports the leader's backups.
 pub async fn serve_metrics(backups: &Backups<'_>, listener: TcpListener) -> Infallible {
     let accepted = stream::poll_fn(|cx| listener.poll_accept(cx).map(Some));
     let serving = accepted.for_each_concurrent(CONNECTIONS, async |accepted| {
@@ -24,10 +24,10 @@ pub async fn serve_metrics(backups: &Backups<'_>, listener: TcpListener) -> Infa
         let service = service_fn(|request| ready(respond(backups, &request)));
         let connection =
             http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service);
-        // A scraper that is cut off asks again.
+        // Ignore errors and timeouts: the scraper will retry.
         let _ = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await;
     });
-    tokio::join!(serving, backups.follow()).1
+    tokio::join!(serving, backups.poll_destinations()).1
 }
 
 fn respond(backups: &Backups<'_>, request: &Request<Incoming>) -> http::Result<Response<Full<Bytes>>> {

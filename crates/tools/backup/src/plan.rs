@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-/// A backup that is dated further ahead than this has an unknown age.
+/// The tolerated clock skew. A backup dated further in the future has an unknown age.
 const CLOCK_SKEW_MS: u64 = 5 * 60 * 1000;
-/// Wait after a failure; it doubles with each further one.
+/// The initial retry backoff. It doubles with each consecutive failure.
 const RETRY_FIRST: Duration = Duration::from_secs(15);
 const NANOS_PER_MS: u64 = 1_000_000;
-/// How every [`name`] begins.
+/// The prefix of every [`name`].
 pub(crate) const NAME_PREFIX: &str = "consul-";
 
 /// A stored backup, verified or not.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Stored {
-    /// Orders backups as they were written. It is Unix time in nanoseconds unless a clock has jumped.
+    /// Increases in write order. It is Unix time in nanoseconds unless a clock has jumped.
     pub(crate) id: u64,
     pub(crate) size: u64,
     /// The modification time in the storage.
@@ -21,14 +21,15 @@ pub(crate) struct Stored {
 }
 
 impl Stored {
-    /// When it was taken. The ID is too late after a clock jump, and the modification time after a copy.
+    /// Returns when the backup was taken: the earlier of the ID, which a clock jump can inflate, and the modification time, which a
+    /// copy resets.
     pub(crate) fn taken_ms(&self, now_ms: u64) -> Option<u64> {
         Some(self.modified_ms.min(self.id / NANOS_PER_MS)).filter(|taken| *taken <= now_ms + CLOCK_SKEW_MS)
     }
 }
 
-/// The name matches Consul's `consul-*.snap`, on which storage policies rely. The suffix keeps retention away from the backups
-/// of Consul's own agent, which may be the only ones that Consul can restore.
+/// Returns a backup's file name. It matches Consul's `consul-*.snap`, which storage policies rely on. The suffix stops retention from
+/// deleting the backups of Consul's snapshot agent, which may be the only ones that Consul can restore.
 pub(crate) fn name(id: u64) -> String {
     format!("{NAME_PREFIX}{id:019}-praetor.snap")
 }
@@ -43,7 +44,7 @@ pub(crate) fn id_at(unix_ms: u64) -> u64 {
     unix_ms.saturating_mul(NANOS_PER_MS)
 }
 
-/// An ID above all stored ones, whatever the clock says.
+/// Returns an ID greater than all stored IDs, even if the clock has gone backwards.
 pub(crate) fn next_id(stored: &[Stored], now_ms: u64) -> u64 {
     stored.iter().map(|backup| backup.id.saturating_add(1)).fold(id_at(now_ms), u64::max)
 }

@@ -1,10 +1,10 @@
-//! The instance as a service with TTL checks: one that it is alive, and on the leader one that backups succeed.
+//! Registers the instance as a service with TTL checks: a liveness check and, on the leader, a backup health check.
 
 use crate::{
     API_TIMEOUT, Backups,
     backups::{Role, problem},
 };
-use api_client::{Answer, Client, ClientError, Path};
+use api_client::{ApiResponse, Client, ClientError, Path};
 use http::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -17,7 +17,7 @@ const HEARTBEAT: Duration = Duration::from_secs(10);
 pub struct Registration<'a> {
     backups: &'a Backups<'a>,
     id: String,
-    /// How many checks the agent has; `None` if that is unknown.
+    /// The number of checks registered with the agent; `None` if unknown.
     registered: Option<usize>,
     /// The last error, which is logged once.
     error: Option<String>,
@@ -31,13 +31,13 @@ struct Check {
 }
 
 impl<'a> Registration<'a> {
-    /// Makes no request.
+    /// Creates the registration state without making a request.
     pub fn new(backups: &'a Backups<'a>) -> Self {
         let id = format!("{}:{}", backups.config.service, uuid::Uuid::new_v4());
         Self { backups, id, registered: None, error: None }
     }
 
-    /// Registers with the client's token and keeps the checks current until `work` ends. `work` does not depend on it.
+    /// Registers with the client's token and keeps the checks current until `work` ends. Failures do not affect `work`.
     ///
     /// An update in progress is completed, because a cancelled registration could still take effect after [`Self::remove`].
     pub async fn keep_during<T>(&mut self, client: &Client, work: impl Future<Output = T>) -> T {
@@ -112,7 +112,7 @@ impl<'a> Registration<'a> {
             output: if role == Role::Leader { "Leader" } else { "Standby" }.to_owned(),
         }];
         let (status, output) = health(self.backups);
-        // Without a successor, stepping down must not hide the failure that caused it.
+        // A former leader keeps reporting its failure until a successor takes over.
         if role == Role::Leader || (role == Role::FormerLeader && status == "critical") {
             let id = format!("{}:saving", self.id);
             checks.push(Check { id, name: "Consul Snapshot Agent Saving Snapshots", status, output });
@@ -148,7 +148,7 @@ async fn put(
 ) -> Result<(), ClientError> {
     let mut query = client.tenancy();
     query.extend(option.map(|name| (name, "true".to_owned())));
-    client.call(Method::PUT, path, &query, body.to_string(), API_TIMEOUT).await.and_then(Answer::ok).map(drop)
+    client.call(Method::PUT, path, &query, body.to_string(), API_TIMEOUT).await.and_then(ApiResponse::ok).map(drop)
 }
 
 #[cfg(test)]
@@ -175,7 +175,7 @@ mod tests {
         let backups = Backups::new(&config, &SystemClock).unwrap();
         let client = crate::connect(&config, &|_| None, &Tasks::new(Shutdown::new())).await.unwrap();
 
-        // The work ends when the agent has received the registration, and the agent answers after that.
+        // The work ends after the agent receives the registration request, but before it responds.
         let (received, ended, answered) = (Notify::new(), Notify::new(), Cell::new(false));
         let work = async {
             received.notified().await;

@@ -1,4 +1,4 @@
-//! An archive in a temporary file without a name, which a crash cannot leave behind.
+//! An archive in an unnamed temporary file, which a crash cannot leave behind.
 
 use crate::within;
 use api_client::text::os_error;
@@ -17,7 +17,7 @@ use std::{
 };
 use tokio::io::AsyncWriteExt;
 
-/// Longest pause in a download, including the time that a server takes to begin a snapshot.
+/// The idle timeout of a download. It also covers the time that a server takes to start a snapshot.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A download.
@@ -56,7 +56,7 @@ impl Scratch {
         .await
     }
 
-    /// At most `length` bytes from `offset`.
+    /// Reads up to `length` bytes at `offset`.
     pub(crate) async fn read(&self, offset: u64, length: u64) -> Result<Bytes, String> {
         let file = Arc::clone(&self.file);
         let mut buffer = vec![0; length.min(self.size - offset) as usize];
@@ -64,7 +64,7 @@ impl Scratch {
         read.await.map_err(|e| os_error("read the temporary file", &e))
     }
 
-    /// Whether a download has the same content. An error says nothing about that.
+    /// Compares the archive with a download. An error means that the result is unknown.
     pub(crate) async fn equals(&self, mut chunks: Chunks) -> Result<bool, String> {
         let mut hash = Context::new(&SHA256);
         while let Some(chunk) = next(&mut chunks).await? {

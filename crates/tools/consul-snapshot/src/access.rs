@@ -1,7 +1,7 @@
-//! ACL objects.
+//! Converts ACL objects.
 //!
-//! A policy can deny what another one allows, so dropping it alone could widen access. Whatever leads to a lost policy is therefore
-//! lost too: its roles, their tokens, and the auth methods that can bind them.
+//! A policy can deny what another allows, so dropping only that policy could widen access. Everything that links to a dropped policy
+//! is therefore dropped too: its roles, their tokens, and the auth methods that can bind them.
 
 use crate::{
     Result,
@@ -19,13 +19,13 @@ use types::{
     names::fold,
 };
 
-/// ID of the policy that an anonymous token gets if it cannot be carried.
+/// The ID of the deny-all policy that the anonymous token gets if it cannot be converted.
 const DENY_ALL: &str = "ffffffff-ffff-ffff-ffff-ffffffffffff";
 const LINKS_LOST: &str = "it links a policy or role that cannot be restored";
 
 type Checked<T> = std::result::Result<T, String>;
 
-/// Policies or roles that cannot be carried.
+/// Policies or roles that cannot be converted.
 #[derive(Default)]
 struct Lost {
     ids: BTreeSet<Str>,
@@ -42,7 +42,7 @@ impl Lost {
         links.iter().any(|link| self.ids.contains(&link.id))
     }
 
-    /// Whether the `BindName` of a rule can be the name of one.
+    /// Whether a binding rule's `BindName` could resolve to a dropped policy or role.
     fn can_be_bound(&self, name: &str) -> bool {
         match name.split_once("${") {
             Some((prefix, _)) => {
@@ -62,19 +62,19 @@ pub(crate) struct Access {
     tokens: Vec<AclToken>,
     roles: Vec<AclRole>,
     methods: Vec<AuthMethod>,
-    /// By the folded name of their method.
+    /// Binding rules, keyed by the case-folded name of their auth method.
     rules: BTreeMap<(Tenancy, Str), Vec<Checked<BindingRule>>>,
     lost_policies: Lost,
     lost_roles: Lost,
     lost_anonymous: bool,
 }
 
-/// Applies the rules that a write of the object has to keep.
+/// Validates an ACL object as a write would.
 fn check(mut command: AclCommand) -> Checked<()> {
     acl::objects::prepare(&mut command, 0).map_err(|e| e.to_string())
 }
 
-/// Only the ID of a link counts, and Consul finds it in any letter case.
+/// Normalizes links to their IDs, because Consul resolves links only by ID, ignoring case.
 fn by_id(links: &mut [AclLink]) {
     for link in links {
         *link = AclLink { id: fold(&link.id), name: Str::default() };
@@ -88,7 +88,7 @@ fn same_rules(a: &str, b: &str) -> bool {
 
 impl Access {
     pub(crate) fn token(&mut self, mut record: Value, out: &mut Output<'_>) -> Result<()> {
-        // Older versions mark tokens with a type of the legacy ACL system, which their links have replaced.
+        // Older Consul versions store a legacy ACL token type. Drop it where the policy links have replaced it.
         let is_management = |link: &Value| link.text("ID").is_ok_and(|id| id == GLOBAL_MANAGEMENT);
         if record.text("Type")? != "management" || record.list("Policies")?.iter().any(is_management) {
             record.take("Type");
@@ -130,7 +130,7 @@ impl Access {
         let index = out.index_of(record)?;
         let read = api::request::acl_policy(&record.body(), &Tenancy::default()).map_err(|e| e.to_string());
         let read = read.and_then(|mut policy| {
-            // Consul also brings its built-in policies up to date when it is upgraded.
+            // Replace outdated rules of a built-in policy, as a Consul upgrade also does.
             if let Some(own) =
                 builtin::policy(&policy.id).filter(|own| !same_rules(&policy.rules, &own.rules))
             {
@@ -256,7 +256,7 @@ impl Access {
     }
 }
 
-/// The anonymous token always exists, and without links the default policy would decide for it.
+/// Links the anonymous token to a deny-all policy. It cannot be dropped, and without links the default policy would apply to it.
 fn deny_anonymous(out: &mut Output<'_>) -> Result<()> {
     let (id, index) = (Str::new_static(DENY_ALL), out.raft_index(1, 1)?);
     let rules =

@@ -8,7 +8,7 @@ use types::{
     ca::{CaConfig, CaProviderState, CaRoot, VAULT},
 };
 
-/// Serial numbers that are skipped, because Consul may go on signing after the snapshot was saved.
+/// The number of serial numbers to skip, because Consul may have kept signing after the snapshot was saved.
 const SERIAL_GAP: u64 = 1 << 32;
 
 #[derive(Default)]

@@ -16,12 +16,12 @@ use types::{
     record::RaftIndex,
 };
 
-/// Returns the kind and the entry of a record, which is a raw value that holds the kind and a request.
+/// Decodes a config entry record into its kind and entry. The record is a raw value that holds the kind and a request.
 pub(crate) fn unwrap(record: &Value) -> Result<(Str, Value)> {
     let mut raw = record.as_bytes("it")?;
     let kind = Str::new(String::from_utf8_lossy(value::read(&mut raw)?.0.as_bytes("its kind")?));
     match value::read(&mut raw)?.0.take("Entry") {
-        // `proxy-defaults` is encoded once more.
+        // `proxy-defaults` has a second layer of encoding.
         Value::Raw(inner) => Ok((kind, value::read(&mut inner.as_slice())?.0)),
         entry => Ok((kind, entry)),
     }
@@ -30,7 +30,7 @@ pub(crate) fn unwrap(record: &Value) -> Result<(Str, Value)> {
 pub(crate) fn entry(record: &Value, out: &mut Output<'_>) -> Result<()> {
     let (kind, mut entry) = unwrap(record)?;
     let index = out.index_of(&entry)?;
-    // What Consul derives from other fields and entries is derived here too.
+    // Drop derived entries and fields, which Praetor recomputes.
     match EntryKind::parse(&kind) {
         Some(EntryKind::BoundApiGateway) => return Ok(()),
         Some(EntryKind::ProxyDefaults) => drop(entry.take("Protocol")),
@@ -52,7 +52,8 @@ pub(crate) fn entry(record: &Value, out: &mut Output<'_>) -> Result<()> {
     add(&json, &entry.tenancy()?, index, out)
 }
 
-/// The community edition stores any namespace and partition in routes and splits. Returns whether there was one.
+/// Removes non-default namespaces and partitions from routes and splits, which Consul CE stores but ignores. Returns whether any was
+/// found.
 fn remove_ignored_tenancy(entry: &mut Json) -> bool {
     let mut found = false;
     for (list, destination) in [("Routes", "/Destination"), ("Splits", "")] {
@@ -97,7 +98,7 @@ fn add(json: &Json, tenancy: &Tenancy, index: RaftIndex, out: &mut Output<'_>) -
             ..ConfigEntry::new(EntryKind::ServiceIntentions, &name)
         };
         entry.body = EntryBody::ServiceIntentions(Box::new(deny_all(json)));
-        // This computes the precedences. Whatever else it objects to, the entry only denies.
+        // Compute the precedences. Validation errors can be ignored, because the entry only denies.
         let _refused = entries::prepare_stored(&mut entry);
         out.add(Row::Entry(entry))?;
     }
@@ -105,7 +106,8 @@ fn add(json: &Json, tenancy: &Tenancy, index: RaftIndex, out: &mut Output<'_>) -
     Ok(())
 }
 
-/// Stands in for intentions that cannot be carried. Without it, wildcards or the default policy could allow what they deny.
+/// Builds a deny-all replacement for intentions that cannot be converted. Dropping them could let wildcards or the default policy
+/// allow denied calls.
 fn deny_all(entry: &Json) -> ServiceIntentions {
     let everyone = json!({ "Name": ANY });
     let mut sources = BTreeMap::new();
@@ -126,10 +128,10 @@ fn deny_all(entry: &Json) -> ServiceIntentions {
     ServiceIntentions { sources: sources.into_values().collect(), jwt: None, ..Default::default() }
 }
 
-/// Intentions by destination, as sources of an entry.
+/// Legacy intentions, grouped by destination as config entry sources.
 #[derive(Default)]
 pub(crate) struct LegacyIntentions {
-    /// Whether Consul has moved them to config entries, and ignores them.
+    /// Whether Consul has migrated the legacy intentions to config entries, and therefore ignores them.
     pub(crate) migrated: bool,
     destinations: BTreeMap<(Tenancy, Str), (Str, RaftIndex, Vec<Json>)>,
 }

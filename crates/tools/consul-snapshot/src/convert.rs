@@ -23,10 +23,10 @@ use types::{
     record::RaftIndex,
 };
 
-/// Record types from here on are Consul Enterprise's.
+/// The lowest record type used by Consul Enterprise.
 const FIRST_ENTERPRISE_TYPE: u8 = 64;
 
-/// Says why an auth method with its binding rules would not work here.
+/// Validates an auth method and its binding rules for Praetor.
 pub type CheckAuthMethod = fn(&AuthMethod, &[BindingRule]) -> std::result::Result<(), String>;
 
 /// The result of [`convert`].
@@ -38,7 +38,7 @@ pub struct Converted {
 }
 
 impl Converted {
-    /// The bytes that belong in front of the output. `index` is the `Index` of the archive's metadata.
+    /// Returns the header to prepend to the output. `index` is the `Index` of the archive's metadata.
     ///
     /// # Errors
     /// The index is too high.
@@ -47,7 +47,7 @@ impl Converted {
     }
 }
 
-/// Where rows and losses go.
+/// The sink for converted rows and losses.
 pub(crate) struct Output<'a> {
     builder: Builder<&'a mut dyn Write>,
     pub(crate) losses: Losses,
@@ -60,7 +60,7 @@ impl Output<'_> {
         Ok(self.builder.add(row)?)
     }
 
-    /// Reads the indexes of a record. Later writes get higher ones.
+    /// Reads a record's Raft indexes and tracks the maximum, so that writes after the restore get higher ones.
     pub(crate) fn index_of(&mut self, record: &Value) -> Result<RaftIndex> {
         let RaftIndex { create, modify } = record.index()?;
         self.raft_index(create, modify)
@@ -68,7 +68,7 @@ impl Output<'_> {
 
     pub(crate) fn raft_index(&mut self, create: u64, modify: u64) -> Result<RaftIndex> {
         self.index = checked_index(self.index.max(create).max(modify))?;
-        // Older versions do not save the indexes of nodes. To a check-and-set, 0 means that a row does not exist.
+        // Use at least 1: older versions save no indexes for nodes, and a check-and-set treats 0 as a missing row.
         Ok(RaftIndex { create: create.max(1), modify: modify.max(1) })
     }
 }
@@ -132,9 +132,11 @@ impl Pending {
                     record.text("Key")? == "intention-format" && record.text("Value")? == "config-entry";
                 Ok(())
             }
-            // After a restore no index is lower than the highest one, which is all that a tombstone ensures.
+            // Keep only a tombstone's index. Tombstones just stop indexes from going backwards, and after a restore no index is
+            // below the maximum.
             Kind::Tombstone => out.index_of(&record).map(|_index| ()),
-            // Derived from the assigned addresses, published again by the datacenters, and never acknowledged, respectively.
+            // Safe to skip: free virtual IPs are recomputed, federation states are republished, and incomplete chunked writes were
+            // never acknowledged.
             Kind::FreeVirtualIP | Kind::FederationState | Kind::ChunkingState => Ok(()),
             Kind::Unknown(number) => {
                 let (kind, reason) = match number {
@@ -150,7 +152,7 @@ impl Pending {
         }
     }
 
-    /// Most of these rows hold the last change of a table; some hold state.
+    /// Reads a row of Consul's index table. Most rows hold a table's last index, but some hold state.
     fn index(&mut self, record: &Value, out: &mut Output<'_>) -> Result<()> {
         let (key, value) = (record.text("Key")?, checked_index(record.int("Value")?)?);
         match key.as_str() {

@@ -1,6 +1,6 @@
 //! Reads the state in Consul's snapshots: a MessagePack header, then records of one type byte and one MessagePack value.
 //!
-//! [`convert`] streams the records into Praetor's snapshot format and reports each [`Loss`]. [`walk`] shows them as they are.
+//! [`convert`] streams the records into Praetor's snapshot format and reports each [`Loss`]. [`walk`] visits them unconverted.
 //! The archive around the state is read by the `archive` crate.
 //!
 //! Rows are loaded as state and keep their indexes. Where Consul stores the shapes of its HTTP API, the decoders of `api` read them.
@@ -18,7 +18,7 @@ mod value;
 
 pub use convert::{CheckAuthMethod, Converted, convert};
 pub use loss::Loss;
-pub use records::{Seen, is_consul, walk};
+pub use records::{RawRecord, is_consul, walk};
 
 use catalog::snapshot::SnapshotError;
 use std::io;

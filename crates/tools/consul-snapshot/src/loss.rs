@@ -1,25 +1,25 @@
-//! The report of records that cannot be carried.
+//! The report of records that cannot be converted.
 
 use std::{collections::BTreeMap, fmt};
 use types::Tenancy;
 
-/// Most names that are kept for one reason.
+/// The maximum number of names kept per reason.
 const NAMES_MAX: usize = 10;
-/// Most reasons that are told apart. Further records are counted by their kind.
+/// The maximum number of distinct reasons. Beyond it, records are counted only by kind.
 const REASONS_MAX: usize = 100;
-/// Characters that are kept of a name or a reason.
+/// The maximum length of a name or reason, in characters.
 const TEXT_CHARS_MAX: usize = 300;
 
-/// Records of one kind that cannot be carried for one reason. `Display` is one line.
+/// Records of one kind that cannot be converted for the same reason. `Display` prints one line.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Loss {
-    /// What they are, such as `ACL policy`.
+    /// The record type, such as `ACL policy`.
     pub kind: &'static str,
-    /// Why they cannot be carried, and what replaces them.
+    /// Why the records cannot be converted, and what replaces them.
     pub reason: String,
-    /// How many there are.
+    /// The number of records.
     pub count: u64,
-    /// The names of the first few.
+    /// The names of the first few records.
     pub names: Vec<String>,
 }
 
@@ -65,7 +65,7 @@ impl Losses {
     }
 }
 
-/// Text that is safe to print on one line of a terminal.
+/// Sanitizes and truncates text for printing on one terminal line.
 fn one_line(text: &str) -> String {
     let words = text.split(|c: char| c.is_control() || c == ' ').filter(|word| !word.is_empty());
     words.flat_map(|word| std::iter::once(' ').chain(word.chars())).skip(1).take(TEXT_CHARS_MAX).collect()

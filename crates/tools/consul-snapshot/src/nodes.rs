@@ -10,7 +10,7 @@ use types::{
     record::{Node, NodeService},
 };
 
-/// Most unknown fields that are dropped from one record.
+/// The maximum number of unknown fields dropped from one record.
 const UNKNOWN_FIELDS_MAX: usize = 16;
 
 #[derive(Default)]
@@ -58,7 +58,7 @@ impl Nodes {
             let mut row =
                 NodeService { tenancy, peer: peer.clone(), index, ..*read.service.unwrap_or_default() };
             if let Some(meta) = meta.filter(|_| !peer.is_local()) {
-                // Proxies do not read the `Config` of an imported sidecar, and format 3 has no room for it.
+                // Drop an imported sidecar's `Config`: proxies do not read it, and storage format 3 cannot hold it.
                 row.proxy.get_or_insert_default().config = None;
                 row.peer_meta = Some(meta.into());
             }
@@ -78,7 +78,8 @@ impl Nodes {
     }
 }
 
-/// Reads a registration. An unknown field is a loss, but its row is kept: without a check, a failing service would look healthy.
+/// Decodes a registration. An unknown field is reported as a loss, but the row is kept, because dropping a check would make a failing
+/// service look healthy.
 fn decode(
     mut record: Value,
     kind: &'static str,
@@ -98,7 +99,7 @@ fn decode(
     Err(damaged(format!("it has more than {UNKNOWN_FIELDS_MAX} unknown fields")))
 }
 
-/// Removes a field at any depth, except from the maps whose keys are the user's.
+/// Removes a field at any depth, except from maps with user-defined keys.
 fn remove(value: &mut Value, field: &str) {
     match value {
         Value::List(items) => items.iter_mut().for_each(|item| remove(item, field)),

@@ -13,7 +13,7 @@ use types::{
     record::Locality,
 };
 
-/// Largest message, in bytes. Decoding one takes up to twelve times its size.
+/// The maximum message size in bytes. Decoding needs up to twelve times as much memory.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
 const DELETING: i32 = 5;
 const TERMINATED: i32 = 6;
@@ -136,9 +136,9 @@ fn partition(name: &str) -> Str {
 #[derive(Default)]
 pub(crate) struct Peerings {
     peerings: Vec<Peering>,
-    /// By the ID of the peering.
+    /// Keyed by peering ID.
     secrets: BTreeMap<Str, PeeringSecrets>,
-    /// By partition and peer.
+    /// Keyed by partition and peer.
     bundles: BTreeMap<(Str, Str), TrustBundle>,
 }
 
@@ -207,7 +207,8 @@ impl Peerings {
     }
 
     pub(crate) fn finish(mut self, out: &mut Output<'_>) -> Result<()> {
-        // Proxies keep one set of roots per trust domain, so peers that disagree could vouch for each other's identities.
+        // Detect peers that have the same trust domain but different roots. Proxies keep one root set per trust domain, so such
+        // peers could impersonate each other.
         let mut roots_of_domain = BTreeMap::new();
         for peering in self.peerings {
             let bundle = self.bundles.remove(&(peering.partition.clone(), peering.name.clone()));

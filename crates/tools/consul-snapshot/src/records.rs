@@ -80,7 +80,7 @@ pub fn is_consul(state: &mut (impl BufRead + ?Sized)) -> io::Result<bool> {
         .is_some_and(|byte| matches!(rmp::Marker::from_u8(*byte), rmp::Marker::FixMap(_))))
 }
 
-/// Passes on the type, value and size of each record. Returns the header's index.
+/// Passes the type, value and size of each record to the callback. Returns the header's index.
 pub(crate) fn read(
     mut input: &mut dyn BufRead,
     each: &mut dyn FnMut(Kind, Value, u64) -> Result<()>,
@@ -98,7 +98,7 @@ pub(crate) fn read(
         let kind = Kind::of(*number);
         input.consume(1);
         records += 1;
-        // As in Consul, the header's size counts for the first record.
+        // As in Consul, the header's size is added to the first record's.
         value::read(&mut input)
             .and_then(|(value, bytes)| each(kind, value, 1 + bytes + std::mem::take(&mut uncounted)))
             .map_err(|e| within(&format!("record {records} ({})", kind.name()), e))?;
@@ -107,20 +107,20 @@ pub(crate) fn read(
 }
 
 /// A record, as `snapshot inspect` and `snapshot decode` show it.
-pub struct Seen {
-    /// Its size in bytes.
+pub struct RawRecord {
+    /// The record's size in bytes.
     pub bytes: u64,
     kind: Kind,
     value: Value,
 }
 
-impl Seen {
-    /// Consul's name for its type.
+impl RawRecord {
+    /// Returns Consul's name for the record type.
     pub fn kind(&self) -> Cow<'static, str> {
         self.kind.name()
     }
 
-    /// The key, of a key-value pair.
+    /// Returns the key, if the record is a KV entry.
     pub fn key(&self) -> Option<Cow<'_, str>> {
         (self.kind == Kind::KVS).then(|| String::from_utf8_lossy(self.value.bytes("Key").unwrap_or_default()))
     }
@@ -170,13 +170,13 @@ pub(crate) fn with(mut object: Json, key: &str, value: Json) -> Json {
     object
 }
 
-/// Reads a state to its end and shows each record.
+/// Calls `each` for every record of a state.
 ///
 /// # Errors
-/// The input is damaged or cannot be read. What was shown before stands.
-pub fn walk(mut input: impl BufRead, mut each: impl FnMut(&Seen)) -> Result<()> {
+/// The input is corrupt or unreadable. Records visited before the error remain valid.
+pub fn walk(mut input: impl BufRead, mut each: impl FnMut(&RawRecord)) -> Result<()> {
     let walked = read(&mut input, &mut |kind, value, bytes| {
-        each(&Seen { bytes, kind, value });
+        each(&RawRecord { bytes, kind, value });
         Ok(())
     });
     walked.map(|_index| ())

@@ -1,4 +1,4 @@
-//! Records that stand alone: keys, sessions, virtual IPs, coordinates, prepared queries and autopilot's settings.
+//! Converts self-contained records: keys, sessions, virtual IPs, coordinates, prepared queries and the autopilot configuration.
 
 use crate::{Result, convert::Output, damaged, value::Value};
 use catalog::{Scope, snapshot::Row};
@@ -26,7 +26,7 @@ pub(crate) fn key(mut record: Value, out: &mut Output<'_>) -> Result<()> {
         key,
         flags: record.int("Flags")?,
         value: value.into(),
-        // Consul finds a session by its ID in any letter case.
+        // Session IDs are case-insensitive in Consul.
         session: Some(fold(&record.text("Session")?)).filter(|id| !id.is_empty()),
         lock_index: record.int("LockIndex")?,
         tenancy,
@@ -60,7 +60,7 @@ pub(crate) fn session(record: &Value, out: &mut Output<'_>) -> Result<()> {
     out.add(Row::Session(session))
 }
 
-/// The distance of a virtual IP from 240.0.0.0.
+/// Returns a virtual IP's offset from 240.0.0.0.
 pub(crate) fn ip_offset(record: &Value) -> Result<u32> {
     let offset = record.bytes("IP")?.last_chunk().ok_or_else(|| damaged("IP is not an address"))?;
     Ok(u32::from_be_bytes(*offset))
@@ -68,7 +68,7 @@ pub(crate) fn ip_offset(record: &Value) -> Result<u32> {
 
 pub(crate) fn virtual_ip(record: &Value, out: &mut Output<'_>) -> Result<()> {
     let peered = record.get("Service");
-    // Before Consul 1.13 there is no peer around the name.
+    // Before Consul 1.13, the service name is not wrapped in a struct with the peer.
     let name = Some(peered.get("ServiceName")).filter(|name| !name.is_nil()).unwrap_or(peered);
     let (scope, service) =
         (Scope::new(&name.tenancy()?, &PeerName::new(&peered.text("Peer")?)), name.text("Name")?);
@@ -92,7 +92,7 @@ pub(crate) fn virtual_ip(record: &Value, out: &mut Output<'_>) -> Result<()> {
 pub(crate) fn coordinates(batch: &Value, out: &mut Output<'_>) -> Result<()> {
     let Value::List(records) = batch else { return Err(damaged("it is not a list")) };
     for record in records {
-        // Nodes measure their coordinates again, so one that is not usable is no loss.
+        // Skip invalid coordinates without reporting a loss, because nodes recompute them.
         let Some(coordinate) = coordinate(record.get("Coord")).filter(Coordinate::is_valid) else { continue };
         let (node, segment) = (record.text("Node")?.into(), record.text("Segment")?);
         out.add(Row::Coordinate(CoordinateRow { node, segment, coordinate, tenancy: record.tenancy()? }))?;

@@ -9,15 +9,15 @@ use serde_json::Value as Json;
 use std::io::{self, Read};
 use types::{Str, Tenancy, record::RaftIndex};
 
-/// Largest record, in bytes.
+/// The maximum record size in bytes.
 const RECORD_BYTES_MAX: u64 = 32 << 20;
-/// Most values in a record.
+/// The maximum number of values in a record.
 const RECORD_VALUES_MAX: u64 = 1_000_000;
-/// Deepest nesting of lists and maps.
+/// The maximum nesting depth of lists and maps.
 const DEPTH_MAX: usize = 100;
-/// Most bytes that are reserved for a raw value before they arrive.
+/// The maximum number of bytes preallocated for a raw value.
 const RESERVED_BYTES_MAX: u64 = 64 << 10;
-/// Highest Raft index. The rest of the range is left for later writes.
+/// The highest accepted Raft index. The rest of the range is left for later writes.
 const INDEX_MAX: u64 = 1 << 62;
 /// Seconds from the year 1, where Go's times begin, to 1970.
 const UNIX_EPOCH_S: i64 = 62_135_596_800;
@@ -123,7 +123,7 @@ impl Decoder<'_> {
             Marker::I16 => Value::Int(i16::from_be_bytes(self.fixed()?).into()),
             Marker::I32 => Value::Int(i32::from_be_bytes(self.fixed()?).into()),
             Marker::I64 => Value::Int(i64::from_be_bytes(self.fixed()?).into()),
-            // Through its shortest text, so that 90.1 does not become 90.0999985.
+            // Widen through the shortest decimal representation, so that 90.1 does not become 90.0999985.
             Marker::F32 => {
                 Value::Float(f32::from_be_bytes(self.fixed()?).to_string().parse().map_err(damaged)?)
             }
@@ -136,7 +136,7 @@ impl Decoder<'_> {
             Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => {
                 Value::Map((0..number).map(|_| self.pair(depth + 1)).collect::<Result<_>>()?)
             }
-            // An extension, with its type byte. No record that is converted has one.
+            // A MessagePack extension, including its type byte. Converted record types never contain one.
             _ => self.raw(number + 1)?,
         })
     }
@@ -171,7 +171,7 @@ pub(crate) fn checked_index(index: u64) -> Result<u64> {
     if index <= INDEX_MAX { Ok(index) } else { Err(damaged(format!("index {index} is too high"))) }
 }
 
-/// Unix milliseconds of Go's binary form of a time: a version, seconds since the year 1, nanoseconds, and a zone.
+/// Converts Go's binary time encoding (version, seconds since year 1, nanoseconds, zone) to Unix milliseconds.
 fn unix_ms(raw: &[u8]) -> Option<i64> {
     let ([1, time @ .., _, _] | [2, time @ .., _, _, _]) = raw else { return None };
     let (seconds, nanos) = time.split_first_chunk()?;
@@ -181,7 +181,7 @@ fn unix_ms(raw: &[u8]) -> Option<i64> {
     (0..1 << 40).contains(&seconds).then(|| (seconds - UNIX_EPOCH_S) * 1000 + i64::from(nanos / 1_000_000))
 }
 
-/// The accessors read a missing field as its zero value, and refuse one of another type.
+/// The accessors return the zero value for a missing field, and an error for a field of the wrong type.
 impl Value {
     pub(crate) fn get(&self, key: &str) -> &Self {
         static NIL: Value = Value::Nil;
@@ -265,7 +265,7 @@ impl Value {
         Ok(Tenancy::new(&self.text("Partition")?, &self.text("Namespace")?))
     }
 
-    /// Whether Consul Enterprise wrote this object. The community edition has neither field.
+    /// Whether Consul Enterprise wrote this object. The community edition writes no namespace or partition field.
     pub(crate) fn is_enterprise(&self) -> bool {
         !(self.get("Partition").is_nil() && self.get("Namespace").is_nil())
     }

@@ -29,7 +29,7 @@ use types::{
 const PROTOCOLS: [&str; 4] = ["http", "http2", "grpc", "tcp"];
 const TLS_REPLACED: &str = "the mesh has its own mTLS";
 
-/// The callers that each service allows, with an object that says so.
+/// The allowed callers of each service, each with the object that allows it.
 type Allowed<'a> = BTreeMap<Name, BTreeMap<Name, &'a Object>>;
 
 /// The estimated memory of one caller in [`Allowed`], with its intention.
@@ -67,7 +67,7 @@ pub(crate) fn convert(cx: &mut Context<'_>) {
     injection(cx);
     cx.note("callers without a proxy are refused; set MutualTLSMode = \"permissive\" on services that the old mesh still calls");
     if !is_open && !nodes.all.is_empty() {
-        // A deny for all other callers would also stop the services of the cluster that are not in the input.
+        // Only report this, because a wildcard deny would also block services of the cluster that are not in the input.
         let text = "nodes can also call services that are not their backends, unless default_intention_policy is \"deny\"";
         cx.notes.push(differs("VirtualNode", "spec.backends", text));
         if Directory::new(cx, "Mesh").objects.is_empty() {
@@ -80,7 +80,7 @@ pub(crate) fn convert(cx: &mut Context<'_>) {
     }
 }
 
-/// A difference that concerns all objects of a kind.
+/// Builds a note about a behaviour difference that affects all objects of a kind.
 fn differs(kind: &str, field: &str, text: &str) -> Note {
     Note { object: kind.to_owned(), field: field.to_owned(), ..Note::general(Level::Differs, text) }
 }
@@ -100,7 +100,7 @@ fn duration(field: &Field<'_>) -> Option<Span> {
     let span = unit
         .zip(value)
         .map(|(unit, value)| Span(i64::from(value) * if unit == "s" { 1_000_000_000 } else { 1_000_000 }));
-    if span.is_none() && field.exists() && field.is_carried() {
+    if span.is_none() && field.exists() && field.is_converted() {
         return field.malformed("a unit and a value");
     }
     span
@@ -114,7 +114,7 @@ fn first_listener<'a>(spec: &Field<'a>) -> Option<Field<'a>> {
     first
 }
 
-/// Fills a setting that several objects can share. The first value stays, and a different one is reported.
+/// Sets a value that several objects share. The first value wins, and a conflicting one is reported.
 fn share<T: Default + PartialEq>(slot: &mut T, value: T, field: &Field<'_>) {
     if *slot == T::default() {
         *slot = value;
@@ -123,7 +123,7 @@ fn share<T: Default + PartialEq>(slot: &mut T, value: T, field: &Field<'_>) {
     }
 }
 
-/// Returns whether all meshes are known to let nodes call more than their backends.
+/// Converts the meshes. Returns whether all of them are known to allow egress beyond a node's backends.
 fn meshes(cx: &mut Context<'_>) -> bool {
     let mut open = Vec::new();
     let meshes = Directory::new(cx, "Mesh").objects;
@@ -153,7 +153,7 @@ fn ip_preference(parent: &Field<'_>) {
     }
 }
 
-/// The settings that nodes and gateways have in common.
+/// Converts the settings that virtual nodes and virtual gateways have in common.
 fn proxy_settings<'a>(cx: &mut Context<'a>, spec: &Field<'a>) {
     if let Some(tls) = spec.at("backendDefaults.clientPolicy.tls").present() {
         tls.ignored(TLS_REPLACED);
@@ -172,7 +172,7 @@ fn proxy_settings<'a>(cx: &mut Context<'a>, spec: &Field<'a>) {
         logs.json_format = serde_json::Value::from(json).to_string().into();
     }
     share(&mut cx.entries.proxy_defaults(spec.object).access_logs, logs, &file);
-    if file.is_carried() {
+    if file.is_converted() {
         file.differs("every proxy of the mesh writes this access log");
     }
 }
@@ -184,7 +184,7 @@ fn health_check(listener: &Field<'_>) {
     }
 }
 
-/// What users must change on their namespaces and pods.
+/// Reports the changes that users must make to namespaces and pods for sidecar injection.
 fn injection(cx: &Context<'_>) {
     for namespace in cx.cluster.namespaces.values() {
         let labels = namespace.root().at("metadata.labels");

@@ -1,7 +1,8 @@
-//! The memory and work that one import may use.
+//! Limits the memory and work of one import.
 //!
-//! Lists in the input multiply: hosts by routes, policies by services. So whatever repeats is charged before it is done. Once a limit is
-//! passed, every further charge fails and objects read as empty, so that the conversion ends quickly. Its result is then discarded.
+//! Lists in the input multiply: hosts by routes, policies by services. Repeated work is therefore charged before it is done. Once a
+//! limit is exceeded, every further charge fails and objects read as empty, so that the conversion ends quickly. Its result is then
+//! discarded.
 
 use std::cell::Cell;
 use types::{
@@ -9,14 +10,15 @@ use types::{
     entry::{EntryBody, Sink, Value},
 };
 
-/// Most estimated memory for the input, its parsed form, the entries and the report. It leaves a margin below 1 GiB of address space.
+/// The limit on the estimated memory of the input, its parsed form, the entries and the report. It leaves a margin below 1 GiB of
+/// address space.
 const MEMORY_BYTES_MAX: usize = 512 << 20;
-/// Most steps of work. A step is about one comparison of two names.
+/// The limit on work, in steps. A step is roughly one comparison of two names.
 const STEPS_MAX: usize = 200_000_000;
 
 /// The estimated memory of a name or another small item in a map or list.
 pub(crate) const ITEM_BYTES: usize = 128;
-/// The steps of a lookup in a map, or of an allocation.
+/// The cost of a map lookup or an allocation, in steps.
 pub(crate) const LOOKUP_STEPS: usize = 8;
 
 /// An amount of memory and work.
@@ -37,7 +39,7 @@ impl Cost {
         Self { bytes: 0, steps: count.saturating_mul(steps) }
     }
 
-    /// What was added since `earlier`.
+    /// Returns the cost added since `earlier`.
     pub fn minus(self, earlier: Self) -> Self {
         Self { bytes: self.bytes - earlier.bytes, steps: self.steps - earlier.steps }
     }
@@ -47,11 +49,11 @@ impl Cost {
     }
 }
 
-/// A limit that was passed.
+/// An exceeded limit.
 pub(crate) struct Exceeded {
-    /// With its unit.
+    /// The limit, with its unit.
     pub limit: String,
-    /// What used the most of it.
+    /// The largest consumer.
     pub largest: String,
 }
 
@@ -79,12 +81,12 @@ impl Budget {
         self.used().bytes > self.limit.bytes || self.used().steps > self.limit.steps
     }
 
-    /// Whether that much more memory is available. It is not charged.
+    /// Whether `bytes` more memory is available. Charges nothing.
     pub fn has_room(&self, bytes: usize) -> bool {
         self.used().bytes.saturating_add(bytes) <= self.limit.bytes
     }
 
-    /// Charges a cost. If this returns false, do not incur it.
+    /// Charges a cost. If this returns false, the caller must skip the work.
     pub fn spend(&self, cost: Cost) -> bool {
         if !self.is_exhausted() {
             self.used.set(self.used().plus(cost));
@@ -92,7 +94,7 @@ impl Budget {
         !self.is_exhausted()
     }
 
-    /// Fails if a limit was passed, and names the largest of `consumers`.
+    /// Fails if a limit was exceeded, naming the largest of `consumers`.
     pub fn check<T>(
         &self,
         consumers: impl Iterator<Item = (T, Cost)>,
@@ -144,7 +146,7 @@ impl Sink for Size {
         self.0 += 8;
     }
     fn opaque(&mut self, value: &Opaque) {
-        // It is parsed to be validated and printed.
+        // Opaque JSON needs more memory than its text, because it is parsed for validation and printing.
         self.0 += 8 * value.as_json_text().len();
     }
     fn end_object(&mut self) {}

@@ -36,7 +36,7 @@ pub(crate) struct Workload<'a> {
     pub pod: Field<'a>,
     pub labels: Labels<'a>,
     pub account: &'a str,
-    /// The Services that select it.
+    /// The Services that select the workload.
     pub services: Vec<Name>,
 }
 
@@ -53,7 +53,7 @@ struct LabelIndex<'a, T>(HashMap<(Option<&'a str>, &'a str, &'a str), Vec<T>>);
 
 impl<'a, T: Clone> LabelIndex<'a, T> {
     fn insert(&mut self, namespace: &'a str, labels: &Labels<'a>, item: &T) {
-        // The empty label lists everything.
+        // Also index every item under the empty label, which serves empty selectors.
         for (key, value) in labels.iter().chain([(&"", &"")]) {
             for namespace in [None, Some(namespace)] {
                 self.0.entry((namespace, *key, *value)).or_default().push(item.clone());
@@ -61,7 +61,7 @@ impl<'a, T: Clone> LabelIndex<'a, T> {
         }
     }
 
-    /// The items with the rarest of the labels: a superset of those that have all.
+    /// Returns the items that have the rarest of the labels, a superset of the items that have all labels.
     fn candidates<'s>(&'s self, namespace: Option<&'s str>, labels: &Labels<'s>) -> &'s [T] {
         let index: &'s HashMap<(Option<&'s str>, &'s str, &'s str), Vec<T>> = &self.0;
         let list = |(key, value): (&&'s str, &&'s str)| {
@@ -98,9 +98,9 @@ pub(crate) struct Cluster<'a> {
     secrets: HashMap<Name, &'a Object>,
     workloads_by_label: LabelIndex<'a, usize>,
     services_by_selector: LabelIndex<'a, Name>,
-    /// Services without a workload in the input, each under the rarest label of its selector.
+    /// Services without a workload in the input, indexed by the rarest label of their selector.
     bare_services: LabelIndex<'a, Name>,
-    /// The same Services by the keys of their selector, each under all its labels.
+    /// Services without a workload in the input, grouped by selector keys and indexed by every selector label.
     bare_by_keys: BTreeMap<Vec<&'a str>, LabelIndex<'a, Name>>,
     accounts: BTreeMap<Name, BTreeSet<Name>>,
     annotated_accounts: BTreeSet<Name>,
@@ -211,7 +211,7 @@ impl<'a> Cluster<'a> {
         self.services.insert(name, Service { object, selector, ports, workloads });
     }
 
-    /// The items, once comparing each with a selector is charged.
+    /// Charges the budget for comparing each item with a selector, and returns the items if that succeeds.
     fn charged<'i, T>(&self, items: &'i [T], selector: &Labels<'_>) -> &'i [T] {
         if self.budget.spend(Cost::work(items.len(), LOOKUP_STEPS + 2 * selector.len())) {
             items
@@ -279,7 +279,7 @@ impl<'a> Cluster<'a> {
         self.accounts.get(account).into_iter().flatten()
     }
 
-    /// What to do about accounts whose pods would log in under another name than their Service's.
+    /// Returns advice for service accounts whose pods would log in under a name other than their Service's.
     pub fn account_advice(&self) -> impl Iterator<Item = String> {
         let open = self.accounts.iter().filter(|(account, _)| !self.annotated_accounts.contains(account));
         open.filter(|(account, services)| !services.contains(account)).filter_map(|(account, services)| {
@@ -296,8 +296,8 @@ impl<'a> Cluster<'a> {
         })
     }
 
-    /// The service that `x`, `x.ns`, `x.ns.svc` or `x.ns.svc.cluster.local` means in `namespace`; `None` for other hosts and wildcards.
-    /// `x.ns` could be a public name, so it counts only if `is_namespace` knows `ns`.
+    /// Resolves `x`, `x.ns`, `x.ns.svc` or `x.ns.svc.cluster.local` in `namespace`; `None` for other hosts and wildcards. `x.ns`
+    /// could be a public name, so it resolves only if `is_namespace` accepts `ns`.
     pub fn host(host: &str, namespace: &str, is_namespace: impl Fn(&str) -> bool) -> Option<Name> {
         let host = host.trim_end_matches('.').to_ascii_lowercase();
         match host.split('.').collect::<Vec<_>>()[..] {

@@ -58,7 +58,7 @@ pub(crate) fn convert_within(
         }
     }
     let costs = objects.iter().map(|object| (object, object.spent()));
-    budget.check(costs, |object| format!("{} at {}", OneLine(&object.title()), object.place))?;
+    budget.check(costs, |object| format!("{} at {}", OneLine(&object.title()), object.location))?;
     notes.extend(other_kinds.into_iter().map(|(kind, count)| Note {
         object: kind.to_owned(),
         ..Note::general(Level::Ignored, format!("{count} of this kind, which the import does not use"))

@@ -24,7 +24,7 @@ const GATEWAY_API: &str = "gateway.networking.k8s.io";
 /// The label by which `kubectl apply --prune` finds the objects of an earlier import. Its value is the subcommand.
 const IMPORTED_FROM: &str = "consul.hashicorp.com/imported-from";
 
-/// The YAML of each entry, which is empty if it has none, and what the objects cannot hold.
+/// Returns the YAML for each entry, empty if it has no Kubernetes form, and notes on settings that the objects cannot express.
 pub(crate) fn render(import: &Import) -> (Vec<String>, Vec<Note>) {
     let entries = || import.entries.iter().map(|imported| &imported.entry);
     let index = Index::new(import);
@@ -32,7 +32,7 @@ pub(crate) fn render(import: &Import) -> (Vec<String>, Vec<Note>) {
     let mut yaml = |entry| {
         let mut writer = Writer { entry, index: &index, objects: Vec::new(), notes: &mut notes };
         writer.write();
-        // Routes share backends and grants.
+        // Write each object once, because routes share backends and grants.
         let is_new = |o: &&Json| written.insert((o["kind"].to_string(), o["metadata"].to_string()));
         let documents = writer
             .objects
@@ -50,14 +50,14 @@ pub(crate) fn render(import: &Import) -> (Vec<String>, Vec<Note>) {
     (texts, notes)
 }
 
-/// What the objects of one entry need to know about the others.
+/// Information about all entries that is needed to render any one of them.
 struct Index<'a> {
     source: Source,
     service_ports: &'a BTreeMap<Name, u32>,
     /// For each gateway, the namespaces of its routes.
     route_namespaces: BTreeMap<Name, BTreeSet<&'a str>>,
     gateways: BTreeMap<Name, &'a ApiGateway>,
-    /// The gateways with a route that stops requests.
+    /// The gateways with a route that blocks requests.
     blocking_gateways: BTreeSet<Name>,
     /// Path prefixes that have to be written as regular expressions.
     text_prefixes: BTreeSet<&'a str>,
@@ -109,7 +109,7 @@ struct Writer<'a> {
     notes: &'a mut Vec<Note>,
 }
 
-/// Lowers the first word or initialism: `TLSMinVersion` becomes `tlsMinVersion`.
+/// Lowercases the first word or initialism: `TLSMinVersion` becomes `tlsMinVersion`.
 fn camel_case(name: &str) -> String {
     let capitals = name.bytes().take_while(u8::is_ascii_uppercase).count();
     let first_word =
@@ -117,12 +117,12 @@ fn camel_case(name: &str) -> String {
     name[..first_word].to_ascii_lowercase() + &name[first_word..]
 }
 
-/// A part of an entry as a `spec` spells it.
+/// Converts a part of an entry to its form in a custom resource's `spec`.
 fn spec(value: &impl Value) -> Json {
     Tree::of(value).to_json(camel_case)
 }
 
-/// A name that Kubernetes accepts: the same if it does, else one that no other name gets.
+/// Returns `name` if it is a valid Kubernetes name, or else a unique valid replacement.
 fn object_name(name: &str) -> String {
     let is_label = |label: &str| {
         !label.is_empty()

@@ -22,7 +22,7 @@ const ENTRY_BYTES: usize = 2 << 10;
 /// An entry under construction.
 pub(crate) struct Draft<'a> {
     pub entry: ConfigEntry,
-    /// May repeat an object.
+    /// The source objects. May contain duplicates.
     pub origins: Vec<&'a Object>,
 }
 

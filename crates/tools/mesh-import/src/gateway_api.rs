@@ -36,8 +36,8 @@ pub(crate) fn is_waypoint(gateway: &Object) -> bool {
     gateway.spec().get("gatewayClassName").text().contains("waypoint")
 }
 
-/// The references across namespaces that ReferenceGrants allow: the kind and namespace of the referrer, then the kind and name of the
-/// target. An empty name stands for all.
+/// The cross-namespace references that ReferenceGrants allow: the kind and namespace of the referrer, then the kind and name of the
+/// target. An empty name is a wildcard.
 struct Grants<'a>(BTreeSet<(&'a str, &'a str, &'a str, Name)>);
 
 impl<'a> Grants<'a> {
@@ -58,7 +58,7 @@ impl<'a> Grants<'a> {
                 let target = Name::new(&object.namespace, text(&to, "name"));
                 let grant = (text(from, "kind"), text(from, "namespace"), text(&to, "kind"), target);
                 let groups = (text(from, "group"), text(&to, "group"));
-                if groups == (GROUP, "") && to.is_carried() {
+                if groups == (GROUP, "") && to.is_converted() {
                     grants.insert(grant);
                 }
             }
@@ -75,7 +75,7 @@ impl<'a> Grants<'a> {
 struct Routes<'r, 'c, 'a> {
     to: &'r mut Converter<'c, 'a>,
     grants: Grants<'a>,
-    /// The position of each Gateway's API gateway; `None` if it was left out.
+    /// The index of the API gateway for each Gateway; `None` if it was not converted.
     gateways: BTreeMap<Name, Option<usize>>,
     /// The routes of each Service, with their protocol.
     services: BTreeMap<Name, (Vec<Route<'a>>, &'static str)>,
@@ -98,7 +98,7 @@ pub(crate) fn convert(to: &mut Converter<'_, '_>) {
     routes.write_services();
 }
 
-/// The object that a reference names, which is in the referrer's namespace unless it says otherwise.
+/// Returns the target of a reference. The namespace defaults to the referrer's.
 fn referenced(reference: &Field<'_>) -> Name {
     let namespace = reference.get("namespace").str().unwrap_or(&reference.object.namespace);
     Name::new(namespace, &reference.get("name").text())
@@ -109,7 +109,7 @@ impl<'a> Routes<'_, '_, 'a> {
         let spec = object.spec();
         let hostnames = spec.get("hostnames");
         let mut hosts: Vec<_> = hostnames.strings().iter().map(|host| host.to_ascii_lowercase()).collect();
-        if hosts.is_empty() && hostnames.is_carried() {
+        if hosts.is_empty() && hostnames.is_converted() {
             hosts.push("*".to_owned());
         }
         let (parents, mut bindings) = (spec.get("parentRefs").items(), Vec::new());
@@ -137,7 +137,7 @@ impl<'a> Routes<'_, '_, 'a> {
         let (object, name) = (parent.object, referenced(parent));
         let (section, port) = (parent.get("sectionName").str(), parent.get("port").u32());
         let index = match self.gateways.get(&name) {
-            _ if !parent.is_carried() => return Vec::new(),
+            _ if !parent.is_converted() => return Vec::new(),
             Some(Some(index)) => *index,
             Some(None) => {
                 parent.lost(format!("Gateway {name} is not converted"));
@@ -170,20 +170,20 @@ impl<'a> Routes<'_, '_, 'a> {
             });
         let attached = attached
             .take_while(|_| object.reserve(1, host_bytes))
-            .map(|(place, listener)| (place, common_hosts(&listener.hosts_for(&object.namespace), hosts)));
+            .map(|(listener_index, listener)| (listener_index, common_hosts(&listener.hosts_for(&object.namespace), hosts)));
         let mut attached: Vec<_> = attached.filter(|(_, hosts)| !hosts.is_empty()).collect();
         if attached.is_empty() {
-            parent.lost(format!("no listener of Gateway {name} takes it"));
+            parent.lost(format!("no listener of Gateway {name} accepts it"));
             return Vec::new();
         }
         if protocol != Protocol::Http {
             for (field, backends) in self.stream_rules(object, true) {
-                for (place, names) in &attached {
+                for (listener_index, names) in &attached {
                     if !object.work(names.len() + backends.len(), LOOKUP_STEPS) {
                         return Vec::new();
                     }
                     let names = if protocol == Protocol::Passthrough { names.clone() } else { Vec::new() };
-                    self.to.write_tcp_route(&field, (index, *place), names, backends.clone());
+                    self.to.write_tcp_route(&field, (index, *listener_index), names, backends.clone());
                 }
             }
             return Vec::new();
@@ -194,19 +194,19 @@ impl<'a> Routes<'_, '_, 'a> {
         let is_whole = section.is_none()
             && (!redirects || listeners.len() == 1 || listeners.iter().all(|l| matches!(l.port(), 80 | 443)))
             && attached.len() == listeners.len()
-            && attached.iter().all(|(place, hosts)| {
-                *hosts == attached[0].1 && listeners[*place].entry.hostname == listeners[0].entry.hostname
+            && attached.iter().all(|(listener_index, hosts)| {
+                *hosts == attached[0].1 && listeners[*listener_index].entry.hostname == listeners[0].entry.hostname
             });
         attached.truncate(if is_whole { 1 } else { usize::MAX });
-        let at = |place: usize| {
+        let at = |listener_index: usize| {
             let mut routes = routes.clone();
-            routes.iter_mut().for_each(|route| rule::derive_redirect_port(route, listeners[place].port()));
+            routes.iter_mut().for_each(|route| rule::derive_redirect_port(route, listeners[listener_index].port()));
             routes
         };
         attached
             .into_iter()
             .take_while(|_| routes.iter().all(|route| route.reserve(2)))
-            .map(|(place, hosts)| Binding::new(index, (!is_whole).then_some(place), hosts, at(place)))
+            .map(|(listener_index, hosts)| Binding::new(index, (!is_whole).then_some(listener_index), hosts, at(listener_index)))
             .collect()
     }
 
@@ -220,7 +220,7 @@ impl<'a> Routes<'_, '_, 'a> {
         if self.to.routers.contains_key(&service) {
             return parent.lost(format!("another object routes the calls to {service}"));
         }
-        // A route outside the Service's namespace applies to the callers in its own.
+        // A route outside the Service's namespace is a consumer route, which applies only to callers in the route's namespace.
         let is_consumer = service.namespace != object.namespace;
         if protocol == Protocol::Http {
             let caller = is_consumer.then(|| RouteCaller {
@@ -246,7 +246,7 @@ impl<'a> Routes<'_, '_, 'a> {
     fn write_services(self) {
         for (service, (mut routes, protocol)) in self.services {
             let Some(origin) = routes.first().map(|route| route.field.object) else { continue };
-            // A consumer's routes replace the producer's, so its other requests get 404.
+            // Consumer routes replace the producer's routes, so a consumer's unmatched requests get 404.
             let consumers: BTreeMap<_, _> =
                 routes.iter().filter_map(|r| Some((r.callers.first()?.namespace.clone(), r))).collect();
             let closing = |route: &Route<'a>| Route {

@@ -133,7 +133,7 @@ const LINEAR: [Shape; 7] = [
     ("nodes", |n| nodes(n, &json!({}))),
 ];
 
-/// Inputs of size `n` whose result or work is `n` times `n`.
+/// Inputs whose output or work is quadratic in their size `n`.
 const PRODUCTS: [Shape; 20] = [
     ("hosts and routes at a gateway", |n| {
         gateway(1)

@@ -12,11 +12,11 @@ use cloudformation::Template;
 use std::rc::Rc;
 use types::names::DEFAULT;
 
-/// Largest total size of the input.
+/// The maximum total size of the input.
 pub const INPUT_BYTES_MAX: usize = 128 << 20;
 
-/// The kinds of the AWS CLI, each with its key in the output of `describe`. That key and `Name` is the key of its name.
-/// A document is of the first kind whose name it has.
+/// The AWS CLI's kinds, each with its key in `describe` output. Its name field is that key plus `Name`. A document has the first kind
+/// whose name field it contains.
 const AWS_KINDS: [(&str, &str); 7] = [
     ("Route", "route"),
     ("GatewayRoute", "gatewayRoute"),
@@ -29,7 +29,7 @@ const AWS_KINDS: [(&str, &str); 7] = [
 
 /// A file of the input.
 pub struct InputFile {
-    /// Its name in messages.
+    /// The file name for messages.
     pub name: String,
     /// YAML or JSON, in UTF-8 or UTF-16.
     pub bytes: Vec<u8>,
@@ -43,9 +43,9 @@ pub enum InputError {
     Syntax {
         /// The file's name.
         file: String,
-        /// From 1.
+        /// The 1-based line number.
         line: usize,
-        /// What is wrong.
+        /// The error message.
         reason: String,
     },
     /// The files exceed [`INPUT_BYTES_MAX`].
@@ -58,17 +58,17 @@ pub enum InputError {
     TooComplex {
         /// The limit, with its unit.
         limit: String,
-        /// An object or a file.
+        /// The object or file that consumed the most.
         largest: String,
     },
     /// A value was given for a name that no template uses.
     #[error("no CloudFormation template in the input has a use for the parameter {0:?}")]
     UnusedParameter(String),
-    /// No document is an object.
+    /// The input contains no objects.
     #[error("the input has no Kubernetes object, no App Mesh document with a spec and no App Mesh resource")]
     Empty,
-    /// The objects are for the named subcommand.
-    #[error("the objects are those of another mesh: use \"import {0}\"")]
+    /// The objects belong to another mesh. Holds the subcommand that imports them.
+    #[error("the objects belong to another mesh: use \"import {0}\"")]
     OtherSource(&'static str),
 }
 
@@ -140,7 +140,7 @@ pub(crate) fn read(
     fn key(object: &Object) -> impl Ord {
         (&object.group, &object.kind, &object.namespace, &object.name, &object.scope)
     }
-    // The last definition counts, as with `kubectl apply`.
+    // The last definition wins, as with `kubectl apply`.
     objects.reverse();
     objects.sort_by(|a, b| key(a).cmp(&key(b)));
     objects.dedup_by(|earlier, last| {
@@ -156,7 +156,7 @@ pub(crate) fn read(
 fn duplicate(earlier: &Object, last: &Object) -> Note {
     let same = ["spec", "data", "stringData"].iter().all(|key| earlier.body.peek(key) == last.body.peek(key));
     let level = if same || Source::of_group(&last.group).is_none() { Level::Ignored } else { Level::Lost };
-    let text = format!("duplicate: the definition at {} replaces that at {}", last.place, earlier.place);
+    let text = format!("duplicate: the definition at {} replaces that at {}", last.location, earlier.location);
     Note { object: last.title(), namespace: last.namespace.clone(), ..Note::general(level, text) }
 }
 
@@ -184,7 +184,7 @@ impl Found<'_> {
         let or = |given: String, implied: &str| if given.is_empty() { implied.to_owned() } else { given };
         let (version, kind) =
             (or(text(&node, &["apiVersion"]), implied.0), or(text(&node, &["kind"]), implied.1));
-        let place = format!("{file}:{}", node.line);
+        let location = format!("{file}:{}", node.line);
         match node.data {
             Data::Null => {}
             Data::List(items) => items.into_iter().for_each(|item| self.add(file, item, implied)),
@@ -194,7 +194,7 @@ impl Found<'_> {
                     self.add(file, items, (if kind.is_empty() { "" } else { &version }, kind));
                 }
             }
-            _ if kind.is_empty() && version.is_empty() => self.add_aws(place, node),
+            _ if kind.is_empty() && version.is_empty() => self.add_aws(location, node),
             _ => {
                 let group = version.split_once('/').map_or("", |(group, _)| group);
                 let name =
@@ -205,15 +205,15 @@ impl Found<'_> {
                     || kind.is_empty()
                     || (name.is_empty() && Source::of_group(group).is_some())
                 {
-                    return self.skip(place, &node);
+                    return self.skip(location, &node);
                 }
                 let namespace = or(text(&node, &["metadata", "namespace"]), DEFAULT);
-                self.objects.push(Object::new([group, &kind, &namespace, &name], place, node, self.budget));
+                self.objects.push(Object::new([group, &kind, &namespace, &name], location, node, self.budget));
             }
         }
     }
 
-    fn add_aws(&mut self, place: String, node: Node) {
+    fn add_aws(&mut self, location: String, node: Node) {
         let described =
             AWS_KINDS.iter().find(|(_, key)| node.peek(key).is_some_and(|n| n.peek("meshName").is_some()));
         let node = match described {
@@ -226,19 +226,19 @@ impl Found<'_> {
         let Some((kind, name)) =
             named.next().filter(|(kind, _)| *kind == "Mesh" || node.peek("spec").is_some())
         else {
-            return self.skip(place, &node);
+            return self.skip(location, &node);
         };
         let parent = named.find(|(kind, _)| *kind != "Mesh").map(|(_, name)| name).unwrap_or_default();
         let scope = [text(&node, &["meshName"]), parent];
         let is_deleted = text(&node, &["status", "status"]) == "DELETED";
-        let mut object = Object::new([AWS_CLI, kind, DEFAULT, &name], place, node, self.budget);
+        let mut object = Object::new([AWS_CLI, kind, DEFAULT, &name], location, node, self.budget);
         object.scope = scope;
         if is_deleted {
             object.root().ignored("it was deleted");
             return self.notes.extend(object.finish());
         }
         for key in ["meshName", "meshOwner", "clientToken", "tags"] {
-            // Without `root().get`, which would count the object as read.
+            // Use `peek`, because `root().get` would mark the object as read.
             object.body.peek(key).into_iter().for_each(Node::consume);
         }
         for (_, key) in AWS_KINDS {
@@ -248,14 +248,14 @@ impl Found<'_> {
     }
 
     /// Reports a document that is not an object.
-    fn skip(&mut self, place: String, node: &Node) {
+    fn skip(&mut self, location: String, node: &Node) {
         let is_listing = AWS_KINDS.iter().any(|(_, key)| node.peek(&format!("{key}s")).is_some());
         let (level, text) = match node.peek("spec").or(node.peek("metadata")) {
             Some(_) => (Level::Lost, "an object needs apiVersion, kind and metadata.name"),
             None if is_listing => (Level::Ignored, "a listing has no specs; use aws appmesh describe-*"),
             None => (Level::Ignored, "not a Kubernetes object or an App Mesh document"),
         };
-        self.budget.spend(Cost::memory(1, 4 * ITEM_BYTES + place.len()));
-        self.notes.push(Note { object: place, ..Note::general(level, text) });
+        self.budget.spend(Cost::memory(1, 4 * ITEM_BYTES + location.len()));
+        self.notes.push(Note { object: location, ..Note::general(level, text) });
     }
 }

@@ -61,9 +61,9 @@ pub(crate) struct Converter<'c, 'a> {
     config: MeshConfig,
     /// The hosts of ServiceEntries.
     hosts: BTreeMap<String, Host<'a>>,
-    /// The services with pods that the input names.
+    /// The known services that are backed by pods.
     services: BTreeSet<Name>,
-    /// The services that routes name and the input lacks.
+    /// The services that routes reference but the input does not define.
     unlisted: BTreeSet<Name>,
     /// The protocols that were written.
     protocols: BTreeMap<Name, &'static str>,
@@ -74,14 +74,14 @@ pub(crate) struct Converter<'c, 'a> {
 }
 
 impl<'a> Converter<'_, 'a> {
-    /// The objects of a kind, the oldest first: where two conflict, that one wins.
+    /// Returns the objects of a kind, oldest first. The oldest wins a conflict.
     pub fn by_age(&self, group: &str, kind: &str) -> Vec<&'a Object> {
         let mut objects: Vec<_> = self.cx.objects(group, kind).iter().collect();
         objects.sort_by_key(|object| (object.created().is_empty(), object.created()));
         objects
     }
 
-    /// The service of the mesh that a host means in `namespace`.
+    /// Resolves a host in `namespace` to a mesh service.
     fn service(&self, host: &str, namespace: &str) -> Option<Name> {
         match self.hosts.get(&host.to_ascii_lowercase()) {
             Some(host) => host.service.clone(),
@@ -95,7 +95,7 @@ impl<'a> Converter<'_, 'a> {
         from.take_while(|name| name.namespace == namespace).cloned().collect()
     }
 
-    /// A service's protocol, if it is settled or its ports declare one. An HTTP port wins over the others.
+    /// Returns a service's protocol, if it was already written or its ports declare one. An HTTP port takes precedence.
     fn protocol(&self, service: &Name) -> Option<&'static str> {
         self.protocols.get(service).copied().or_else(|| {
             let known = self.cx.cluster.services.get(service)?;
@@ -136,14 +136,14 @@ impl<'a> Converter<'_, 'a> {
         self.numbered(wanted, is_taken)
     }
 
-    /// [`numbered`], with each attempt charged.
+    /// Like [`numbered`], but charges each attempt to the budget.
     fn numbered(&self, wanted: &Name, is_taken: impl Fn(&Name) -> bool) -> Name {
         numbered(wanted, |name| {
             self.cx.budget.spend(Cost::work(4, LOOKUP_STEPS + name.name.len() / 8)) && is_taken(name)
         })
     }
 
-    /// The ports of a service's Service; empty if that is not in the input.
+    /// Returns the ports of the Kubernetes Service; empty if it is not in the input.
     fn ports(&self, service: &Name) -> &'a [Port] {
         let known =
             self.cx.cluster.services.get(service).filter(|known| known.object.work(known.ports.len(), 1));
@@ -161,7 +161,7 @@ fn numbered(wanted: &Name, is_taken: impl Fn(&Name) -> bool) -> Name {
     name
 }
 
-/// Text as a lower-case name of letters, digits and dashes.
+/// Converts text to a lowercase name of letters, digits and dashes.
 fn slug(text: &str) -> String {
     text.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-").trim_matches('-').to_owned()
 }
@@ -178,7 +178,7 @@ fn decimal(field: &Field<'_>, max: f64) -> Option<Decimal> {
 fn exported_to(object: &Object) -> Option<Vec<&str>> {
     let field = object.spec().get("exportTo");
     let given = field.strings();
-    if field.is_carried() && (given.is_empty() || given.contains(&"*")) {
+    if field.is_converted() && (given.is_empty() || given.contains(&"*")) {
         return None;
     }
     let namespaces = given.into_iter().filter(|namespace| !matches!(*namespace, "~" | "*" | ""));
@@ -186,7 +186,7 @@ fn exported_to(object: &Object) -> Option<Vec<&str>> {
     Some(namespaces.collect::<BTreeSet<_>>().into_iter().collect())
 }
 
-/// Reports a field that Istio does not apply because of an older object. Without timestamps, the choice is a guess.
+/// Reports a field that Istio ignores because an older object overrides it. Without timestamps, the winner is a guess.
 fn superseded(field: &Field<'_>, winner: &Object) {
     match winner.created().is_empty() || field.object.created().is_empty() {
         true => field.lost(format!("Istio applies only the oldest; {} was taken to be that", winner.title())),

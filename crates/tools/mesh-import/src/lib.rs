@@ -1,7 +1,7 @@
 //! Converts Istio, Gateway API and App Mesh objects to config entries.
 //!
 //! [`convert`] reads the input, runs the converters of one [`Source`], and returns validated entries in an order that a server accepts,
-//! with a report of what was not carried. The result never allows more than the source did. Pure: the caller reads and writes files.
+//! with a report of what was not converted. The result never allows more than the source did. Pure: the caller reads and writes files.
 
 mod app_mesh;
 mod budget;
@@ -50,7 +50,7 @@ pub enum Source {
 }
 
 impl Source {
-    /// The subcommand of `import` that converts it.
+    /// The `import` subcommand for this source.
     fn subcommand(self) -> &'static str {
         match self {
             Self::Istio => "istio",
@@ -69,7 +69,7 @@ impl Source {
     }
 }
 
-/// What the user says about the input.
+/// User-supplied options of an import.
 #[derive(Clone, Default, Debug)]
 pub struct Options {
     /// Services that get the limits of their destinations as upstream overrides: `NAME` or `NAMESPACE/NAME`.
@@ -80,17 +80,17 @@ pub struct Options {
     pub parameters: Vec<(String, String)>,
 }
 
-/// A config entry that a server accepts, without the defaults that it fills in.
+/// A valid config entry, without server-side defaults.
 pub struct Imported {
     /// The entry.
     pub entry: ConfigEntry,
-    /// The objects that it came from, each as `KIND/NAME`.
+    /// The entry's source objects, each as `KIND/NAME`.
     pub origins: Vec<String>,
 }
 
 /// The result of a conversion.
 pub struct Import {
-    /// Each entry follows those that it depends on.
+    /// The entries in dependency order.
     pub entries: Vec<Imported>,
     /// The report, sorted.
     pub notes: Vec<Note>,
@@ -113,9 +113,9 @@ impl Import {
     }
 }
 
-/// What a converter reads and writes.
+/// The inputs and outputs of the converters.
 pub(crate) struct Context<'a> {
-    /// By group, kind, namespace and name, without duplicates.
+    /// Sorted by group, kind, namespace and name, without duplicates.
     objects: &'a [Object],
     /// Every namespace that the input names.
     namespaces: BTreeSet<&'a str>,
@@ -145,12 +145,12 @@ impl<'a> Context<'a> {
             .map(|i| &objects[i])
     }
 
-    /// The service that a host name means in `namespace`, if it is a Kubernetes name.
+    /// Resolves a Kubernetes host name in `namespace` to a service.
     pub fn host(&self, host: &str, namespace: &str) -> Option<Name> {
         Cluster::host(host, namespace, |name| name == "default" || self.namespaces.contains(name))
     }
 
-    /// The services that run with a service account: those that the options name, or else those of the input.
+    /// Returns the services that use a service account, from the options or else from the input.
     pub fn account_services(&self, account: &Name) -> Vec<Name> {
         let name = |text: &str| match text.split_once('/') {
             Some((namespace, name)) => Name::new(namespace, name),

@@ -1,7 +1,7 @@
-//! Joins imported entries with those that a cluster already has.
+//! Merges imported entries with a cluster's stored entries.
 //!
-//! Fields that the import does not set stay, and named lists are joined by name. A caller that the import names gets no more than
-//! either side gave it; one that only the stored entry names keeps its rule.
+//! Fields that the import does not set are kept, and named lists are merged by name. A caller named in the import gets no more access
+//! than either side grants. A caller named only in the stored entry keeps its rule.
 
 use crate::{Import, Level, Note, output::tree, validate::State};
 use entries::lint::label;
@@ -14,23 +14,24 @@ use types::{
     names::{ANY, fold},
 };
 
-/// Fields whose members are joined one by one.
-const JOINED: [&str; 3] = ["Config", "Subsets", "UpstreamConfig"];
-/// Lists whose items are joined by name or port.
+/// Map fields that are merged member by member.
+const MERGED_MAPS: [&str; 3] = ["Config", "Subsets", "UpstreamConfig"];
+/// Lists whose items are merged by name or port.
 const NAMED_LISTS: [&str; 4] = ["Listeners", "Overrides", "Ports", "Services"];
 
-/// What to write.
+/// The writes that apply an import.
 pub struct Plan {
     /// The entries that change, in order. `index.modify` is that of the stored entry, or 0 for a new one.
     pub writes: Vec<ConfigEntry>,
-    /// Where the result is not what the import alone would give.
+    /// Notes on where the merged result differs from the import.
     pub notes: Vec<Note>,
 }
 
-/// Plans the writes for a partition that holds `stored`. With `overwrite`, each imported entry replaces the stored one whole.
+/// Plans the writes for a partition that holds `stored`. With `overwrite`, imported entries replace stored ones instead of being
+/// merged.
 ///
 /// # Errors
-/// Every entry that cannot be joined or that a server would refuse, with the reason.
+/// One message for each entry that cannot be merged or that a server would reject.
 pub fn plan(import: &Import, stored: Vec<ConfigEntry>, overwrite: bool) -> Result<Plan, Vec<String>> {
     let partition = Str::new(stored.first().map_or("", |entry| entry.tenancy.partition()));
     let before =
@@ -45,17 +46,17 @@ pub fn plan(import: &Import, stored: Vec<ConfigEntry>, overwrite: bool) -> Resul
         let key = (entry.tenancy.clone(), entry.key());
         untouched.remove(&key);
         permissive.extend(is_permissive(&entry).then(|| key.clone()));
-        let joined = match overwrite {
+        let merged = match overwrite {
             true => Ok(ConfigEntry {
                 index: before.0.get(&key).map(|old| old.index).unwrap_or_default(),
                 ..entry.clone()
             }),
-            false => join(&entry, &before, &mut plan.notes),
+            false => merge_entry(&entry, &before, &mut plan.notes),
         };
-        match joined.and_then(|joined| after.write(&joined).map(|()| joined)) {
+        match merged.and_then(|merged| after.write(&merged).map(|()| merged)) {
             Ok(_) if before.0.get(&key).is_some_and(|old| old.body == after.0[&key].body) => {}
-            Ok(joined) => plan.writes.push(joined),
-            Err(why) => errors.push(format!("{}: {why}", label(&entry))),
+            Ok(merged) => plan.writes.push(merged),
+            Err(reason) => errors.push(format!("{}: {reason}", label(&entry))),
         }
     }
     let imported = |entry: &ConfigEntry, kind, name: &str| {
@@ -103,11 +104,11 @@ fn differs(entry: &ConfigEntry, field: String, text: &str) -> Note {
     Note { object: label(entry), field, ..Note::general(Level::Differs, text) }
 }
 
-fn join(entry: &ConfigEntry, stored: &State, notes: &mut Vec<Note>) -> Result<ConfigEntry, String> {
+fn merge_entry(entry: &ConfigEntry, stored: &State, notes: &mut Vec<Note>) -> Result<ConfigEntry, String> {
     let old = stored.entry(&entry.tenancy, entry.kind(), &entry.name);
-    let mut joined = old.unwrap_or(entry).clone();
-    joined.meta.remove(api::entry::older_clients::FIELDS_KEY);
-    joined.body = match (&entry.body, old) {
+    let mut merged = old.unwrap_or(entry).clone();
+    merged.meta.remove(api::entry::older_clients::FIELDS_KEY);
+    merged.body = match (&entry.body, old) {
         (EntryBody::ServiceIntentions(new), _) => {
             EntryBody::ServiceIntentions(Box::new(intentions(entry, new, stored, notes)?))
         }
@@ -139,7 +140,7 @@ fn join(entry: &ConfigEntry, stored: &State, notes: &mut Vec<Note>) -> Result<Co
             api::entry::decode(&fields).map_err(|e| e.to_string())?.body
         }
     };
-    Ok(joined)
+    Ok(merged)
 }
 
 fn overlay(old: &mut Json, new: Json) {
@@ -151,12 +152,12 @@ fn overlay(old: &mut Json, new: Json) {
     };
     for (key, value) in new {
         match (&mut old[&key], value) {
-            (members @ Json::Object(_), value) if JOINED.contains(&key.as_str()) => overlay(members, value),
+            (members @ Json::Object(_), value) if MERGED_MAPS.contains(&key.as_str()) => overlay(members, value),
             (Json::Array(items), Json::Array(new)) if NAMED_LISTS.contains(&key.as_str()) => {
-                let places: BTreeMap<_, _> = items.iter().map(identity).zip(0..).collect();
+                let positions: BTreeMap<_, _> = items.iter().map(identity).zip(0..).collect();
                 for item in new {
-                    match places.get(&identity(&item)) {
-                        Some(&place) => overlay(&mut items[place as usize], item),
+                    match positions.get(&identity(&item)) {
+                        Some(&position) => overlay(&mut items[position as usize], item),
                         None => items.push(item),
                     }
                 }
@@ -175,8 +176,8 @@ fn by_caller<'a>(sources: &'a [IntentionSource], owner: &Tenancy) -> BTreeMap<Ca
     sources.iter().map(|source| (caller(source), source)).collect()
 }
 
-/// The source that decides about a caller: its own, else a wildcard. A sameness group includes local services.
-fn deciding<'a>(
+/// Returns the source that applies to a caller: an exact match, or else a wildcard. A sameness group includes local services.
+fn matching_source<'a>(
     sources: &BTreeMap<Caller, &'a IntentionSource>,
     caller: &Caller,
 ) -> Option<&'a IntentionSource> {
@@ -211,24 +212,25 @@ fn intentions(
         return Err("the stored entry requires a different JWT; -overwrite replaces it".to_owned());
     }
     let (old_sources, new_sources) = (by_caller(&old.sources, owner), by_caller(&new.sources, owner));
-    // A stored rule for a named caller and all destinations still holds. That for all callers is a default, which entries override.
+    // Stored intentions from a named caller to `*` still apply. Those from a wildcard caller are only defaults, which imported
+    // entries override.
     let mut general = by_caller(&body(ANY).sources, owner);
     general.retain(|caller, _| caller.3 != ANY);
     let mut callers = new_sources.clone();
     callers.extend(old_sources.clone());
     for (caller, source) in &general {
         if source.action == "deny"
-            && deciding(&new_sources, caller).is_some_and(|s| s.action != "deny")
-            && deciding(&old_sources, caller).is_none()
+            && matching_source(&new_sources, caller).is_some_and(|s| s.action != "deny")
+            && matching_source(&old_sources, caller).is_none()
         {
             callers.entry(caller.clone()).or_insert(source);
         }
     }
     let mut sources = Vec::new();
     for (caller, source) in callers {
-        let old = deciding(&old_sources, &caller).or_else(|| deciding(&general, &caller));
+        let old = matching_source(&old_sources, &caller).or_else(|| matching_source(&general, &caller));
         let field = || format!("Sources[{}/{}]", caller.2.namespace(), source.name);
-        let rule = match (old, deciding(&new_sources, &caller)) {
+        let rule = match (old, matching_source(&new_sources, &caller)) {
             (Some(old), Some(new)) if old.action == new.action && old.permissions == new.permissions => old,
             (Some(old), Some(new))
                 if old_sources.contains_key(&caller) && !new_sources.contains_key(&caller) =>

@@ -24,12 +24,12 @@ impl Name {
         }
     }
 
-    /// Its namespace as an entry in `namespace` writes it: empty if that is the same.
+    /// Returns the namespace field for a reference from `namespace`: empty if the namespaces are equal.
     pub fn namespace_from(&self, namespace: &str) -> Str {
         if self.namespace == namespace { Str::default() } else { self.namespace.clone() }
     }
 
-    /// A reference to it from an entry in `namespace`.
+    /// Builds a reference to this service from an entry in `namespace`.
     pub fn reference_from(&self, namespace: &str) -> ServiceRef {
         ServiceRef { namespace: self.namespace_from(namespace), ..ServiceRef::from(self.name.clone()) }
     }

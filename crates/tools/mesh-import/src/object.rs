@@ -22,9 +22,9 @@ use types::{Str, entry::Span};
 
 /// The API group of the App Mesh controller.
 pub(crate) const APP_MESH_GROUP: &str = "appmesh.k8s.aws";
-/// The group of the AWS CLI's documents and of CloudFormation's resources, which have none.
+/// The pseudo API group of AWS CLI documents and CloudFormation resources.
 pub(crate) const AWS_CLI: &str = "aws appmesh";
-/// The group of the CloudFormation resources that are left out because they cannot be evaluated.
+/// The pseudo API group of CloudFormation resources that cannot be evaluated.
 pub(crate) const UNRESOLVED: &str = "aws appmesh, unresolved";
 
 /// Kubernetes labels or annotations.
@@ -38,22 +38,22 @@ pub(crate) struct Object {
     /// `default` if the object names none.
     pub namespace: String,
     pub name: String,
-    /// In the AWS CLI, the names above its own: the mesh, then the router or gateway of a route.
+    /// The parent names of an AWS CLI object: the mesh, then the router or gateway of a route.
     pub scope: [String; 2],
     /// `FILE:LINE`.
-    pub place: String,
+    pub location: String,
     pub body: Node,
-    /// The level, field and text of each.
+    /// The object's notes, each as level, field and text.
     notes: RefCell<BTreeSet<(Level, String, String)>>,
     budget: Rc<Budget>,
     spent: Cell<Cost>,
 }
 
 impl Object {
-    /// `identity` is its group, kind, namespace and name.
-    pub fn new(identity: [&str; 4], place: String, body: Node, budget: &Rc<Budget>) -> Self {
-        let text = place.len() + identity.iter().map(|part| part.len()).sum::<usize>();
-        // Lists grow by doubling, and several indexes refer to it.
+    /// `identity` is the object's group, kind, namespace and name.
+    pub fn new(identity: [&str; 4], location: String, body: Node, budget: &Rc<Budget>) -> Self {
+        let text = location.len() + identity.iter().map(|part| part.len()).sum::<usize>();
+        // Charge three times the size, because lists grow by doubling and several indexes refer to the object.
         budget.spend(Cost::memory(3, size_of::<Self>() + text));
         let [group, kind, namespace, name] = identity.map(str::to_owned);
         Self {
@@ -62,7 +62,7 @@ impl Object {
             namespace,
             name,
             scope: Default::default(),
-            place,
+            location,
             body,
             notes: RefCell::default(),
             budget: Rc::clone(budget),
@@ -70,7 +70,7 @@ impl Object {
         }
     }
 
-    /// Charges a cost that it causes. If this returns false, do not incur it.
+    /// Charges a cost to the budget on behalf of this object. If this returns false, the caller must skip the work.
     pub fn spend(&self, cost: Cost) -> bool {
         if !self.budget.is_exhausted() {
             self.spent.set(self.spent.get().plus(cost));
@@ -94,7 +94,7 @@ impl Object {
         self.has_room(total) && self.work(1, total / 32)
     }
 
-    /// Whether that much more memory is available. If not, the budget is exhausted.
+    /// Whether `bytes` more memory is available. If not, marks the budget as exhausted.
     pub fn has_room(&self, bytes: usize) -> bool {
         self.budget.has_room(bytes) || self.reserve(1, bytes)
     }
@@ -103,7 +103,7 @@ impl Object {
         self.spent.get()
     }
 
-    /// The whole document. Notes on it name no field.
+    /// Returns the root field. Notes on it have no field path.
     pub fn root(&self) -> Field<'_> {
         Field { object: self, node: Some(&self.body), path: String::new() }
     }
@@ -112,12 +112,12 @@ impl Object {
         self.root().get("spec")
     }
 
-    /// Its namespace and name.
+    /// The object's namespace and name.
     pub fn id(&self) -> Name {
         Name::new(&self.namespace, &self.name)
     }
 
-    /// Its `creationTimestamp`, which sorts by age; empty if it has none.
+    /// The `creationTimestamp`, which sorts chronologically; empty if unset.
     pub fn created(&self) -> &str {
         self.body.peek("metadata").and_then(|m| m.peek("creationTimestamp")?.text()).unwrap_or_default()
     }
@@ -127,12 +127,12 @@ impl Object {
         format!("{}/{}", self.kind, self.name)
     }
 
-    /// Whether any converter looked at it.
+    /// Whether any converter has read the object.
     pub fn is_read(&self) -> bool {
         self.body.mark.get() != Mark::Unread || !self.notes.borrow().is_empty()
     }
 
-    /// Its notes, with one for each field that nothing read.
+    /// Returns the object's notes, plus one for each unread field.
     pub fn finish(&self) -> Vec<Note> {
         if !self.is_read() {
             self.root().lost("this kind is not converted");
@@ -163,25 +163,25 @@ pub(crate) struct Field<'a> {
 }
 
 impl<'a> Field<'a> {
-    /// Its path, such as `spec.http[0].timeout`.
+    /// The field's path, such as `spec.http[0].timeout`.
     pub fn path(&self) -> &str {
         &self.path
     }
 
-    /// Whether it is present. This does not consume it.
+    /// Whether the field is present. Does not mark it as read.
     pub fn exists(&self) -> bool {
         self.node.is_some()
     }
 
-    /// Itself, if it is present. This does not consume it.
+    /// Returns the field if it is present. Does not mark it as read.
     pub fn present(self) -> Option<Self> {
         self.exists().then_some(self)
     }
 
-    /// Whether all of it has been read, and nothing in it was malformed or reported as lost.
-    /// Ask this after reading a match or an allow rule, and leave the rule out if it is false.
-    pub fn is_carried(&self) -> bool {
-        self.node.is_none_or(Node::is_carried)
+    /// Whether the field was fully converted: every part was read, and none was malformed or reported as lost. Check this after
+    /// reading a match or an allow rule, and drop the rule if it is false.
+    pub fn is_converted(&self) -> bool {
+        self.node.is_none_or(Node::is_converted)
     }
 
     fn mark(&self, mark: Mark) {
@@ -218,7 +218,7 @@ impl<'a> Field<'a> {
         self.child(key, self.map().and_then(|_| self.node?.peek(key)))
     }
 
-    /// A member several maps down: `at("tls.mode")`.
+    /// Returns a nested member by its dotted path, such as `tls.mode`.
     pub fn at(&self, path: &str) -> Self {
         match path.split_once('.') {
             Some((first, rest)) => self.get(first).at(rest),
@@ -267,12 +267,12 @@ impl<'a> Field<'a> {
         self.parse("a string", Some)
     }
 
-    /// A string as entries hold it; empty if absent.
+    /// Reads a string as a `Str`; empty if absent.
     pub fn text(&self) -> Str {
         self.str().map(Str::new).unwrap_or_default()
     }
 
-    /// One of the given words, ignoring case, as it is spelled in `words`.
+    /// Matches the value against `words`, ignoring case, and returns the spelling in `words`.
     pub fn word(&self, words: &[&'static str]) -> Option<&'static str> {
         let text = self.str()?;
         let found = words.iter().copied().find(|word| word.eq_ignore_ascii_case(text));
@@ -280,7 +280,7 @@ impl<'a> Field<'a> {
     }
 
     pub fn bool(&self) -> Option<bool> {
-        // kubectl reads YAML 1.1.
+        // Accept the booleans of YAML 1.1, as kubectl does.
         self.parse("true or false", |text| match text.to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" | "y" => Some(true),
             "false" | "no" | "off" | "n" => Some(false),
@@ -315,7 +315,7 @@ impl<'a> Field<'a> {
         self.members().into_iter().map(|(key, value)| (key, value.str().unwrap_or_default())).collect()
     }
 
-    /// Consumes all of it without a note. For fields that only describe, such as a route's name.
+    /// Marks the whole field as read, without a note. For purely descriptive fields, such as a route's name.
     pub fn skip(&self) {
         self.mark(Mark::Consumed);
     }
@@ -332,30 +332,30 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// Reports that it was not carried, and consumes all of it. Like the other notes, it is written even if the field is absent.
+    /// Reports the field as not converted, and marks it as read. Like all notes, this is recorded even if the field is absent.
     pub fn lost(&self, text: impl Into<String>) {
         self.mark(Mark::Dropped);
         self.note(Level::Lost, text.into());
     }
 
-    /// Reports that it has no effect, and consumes all of it.
+    /// Reports that the field has no effect, and marks it as read.
     pub fn ignored(&self, text: impl Into<String>) {
         self.skip();
         self.note(Level::Ignored, text.into());
     }
 
-    /// Reports different behaviour. This does not consume it.
+    /// Reports a difference in behaviour. Does not mark the field as read.
     pub fn differs(&self, text: impl Into<String>) {
         self.note(Level::Differs, text.into());
     }
 
-    /// Reports a step that is left to the user. This does not consume it.
+    /// Reports a manual step for the user. Does not mark the field as read.
     pub fn todo(&self, text: impl Into<String>) {
         self.note(Level::Todo, text.into());
     }
 
     fn report_unread(&self) {
-        let Some(node) = self.node.filter(|node| !node.is_carried()) else { return };
+        let Some(node) = self.node.filter(|node| !node.is_converted()) else { return };
         match (node.mark.get(), &node.data) {
             (Mark::Unread, _) => self.lost("not converted"),
             (Mark::Entered, Data::List(_)) => self.items().iter().for_each(Self::report_unread),

@@ -7,11 +7,11 @@ use std::fmt::Write;
 use tree::Tree;
 use types::entry::{ConfigEntry, EntryKind};
 
-/// The width that HCL lines are kept within, where they can be.
+/// The preferred maximum width of HCL lines.
 const WIDTH: usize = 100;
-/// Longest escaped entry name in a file name.
+/// The maximum length of an escaped entry name in a file name.
 const FILE_NAME_MAX: usize = 120;
-/// Most origins that a comment names.
+/// The maximum number of source objects listed in a file's header comment.
 const ORIGINS_MAX: usize = 5;
 
 /// The notation of the output.
@@ -29,12 +29,12 @@ pub struct OutputFile {
     pub name: String,
     /// The content.
     pub text: String,
-    /// Whether it holds a private key.
+    /// Whether the file contains a private key.
     pub is_secret: bool,
 }
 
 impl Import {
-    /// Prints the entries, and reports what the format cannot hold.
+    /// Renders the entries, and reports settings that the format cannot express.
     pub fn render(&mut self, format: Format) -> Vec<OutputFile> {
         let (texts, extension) = match format {
             Format::Hcl => (self.entries.iter().map(|imported| hcl(&imported.entry)).collect(), "hcl"),
@@ -51,7 +51,7 @@ impl Import {
             let from = if more == 0 { named } else { format!("{named} and {more} more") };
             OutputFile {
                 name: format!("{:02}-{}.{namespace}.{name}.{extension}", stage(entry), entry.kind()),
-                // YAML 1.1 also ends a comment at separators that are not control characters.
+                // Replace Unicode line separators too: they end a comment in YAML 1.1, but are not control characters.
                 text: format!("# From {}\n{text}", OneLine(&from.replace(['\u{2028}', '\u{2029}'], " "))),
                 is_secret: entry.kind() == EntryKind::InlineCertificate,
             }
@@ -92,7 +92,7 @@ fn hcl(entry: &ConfigEntry) -> String {
     out
 }
 
-/// A string literal. HCL keeps everything after `${` verbatim, escapes included, so that `$` is escaped.
+/// Quotes an HCL string. The `$` of `${` is escaped, because HCL would keep the following text verbatim, including escapes.
 fn quoted(text: &str) -> String {
     let mut out = String::from('"');
     for (i, c) in text.char_indices() {

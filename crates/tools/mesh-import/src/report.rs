@@ -1,17 +1,17 @@
-//! What the conversion could not carry, by object and field.
+//! The conversion report, by object and field.
 
 use std::fmt::{self, Write};
 
-/// How much a note matters.
+/// The severity of a note.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Level {
-    /// It has no equivalent and was not carried.
+    /// The setting has no equivalent and was dropped.
     Lost,
-    /// It was carried but behaves differently in the case described.
+    /// The setting was converted, but behaves differently in the case described.
     Differs,
-    /// The user has a step left.
+    /// The user must take a manual step.
     Todo,
-    /// It had no effect in the source either, or needs none here.
+    /// The setting had no effect in the source mesh, or is not needed in Praetor.
     Ignored,
     /// A general remark, which names no object.
     Note,
@@ -20,7 +20,7 @@ pub enum Level {
 /// One line of the report.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Note {
-    /// How much it matters.
+    /// The severity.
     pub level: Level,
     /// `KIND/NAME`, or empty.
     pub object: String,
@@ -28,7 +28,7 @@ pub struct Note {
     pub namespace: String,
     /// The field's path, or empty for the whole object.
     pub field: String,
-    /// What the reader must know.
+    /// The message.
     pub text: String,
 }
 

@@ -1,4 +1,4 @@
-//! The Kubernetes output, read back by the controllers' own translation.
+//! Round-trips the Kubernetes output through the controllers' translation.
 
 use crate::{Format, Import, InputFile, Options, Source};
 use k8s_core::{
@@ -44,7 +44,7 @@ fn install() -> Install {
     Install { partition: "default".into(), namespaces, values: json!({}), ..Install::default() }
 }
 
-/// The objects and entries of a cluster with these objects, after the gateway controller has settled.
+/// Runs the gateway controller on `objects` until it converges, and returns the resulting objects and entries.
 fn settled(objects: &[Value]) -> (BTreeMap<Key, Value>, Vec<ConfigEntry>) {
     let release =
         Release::new(&install(), "cluster", &|text| serde_json::from_str(text).map_err(|e| e.to_string()))
@@ -85,7 +85,7 @@ fn settled(objects: &[Value]) -> (BTreeMap<Key, Value>, Vec<ConfigEntry>) {
     (stored, written.collect())
 }
 
-/// What gateways expose: each listener's port and protection, and the services behind routes.
+/// Summarises each gateway listener's port and TLS settings, and the backend services of routes.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds expose nothing")]
 fn exposed<'a>(entries: impl Iterator<Item = &'a ConfigEntry>) -> BTreeSet<String> {
     let mut out = BTreeSet::new();
@@ -115,12 +115,12 @@ fn exposed<'a>(entries: impl Iterator<Item = &'a ConfigEntry>) -> BTreeSet<Strin
             _ => {}
         }
     }
-    // The controller's stand-in for rules without a backend.
+    // Ignore the controller's placeholder for rules without a backend.
     out.retain(|item| !item.contains("unavailable"));
     out
 }
 
-/// Asserts that the documented command selects an object, and deletes it once it is stale, unless it is a Secret.
+/// Asserts that the documented prune command selects the object's label and covers its kind. Secrets must not be pruned.
 fn assert_prunable(source: Source, object: &Value) {
     let guide = include_str!("../../../../docs/how-to/from-istio-and-app-mesh.md");
     let command = guide.split("```").find(|block| block.contains("--prune-allowlist=")).unwrap();

@@ -67,7 +67,7 @@ impl Import {
         found.map_or(Json::Null, |imported| shown(&imported.entry))
     }
 
-    /// Asserts that it has exactly this entry.
+    /// Asserts that the import contains exactly this entry.
     #[track_caller]
     pub(crate) fn assert_has(&self, hcl: &str) {
         let expected = entry(hcl);

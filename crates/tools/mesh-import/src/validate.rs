@@ -1,4 +1,4 @@
-//! Orders entries and checks them as a server does. An entry that would be refused is reported and replaced by one that allows less.
+//! Orders and validates entries as a server does. An invalid entry is reported and replaced by a more restrictive one.
 
 use crate::{
     Imported,
@@ -19,7 +19,7 @@ use types::{
 /// The status of routes whose destination could not be converted.
 pub(crate) const UNAVAILABLE: u32 = 503;
 
-/// The policy of a route that only answers with a status.
+/// Builds a route policy that responds directly with `status`.
 pub(crate) fn respond(status: u32) -> RoutePolicy {
     RoutePolicy {
         direct_response: Some(DirectResponse { status, body: Str::default(), ..Default::default() }),
@@ -30,7 +30,7 @@ pub(crate) fn respond(status: u32) -> RoutePolicy {
 /// An entry depends only on entries of lower stages.
 pub(crate) fn stage(entry: &ConfigEntry) -> u8 {
     match &entry.body {
-        // It permits the permissive mode of proxy-defaults.
+        // This entry must precede `proxy-defaults`, because it allows enabling permissive mTLS there.
         EntryBody::Mesh(mesh) if mesh.allow_enabling_permissive_mutual_tls => 0,
         EntryBody::ProxyDefaults(_) | EntryBody::SamenessGroup(_) => 1,
         EntryBody::Mesh(_) | EntryBody::RequestLimit(_) => 2,
@@ -60,7 +60,7 @@ impl Entries for State {
     }
 
     fn default_group(&self, _partition: &Tenancy) -> Option<&ConfigEntry> {
-        // Failover to a sameness group makes no chain invalid.
+        // Sameness groups can be ignored, because failover to one never invalidates a chain.
         None
     }
 }
@@ -131,7 +131,7 @@ pub(crate) fn accepted(set: EntrySet<'_>) -> Vec<Imported> {
     drafts.sort_by_key(|draft| stage(&draft.entry));
     let (mut state, mut out) = (State::default(), Vec::new());
     for Draft { mut entry, origins } in drafts {
-        // It is copied to be validated and printed. Printing also builds trees that are several times as large.
+        // Charge for the copies made to validate and print the entry. Printing also builds trees several times its size.
         let bytes = body_size(&entry.body);
         if !origins.first().is_some_and(|origin| origin.reserve(2, bytes) && origin.borrow(12, bytes)) {
             break;
@@ -157,7 +157,7 @@ pub(crate) fn accepted(set: EntrySet<'_>) -> Vec<Imported> {
             }
         }
         if matches!(entry.kind(), EntryKind::ServiceRouter | EntryKind::ServiceSplitter) {
-            // Its validation went through all splitters that it leads to.
+            // Charge for the validation, which traversed every splitter reachable from the entry.
             let size = Validator::default().size(&View::new(&state, &entry.tenancy), &entry.name);
             origins[0].work(1, size.map_or(0, |size| size.bytes));
         }
@@ -167,7 +167,7 @@ pub(crate) fn accepted(set: EntrySet<'_>) -> Vec<Imported> {
     out
 }
 
-/// Whether a route keeps requests from its services.
+/// Whether a route blocks requests from reaching its services.
 pub(crate) fn blocks(policy: &RoutePolicy) -> bool {
     policy.direct_response.is_some()
         || policy.redirect.is_some()
@@ -180,7 +180,8 @@ fn retries(entry: &ConfigEntry) -> usize {
     route.rules.len().saturating_mul(route.hostnames.len() + route.parents.len())
 }
 
-/// Reduces a refused entry to what restricts access, and says what it does now. `None` if leaving it out allows nothing.
+/// Reduces an invalid entry to its access restrictions, and describes the new behaviour. Returns `None` if the entry can be dropped
+/// without widening access.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds restrict nothing")]
 fn restrict(entry: &mut ConfigEntry) -> Option<&'static str> {
     let empty = ConfigEntry { tenancy: entry.tenancy.clone(), ..ConfigEntry::new(entry.kind(), &entry.name) };
@@ -203,13 +204,13 @@ fn restrict(entry: &mut ConfigEntry) -> Option<&'static str> {
                 router.routes.push(Clone::clone(route));
                 is_valid(EntryBody::ServiceRouter(router))
             };
-            // If each route is valid, the mistake is in where they lead.
+            // If every route is valid in isolation, the error is in their destinations, so all of them must fail.
             let all_valid = routes.iter().all(alone);
             for route in routes.iter_mut().filter(|route| all_valid || !alone(route)) {
                 let blocked = route.destination.as_ref().is_some_and(|to| blocks(&to.policy));
                 route.destination =
                     Some(RouteDestination { policy: respond(UNAVAILABLE), ..Default::default() });
-                // Without it, later routes would get the requests that it stopped.
+                // Turn a blocking route with an invalid match into a catch-all. Dropping it would pass its requests to later routes.
                 if blocked && !alone(route) {
                     route.matches = None;
                 }

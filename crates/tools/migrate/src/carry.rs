@@ -10,21 +10,21 @@ use types::{Tenancy, acl::TOKEN_LIFE_MIN_MS};
 /// Allows for the time until the write, and for clock skew.
 const EXPIRY_MARGIN_MS: u64 = 5_000;
 
-/// What decides the meaning of an object in a cluster.
+/// The cluster properties that affect the meaning of an object.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Profile {
-    /// Stays the same while servers restart or are replaced.
+    /// The cluster's identity, which is stable across server restarts and replacements.
     pub(crate) id: String,
     pub(crate) datacenter: String,
     pub(crate) praetor: bool,
-    /// It has namespaces: Praetor or Consul Enterprise.
+    /// Whether the cluster supports namespaces, as Praetor and Consul Enterprise do.
     pub(crate) tenancy: bool,
     pub(crate) acls: bool,
     /// The accessor ID of the token in use.
     pub(crate) accessor: String,
 }
 
-/// The circumstances of a copy.
+/// The source, destination and settings of a copy.
 pub(crate) struct Route<'a> {
     pub(crate) source: &'a Profile,
     pub(crate) dest: &'a Profile,
@@ -79,7 +79,7 @@ impl Route<'_> {
         drops_denial.then(|| format!("its deny rules apply in datacenter {from:?} and would not in {to:?}"))
     }
 
-    /// Says that an object grants less in the destination.
+    /// Returns a warning if an object grants less access in the destination.
     pub(crate) fn warning(&self, id: &Id, object: &Object) -> Option<String> {
         let (from, to) = (&self.source.datacenter, &self.dest.datacenter);
         let narrows = self.datacenter_limits(id, object).any(|applies| applies == (true, false));
@@ -106,7 +106,7 @@ impl Route<'_> {
     }
 }
 
-/// The first field that Consul Community Edition refuses or, worse, ignores.
+/// Returns the first field that Consul Community Edition rejects or silently ignores.
 fn enterprise_field(value: &Value) -> Option<&str> {
     match value {
         Value::Array(list) => list.iter().find_map(enterprise_field),
@@ -119,7 +119,7 @@ fn enterprise_field(value: &Value) -> Option<&str> {
     }
 }
 
-/// Rules that cannot be read are refused by Praetor's server.
+/// Returns false for unparsable rules, which Praetor's server rejects anyway.
 fn has_tenancy_blocks(rules: &str) -> bool {
     acl::rules::read(rules, &Tenancy::default()).is_ok_and(|rules| rules.has_tenancy_blocks)
 }

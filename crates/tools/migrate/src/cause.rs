@@ -15,11 +15,11 @@ const OUTAGES: [&str; 6] = [
 pub(crate) enum Cause<'a> {
     /// The endpoint belongs to a feature that is turned off.
     FeatureDisabled,
-    /// That feature is the service mesh.
+    /// The endpoint needs the service mesh, which is turned off.
     MeshDisabled,
     /// This version or edition does not have this kind of config entry.
     UnknownEntryKind(&'a str),
-    /// This release takes the namespace `*` for a name.
+    /// The cluster's release treats the namespace `*` as a literal name.
     NoWildcardNamespace,
     /// The response is larger than the client accepts.
     ResponseTooLarge,

@@ -5,7 +5,7 @@ use crate::{
     cause::Cause,
     object::{items, short_hash, text},
 };
-use api_client::{Answer, Client, Path, Settings, SetupError};
+use api_client::{ApiResponse, Client, Path, Settings, SetupError};
 use http::Method;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -20,13 +20,13 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) type Params = Vec<(&'static str, String)>;
 
-/// Why work could not go on.
+/// An error that interrupts a check or copy.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A request failed. It may succeed later.
     #[error("{0}")]
     Request(String),
-    /// Going on would be unsafe.
+    /// Continuing would be unsafe.
     #[error("{0}")]
     Fatal(String),
 }
@@ -41,10 +41,11 @@ impl Error {
 /// A cluster, reached through one of its agents.
 pub struct Cluster {
     client: Client,
-    /// Its name in messages.
+    /// The cluster's name in messages.
     role: &'static str,
     has_token: bool,
-    /// Objects that their listing shows only in part, by ID, with the row of the listing for which they were read.
+    /// A cache of full objects whose listing is only a summary. Keyed by ID, and stored with the listing row that each was fetched
+    /// for.
     pub(crate) details: RefCell<BTreeMap<String, (Value, Value)>>,
 }
 
@@ -62,35 +63,35 @@ impl Cluster {
         Error::Request(format!("{} {}: {what}", self.role, self.client.shown()))
     }
 
-    /// The response, of any status.
+    /// Sends a request and returns the response, whatever its status.
     pub(crate) async fn call(
         &self,
         method: Method,
         path: impl Into<Path>,
         params: &[(&'static str, String)],
         body: Vec<u8>,
-    ) -> Result<Answer, Error> {
+    ) -> Result<ApiResponse, Error> {
         self.client.call(method, path, params, body, REQUEST_TIMEOUT).await.map_err(|e| self.error(e))
     }
 
-    /// A linearizable read, of any status. A stale one could undo a deletion or cause one.
-    pub(crate) async fn get(&self, path: impl Into<Path>, mut params: Params) -> Result<Answer, Error> {
+    /// Makes a linearizable read and returns the response, whatever its status. A stale read could undo or cause a deletion.
+    pub(crate) async fn get(&self, path: impl Into<Path>, mut params: Params) -> Result<ApiResponse, Error> {
         params.push(("consistent", String::new()));
         self.call(Method::GET, path, &params, Vec::new()).await
     }
 
     /// The body of a response with status 200.
-    pub(crate) fn decode<T: DeserializeOwned>(&self, path: &str, answer: &Answer) -> Result<T, Error> {
+    pub(crate) fn decode<T: DeserializeOwned>(&self, path: &str, answer: &ApiResponse) -> Result<T, Error> {
         if answer.status != 200 {
             return Err(self.error(format!("{path}: {}", refusal(answer))));
         }
-        // serde's message may quote a value.
+        // Omit serde's message, which could quote a secret.
         let invalid =
             |e: serde_json::Error| format!("{path}: unexpected JSON at {}:{}", e.line(), e.column());
         serde_json::from_slice(&answer.body).map_err(|e| self.error(invalid(e)))
     }
 
-    /// A response that must be complete.
+    /// Reads a JSON response, and fails if it is incomplete.
     pub(crate) async fn json(&self, path: &str) -> Result<Value, Error> {
         let answer = self.get(path, Vec::new()).await?;
         if is_filtered(&answer) {
@@ -103,7 +104,7 @@ impl Cluster {
     pub(crate) async fn profile(&self) -> Result<Profile, Error> {
         let own = self.get("/v1/acl/token/self", Vec::new()).await?;
         let acls = own.status != 401;
-        // Without a token, filtered listings are not marked as such.
+        // Require a token, because anonymous responses do not indicate that ACLs filtered a listing.
         if acls && !self.has_token && matches!(own.status, 200 | 403) {
             return Err(Error::Fatal(self.error("ACLs are enabled, so a token is required").to_string()));
         }
@@ -122,7 +123,7 @@ impl Cluster {
         Ok(Profile { id, datacenter, praetor, tenancy: namespaces.status != 404, acls, accessor })
     }
 
-    /// The trust domain or, without a mesh, the lowest server ID.
+    /// Returns the cluster's identity: its trust domain or, without a mesh, the lowest server ID.
     async fn identity(&self) -> Result<String, Error> {
         let roots = self.get("/v1/connect/ca/roots", Vec::new()).await?;
         let identity = if roots.status == 500 && Cause::MeshDisabled.matches(&refusal(&roots)) {
@@ -136,7 +137,7 @@ impl Cluster {
         Ok(identity)
     }
 
-    /// The IDs of its servers.
+    /// Returns the IDs of the cluster's servers.
     pub(crate) async fn servers(&self) -> Result<BTreeSet<String>, Error> {
         let raft = self.json("/v1/operator/raft/configuration").await?;
         Ok(items(&raft["Servers"]).iter().map(|server| text(server, "ID").to_owned()).collect())
@@ -149,12 +150,12 @@ impl Cluster {
     }
 }
 
-pub(crate) fn is_filtered(answer: &Answer) -> bool {
+pub(crate) fn is_filtered(answer: &ApiResponse) -> bool {
     answer.headers.get("x-consul-results-filtered-by-acls").is_some_and(|value| value == "true")
 }
 
 /// The status and message of a failed request, on one line.
-pub(crate) fn refusal(answer: &Answer) -> String {
+pub(crate) fn refusal(answer: &ApiResponse) -> String {
     let body = String::from_utf8_lossy(&answer.body[..answer.body.len().min(2000)]);
     format!("status {} ({})", answer.status, one_line(&body))
 }

@@ -2,7 +2,7 @@
 //!
 //! [`check`] lists what would differ or not work in Praetor, and [`copy`] copies one cluster to another.
 //!
-//! Both read a cluster (`cluster`, `read`) into objects whose form is the same for both products (`object`, `shape`). What decides
+//! Both read a cluster (`cluster`, `read`) into objects whose form is the same for both products (`object`, `shape`). The logic
 //! is pure: `carry` refuses objects that would mean something else in the destination, and `copy::plan` compares source, destination
 //! and the record of earlier copies.
 

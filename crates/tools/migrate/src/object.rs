@@ -1,4 +1,4 @@
-//! What is copied, in a form that does not depend on the product or on the IDs that a cluster assigns.
+//! The objects to copy, in a form that is independent of the product and of cluster-assigned IDs.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD};
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ use std::{
     fmt,
 };
 
-/// A kind of object. An object needs only objects of earlier kinds.
+/// A kind of object, in dependency order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Kind {
@@ -106,14 +106,14 @@ impl Scope {
         Self::new(&self.partition, "")
     }
 
-    /// The query parameters that select it. Consul Community Edition refuses them, even for the default.
+    /// Returns the query parameters that select the scope. Consul Community Edition rejects them, even with the value `default`.
     pub(crate) fn params(&self) -> Vec<(&'static str, String)> {
         let all = [("partition", &self.partition), ("ns", &self.namespace)];
         all.into_iter().filter(|(_, name)| !name.is_empty()).map(|(key, name)| (key, name.clone())).collect()
     }
 }
 
-/// What identifies an object in both clusters.
+/// An object's identity, which is the same in both clusters.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub(crate) struct Id {
     pub(crate) kind: Kind,
@@ -156,7 +156,7 @@ impl Digest {
     }
 }
 
-/// Independent of the order of fields.
+/// Hashes a JSON value, ignoring the order of fields.
 fn hash(value: &Value) -> [u8; 32] {
     fn text(sha: &mut Sha256, tag: u8, text: &str) {
         sha.update([tag]);
@@ -192,12 +192,12 @@ pub(crate) fn short_hash(value: &Value) -> String {
     hash(value)[..8].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Why an object is not copied. In the destination, either one means that it must not be changed.
+/// Why an object is not copied. A destination object with either hold must not be changed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Hold {
-    /// It belongs to its own cluster.
+    /// The object is specific to its cluster.
     Skip(&'static str),
-    /// It should be copied and cannot be.
+    /// The object should be copied, but cannot be.
     Refuse(String),
 }
 
@@ -213,16 +213,16 @@ impl Hold {
 /// One object. It has no `Debug`, because bodies contain secrets.
 #[derive(Clone)]
 pub(crate) struct Object {
-    /// What a write sends. For a KV key, `[flags, base64 value]`.
+    /// The request body of a write. For a KV key, `[flags, base64 value]`.
     pub(crate) body: Value,
     pub(crate) digest: Digest,
     /// `body` with its lists in the cluster's order, if that differs.
     pub(crate) unsorted: Option<Box<Value>>,
-    /// The IDs that its cluster assigned. Only identical binding rules have several.
+    /// The object's cluster-assigned IDs. Only identical binding rules have several.
     pub(crate) handles: Vec<String>,
     /// `ModifyIndex`, for a check-and-set.
     pub(crate) index: u64,
-    /// The objects that give it its meaning: its parent, and what it links to.
+    /// The object's dependencies: its parent and the objects that it links to.
     pub(crate) needs: Vec<Id>,
     pub(crate) hold: Option<Hold>,
 }
@@ -267,7 +267,7 @@ pub(crate) struct Listing {
     pub(crate) objects: BTreeMap<Id, Object>,
     /// The cluster's partitions and namespaces, other than the default.
     pub(crate) scopes: BTreeSet<Scope>,
-    /// ACLs hid some objects, so an absent one may exist.
+    /// Whether ACLs filtered the listing, so that a missing object may still exist.
     pub(crate) filtered: bool,
 }
 

@@ -10,26 +10,26 @@ use crate::{
     object::{Group, Kind, Listing, Scope, items, text},
     shape::{self, KvRow},
 };
-use api_client::{Answer, Path};
+use api_client::{ApiResponse, Path};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use types::{entry::EntryKind, names::ANY, txn::TXN_OPS_MAX};
 
-/// Policies or auth methods that are read at once.
-const DETAILS_AT_ONCE: usize = 8;
+/// The number of policies or auth methods fetched concurrently.
+const CONCURRENT_DETAILS: usize = 8;
 
 /// A blocking query that returns when a listing changes.
 pub(crate) struct Watch {
     pub(crate) path: Path,
     pub(crate) params: Params,
     pub(crate) index: u64,
-    /// The KV prefix that it watches, if any.
+    /// The watched KV prefix, if any.
     pub(crate) prefix: Option<(Scope, String)>,
 }
 
-/// The route of one ACL object, partition or namespace, and of their listing.
+/// Returns the item and list endpoints for an ACL kind, partitions or namespaces.
 pub(crate) fn routes(kind: Kind) -> (String, String) {
     let one = match kind {
         Kind::Partition | Kind::Namespace => format!("/v1/{}", kind.name()),
@@ -94,8 +94,8 @@ impl<'a> Reader<'a> {
         Ok(reader)
     }
 
-    /// The names have the same index as the keys, and a small response.
-    fn watch_prefix(&mut self, scope: &Scope, prefix: &str, answer: &Answer) {
+    /// Watches a KV prefix with a `?keys` query, which has the same index as a full listing but a smaller response.
+    fn watch_prefix(&mut self, scope: &Scope, prefix: &str, answer: &ApiResponse) {
         self.listing.filtered |= is_filtered(answer);
         self.watches.push(Watch {
             path: Path::of("/v1/kv/", prefix),
@@ -105,7 +105,7 @@ impl<'a> Reader<'a> {
         });
     }
 
-    fn watch(&mut self, path: Path, params: Params, answer: &Answer) {
+    fn watch(&mut self, path: Path, params: Params, answer: &ApiResponse) {
         self.listing.filtered |= is_filtered(answer);
         self.watches.push(Watch { path, params, index: answer.index, prefix: None });
     }
@@ -129,12 +129,12 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// The `*/*` intentions of a partition, which only a listing of all namespaces has.
+    /// Reads the `*/*` intentions of a partition, which appear only in a listing of all namespaces.
     async fn wildcard_intentions(&mut self, profile: &Profile, scope: &Scope) -> Result<(), Error> {
         let path = "/v1/config/service-intentions";
         let answer = self.cluster.get(path, scope.params()).await?;
         let rows: Option<Vec<Value>> = match self.cluster.decode(path, &answer) {
-            // Releases without such listings cannot store the entry either.
+            // Releases that cannot list the namespace `*` cannot store this entry either.
             Err(e) if profile.praetor && e.is(Cause::NoWildcardNamespace) => return Ok(()),
             rows => rows?,
         };
@@ -147,7 +147,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Only Consul's leader can list all kinds at once.
+    /// Lists config entries one kind at a time, because in Consul only the leader can list all kinds together.
     async fn consul_entries(&mut self, scope: &Scope) -> Result<(), Error> {
         for kind in EntryKind::ALL.iter().map(|kind| kind.as_str()) {
             match self.objects(Kind::Config, &format!("/v1/config/{kind}"), scope).await {
@@ -173,13 +173,13 @@ impl<'a> Reader<'a> {
             let (one, all) = routes(kind);
             let mut rows = self.rows(&all, scope).await?;
             if kind == Kind::Policy && scope.is_default() && rows.is_empty() {
-                // Not even the built-in policies: a secondary datacenter that does not replicate.
+                // If even the built-in policies are missing, this is a secondary datacenter without ACL replication.
                 return Err(self.cluster.error("it lists no ACL policies; use the primary datacenter"));
             }
             if matches!(kind, Kind::Policy | Kind::AuthMethod) {
                 let (route, field) = (format!("{one}/"), if kind == Kind::Policy { "ID" } else { "Name" });
                 let details = stream::iter(rows).map(|row| detail(self.cluster, &route, field, scope, row));
-                rows = details.buffered(DETAILS_AT_ONCE).try_collect().await?;
+                rows = details.buffered(CONCURRENT_DETAILS).try_collect().await?;
             }
             self.add(kind, scope, rows);
         }
@@ -187,7 +187,7 @@ impl<'a> Reader<'a> {
     }
 
     async fn catalog(&mut self, scope: &Scope) -> Result<(), Error> {
-        // The one listing with nodes, services and checks at the same index. It lacks only a node's locality.
+        // Only this endpoint returns nodes, services and checks at the same index. It omits only node locality.
         let dump = self.rows("/v1/internal/ui/nodes", scope).await?;
         let nodes = if scope.namespace.is_empty() {
             self.rows("/v1/catalog/nodes", scope).await?
@@ -217,7 +217,7 @@ impl<'a> Reader<'a> {
             answer => (answer?, true),
         };
         self.watch_prefix(scope, prefix, &answer);
-        // The index shows that this 404 is the agent's, and not that of a proxy in front of it.
+        // A non-zero index proves that the 404 comes from the agent, not from a proxy in front of it.
         if answer.status == 404 && answer.index != 0 {
             return Ok(());
         }
@@ -265,7 +265,7 @@ pub(crate) fn kv_op(scope: &Scope, mut op: Value) -> Value {
     json!({ "KV": op })
 }
 
-/// The whole object for a row of a listing. It is read again only when the row, which has its `ModifyIndex`, changes.
+/// Fetches the full object for a listing row. The result is cached until the row, which includes `ModifyIndex`, changes.
 async fn detail(
     cluster: &Cluster,
     route: &str,

@@ -36,7 +36,8 @@ impl Selector {
         if name.contains('*') || pattern.is_empty() {
             return Err(format!("{text:?}: the pattern must be a name, or a prefix that ends with *"));
         }
-        // As an exact name this would match next to nothing, and an exclusion would silently not apply.
+        // Reject a likely missing wildcard: as an exact name this would match almost nothing, so an exclusion would silently have no
+        // effect.
         if !is_prefix && (name.ends_with('/') || (kinds == [Kind::Config] && !name.contains('/'))) {
             return Err(format!("{text:?}: for all names below it, write {}/*", text.trim_end_matches('/')));
         }
@@ -51,10 +52,10 @@ impl Selector {
 }
 
 impl Selection {
-    /// Parses the values of both flags. No inclusion means everything, and an exclusion always wins.
+    /// Parses `-include` and `-exclude`. Without `-include` everything is included, and exclusions take precedence.
     ///
     /// # Errors
-    /// A selector that is not valid.
+    /// A selector is invalid.
     pub fn parse(include: &[String], exclude: &[String]) -> Result<Self, String> {
         let all = |flag: &str, texts: &[String]| {
             let parsed: Result<Vec<_>, _> = texts.iter().map(|text| Selector::parse(text)).collect();

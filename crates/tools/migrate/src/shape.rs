@@ -1,14 +1,14 @@
-//! Turns API responses into objects. Fields that a cluster assigns are removed; unknown fields stay, so that a destination which
-//! cannot store them says so.
+//! Normalizes API responses into objects. Cluster-assigned fields are removed. Unknown fields are kept, so that a destination that
+//! cannot store them reports an error.
 
 use crate::object::{Hold, Id, Kind, Object, Scope, items, short_hash, text};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use types::acl::{ANONYMOUS, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, HIDDEN};
 
-/// Why a node with an agent is held.
+/// The reason for skipping a node that runs an agent.
 const AGENT: &str = "an agent runs on this node";
-/// Fields whose keys and values are the user's.
+/// Fields with user-defined keys and values.
 const OPAQUE: [&str; 9] =
     ["Meta", "NodeMeta", "ServiceMeta", "Config", "Arguments", "Add", "Set", "Header", "TaggedAddresses"];
 /// Fields that name a partition or namespace.
@@ -37,7 +37,7 @@ fn each(row: &mut Value, key: &str, change: impl FnMut(&mut Value)) {
 enum Order {
     /// For comparisons, because some versions of both products reorder these lists.
     Sorted,
-    /// For writes, because tools such as Ansible take another order for a change.
+    /// For writes, because tools such as Ansible report a different order as a change.
     AsListed,
 }
 
@@ -74,7 +74,7 @@ fn prune(value: &mut Value, scope: &Scope) {
     }
 }
 
-/// The steps that all kinds share. `assigned` are more fields to remove.
+/// Applies the normalization common to all kinds. `assigned` lists additional fields to remove.
 fn finish(scope: &Scope, mut row: Value, assigned: &[&str], needs: Vec<Id>) -> Object {
     let index = row["ModifyIndex"].as_u64().unwrap_or(0);
     let handles = row["ID"].as_str().map(str::to_owned).into_iter().collect();
@@ -116,7 +116,7 @@ fn grants(row: &mut Value, scope: &Scope, order: Order) -> Vec<Id> {
     needs
 }
 
-/// The object for a row of a listing. `None` for what every cluster creates itself.
+/// Converts a listing row to an object. Returns `None` for built-in objects that every cluster creates.
 pub(crate) fn object(kind: Kind, scope: &Scope, row: Value) -> Option<(Id, Object)> {
     if !matches!(kind, Kind::Namespace | Kind::Policy | Kind::Role | Kind::Token) {
         return in_order(kind, scope, row, Order::AsListed);
@@ -169,7 +169,7 @@ fn in_order(kind: Kind, scope: &Scope, mut row: Value, order: Order) -> Option<(
     Some((Id::new(kind, scope, &name), object))
 }
 
-/// Of a default namespace only the ACL defaults are copied; without any, it counts as absent.
+/// For a default namespace, only the ACL defaults are copied. Without them, it counts as absent.
 fn namespace(scope: &Scope, mut row: Value, order: Order) -> Option<Object> {
     let mut acls = row["ACLs"].clone();
     let mut needs = links(&mut acls, "PolicyDefaults", Kind::Policy, scope, order);
@@ -185,7 +185,7 @@ fn namespace(scope: &Scope, mut row: Value, order: Order) -> Option<Object> {
 fn token(scope: &Scope, mut row: Value, order: Order) -> Option<(Id, Object)> {
     let method = text(&row, "AuthMethod");
     if !method.is_empty() {
-        // There may be very many, so one object stands for all of a method.
+        // Login tokens can be numerous, so one object represents all tokens of an auth method.
         let hold =
             Some(Hold::Skip("login tokens cannot be created through the API; their holders log in again"));
         let id = Id::new(Kind::Token, scope, &format!("login/{method}"));
@@ -203,7 +203,7 @@ fn token(scope: &Scope, mut row: Value, order: Order) -> Option<(Id, Object)> {
         }
         remove(&mut row, &["Description"]);
     }
-    // Consul has nanoseconds and a time zone, Praetor milliseconds.
+    // Normalize the time: Consul reports nanoseconds and a time zone, and Praetor milliseconds.
     if let Some(at) = api::time::parse_rfc3339(text(&row, "ExpirationTime")) {
         row["ExpirationTime"] = api::time::rfc3339(at).into();
     }
@@ -238,7 +238,7 @@ pub(crate) fn has_agent(node: &Value) -> bool {
         || node["Meta"].get("consul-network-segment").is_some()
 }
 
-/// Stands for a node with an agent, which must not be written.
+/// Builds a placeholder for a node that runs an agent, and must not be written.
 pub(crate) fn agent_node(scope: &Scope, name: &str) -> (Id, Object) {
     let hold = Some(Hold::Skip(AGENT));
     (Id::new(Kind::Node, &scope.top(), name), Object { hold, ..Object::new(Value::Null) })
@@ -248,8 +248,8 @@ pub(crate) fn is_agent(object: &Object) -> bool {
     object.hold == Some(Hold::Skip(AGENT))
 }
 
-/// An external node with its services in one namespace. Bodies are those of `/v1/catalog/register`. Checks are part of their node or
-/// service, which would count as healthy for as long as it existed without them.
+/// Converts an external node and its services in one namespace to `/v1/catalog/register` bodies. Checks are registered together with
+/// their node or service, which would otherwise appear healthy in the meantime.
 pub(crate) fn external_node(scope: &Scope, row: &Value, locality: &Value) -> Vec<(Id, Object)> {
     let name = text(row, "Node");
     let node = Id::new(Kind::Node, &scope.top(), name);
@@ -263,7 +263,7 @@ pub(crate) fn external_node(scope: &Scope, row: &Value, locality: &Value) -> Vec
         own.sort_by_key(|check| text(check, "CheckID"));
         let shaped = |check: &Value| {
             let mut check = check.clone();
-            // Consul keeps the letter case in which a check named its node and service.
+            // Normalize the letter case of a check's node and service, which Consul stores as given.
             for (field, spelling) in [("Node", name), ("ServiceID", service)] {
                 if let Some(value) = check.get_mut(field) {
                     *value = spelling.into();
@@ -311,7 +311,7 @@ pub(crate) fn key(scope: &Scope, row: KvRow) -> (Id, Object) {
     let hold = if row.session.is_some_and(|session| !session.is_empty()) {
         Some(Hold::Skip("it is locked by a session"))
     } else {
-        // Consul stores any bytes, and lists the invalid ones as this character.
+        // Consul allows any bytes in a key, and lists invalid UTF-8 as U+FFFD.
         row.key.contains('\u{fffd}').then(|| Hold::Refuse("the key is not valid UTF-8".into()))
     };
     let body = Value::Array(vec![row.flags.into(), row.value.unwrap_or_default().into()]);

@@ -1,10 +1,10 @@
-//! Why a configuration is invalid.
+//! Configuration errors.
 
 use api_client::text::TextError;
 use std::io;
 use syntax::SyntaxError;
 
-/// The first problem of a configuration. The message holds no secret.
+/// The first error in a configuration. The message contains no secrets.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// A file or directory cannot be read.
@@ -18,7 +18,7 @@ pub enum ConfigError {
     Syntax {
         /// The file.
         file: String,
-        /// Where and why.
+        /// The syntax error and its position.
         error: SyntaxError,
     },
     /// Files were given, but none configures the snapshot agent.
@@ -29,12 +29,12 @@ pub enum ConfigError {
     NotABlock {
         /// The file.
         file: String,
-        /// Line, from 1.
+        /// The 1-based line number.
         line: u32,
         /// The key.
         name: String,
     },
-    /// A key does not exist.
+    /// A key is not recognized.
     #[error("{origin}: unknown key")]
     UnknownKey {
         /// `file:line: key`.
@@ -45,7 +45,7 @@ pub enum ConfigError {
     Invalid {
         /// `file:line: key`, a flag or an environment variable.
         origin: String,
-        /// What is wrong.
+        /// Why the value is invalid.
         reason: String,
     },
     /// `backup_destinations` lists this destination twice.
@@ -59,10 +59,10 @@ pub enum ConfigError {
     Directory {
         /// The path as it was given.
         path: String,
-        /// Why.
+        /// The underlying error.
         error: io::Error,
     },
-    /// The AWS region does not give a valid S3 endpoint, for this reason.
+    /// No valid S3 endpoint can be derived from the AWS region. Holds the reason.
     #[error("{0}")]
     RegionEndpoint(String),
 }

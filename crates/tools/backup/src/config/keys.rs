@@ -10,12 +10,12 @@ pub(super) const GOOGLE: &str = "google_storage";
 /// One setting.
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
-    /// Its block within `snapshot_agent`; empty for that block itself.
+    /// The enclosing block within `snapshot_agent`; empty for a key directly in `snapshot_agent`.
     pub(super) block: &'static str,
     pub(super) name: &'static str,
-    /// The flag that overrides it.
+    /// The flag that overrides the setting.
     pub flag: &'static str,
-    /// Whether it is a boolean.
+    /// Whether the setting is a boolean.
     pub boolean: bool,
     /// Help for the flag.
     pub help: &'static str,
@@ -29,7 +29,7 @@ const fn boolean(block: &'static str, name: &'static str, flag: &'static str, he
     Key { boolean: true, ..text(block, name, flag, help) }
 }
 
-/// Settings whose flags all commands have, and `license_path`, which has none.
+/// Settings whose flags are common to all commands, plus `license_path`, which has no flag.
 pub(super) const COMMON: &[Key] = &[
     text("", "http_addr", "http-addr", ""),
     text("", "token", "token", ""),
@@ -44,7 +44,7 @@ pub(super) const COMMON: &[Key] = &[
     boolean("snapshot", "stale", "stale", ""),
 ];
 
-/// Settings whose flags only the snapshot agent has.
+/// Settings whose flags are specific to the snapshot agent.
 #[rustfmt::skip]
 pub const KEYS: &[Key] = &[
     text("snapshot", "interval", "interval", "Time between backups; 0 makes one backup and exits. Default: 1h."),

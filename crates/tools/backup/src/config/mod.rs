@@ -9,7 +9,7 @@ mod values;
 
 pub use error::ConfigError;
 pub use keys::{KEYS, Key};
-pub(crate) use targets::{Bucket, Place, Provider, Target};
+pub(crate) use targets::{Bucket, Location, Provider, Target};
 
 use crate::Lookup;
 use api_client::text::{TextError, text_file};

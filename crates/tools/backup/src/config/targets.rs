@@ -23,13 +23,13 @@ const AZURE_CLOUDS: [(&str, &str, &str); 4] = [
 /// A destination's settings. It has no `Debug`, because it holds secrets.
 #[derive(Clone)]
 pub(crate) struct Target {
-    /// Its name in logs and metrics.
+    /// The destination's name in logs and metrics.
     pub(crate) label: String,
-    pub(crate) place: Place,
+    pub(crate) location: Location,
 }
 
 #[derive(Clone)]
-pub(crate) enum Place {
+pub(crate) enum Location {
     Directory(PathBuf),
     Bucket(Box<Bucket>),
 }
@@ -37,7 +37,7 @@ pub(crate) enum Place {
 #[derive(Clone)]
 pub(crate) struct Bucket {
     pub(crate) name: String,
-    /// Without a trailing slash.
+    /// The endpoint URL, without a trailing slash.
     pub(crate) endpoint: String,
     /// The prefix of all keys, or with `single_key` the key itself.
     pub(crate) path: Path,
@@ -88,10 +88,10 @@ pub(super) fn resolve(
     }
     for (block, values) in &all.destinations {
         let Some(mut target) = target(block, values, env, warnings)? else { continue };
-        // Buckets of one name at different endpoints are different destinations.
-        if let Place::Bucket(bucket) = &target.place
+        // Buckets with the same name at different endpoints are different destinations.
+        if let Location::Bucket(bucket) = &target.location
             && let Some(same) = targets.iter().find(|other| other.label == target.label)
-            && matches!(&same.place, Place::Bucket(other) if other.endpoint != bucket.endpoint)
+            && matches!(&same.location, Location::Bucket(other) if other.endpoint != bucket.endpoint)
         {
             target.label = format!("{} at {}", target.label, bucket.endpoint);
         }
@@ -142,14 +142,14 @@ fn target(
         },
     };
     let label = format!("{scheme}://{}/{}", bucket.name, bucket.path).trim_end_matches('/').to_owned();
-    Ok(Some(Target { label, place: Place::Bucket(Box::new(bucket)) }))
+    Ok(Some(Target { label, location: Location::Bucket(Box::new(bucket)) }))
 }
 
 fn directory(path: &str) -> Result<Target, ConfigError> {
     let path =
         std::path::absolute(path).map_err(|error| ConfigError::Directory { path: path.to_owned(), error })?;
     let path: PathBuf = path.components().collect();
-    Ok(Target { label: path.display().to_string(), place: Place::Directory(path) })
+    Ok(Target { label: path.display().to_string(), location: Location::Directory(path) })
 }
 
 fn s3(
@@ -171,7 +171,8 @@ fn s3(
             endpoint(&format!("s3.{region}.{domain}")).map_err(ConfigError::RegionEndpoint)?
         }
     };
-    // As in the AWS SDKs: an IP address has no subdomains, and a wildcard certificate covers one label.
+    // Choose the addressing style as the AWS SDKs do. Virtual-hosted style fails for an IP endpoint, or for a bucket name that a
+    // wildcard certificate cannot cover.
     let is_label = name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
     let host = url.domain().filter(|_| is_label && !values.is_true("aws-s3-force-path-style"));
     let host = host.map(|domain| format!("{name}.{domain}"));
@@ -273,13 +274,13 @@ fn azure(name: String, values: &Values, env: Lookup<'_>) -> Result<Bucket, Confi
     Ok(Bucket { name, endpoint, path, single_key: false, provider: Provider::Azure { options } })
 }
 
-/// A name that becomes part of a URL.
+/// Validates a name that becomes part of a URL.
 fn host_label(text: &str) -> Result<String, &'static str> {
     let valid = text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b));
     valid.then(|| text.to_owned()).ok_or("may contain only letters, digits, dashes, dots and underscores")
 }
 
-/// An HTTP URL; HTTPS if it has no scheme.
+/// Parses an HTTP URL. The scheme defaults to HTTPS.
 fn endpoint(text: &str) -> Result<Url, String> {
     let url = Url::parse(&if text.contains("://") { text.to_owned() } else { format!("https://{text}") });
     let url = url.map_err(|e| format!("invalid URL: {e}"))?;

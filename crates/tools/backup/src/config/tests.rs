@@ -50,9 +50,9 @@ fn destinations_have_the_endpoints_of_their_clouds() {
         google_storage { bucket = "g" }
     }"#)
     .unwrap();
-    let endpoint = |target: &Target| match &target.place {
-        Place::Bucket(bucket) => bucket.endpoint.clone(),
-        Place::Directory(_) => String::new(),
+    let endpoint = |target: &Target| match &target.location {
+        Location::Bucket(bucket) => bucket.endpoint.clone(),
+        Location::Directory(_) => String::new(),
     };
     let found: Vec<_> = config.targets.iter().map(|t| format!("{} {}", t.label, endpoint(t))).collect();
     let expected = [
@@ -74,7 +74,7 @@ fn s3_uploads_have_a_checksum_unless_it_is_disabled() {
         let body = format!(
             r#"aws_storage {{ s3_bucket = "b", s3_region = "r", s3_disable_checksum = {disabled} }}"#
         );
-        let Place::Bucket(bucket) = hcl(&body).unwrap().targets.remove(0).place else { panic!("no bucket") };
+        let Location::Bucket(bucket) = hcl(&body).unwrap().targets.remove(0).location else { panic!("no bucket") };
         let Provider::S3 { options, .. } = bucket.provider else { panic!("not S3") };
         assert_eq!(options.contains(&("aws_checksum_algorithm", "sha256".to_owned())), !disabled);
     }

@@ -1,4 +1,4 @@
-//! Settings as text, collected from files and flags, each with the place that set it.
+//! Raw settings collected from files and flags, each with its origin.
 
 use super::{
     error::ConfigError,
@@ -45,12 +45,12 @@ impl Values {
         self.get(flag).and_then(parse_bool).unwrap_or(false)
     }
 
-    /// A message that says where the setting was made.
+    /// Prefixes a message with the setting's origin.
     pub(super) fn about(&self, flag: &str, message: impl Display) -> String {
         self.invalid(flag, message).to_string()
     }
 
-    /// An error that says where the setting was made.
+    /// Builds an error that names the setting's origin.
     pub(super) fn invalid(&self, flag: &str, reason: impl Display) -> ConfigError {
         ConfigError::invalid(self.0.get(flag).map_or(flag, |value| &value.origin), reason)
     }
@@ -74,7 +74,7 @@ impl Values {
     }
 }
 
-/// Everything that files and flags set. Later ones override earlier ones, and add to the destinations.
+/// The merged settings of all files and flags. Later sources override earlier ones, except that destinations accumulate.
 #[derive(Default)]
 pub(super) struct Collected {
     pub(super) values: Values,
@@ -168,7 +168,7 @@ fn scalar(node: &Node, origin: &str) -> Result<String, ConfigError> {
     }
 }
 
-/// The blocks of one name. JSON has an object or a list; HCL always has a list.
+/// Returns the blocks with one name. In JSON they are an object or a list; in HCL always a list.
 fn blocks<'a>(file: &str, name: &str, node: &'a Node) -> Result<Vec<&'a [Member]>, ConfigError> {
     let block = |node: &'a Node| match &node.data {
         Data::Object(members) => Ok(members.as_slice()),

@@ -35,7 +35,7 @@ pub(crate) struct Bucket {
     store: Box<dyn Store>,
     path: Path,
     pub(super) single_key: bool,
-    /// Kept here so that it can be aborted after `put` was cancelled.
+    /// The upload in progress, stored so that it can be aborted if `put` is cancelled.
     upload: Mutex<Option<Box<dyn MultipartUpload>>>,
 }
 
@@ -68,7 +68,8 @@ impl Bucket {
             };
         }
         let ours = |object: &ObjectMeta| Some(stored(plan::id_of(object.location.filename()?)?, object));
-        // `object_store` fails a listing that has a key such as `prefix//name`, so only keys that begin like ours are listed.
+        // List only keys with the backup name prefix, because `object_store` fails a listing that contains a key such as
+        // `prefix//name`.
         let prefix = self.path.clone().join(plan::NAME_PREFIX);
         let (mut all, mut page_token) = (Vec::new(), None);
         loop {
@@ -160,7 +161,7 @@ fn client(settings: &config::Bucket) -> Result<Box<dyn Store>, Error> {
     })
 }
 
-/// One line with the root cause. Of an XML body only the code and message remain, because S3 echoes the session token in it.
+/// Formats the root cause on one line. Keeps only the code and message of an XML body, because S3 echoes the session token in it.
 fn describe(error: Error) -> String {
     let mut text = error.to_string();
     let cause = std::iter::successors(Some(&error as &dyn std::error::Error), |e| e.source()).last();

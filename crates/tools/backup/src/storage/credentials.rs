@@ -31,7 +31,8 @@ pub(super) fn aws(source: AwsSource) -> AwsCredentialProvider {
     })
 }
 
-/// `None` leaves the file to `object_store`, which also reports one that is unusable.
+/// Returns a provider for credential file types that `object_store` cannot read. With `None`, `object_store` reads the file and
+/// reports any error.
 pub(super) fn google(file: &Path) -> Option<GcpCredentialProvider> {
     let json: Value = serde_json::from_str(&api_client::text::text_file(file.to_str()?).ok()?).ok()?;
     let file = EXCHANGED_TYPES.contains(&json["type"].as_str()?).then(|| file.to_owned())?;

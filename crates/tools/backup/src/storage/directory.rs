@@ -21,7 +21,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Bytes that are read or written at a time.
 const CHUNK_BYTES: usize = 1 << 20;
-/// Begins the name of a file that is being written.
+/// The name prefix of a file that is still being written.
 const PARTIAL: &str = ".praetor-partial-";
 
 fn failed(action: &str, path: &Path) -> impl Fn(io::Error) -> String + use<> {
@@ -57,7 +57,7 @@ pub(super) async fn list(directory: &Path) -> Result<Vec<Stored>, String> {
     Ok(stored.collect())
 }
 
-/// Creates a file with mode 0600 that is deleted when dropped, and deletes those that a killed process left.
+/// Creates a temporary file with mode 0600 that is deleted on drop. Also deletes temporary files left by a killed process.
 fn begin(directory: &Path) -> io::Result<NamedTempFile> {
     if !directory.exists() {
         platform::fs::create_dirs(directory, 0o700)?;

@@ -1,11 +1,11 @@
-//! Directories and buckets behind one interface. A backup appears under its name whole or not at all.
+//! A common interface for directories and buckets. Backups are written atomically.
 
 mod bucket;
 mod credentials;
 mod directory;
 
 use crate::{
-    config::Place,
+    config::Location,
     plan::Stored,
     scratch::{Chunks, Scratch},
 };
@@ -18,11 +18,11 @@ pub(crate) enum Storage {
 }
 
 impl Storage {
-    /// Makes no request.
-    pub(crate) fn new(place: &Place) -> Result<Self, String> {
-        match place {
-            Place::Directory(path) => Ok(Self::Directory(path.clone())),
-            Place::Bucket(settings) => Bucket::connect(settings).map(Self::Bucket),
+    /// Creates the storage client without making a request.
+    pub(crate) fn new(location: &Location) -> Result<Self, String> {
+        match location {
+            Location::Directory(path) => Ok(Self::Directory(path.clone())),
+            Location::Bucket(settings) => Bucket::connect(settings).map(Self::Bucket),
         }
     }
 
@@ -31,7 +31,7 @@ impl Storage {
         matches!(self, Self::Bucket(bucket) if bucket.single_key)
     }
 
-    /// Our own backups, in any order.
+    /// Lists Praetor's backups, in any order.
     pub(crate) async fn list(&self) -> Result<Vec<Stored>, String> {
         match self {
             Self::Directory(path) => directory::list(path).await,
@@ -39,7 +39,7 @@ impl Storage {
         }
     }
 
-    /// Call [`Self::abort`] afterwards, also if this is cancelled.
+    /// Stores a backup. Call [`Self::abort`] afterwards, even after cancellation.
     pub(crate) async fn put(&self, id: u64, archive: &Scratch) -> Result<(), String> {
         match self {
             Self::Directory(path) => directory::put(path, id, archive).await,

@@ -1,4 +1,4 @@
-//! What Consul 1.21.4 does not write: older versions, Enterprise, and records that cannot be carried.
+//! Inputs that Consul 1.21.4 does not produce: older versions, Enterprise, and records that cannot be converted.
 
 use super::{entry, load, state};
 use serde_json::json;

@@ -19,14 +19,14 @@ fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/fixtures/consul").join(name)
 }
 
-/// The state in an archive of the fixtures.
+/// Extracts the state from a fixture archive.
 fn unpack(name: &str) -> Vec<u8> {
     let (file, mut state) = (std::fs::File::open(fixture(name)).expect("the fixture exists"), Vec::new());
     archive::read(file, archive::Limits::default(), &mut state).expect("the fixture is intact");
     state
 }
 
-/// The state after a restore, and the losses. Auth methods of the type `unsupported` cannot be carried.
+/// Converts and restores a state, and returns it with the losses. Auth methods of the type `unsupported` are rejected.
 fn load(state: &[u8]) -> Result<(Store, Vec<String>), Error> {
     let mut rest = Vec::new();
     let converted = convert(state, &mut rest, |method, _rules| match method.kind.as_str() {

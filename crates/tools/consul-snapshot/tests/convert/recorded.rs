@@ -13,7 +13,7 @@ fn rich() -> (Store, Value) {
     (store, serde_json::from_slice(&answers).expect("the fixture is JSON"))
 }
 
-/// Removes what is derived or rounded here, and values that are unset.
+/// Removes unset values, and fields that Praetor derives or rounds.
 fn comparable(value: &mut Value) {
     match value {
         Value::Object(fields) => fields.retain(|key, value| {

@@ -92,7 +92,8 @@ pub(super) fn convert<'a>(
     }
 }
 
-/// The gateways that select a namespace. Without a selector, or without the namespace's labels, a gateway has only its own.
+/// Returns the gateways that select a namespace. If the selector or the namespace's labels are missing, a gateway selects only its
+/// own namespace.
 fn selecting(cx: &Context<'_>, gateways: &[Gateway<'_>], namespace: &str) -> Vec<usize> {
     let object = cx.cluster.namespaces.get(namespace);
     let mut labels = object.map(|object| object.root().at("metadata.labels").labels()).unwrap_or_default();

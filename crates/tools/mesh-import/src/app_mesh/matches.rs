@@ -5,8 +5,8 @@ use types::entry::{HeaderMatch, QueryMatch, RouteHttpMatch};
 
 const METHODS: [&str; 9] = ["GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH"];
 
-/// The conditions that HTTP and gRPC matches share with gateway routes. The caller reads `port` and `hostname`, and then
-/// leaves the route out unless all of `field` was carried.
+/// Reads the HTTP or gRPC match conditions common to routes and gateway routes. The caller must read `port` and `hostname`, and drop
+/// the route unless all of `field` was converted.
 pub(super) fn read(field: &Field<'_>, grpc: bool) -> RouteHttpMatch {
     let header = field.get(if grpc { "metadata" } else { "headers" }).items().iter().map(header).collect();
     let mut out = RouteHttpMatch { header, ..Default::default() };
@@ -73,12 +73,12 @@ pub(super) fn matches_all(m: &RouteHttpMatch) -> bool {
     m.path_exact.is_empty() && m.path_regex.is_empty() && m.path_prefix.len() <= 1 && conditions(m) == 0
 }
 
-/// The number of conditions beside the path.
+/// Returns the number of conditions other than the path.
 pub(super) fn conditions(m: &RouteHttpMatch) -> usize {
     m.header.len() + m.query_param.len() + m.methods.len()
 }
 
-/// Matches the integers from `low` to `high` as Envoy reads them, with an optional sign and leading zeros.
+/// Builds a regular expression for the integers from `low` to `high` as Envoy parses them, with an optional sign and leading zeros.
 pub(super) fn range_regex(low: i64, high: i64) -> String {
     let mut signs = Vec::new();
     if high >= 0 {

@@ -21,35 +21,35 @@ use types::{
 pub(super) struct Node<'a> {
     pub object: &'a Object,
     pub service: Name,
-    /// Empty if the node is all of its service.
+    /// The node's subset. Empty if the node represents its whole service.
     pub subset: Str,
     /// The service's protocol; empty without a listener.
     pub protocol: Str,
     pub port: Option<u32>,
     pub outlier_detection: Option<OutlierDetection>,
-    /// Whether its listener required client certificates.
+    /// Whether the node's listener requires client certificates.
     pub verifies_clients: bool,
 }
 
 pub(super) struct Nodes<'a> {
     pub directory: Directory<'a>,
-    /// In the order of the directory.
+    /// In the same order as `Directory::objects`.
     pub all: Vec<Node<'a>>,
     /// The nodes of each service.
     pub by_service: BTreeMap<Name, Vec<usize>>,
 }
 
-/// What identifies a service. Nodes with the same one are the same service.
+/// A node's service discovery key. Nodes with the same key belong to the same service.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Discovery<'a> {
-    /// These sort first and so keep their names, which their pods register.
+    /// Sorts first, so that these services keep the names under which their pods register.
     Kubernetes(Name),
     Host {
         name: Name,
         host: String,
         mesh: &'a str,
     },
-    /// A node that only calls.
+    /// A client-only node, without service discovery.
     None(Name, usize),
 }
 
@@ -108,7 +108,7 @@ pub(super) fn convert<'a>(cx: &mut Context<'a>, names: &mut ServiceNames) -> Nod
             Discovery::Host { name, host, .. } => (name, host.as_str()),
         };
         let service = names.unique(wanted, fallback);
-        // A node that is left out may be another subset.
+        // An unresolved node could be another subset of this service.
         let has_subsets = !cx.objects(UNRESOLVED, "VirtualNode").is_empty()
             || members.iter().any(|(_, attributes)| *attributes != members[0].1);
         let mut subset_names = ServiceNames::default();
@@ -154,7 +154,7 @@ pub(super) fn convert<'a>(cx: &mut Context<'a>, names: &mut ServiceNames) -> Nod
     Nodes { directory, all: all.into_values().collect(), by_service }
 }
 
-/// The services of the nodes that are left out and may have verified their clients, as far as they are known.
+/// Returns the services, where known, of unresolved nodes that may require client certificates.
 pub(super) fn unresolved<'a>(cx: &Context<'a>) -> Vec<(Name, &'a Object)> {
     let service = |object: &'a Object| match discovery(cx, 0, object).0 {
         Discovery::Kubernetes(name) | Discovery::Host { name, .. } => Some((name, object)),
@@ -163,7 +163,7 @@ pub(super) fn unresolved<'a>(cx: &Context<'a>) -> Vec<(Name, &'a Object)> {
     cx.objects(UNRESOLVED, "VirtualNode").iter().filter_map(service).collect()
 }
 
-/// The protocol that the entries give a service so far.
+/// Returns a service's protocol according to the entries converted so far.
 pub(super) fn protocol(cx: &Context<'_>, service: &Name) -> Option<Str> {
     let Some(EntryBody::ServiceDefaults(defaults)) = cx.entries.get(EntryKind::ServiceDefaults, service)
     else {
@@ -213,7 +213,7 @@ fn listener<'a>(cx: &mut Context<'a>, node: &mut Node<'a>, listener: &Field<'a>)
         );
         limits.max_concurrent_requests = limits.max_concurrent_requests.or(limit("maxRequests"));
         if let Some(pending) = limit("maxPendingRequests") {
-            // Requests are pending only once the caller's own connections are used up.
+            // Also set the caller's connection limit, because requests only queue once it is reached.
             (limits.max_pending_requests, limits.max_connections) = (Some(pending), connections);
         }
     }

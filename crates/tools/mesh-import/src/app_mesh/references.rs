@@ -1,4 +1,4 @@
-//! Resolves references between objects, and gives out service names.
+//! Resolves references between objects, and allocates service names.
 
 use super::GROUP;
 use crate::{
@@ -12,10 +12,10 @@ use types::names::fold;
 /// The objects of one kind. References resolve to indexes into `objects`.
 pub(super) struct Directory<'a> {
     pub objects: Vec<&'a Object>,
-    /// The kind as keys spell it, such as `virtualNode`.
+    /// The kind as spelled in field names, such as `virtualNode`.
     key: String,
     by_id: BTreeMap<Name, usize>,
-    /// By mesh and name. The mesh of a Kubernetes object is empty.
+    /// Keyed by mesh and AWS name. The mesh is empty for a Kubernetes object.
     by_aws_name: HashMap<(String, String), usize>,
 }
 
@@ -53,14 +53,14 @@ impl<'a> Directory<'a> {
             .map(|(_, i)| *i)
     }
 
-    /// The object that a Kubernetes `{name, namespace}` means.
+    /// Resolves a Kubernetes `{name, namespace}` reference.
     pub fn by_reference(&self, reference: &Field<'_>) -> Option<usize> {
         reference.get("uid").skip();
         let namespace = reference.get("namespace").str().unwrap_or(&reference.object.namespace);
         self.by_id.get(&Name::new(namespace, reference.get("name").str()?)).copied()
     }
 
-    /// The object that `parent` names in its member `…Ref`, `…ARN` or `…Name`. Reports `consequence` if the input lacks it.
+    /// Resolves the `…Ref`, `…ARN` or `…Name` field of `parent`. Reports `consequence` if the target is not in the input.
     pub fn find(&self, parent: &Field<'_>, consequence: &str) -> Option<usize> {
         let member = |suffix: &str| parent.get(&format!("{}{suffix}", self.key)).present();
         let found = if let Some(reference) = member("Ref") {
@@ -82,7 +82,7 @@ impl<'a> Directory<'a> {
     }
 }
 
-/// Text as a DNS label.
+/// Converts text to a DNS label.
 pub(super) fn dns_label(text: &str) -> String {
     let label: String = text
         .chars()
@@ -95,7 +95,7 @@ pub(super) fn dns_label(text: &str) -> String {
     }
 }
 
-/// The service for a host name, and whether that is a Kubernetes name. Any other gives its first label.
+/// Returns the service for a host name, and whether the host is a Kubernetes name. Other hosts map to their first label.
 pub(super) fn host_service(cx: &Context<'_>, host: &str, namespace: &str) -> (Name, bool) {
     match cx.host(host, namespace) {
         Some(name) => (name, true),
@@ -105,7 +105,7 @@ pub(super) fn host_service(cx: &Context<'_>, host: &str, namespace: &str) -> (Na
     }
 }
 
-/// The names in use. Intentions go by name, so two things must never share one by accident.
+/// The allocated service names. Intentions match by name, so distinct services must never share one.
 #[derive(Default)]
 pub(super) struct ServiceNames {
     taken: HashSet<Name>,
@@ -114,14 +114,14 @@ pub(super) struct ServiceNames {
 }
 
 impl ServiceNames {
-    /// Takes a name; false if it was taken before or would be a wildcard.
+    /// Reserves a name. Returns false if it is taken or would be a wildcard.
     fn take(&mut self, name: &Name) -> bool {
         !name.name.is_empty()
             && !name.name.contains('*')
             && self.taken.insert(Name::new(&name.namespace, &fold(&name.name)))
     }
 
-    /// Takes `STEM-N` with the next free N, from 1.
+    /// Reserves `STEM-N` with the next free N, starting at 1.
     pub fn numbered(&mut self, stem: &Name) -> Name {
         loop {
             let n = self.suffixes.entry(stem.clone()).or_default();
@@ -133,7 +133,7 @@ impl ServiceNames {
         }
     }
 
-    /// Takes `wanted`, else `fallback` as a DNS label, else that with a number.
+    /// Reserves the first free name among `wanted`, `fallback` as a DNS label, and that label with a numeric suffix.
     pub fn unique(&mut self, wanted: &Name, fallback: &str) -> Name {
         let fallback = Name::new(&wanted.namespace, &dns_label(fallback));
         [wanted, &fallback]
@@ -164,15 +164,15 @@ impl<'a> Selector<'a> {
         };
         let expressions = field.get("matchExpressions").items().iter().map(expression).collect();
         let labels = field.get("matchLabels").labels();
-        field.exists().then(|| Self { labels, expressions, is_understood: field.is_carried() })
+        field.exists().then(|| Self { labels, expressions, is_understood: field.is_converted() })
     }
 
-    /// The steps of matching it once.
+    /// The budget steps for evaluating the selector once.
     pub fn weight(&self) -> usize {
         self.labels.len() + self.expressions.iter().map(|(.., values)| 1 + values.len()).sum::<usize>()
     }
 
-    /// Whether it depends on no label but `key`.
+    /// Whether the selector uses no label other than `key`.
     pub fn reads_only(&self, key: &str) -> bool {
         self.labels.keys().chain(self.expressions.iter().map(|(key, ..)| key)).all(|read| *read == key)
     }

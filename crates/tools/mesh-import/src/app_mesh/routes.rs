@@ -13,12 +13,12 @@ use types::{
 
 const GRPC_EVENTS: [&str; 5] =
     ["cancelled", "deadline-exceeded", "internal", "resource-exhausted", "unavailable"];
-/// App Mesh's 0, which an entry would read as unset.
+/// Disables a timeout. App Mesh uses 0 for this, which a config entry would treat as unset.
 const NO_TIMEOUT: Span = Span(-1_000_000_000);
 
 /// A route that some request can reach.
 pub(super) struct Route<'a> {
-    /// Its `httpRoute`, `tcpRoute` or the like.
+    /// The protocol-specific spec, such as `httpRoute` or `tcpRoute`.
     pub field: Field<'a>,
     pub is_tcp: bool,
     pub conditions: RouteHttpMatch,
@@ -38,13 +38,13 @@ pub(super) fn default_policy() -> RouteDestination {
     }
 }
 
-/// Whether a `port` field is absent or names `port`. Any other is reported.
+/// Whether a `port` field is absent or equals `port`. Reports any other value.
 pub(super) fn check_port(field: &Field<'_>, port: Option<u32>, consequence: &str) -> bool {
     let given = field.u32();
     if given.is_some() && port.is_some() && given != port {
         field.lost(format!("only the first listener is converted, so {consequence}"));
     }
-    field.is_carried()
+    field.is_converted()
 }
 
 /// A router's port and protocol, and its routes in the order in which they are tried. `documents` are its routes from the AWS CLI.
@@ -66,13 +66,13 @@ pub(super) fn read<'a>(
         field.get("name").skip();
         Some((field.get("priority").u32(), route(&field, port, nodes)?))
     };
-    // Routes without a priority keep their place, unless a shorter prefix before them would take all their requests.
+    // Routes without a priority keep their position, unless an earlier, shorter prefix would shadow them.
     let mut prefixes = HashMap::<Str, usize>::new();
     let mut keyed = Vec::new();
     for (i, (priority, route)) in fields.filter_map(read).enumerate() {
         let m = &route.conditions;
         let path = if m.path_exact.is_empty() { &m.path_prefix } else { &m.path_exact };
-        // It is copied into a router, and each start of its path is looked up.
+        // Charge the budget for copying the route into a router, and for looking up every prefix of its path.
         let bytes =
             size_of::<Route<'_>>() + size(m) + size(&route.policy) + 4 * ITEM_BYTES * route.targets.len();
         if !(router.reserve(2, bytes) && router.work(path.len(), 2 + path.len() / 32)) {
@@ -111,7 +111,7 @@ fn route<'a>(parent: &Field<'a>, port: Option<u32>, nodes: &Nodes<'a>) -> Option
     let conditions =
         if is_tcp { RouteHttpMatch::default() } else { matches::read(&matched, kind == "grpcRoute") };
     let on_port = check_port(&matched.get("port"), port, "the route is left out");
-    if !matched.is_carried() {
+    if !matched.is_converted() {
         ["action", "retryPolicy", "timeout"].iter().for_each(|key| field.get(key).skip());
         if on_port {
             matched.differs("a condition is lost, so the route is left out");
@@ -136,18 +136,18 @@ fn route<'a>(parent: &Field<'a>, port: Option<u32>, nodes: &Nodes<'a>) -> Option
     Some(Route { field, is_tcp, conditions, policy, targets })
 }
 
-/// The targets that get traffic, each service and subset once.
+/// Returns the targets that receive traffic, merged by service and subset.
 fn targets(field: &Field<'_>, nodes: &Nodes<'_>) -> Vec<(usize, u32)> {
     let items = field.items();
     let all_zero = items.iter().all(|item| item.get("weight").u32().unwrap_or(0) == 0);
-    let (mut out, mut places) = (Vec::<(usize, u32)>::new(), HashMap::new());
+    let (mut out, mut positions) = (Vec::<(usize, u32)>::new(), HashMap::new());
     for item in items {
         let weight = item.get("weight").u32().unwrap_or(0).max(all_zero.into());
         let Some(i) = nodes.directory.find(&item, "it gets no traffic") else { continue };
         let node = &nodes.all[i];
         if check_port(&item.get("port"), node.port, "the target gets no traffic") && weight > 0 {
-            let place = *places.entry((&node.service, &node.subset)).or_insert(out.len());
-            match out.get_mut(place) {
+            let position = *positions.entry((&node.service, &node.subset)).or_insert(out.len());
+            match out.get_mut(position) {
                 Some((_, sum)) => *sum = sum.saturating_add(weight),
                 None => out.push((i, weight)),
             }
@@ -167,7 +167,7 @@ fn retries(field: &Field<'_>) -> RouteDestination {
     let all =
         [http, events("tcpRetryEvents", &["connection-error"]), events("grpcRetryEvents", &GRPC_EVENTS)]
             .concat();
-    // With a condition, 0 retries would mean the proxy's default of one.
+    // Omit retry conditions if retries are 0, or the proxy would apply its default of one retry.
     for event in all.iter().filter(|_| out.num_retries > 0) {
         let conditions = match *event {
             "server-error" => &["5xx"][..],

@@ -26,7 +26,7 @@ use types::{
 pub(super) struct Service<'a> {
     pub object: &'a Object,
     pub name: Name,
-    /// The name that callers used.
+    /// The host name that callers use in App Mesh.
     pub host: String,
     pub port: Option<u32>,
     pub protocol: Str,
@@ -37,12 +37,12 @@ pub(super) struct Service<'a> {
 
 pub(super) struct Services<'a> {
     pub directory: Directory<'a>,
-    /// In the order of the directory.
+    /// In the same order as `Directory::objects`.
     pub all: Vec<Service<'a>>,
 }
 
 impl Service<'_> {
-    /// The nodes that it leads to.
+    /// Returns the nodes that the service routes to.
     fn targets(&self) -> impl Iterator<Item = usize> {
         self.routes.iter().flat_map(|route| &route.targets).map(|(node, _)| *node)
     }
@@ -53,7 +53,7 @@ pub(super) fn convert<'a>(cx: &mut Context<'a>, nodes: &Nodes<'a>, names: &mut S
     let mut all = read(cx, &directory, nodes);
     name(cx, &mut all, nodes, names);
     all.iter_mut().for_each(|service| settle_protocol(cx, service, nodes));
-    // A splitter or redirect applies to all traffic to its service, so a service that other routes lead to cannot have one.
+    // A splitter or redirect applies to all traffic to its service, so a service that other routes target cannot have one.
     let mut shared = HashSet::new();
     for service in &all {
         for route in &service.routes {
@@ -112,7 +112,7 @@ fn read<'a>(cx: &Context<'a>, directory: &Directory<'a>, nodes: &Nodes<'a>) -> V
                     routes.clear();
                 }
             }
-        } else if provider.is_carried() {
+        } else if provider.is_converted() {
             provider.ignored("without a provider, the service led nowhere");
         }
         Service {
@@ -135,7 +135,7 @@ fn read<'a>(cx: &Context<'a>, directory: &Directory<'a>, nodes: &Nodes<'a>) -> V
     all
 }
 
-/// A virtual service has the name of a node's service if it leads there, or if Kubernetes gives it that name.
+/// Names the virtual services. One shares the name of a node's service if it routes to that service, or has the same Kubernetes name.
 fn name(cx: &Context<'_>, all: &mut [Service<'_>], nodes: &Nodes<'_>, names: &mut ServiceNames) {
     let mut wanted: Vec<_> =
         all.iter_mut().map(|s| (host_service(cx, &s.host, &s.object.namespace), s)).collect();
@@ -163,7 +163,7 @@ fn name(cx: &Context<'_>, all: &mut [Service<'_>], nodes: &Nodes<'_>, names: &mu
     }
 }
 
-/// All services of a discovery chain have one protocol: that of the service's own nodes, else that of its first target.
+/// Picks the single protocol that a discovery chain requires, from the service's own nodes or else its first target.
 fn settle_protocol(cx: &Context<'_>, service: &mut Service<'_>, nodes: &Nodes<'_>) {
     let first = || {
         service.targets().map(|node| nodes.all[node].protocol.clone()).find(|protocol| !protocol.is_empty())
@@ -190,7 +190,7 @@ fn settle_protocol(cx: &Context<'_>, service: &mut Service<'_>, nodes: &Nodes<'_
         });
         true
     });
-    // A TCP route ends the list, and can only stand alone.
+    // A TCP route is always last in the list. Drop it unless it is the only route.
     if service.routes.len() > 1
         && let Some(route) = service.routes.pop_if(|route| route.is_tcp)
     {
@@ -244,7 +244,7 @@ pub(super) fn redirect(to: &Name, subset: &Str, from: &Name) -> Redirect {
     }
 }
 
-/// The service and namespace with which an entry of `from` names `to`.
+/// Returns the service and namespace fields with which an entry of `from` references `to`.
 fn relative(to: &Name, from: &Name) -> (Str, Str) {
     (if to == from { Str::default() } else { to.name.clone() }, to.namespace_from(&from.namespace))
 }
@@ -359,7 +359,7 @@ pub(super) fn backends<'a>(
     }
 }
 
-/// Repeats outlier detection at the caller, where all nodes behind the service have the same.
+/// Copies outlier detection to the caller's upstream configuration, if all the service's nodes have the same settings.
 fn passive_health_check<'a>(
     cx: &mut Context<'a>,
     (caller, origin): (&Name, &'a Object),

@@ -6,7 +6,8 @@ use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use types::entry::{ApiGateway, ApiGatewayListener, ResourceReference, ServiceRef, TcpRoute};
 
-/// The first listener of each port, with the certificates of all. A Gateway cannot have two with the same port and hostname.
+/// Merges the listeners of each port into the first, combining their certificates. A Gateway cannot have two listeners with the same
+/// port and hostname.
 fn merged(gateway: &ApiGateway) -> Vec<ApiGatewayListener> {
     let mut out = Vec::<ApiGatewayListener>::new();
     for listener in &gateway.listeners {
@@ -155,8 +156,8 @@ impl Writer<'_> {
         compact(json!({ "name": object_name(&to.name), "namespace": namespace }))
     }
 
-    /// The parents of a route whose listeners pass `accepts`. A parent that names no listener becomes one for each, if the Gateway
-    /// has more listeners than the entry: the route must not attach to one that only redirects.
+    /// Returns a route's parent references to listeners that pass `accepts`. If the Gateway has more listeners than the entry, a
+    /// reference to the whole gateway is expanded per listener, so that the route does not attach to a redirect-only listener.
     pub(super) fn parents(
         &self,
         parents: &[ResourceReference],
@@ -192,7 +193,7 @@ impl Writer<'_> {
         out
     }
 
-    /// A Service if the input has it, else a MeshService, which can name any service in the mesh.
+    /// Builds a backend reference: to a Service if the input has it, or else to a MeshService, which can name any mesh service.
     pub(super) fn backend(&mut self, route_kind: &str, service: &ServiceRef) -> Json {
         let name = Name::new(service.owner(&self.entry.tenancy).namespace(), service);
         let mut backend = self.reference(&name);

@@ -14,9 +14,9 @@ use types::{
     record::Map,
 };
 
-/// Most rules in an HTTPRoute.
+/// The maximum number of rules in an HTTPRoute.
 const RULES_MAX: usize = 16;
-/// Most matches in a rule, so that an HTTPRoute stays within its 128.
+/// The maximum number of matches per rule, which keeps an HTTPRoute within its limit of 128 matches.
 const MATCHES_MAX: usize = 8;
 
 /// Whether these two are `exact /a` and `prefix /a/`, which together are the Gateway API's `PathPrefix /a`.
@@ -39,7 +39,7 @@ pub(super) fn text_prefixes(rule: &HttpRule) -> impl Iterator<Item = &str> {
     prefixes.map(|(_, m)| m.path.value.as_str()).filter(|value| *value != "/")
 }
 
-/// Header or query matches; `None` if the Gateway API has no such name, or allows it only once.
+/// Converts header or query matches. Returns `None` if a name is invalid in the Gateway API, or is repeated.
 fn named_matches<'a>(all: impl Iterator<Item = &'a HttpNamedMatch>) -> Option<Vec<Json>> {
     let mut seen = BTreeSet::new();
     let convert = |m: &HttpNamedMatch| {
@@ -123,15 +123,16 @@ impl Writer<'_> {
         }
     }
 
-    /// Whether the pair that ends in `prefix` can be one `PathPrefix`. Longer values win, and a regular expression is longer than the
-    /// prefix that it stands for, so a path below such a prefix has to become one too.
+    /// Whether an exact and prefix pair can be written as one `PathPrefix`. A path under a prefix that became a regular expression
+    /// must become one too, because the longer value wins and the expression is longer than its prefix.
     fn keeps_segments(&self, rule: &HttpRule, prefix: &HttpMatch) -> bool {
         let value = prefix.path.value.as_str();
         let is_below = value.char_indices().any(|(end, _)| self.index.text_prefixes.contains(&value[..end]));
         !is_below && rule.filters.url_rewrite.as_ref().is_none_or(|rewrite| rewrite.path == "/")
     }
 
-    /// One match, and the rest of its rule. With `segments`, the match is the first of a pair and stands for both.
+    /// Converts one match and the rest of its rule. With `segments`, `m` is the first of an exact and prefix pair, and represents
+    /// both.
     fn rule(&mut self, i: usize, rule: &HttpRule, m: &HttpMatch, segments: bool) -> Option<(Json, Json)> {
         let (value, filters) = (m.path.value.as_str(), &rule.filters);
         let is_prefix = !["exact", "regex"].contains(&m.path.matching.as_str());
@@ -181,7 +182,7 @@ impl Writer<'_> {
         let redirects_prefix =
             filters.policy.redirect.as_ref().is_some_and(|redirect| !redirect.prefix_rewrite.is_empty());
         if !is_exact || (redirects_prefix && kind == "RegularExpression") {
-            // Leaving out a rule that guards its requests would hand them to a broader one.
+            // Omitting a rule that restricts access would pass its requests to a broader rule.
             let guards = filters.jwt.is_some() || rule.services.is_empty();
             let text = format!(
                 "an HTTPRoute cannot match pseudo-headers or one name twice, or redirect part of a path segment; {}",

@@ -25,7 +25,7 @@ fn selects(selector: &Field<'_>, labels: &Labels<'_>) -> bool {
     cluster::matches(&selector.get("matchLabels").labels(), labels)
         && failed == 0
         && selector.exists()
-        && selector.is_carried()
+        && selector.is_converted()
 }
 
 impl<'a> Routes<'_, '_, 'a> {
@@ -88,9 +88,9 @@ impl<'a> Routes<'_, '_, 'a> {
                 _ => entry.tls = self.terminate(&tls, port),
             }
         }
-        // Reads `allowedRoutes`.
+        // Called only to mark `allowedRoutes` as read.
         self.admits(field, field.object);
-        if !field.is_carried() {
+        if !field.is_converted() {
             field.differs("the listener is left out, because one of its settings is lost");
             return None;
         }
@@ -161,7 +161,7 @@ impl<'a> Routes<'_, '_, 'a> {
         }
         let is_unknown =
             |parent: &Field<'a>, known: &[&str]| parent.members().iter().any(|(key, _)| !known.contains(key));
-        if is_unknown(&frontend, &["default", "perPort"]) || !settings.is_carried() {
+        if is_unknown(&frontend, &["default", "perPort"]) || !settings.is_converted() {
             tls.lost("the validation of client certificates has a setting that is lost");
         } else if out.certificates.is_empty() {
             tls.lost("it names no certificate");
@@ -179,7 +179,7 @@ impl<'a> Routes<'_, '_, 'a> {
             known.map(|object| object.root().at("metadata.labels").labels()).unwrap_or_default();
         labels.insert("kubernetes.io/metadata.name", namespace);
         let selector = allowed.at("namespaces.selector");
-        // Without the Namespace, an absent label proves nothing.
+        // If the Namespace is not in the input, its labels are unknown, so `matchExpressions` cannot be evaluated.
         let is_selected =
             selects(&selector, &labels) && (known.is_some() || !selector.get("matchExpressions").exists());
         let is_open = match allowed.at("namespaces.from").word(&["Same", "All", "Selector"]) {

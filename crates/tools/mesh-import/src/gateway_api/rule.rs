@@ -25,9 +25,9 @@ use types::{
 pub(crate) fn precedence(route: &Route<'_>) -> Specificity {
     let mut m = http_match(&route.http);
     match m.path.matching.as_str() {
-        // The API leaves regular expressions to implementations. They come after all prefixes but `/`.
+        // The precedence of regular expressions is implementation-specific. Rank them after all prefixes except `/`.
         "regex" => m.path.value = ".".into(),
-        // `/a` as half of a prefix ranks with `/a/`, below a match that is exact.
+        // An exact `/a` that was expanded from a `PathPrefix` ranks as a prefix, below a true exact match.
         "exact" if !route.is_exact => m.path.matching = "prefix".into(),
         _ => {}
     }
@@ -47,7 +47,7 @@ fn named_values(list: &Field<'_>) -> Vec<(Str, Str, Str)> {
     list.items().iter().map(named).collect()
 }
 
-/// One match. Its `path_prefix` stands for whole segments, and has no trailing slash.
+/// Reads one match. The resulting `path_prefix` means whole segments, and has no trailing slash.
 fn request_match(item: &Field<'_>, is_grpc: bool) -> RouteHttpMatch {
     let header = |(name, exact, regex): (Str, _, _)| HeaderMatch {
         name: name.to_ascii_lowercase().into(),
@@ -89,7 +89,7 @@ fn request_match(item: &Field<'_>, is_grpc: bool) -> RouteHttpMatch {
     out
 }
 
-/// A prefix of whole segments is the path itself and everything below it.
+/// Expands a whole-segment prefix `/a` into the exact path `/a` and the prefix `/a/`.
 fn by_segments(mut route: Route<'_>, is_grpc: bool) -> Vec<Route<'_>> {
     if !route.http.path_exact.is_empty() || !route.http.path_regex.is_empty() {
         return vec![route];
@@ -119,7 +119,7 @@ fn header_changes(field: &Field<'_>) -> Option<HeaderModifiers> {
         .filter(|h| *h != HeaderModifiers::default())
 }
 
-/// The replacement of the whole path and that of its prefix; one is empty.
+/// Returns the full-path replacement and the prefix replacement. At most one is set.
 fn path_change(field: &Field<'_>) -> (Str, Str) {
     field.get("type").skip();
     match field.get("replacePrefixMatch").str() {
@@ -145,7 +145,7 @@ fn redirect(field: &Field<'_>) -> HttpRedirect {
     }
 }
 
-/// Gives a redirect without a port the one that the Gateway API derives from its scheme or listener.
+/// Defaults a redirect's port from its scheme or listener, as the Gateway API specifies.
 pub(super) fn derive_redirect_port(route: &mut Route<'_>, listener: u32) {
     let Some(redirect) = route.action.settings.policy.redirect.as_mut().filter(|r| r.port == 0) else {
         return;
@@ -235,7 +235,7 @@ impl<'a> Routes<'_, '_, 'a> {
                         action.rewrite_path(&path);
                     }
                 }
-                // It may be what authorizes the request.
+                // Fail closed, because an unsupported filter may perform authorization.
                 _ => {
                     filter.lost("the filter has no equivalent, so the rule answers 500");
                     action.backends.clear();

@@ -1,7 +1,7 @@
-//! Turns the App Mesh resources of CloudFormation templates into documents like those of the AWS CLI.
+//! Converts the App Mesh resources of CloudFormation templates into AWS CLI documents.
 //!
-//! Templates are evaluated without AWS, so a value can be unknown. [`restrict`] replaces what it can by something that allows less. Any
-//! other resource becomes an object of the group [`UNRESOLVED`], for which the converter closes what the resource may have restricted.
+//! Templates are evaluated offline, so a value can be unknown. [`restrict`] substitutes a more restrictive value where possible.
+//! Otherwise the resource is put in the group [`UNRESOLVED`], and the converter fails closed for whatever it could have restricted.
 
 mod conditions;
 mod functions;
@@ -23,7 +23,7 @@ use std::rc::Rc;
 use types::{Str, names::DEFAULT};
 use value::{Known, Value, members, text_of};
 
-/// The transforms that leave App Mesh resources as they are written.
+/// The transforms that do not change App Mesh resources.
 const HARMLESS_TRANSFORMS: [&str; 2] = ["AWS::Serverless-2016-10-31", "AWS::LanguageExtensions"];
 const USE_PROCESSED: &str = "import the output of aws cloudformation get-template --template-stage Processed";
 
@@ -51,10 +51,10 @@ pub(super) fn read(
         found.template(stack);
         costs.push((stack.template().file, budget.used().minus(before)));
     }
-    // Only now, because an import evaluates parts of another template.
+    // Report after all templates are evaluated, because `Fn::ImportValue` evaluates parts of other templates.
     stacks.all().for_each(|stack| found.advice(stack));
     budget.check(costs.into_iter(), str::to_owned)?;
-    // A misspelt name would leave a default in force.
+    // Reject unused parameter values, because a misspelt name would silently leave the default in effect.
     match stacks.unused() {
         Some(name) => Err(InputError::UnusedParameter(name.to_owned())),
         None => Ok((found.objects, found.notes)),
@@ -67,7 +67,7 @@ fn kind_of(resource: &Node) -> Option<&'static str> {
     AWS_KINDS.iter().map(|(kind, _)| *kind).find(|kind| *kind == name)
 }
 
-/// The kind that a route belongs to.
+/// Returns the parent kind of a route kind.
 fn parent_of(kind: &str) -> Option<&'static str> {
     match kind {
         "Route" => Some("VirtualRouter"),
@@ -97,12 +97,12 @@ struct Found<'b> {
 struct Resource<'r> {
     kind: &'static str,
     id: &'r str,
-    place: String,
-    /// Why it is unknown whether, or in which form, it was deployed.
-    doubt: Option<Str>,
-    /// Its own name, the mesh's, and that of the router or gateway of a route, each with its key.
+    location: String,
+    /// Set, with the reason, if it is unknown whether or in which form the resource was deployed.
+    uncertainty: Option<Str>,
+    /// The name fields by key: the resource's own, its mesh's and, for a route, its router's or gateway's.
     names: Vec<(String, Known<Str>)>,
-    /// Without the names, and with the keys of the AWS CLI.
+    /// The properties without the name fields, with keys spelled as in the AWS CLI.
     properties: Value,
 }
 
@@ -124,9 +124,9 @@ impl Found<'_> {
             self.note(Level::Lost, file, "Transform", format!("macros are not run; {USE_PROCESSED}"));
         }
         for (id, node) in members(body.peek("Resources")) {
-            let (place, field) = (format!("{file}:{}", node.line), format!("Resources.{id}"));
+            let (location, field) = (format!("{file}:{}", node.line), format!("Resources.{id}"));
             if id.starts_with("Fn::") {
-                self.note(Level::Lost, &place, &field, format!("it is not expanded; {USE_PROCESSED}"));
+                self.note(Level::Lost, &location, &field, format!("it is not expanded; {USE_PROCESSED}"));
                 self.unexpanded(file, id, node);
                 continue;
             }
@@ -137,7 +137,7 @@ impl Found<'_> {
                     || name.to_ascii_lowercase().starts_with("aws::appmesh")
                     || name.ends_with("::MODULE")
                 {
-                    true => self.note(Level::Lost, &place, &field, "this type is not converted".to_owned()),
+                    true => self.note(Level::Lost, &location, &field, "this type is not converted".to_owned()),
                     false => others += 1,
                 }
                 continue;
@@ -145,11 +145,11 @@ impl Found<'_> {
             let exists = if has_macro { Err("a macro may change it".into()) } else { stack.exists(node) };
             match (kind, exists) {
                 (_, Ok(false)) => {
-                    self.note(Level::Ignored, &place, &field, "its condition is false".to_owned());
+                    self.note(Level::Ignored, &location, &field, "its condition is false".to_owned());
                 }
                 (None, _) => {
                     let text = "a nested stack is not read; add its template, and give the parameters that it gets here";
-                    self.note(Level::Lost, &place, &field, text.to_owned());
+                    self.note(Level::Lost, &location, &field, text.to_owned());
                 }
                 (Some(kind), exists) => {
                     let kinds = [kind, "Mesh"]
@@ -165,7 +165,7 @@ impl Found<'_> {
                         !["Tags", "MeshOwner"].contains(&key) && !keys.iter().any(|name| name == key)
                     };
                     let properties = stack.properties(node, is_wanted).with_cli_keys();
-                    self.resource(Resource { kind, id, place, doubt: exists.err(), names, properties });
+                    self.resource(Resource { kind, id, location, uncertainty: exists.err(), names, properties });
                 }
             }
         }
@@ -179,17 +179,17 @@ impl Found<'_> {
         }
     }
 
-    /// Adds the App Mesh resources within a loop, of which only the kinds are known.
+    /// Adds the App Mesh resources inside an unexpanded loop. Only their kinds are known.
     fn unexpanded(&mut self, file: &str, id: &str, node: &Node) {
         if let Some(kind) = kind_of(node) {
-            let (place, why) = (format!("{file}:{}", node.line), Str::from("it is in a loop"));
+            let (location, reason) = (format!("{file}:{}", node.line), Str::from("it is in a loop"));
             return self.resource(Resource {
                 kind,
                 id,
-                place,
-                doubt: Some(why.clone()),
+                location,
+                uncertainty: Some(reason.clone()),
                 names: Vec::new(),
-                properties: Value::Unknown(why),
+                properties: Value::Unknown(reason),
             });
         }
         match &node.data {
@@ -199,34 +199,34 @@ impl Found<'_> {
         }
     }
 
-    fn resource(&mut self, Resource { kind, id, place, doubt, names, properties }: Resource<'_>) {
+    fn resource(&mut self, Resource { kind, id, location, uncertainty, names, properties }: Resource<'_>) {
         let known = |i: usize| names.get(i).and_then(|(_, name)| name.as_deref().ok());
         let (name, scope) = (known(0).unwrap_or(id), [1, 2].map(|i| known(i).unwrap_or_default().to_owned()));
         let title = format!("{kind}/{name}");
         let unnamed =
-            names.iter().find_map(|(key, name)| Some(Gap { field: key.clone(), why: name.clone().err()? }));
-        let (remains, mut replaced) = (restrict::remains(kind, &properties), Vec::new());
-        let outcome = match doubt.map(|why| Gap { field: String::new(), why }).or(unnamed) {
+            names.iter().find_map(|(key, name)| Some(Gap { field: key.clone(), reason: name.clone().err()? }));
+        let (retained_properties, mut replaced) = (restrict::retained_properties(kind, &properties), Vec::new());
+        let outcome = match uncertainty.map(|reason| Gap { field: String::new(), reason }).or(unnamed) {
             Some(gap) => Err(gap),
             None => restrict::replace_unknown(properties, &mut replaced),
         };
         let (group, body) = match outcome {
             Ok(body) => (AWS_CLI, body),
-            // Its only setting that restricts anything does so by default.
+            // An unresolved mesh can use the defaults: its only restriction, the egress filter, drops traffic by default.
             Err(gap) if kind == "Mesh" => {
                 replaced = vec![(gap, "it counts as a mesh that drops egress")];
                 (AWS_CLI, Value::Absent)
             }
             Err(gap) => {
                 replaced = vec![(gap, "the resource is left out")];
-                (UNRESOLVED, remains)
+                (UNRESOLVED, retained_properties)
             }
         };
-        for (Gap { field, why }, consequence) in replaced {
-            self.note(Level::Lost, &title, &field, format!("{why}, so {consequence} ({place})"));
+        for (Gap { field, reason }, consequence) in replaced {
+            self.note(Level::Lost, &title, &field, format!("{reason}, so {consequence} ({location})"));
         }
         let body = body.into_node().unwrap_or_else(|| Node::new(Data::map(Vec::new()), 0));
-        let mut object = Object::new([group, kind, DEFAULT, name], place, body, self.budget);
+        let mut object = Object::new([group, kind, DEFAULT, name], location, body, self.budget);
         object.scope = scope;
         if group == UNRESOLVED {
             object.root().skip();
@@ -234,7 +234,7 @@ impl Found<'_> {
         self.objects.push(object);
     }
 
-    /// Says which values a template lacked, and which defaults it used.
+    /// Reports the values that a template lacked, and the defaults that it used.
     fn advice(&mut self, stack: Stack<'_>) {
         let (file, (missing, defaults)) = (stack.template().file, stack.needs());
         if !missing.is_empty() {

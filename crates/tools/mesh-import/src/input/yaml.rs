@@ -13,16 +13,16 @@ use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle, StrInput, Structur
 use std::collections::HashMap;
 use types::Str;
 
-/// Deepest nesting of maps and lists, with aliases expanded.
+/// The maximum nesting depth of maps and lists, with aliases expanded.
 const DEPTH_MAX: usize = 100;
-/// Most bytes that anchors and aliases may copy in one run.
+/// The maximum number of bytes that anchors and aliases may copy in one run.
 const ALIAS_BYTES_MAX: usize = 32 << 20;
-/// Most items of one list or map.
+/// The maximum number of items in one list or map.
 const ITEMS_MAX: usize = 1_000_000;
-/// The number of items at which the rest of a list or map is counted before it is parsed.
+/// Once a list or map has this many items, its remaining items are counted before they are parsed.
 const LOOKAHEAD_ITEMS: usize = 1_000;
 
-/// A line and what is wrong there.
+/// A line number and an error message.
 pub(super) type Error = (usize, String);
 
 /// The documents of a text: JSON values back to back, as repeated AWS CLI calls print them, or YAML.
@@ -220,7 +220,7 @@ fn long_form(tag: &str) -> Str {
     if matches!(tag, "Ref" | "Condition") { tag.into() } else { format!("Fn::{tag}").into() }
 }
 
-/// A map, with the members of `<<` added where it has none of their name.
+/// Builds a map, applying `<<` merge keys. Explicit members take precedence.
 fn map(members: Vec<(Node, Node)>) -> Result<Data, Error> {
     let (mut own, mut merged) = (Vec::with_capacity(members.len()), Vec::new());
     for (key, value) in members {

@@ -1,8 +1,8 @@
-//! AuthorizationPolicy as intentions.
+//! Converts AuthorizationPolicy to intentions.
 //!
-//! Istio combines all policies of a workload; with intentions, only the most specific source counts. So each source gets the complete
-//! list of permissions for the callers that it stands for. Whatever cannot be decided or expressed counts against the caller: it
-//! matches in a DENY rule, and does not in an ALLOW rule.
+//! Istio combines all policies of a workload, whereas only the most specific intention source applies. Each source therefore gets the
+//! complete list of permissions for its callers. A condition that cannot be evaluated or expressed fails closed: it matches in a DENY
+//! rule, and does not match in an ALLOW rule.
 
 mod custom;
 mod gateway;
@@ -39,30 +39,30 @@ use types::entry::{EntryBody, EntryKind, IntentionJwt, IntentionJwtProvider, Int
 const ROOT_POLICY: &str =
     "it is written for the namespaces in the input; in others, default_intention_policy decides";
 
-/// The policies of a destination, each with whether it selects all of its pods.
+/// The policies of a destination, each with whether it selects all of the destination's pods.
 type Applying<'p, 'a> = Vec<(&'p Policy<'a>, bool)>;
 
-/// The clauses that deny, and those that allow; `None` if no policy restricts what is allowed.
+/// Returns the deny clauses and the allow clauses. The allow clauses are `None` if no ALLOW policy applies.
 fn combine<'p, 'a>(
     policies: &[(&'p Policy<'a>, bool)],
 ) -> (Vec<&'p Clause<'a>>, Option<Vec<&'p Clause<'a>>>) {
     let (mut allows, denies): (Vec<_>, Vec<_>) =
         policies.iter().copied().partition(|(policy, _)| policy.allows);
-    for (policy, _) in policies.iter().filter(|(_, whole)| !whole) {
+    for (policy, _) in policies.iter().filter(|(_, all_pods)| !all_pods) {
         policy.object.spec().differs(
             "it may apply to only some pods of a service or gateway, so each gets what is allowed on all of them",
         );
     }
     let restricted = !allows.is_empty();
-    // In ambient mode a request must pass the waypoint's policies, whatever those of the pods allow.
+    // In ambient mode a request must pass the waypoint's policies, regardless of the pod-level policies.
     let is_attached = |policy: &Policy<'_>| !target_refs(&policy.object.spec()).is_empty();
-    if allows.iter().any(|(policy, whole)| *whole && is_attached(policy)) {
+    if allows.iter().any(|(policy, all_pods)| *all_pods && is_attached(policy)) {
         for (policy, _) in allows.extract_if(.., |(policy, _)| !is_attached(policy)) {
             policy.object.spec().differs("where a policy with targetRefs allows requests, only those count");
         }
     }
-    if allows.iter().any(|(_, whole)| *whole) {
-        allows.retain(|(_, whole)| *whole);
+    if allows.iter().any(|(_, all_pods)| *all_pods) {
+        allows.retain(|(_, all_pods)| *all_pods);
     } else if allows.windows(2).any(|two| two[0].0.selector != two[1].0.selector) {
         allows.clear();
     }
@@ -94,9 +94,10 @@ impl<'a> Converter<'_, 'a> {
         }
         let directory = self.directory(&policies);
         let applying = |found: Vec<&(usize, bool)>| -> Applying<'_, 'a> {
-            found.into_iter().map(|(i, whole)| (&policies[*i], *whole)).collect()
+            found.into_iter().map(|(i, all_pods)| (&policies[*i], *all_pods)).collect()
         };
-        // `*` cannot have permissions, so a service needs its own entry unless callers alone decide.
+        // The destination `*` cannot have permissions, so a service needs its own entry unless access depends only on the caller's
+        // identity.
         let mut services = self.covered(issuers);
         services.extend(self.covered(&scoped).into_iter().filter(|service| {
             plaintext.contains(service)
@@ -169,7 +170,7 @@ impl<'a> Converter<'_, 'a> {
             && self.config.trusted_hops > 0
             && policies.iter().any(|(policy, _)| policy.reads_forwarded_for)
         {
-            // The gateway appends to the header too.
+            // Add one hop, because the gateway also appends to `X-Forwarded-For`.
             self.cx.entries.defaults(service, origin).trusted_hops =
                 self.config.trusted_hops.saturating_add(1);
         }
@@ -189,7 +190,7 @@ impl<'a> Converter<'_, 'a> {
             sources = Rules::new(destination, &enforced).sources(directory, &[]);
             destination.activate_providers(&mut sources);
         }
-        let trial = (enforced.len() < policies.len())
+        let dry_run_result = (enforced.len() < policies.len())
             .then(|| Rules::new(destination, policies).sources(directory, &sources));
         let issuers = destination.issuers.iter().map(|issuer| issuer.field.object);
         let origins: Vec<&'a Object> =
@@ -197,14 +198,14 @@ impl<'a> Converter<'_, 'a> {
         origins.iter().for_each(|origin| _ = self.cx.entries.intentions(destination.name, origin));
         if let Some(origin) = origins.first() {
             let entry = self.cx.entries.intentions(destination.name, origin);
-            (entry.sources, entry.dry_run_sources) = (sources, trial.unwrap_or_default());
+            (entry.sources, entry.dry_run_sources) = (sources, dry_run_result.unwrap_or_default());
         }
     }
 }
 
 impl Destination<'_, '_> {
-    /// A denial that names the providers which these permissions do not.
-    fn idle_providers<'p>(
+    /// Builds a deny permission that references the JWT providers that `permissions` do not.
+    fn unused_providers<'p>(
         &self,
         permissions: impl IntoIterator<Item = &'p IntentionPermission>,
     ) -> Option<IntentionPermission> {
@@ -222,13 +223,14 @@ impl Destination<'_, '_> {
         })
     }
 
-    /// A provider verifies tokens only at a service whose intentions name it, so the others are named where no request arrives.
+    /// References unused JWT providers in an unreachable final permission, because a provider verifies tokens only for services whose
+    /// intentions reference it.
     fn activate_providers(&self, sources: &mut [types::entry::IntentionSource]) {
-        let idle = self.idle_providers(sources.iter().flat_map(|source| &source.permissions));
-        let Some((source, idle)) = sources.last_mut().zip(idle) else { return };
+        let unused = self.unused_providers(sources.iter().flat_map(|source| &source.permissions));
+        let Some((source, unused)) = sources.last_mut().zip(unused) else { return };
         if source.permissions.is_empty() {
             source.permissions.push(self.catch_all(&std::mem::take(&mut source.action)));
         }
-        source.permissions.push(idle);
+        source.permissions.push(unused);
     }
 }

@@ -42,7 +42,7 @@ impl Provider {
                 "PackAsBytes": body["packAsBytes"] == true,
             });
         }
-        // As in Istio, the other policies see the authorizer's headers.
+        // Insert the filter first, so that other policies see the authorizer's headers, as in Istio.
         let arguments = json!({ "InsertOptions": { "Location": "First" }, "Config": config });
         let extension = EnvoyExtension {
             name: "builtin/ext-authz".into(),
@@ -57,7 +57,7 @@ impl Provider {
     pub fn for_gateway(&self) -> EnvoyExtension {
         let mut arguments = self.extension.arguments.as_ref().map(Opaque::to_json).unwrap_or_default();
         arguments["ProxyType"] = "api-gateway".into();
-        // Agents of 0.2.0 would skip an inbound one.
+        // Agents of release 0.2.0 would skip an inbound extension on a gateway.
         arguments["ListenerType"] = "outbound".into();
         EnvoyExtension { arguments: Some(Opaque::from_json(&arguments)), ..self.extension.clone() }
     }

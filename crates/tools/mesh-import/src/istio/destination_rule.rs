@@ -18,7 +18,7 @@ use types::{
 /// Istio's default connect timeout.
 const CONNECT_TIMEOUT: Span = Span(10_000_000_000);
 
-/// A limit, where 0 means none.
+/// Reads a limit. 0 means unlimited.
 fn limit(field: &Field<'_>) -> Option<u32> {
     field.u32().filter(|limit| *limit > 0)
 }
@@ -160,7 +160,7 @@ fn load_balancer(field: &Field<'_>, out: &mut DestinationPolicy) {
     }
 }
 
-/// Everything of a `trafficPolicy` but TLS and locality.
+/// Converts a `trafficPolicy`, except for TLS and locality.
 fn traffic_policy(field: &Field<'_>) -> DestinationPolicy {
     let mut out = DestinationPolicy::default();
     field.get("connectionPool").present().iter().for_each(|pool| connection_pool(pool, &mut out));
@@ -170,13 +170,13 @@ fn traffic_policy(field: &Field<'_>) -> DestinationPolicy {
         let (percent, min_concurrency) =
             (decimal(&budget.get("percent"), 100.0), limit(&budget.get("minRetryConcurrency")));
         out.retry_budget = Some(RetryBudget { percent, min_concurrency, ..Default::default() });
-        // Envoy ignores the fixed limit when there is a budget.
+        // Envoy ignores `max_retries` when there is a retry budget.
         out.limits.iter_mut().for_each(|limits| limits.max_retries = None);
     }
     out
 }
 
-/// `REGION/ZONE`; `None` if it names a subzone.
+/// Parses a locality as `REGION/ZONE`. Returns `None` if it includes a subzone.
 fn locality(text: &str) -> Option<Str> {
     match text.split('/').collect::<Vec<_>>()[..] {
         [region] => Some(format!("{region}/*").into()),
@@ -185,7 +185,7 @@ fn locality(text: &str) -> Option<Str> {
     }
 }
 
-/// Istio prefers near instances as soon as outlier detection is on.
+/// Istio enables locality-aware load balancing whenever outlier detection is on.
 fn prioritize(policy: &Field<'_>) -> Option<PrioritizeByLocality> {
     let setting = policy.at("loadBalancer.localityLbSetting");
     if setting.get("enabled").bool() == Some(false) {
@@ -237,7 +237,7 @@ impl<'a> Converter<'_, 'a> {
     pub(super) fn destination_rules(&mut self) {
         let host = |object: &'a Object| object.spec().get("host").str().unwrap_or_default();
         let mut objects = self.by_age(NETWORKING, "DestinationRule");
-        // The rule that all callers see comes first.
+        // Sort rules that are visible to all callers first.
         objects.sort_by_cached_key(|object| {
             let is_home = self
                 .service(host(object), &object.namespace)
@@ -265,7 +265,7 @@ impl<'a> Converter<'_, 'a> {
                     (boxed(traffic_policy(&field)), prioritize(&field));
             } else {
                 mesh_tls(&spec.at("trafficPolicy.tls"));
-                if !spec.is_carried() {
+                if !spec.is_converted() {
                     spec.lost(format!(
                         "{host:?} is neither a service of the mesh nor a host of a ServiceEntry in the input"
                     ));
@@ -274,7 +274,7 @@ impl<'a> Converter<'_, 'a> {
         }
     }
 
-    /// The policy that applies to a service: the settings for its port replace the others.
+    /// Returns a service's effective policy. Port-level settings replace the top-level ones.
     fn policy_for(&self, service: &Name, policy: Field<'a>) -> Field<'a> {
         let ports = self.cx.cluster.services.get(service).map_or(&[][..], |known| &known.ports);
         let mut chosen = policy.clone();
@@ -364,7 +364,7 @@ impl<'a> Converter<'_, 'a> {
             self.settle_protocol(service, "http", object);
         }
         self.write_overrides(service, &policy, object);
-        // The two settings that Consul has stay in its fields.
+        // Use Consul's existing resolver fields for the connect timeout and load balancer, and `Policy` for the rest.
         let (resolver, mut rest) = (self.cx.entries.resolver(service, object), policy.clone());
         resolver.connect_timeout = std::mem::take(&mut rest.connect_timeout);
         resolver.load_balancer = rest.load_balancer.take();
@@ -372,7 +372,7 @@ impl<'a> Converter<'_, 'a> {
         policy
     }
 
-    /// Repeats the limits at each of the callers that the options name.
+    /// Copies the limits to the upstream overrides of each caller in `Options::callers`.
     fn write_overrides(&mut self, service: &Name, policy: &DestinationPolicy, origin: &'a Object) {
         let limits = policy.limits.as_ref().map(|limits| UpstreamLimits {
             max_connections: limits.max_connections.map(Into::into),

@@ -17,10 +17,10 @@ use types::{
     record::EnvoyExtension,
 };
 
-/// An object that decides about access and was lost, with what it protected.
+/// An access control object that could not be converted, with the targets that it protected.
 pub(super) type Guard<'a> = (&'a Object, Vec<(Target, bool)>);
 
-/// Parts of filter names, what replaces each filter, and whether it decides about access.
+/// Substrings of Envoy filter names, each with the suggested replacement and whether the filter controls access.
 const FILTERS: [(&str, &str, bool); 15] = [
     ("ext_authz", "builtin/ext-authz in EnvoyExtensions", true),
     ("rbac", "service-intentions", true),
@@ -39,7 +39,7 @@ const FILTERS: [(&str, &str, bool); 15] = [
     ("xff_num_trusted_hops", "TrustedHops", false),
 ];
 
-/// The filter that a patch is about, by the names and keys in it.
+/// Identifies a patch's filter from its names and keys. Returns the suggested replacement and whether the filter controls access.
 fn filter_of(value: &Field<'_>, raw: &serde_json::Value) -> (&'static str, bool) {
     fn names(value: &serde_json::Value, out: &mut String) {
         for (key, member) in value.as_object().into_iter().flatten() {
@@ -58,28 +58,28 @@ fn filter_of(value: &Field<'_>, raw: &serde_json::Value) -> (&'static str, bool)
     })
 }
 
-/// Whether a runtime fraction is the whole.
+/// Whether a runtime fraction is 100%.
 fn is_always(field: &Field<'_>) -> bool {
     field.get("runtime_key").skip();
-    let whole = match field.at("default_value.denominator").str() {
+    let denominator = match field.at("default_value.denominator").str() {
         Some("MILLION") => 1_000_000,
         Some("TEN_THOUSAND") => 10_000,
         _ => 100,
     };
-    field.at("default_value.numerator").u32().is_some_and(|numerator| numerator >= whole)
+    field.at("default_value.numerator").u32().is_some_and(|numerator| numerator >= denominator)
 }
 
-/// The limit of a patch that adds a local rate limit for all inbound requests.
+/// Returns the rate limit, if the patch adds a local rate limit for all inbound requests.
 fn local_rate_limit(patch: &Field<'_>) -> Option<InstanceRateLimits> {
-    let (value, place) = (patch.at("patch.value"), patch.get("match"));
+    let (value, matcher) = (patch.at("patch.value"), patch.get("match"));
     let is_inbound = patch.get("applyTo").str() == Some("HTTP_FILTER")
-        && place.get("context").str() == Some("SIDECAR_INBOUND")
+        && matcher.get("context").str() == Some("SIDECAR_INBOUND")
         && patch
             .at("patch.operation")
             .str()
             .is_some_and(|operation| operation.starts_with("INSERT") || operation == "ADD");
-    place.at("listener.filterChain.filter").skip();
-    if !is_inbound || !place.is_carried() || !value.get("name").text().ends_with("local_ratelimit") {
+    matcher.at("listener.filterChain.filter").skip();
+    if !is_inbound || !matcher.is_converted() || !value.get("name").text().ends_with("local_ratelimit") {
         return None;
     }
     let typed = value.get("typed_config");
@@ -103,10 +103,10 @@ fn local_rate_limit(patch: &Field<'_>) -> Option<InstanceRateLimits> {
     })
 }
 
-/// The services of a scope that consists of whole services.
+/// Returns the services of a scope, if it contains only services whose pods are all selected.
 fn whole_services(scope: &[(Target, bool)]) -> Option<Vec<&Name>> {
-    let services = scope.iter().map(|(target, whole)| match target {
-        Target::Service(service) if *whole => Some(service),
+    let services = scope.iter().map(|(target, all_pods)| match target {
+        Target::Service(service) if *all_pods => Some(service),
         _ => None,
     });
     services.collect::<Option<Vec<_>>>().filter(|services| !services.is_empty())
@@ -152,11 +152,11 @@ impl<'a> Converter<'_, 'a> {
                 continue;
             }
             let raw = &raw["configPatches"][i];
-            let (replacement, decides) = filter_of(&patch.at("patch.value"), &raw["patch"]["value"]);
-            let decides = decides && raw["match"]["context"] != "SIDECAR_OUTBOUND";
-            let result = if decides { "; until then, all requests that it protected are denied" } else { "" };
+            let (replacement, controls_access) = filter_of(&patch.at("patch.value"), &raw["patch"]["value"]);
+            let controls_access = controls_access && raw["match"]["context"] != "SIDECAR_OUTBOUND";
+            let result = if controls_access { "; until then, all requests that it protected are denied" } else { "" };
             patch.lost(format!("Envoy configuration is not converted; use {replacement}{result}"));
-            guards |= decides;
+            guards |= controls_access;
         }
         let guard = guards.then(|| {
             let is_edge = |patch: &serde_json::Value| patch["match"]["context"] == "GATEWAY";
@@ -178,8 +178,8 @@ impl<'a> Converter<'_, 'a> {
 
     fn wasm_plugin(&mut self, object: &'a Object) -> Option<Guard<'a>> {
         let (spec, scope) = (object.spec(), self.policy_scope(object));
-        let decides = matches!(spec.get("phase").str(), Some("AUTHN" | "AUTHZ"));
-        let further = if decides {
+        let controls_access = matches!(spec.get("phase").str(), Some("AUTHN" | "AUTHZ"));
+        let possible_targets = if controls_access {
             self.further_targets(&spec.get("selector"), "matchLabels", &scope)
         } else {
             Vec::new()
@@ -190,9 +190,9 @@ impl<'a> Converter<'_, 'a> {
         let Some(file) =
             file.filter(|_| !spec.get("match").exists() && (services.is_some() || is_everywhere))
         else {
-            let result = if decides { "; until then, all requests that it protected are denied" } else { "" };
+            let result = if controls_access { "; until then, all requests that it protected are denied" } else { "" };
             spec.lost(format!("only a file:// module for all traffic of whole services is converted; use builtin/wasm with a file{result}"));
-            return decides.then(|| (object, [scope, further].concat()));
+            return controls_access.then(|| (object, [scope, possible_targets].concat()));
         };
         let is_tcp =
             spec.get("type").word(&["UNSPECIFIED_PLUGIN_TYPE", "HTTP", "NETWORK"]) == Some("NETWORK");
@@ -229,7 +229,7 @@ impl<'a> Converter<'_, 'a> {
         if is_everywhere {
             self.cx.entries.proxy_defaults(object).envoy_extensions.push(extension);
         }
-        // Those get no module, so they admit no request.
-        (!further.is_empty()).then_some((object, further))
+        // Targets that are only possibly selected do not get the module, so they must deny all requests.
+        (!possible_targets.is_empty()).then_some((object, possible_targets))
     }
 }

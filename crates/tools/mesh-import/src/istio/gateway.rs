@@ -10,7 +10,7 @@ use crate::{
 use std::collections::{BTreeMap, BTreeSet};
 use types::entry::{ApiGatewayListener, ResourceReference};
 
-/// The routes that a listener takes.
+/// A listener's protocol, which determines the routes that it accepts.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Protocol {
     Http,
@@ -20,17 +20,17 @@ pub(crate) enum Protocol {
 
 pub(crate) struct Listener<'a> {
     pub field: Field<'a>,
-    /// `None` if its Gateway is not in the input.
+    /// `None` if the listener's Gateway is not in the input.
     pub protocol: Option<Protocol>,
     pub entry: ApiGatewayListener,
     /// Host patterns, each with the namespace whose routes may use it, or `*`.
     pub hosts: Vec<(&'a str, String)>,
-    /// It only redirects to HTTPS.
+    /// Whether the listener only redirects to HTTPS.
     pub redirects: bool,
 }
 
 impl Listener<'_> {
-    /// 0 if its Gateway is not in the input.
+    /// Returns the port, or 0 if the listener's Gateway is not in the input.
     pub fn port(&self) -> u32 {
         self.entry.port.try_into().unwrap_or_default()
     }
@@ -45,7 +45,7 @@ impl Listener<'_> {
         open.map(|(_, host)| host.clone()).collect()
     }
 
-    /// What all listeners of a port must share.
+    /// Returns the transport settings that all listeners of a port must share.
     fn transport(&self) -> impl PartialEq {
         let tls = &self.entry.tls;
         (self.protocol, tls.certificates.is_empty(), tls.client_ca.clone(), tls.client_certificate_optional)
@@ -59,7 +59,7 @@ const DEFAULT_LABELS: [(&str, &str); 2] = [("istio", "ingressgateway"), ("app", 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Coverage {
     None,
-    /// The input does not show their namespace or labels.
+    /// The input does not show the pods' namespace or labels.
     Unknown,
     Part,
     All,
@@ -70,20 +70,20 @@ pub(crate) struct Gateway<'a> {
     pub name: Name,
     pub origin: &'a Object,
     pub listeners: Vec<Listener<'a>>,
-    /// The labels that its pods have in Istio.
+    /// The labels of the gateway's pods in Istio.
     pub labels: Labels<'a>,
-    /// Its pods in the input, as indexes into [`Cluster::workloads`].
+    /// The gateway's pods in the input, as indexes into [`Cluster::workloads`].
     pub workloads: Vec<usize>,
-    /// The service accounts of those pods.
+    /// The service accounts of the gateway's pods.
     pub accounts: BTreeSet<Name>,
-    /// Whether those are known, rather than assumed.
+    /// Whether the gateway's pods are known from the input, rather than assumed.
     pub has_pods: bool,
-    /// It is not in the input, so it is not written.
+    /// Whether this is a placeholder for a Gateway that is not in the input. No entry is written for it.
     pub closed: bool,
-    /// The ports and server names that TCP routes took.
+    /// The ports and server names already used by TCP routes.
     pub streams: BTreeSet<(u32, String)>,
     pub order: Order,
-    /// Its own `numTrustedProxies`.
+    /// The gateway's own `numTrustedProxies`.
     pub trusted_hops: Option<u32>,
     by_object: BTreeMap<Name, Vec<usize>>,
     by_port: BTreeMap<u32, Vec<usize>>,
@@ -110,7 +110,7 @@ impl<'a> Gateway<'a> {
         }
     }
 
-    /// Reads `numTrustedProxies` from the annotations of its pods.
+    /// Reads `numTrustedProxies` from the annotations of the gateway's pods.
     pub fn read_topology(&mut self, annotations: &Field<'a>) {
         let Some(text) = annotations.labels().get("proxy.istio.io/config").copied() else { return };
         if !annotations.object.work(text.len(), 1) {
@@ -121,7 +121,7 @@ impl<'a> Gateway<'a> {
         self.trusted_hops = hops.and_then(|hops| hops.try_into().ok()).or(self.trusted_hops);
     }
 
-    /// Adds a listener, unless its port is taken by one that is secured in another way.
+    /// Adds a listener, unless its port already has a listener with different transport security.
     pub fn add(&mut self, mut listener: Listener<'a>) {
         let (object, hosts) = (listener.field.object, listener.hosts.len());
         if !object.reserve(2, size_of::<Listener<'_>>() + size(&listener.entry) + hosts * ITEM_BYTES) {
@@ -171,14 +171,14 @@ impl<'a> Gateway<'a> {
 
     /// Gives the listeners of a port a `Hostname` if all have the same one, and `wanted` accepts it.
     pub fn name_hosts(&mut self, wanted: impl Fn(&str) -> bool) {
-        for places in self.by_port.values() {
+        for indexes in self.by_port.values() {
             let hosts: BTreeSet<_> =
-                places.iter().flat_map(|&i| &self.listeners[i].hosts).map(|h| h.1.clone()).collect();
+                indexes.iter().flat_map(|&i| &self.listeners[i].hosts).map(|h| h.1.clone()).collect();
             let Some(host) = hosts.first().filter(|host| hosts.len() == 1 && *host != "*" && wanted(host))
             else {
                 continue;
             };
-            for &i in places {
+            for &i in indexes {
                 if self.listeners[i].protocol == Some(Protocol::Http) {
                     self.listeners[i].entry.hostname = host.into();
                 }
@@ -186,7 +186,7 @@ impl<'a> Gateway<'a> {
         }
     }
 
-    /// A reference to a listener, or to all, from a route in `namespace`.
+    /// Builds a parent reference from a route in `namespace` to one listener, or to all if `listener` is `None`.
     pub fn parent(&self, listener: Option<usize>, namespace: &str) -> ResourceReference {
         ResourceReference {
             kind: "api-gateway".into(),
@@ -197,7 +197,7 @@ impl<'a> Gateway<'a> {
         }
     }
 
-    /// Which of its pods a policy in `namespace` selects. `None` is the root namespace.
+    /// Returns which of the gateway's pods a policy in `namespace` selects. `None` means the root namespace.
     pub fn coverage(
         &self,
         cluster: &Cluster<'_>,
@@ -239,7 +239,7 @@ impl<'a> Gateway<'a> {
         }
     }
 
-    /// Whether it selects the ingress gateway that Istio installs in the root namespace by default.
+    /// Whether the gateway selects Istio's default ingress gateway in the root namespace.
     pub fn is_default_installation(&self) -> bool {
         !self.has_pods
             && !self.labels.is_empty()
@@ -247,7 +247,7 @@ impl<'a> Gateway<'a> {
     }
 }
 
-/// Whether a host, which may be a pattern itself, lies within a pattern.
+/// Whether `pattern` covers `host`, which may itself be a pattern.
 pub(crate) fn host_within(host: &str, pattern: &str) -> bool {
     host == pattern || pattern.strip_prefix('*').is_some_and(|suffix| host.ends_with(suffix))
 }
@@ -263,7 +263,7 @@ pub(crate) fn common_hosts(a: &[String], b: &[String]) -> Vec<String> {
 }
 
 impl<'a> Converter<'_, 'a> {
-    /// Stands in for a Gateway that is not in the input, so that its routes can be written.
+    /// Adds a placeholder for a Gateway that is not in the input, so that its routes can be written.
     pub fn add_placeholder(&mut self, origin: &'a Object, name: &Name) -> usize {
         origin.reserve(2, size_of::<Gateway<'_>>() + size_of::<Listener<'_>>() + 8 * ITEM_BYTES);
         let mut gateway = Gateway::new(name.clone(), origin);
@@ -276,7 +276,7 @@ impl<'a> Converter<'_, 'a> {
         self.gateways.len() - 1
     }
 
-    /// Refers to the certificate of a Secret, and writes it if the Secret is in the input.
+    /// Returns a reference to a Secret's certificate, and writes the certificate entry if the Secret is in the input.
     pub fn certificate(&mut self, secret: &Name, gateway: &Name, field: &Field<'a>) -> ResourceReference {
         let value = |keys: [&str; 2]| keys.iter().find_map(|key| self.cx.cluster.secret(secret, key));
         match value(["tls.crt", "cert"]).zip(value(["tls.key", "key"])) {

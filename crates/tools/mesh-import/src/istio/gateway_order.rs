@@ -1,6 +1,6 @@
-//! The order of the routes at a gateway.
+//! Preserves the order of routes at a gateway.
 //!
-//! Istio tries routes in order, and a gateway tries the most specific first. Where added matches can make up for that, the entries stay
+//! Istio tries routes in order, while an API gateway tries the most specific first. If extra matches can compensate, the entries stay
 //! portable to Gateway API objects and earlier releases. Otherwise every rule of the gateway gets a priority.
 
 use super::{
@@ -23,19 +23,19 @@ use std::{
 };
 use types::entry::{EntryKind, HttpMatch, HttpRule, RouteHttpMatch};
 
-/// Most matches that are added to one route to preserve its order.
+/// The maximum number of matches added to one route to preserve its order.
 const ADDED_MATCHES_MAX: usize = 256;
 
-/// What orders the matches of different objects before their age does. The smallest comes first.
+/// The sort key for matches of different objects, compared before their age. The smallest comes first.
 pub(crate) type Specificity = Reverse<Precedence>;
 
-/// The place of a match among all that Istio tries for a request. The smallest comes first.
+/// A match's position in Istio's evaluation order. The smallest comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
-    /// The length of its host pattern. A host name has a virtual host of its own.
+    /// The length of the host pattern. An exact host name has its own virtual host.
     pattern: Reverse<usize>,
     specificity: Specificity,
-    /// The position of its object, the oldest first.
+    /// The index of the match's object, oldest first.
     object: usize,
     rule: usize,
 }
@@ -54,13 +54,13 @@ pub(super) struct Ranked<'a> {
     pub ranks: Vec<Vec<Rank>>,
 }
 
-/// The matches of one port and host, by the start of their paths in lower case.
+/// The matches of one port and host, keyed by lowercase path prefix.
 type Matches = BTreeMap<String, Vec<(RouteHttpMatch, Precedence, Rank)>>;
 
-/// What is known about the order of one gateway's routes.
+/// The ordering state of one gateway's routes.
 #[derive(Default)]
 pub(crate) struct Order {
-    /// Specificity alone would send some request elsewhere.
+    /// Whether ordering by specificity alone would misroute some request.
     pub needs_priorities: bool,
     matches: BTreeMap<(u32, String), Matches>,
     /// The host patterns that have routes, by port, each with a listener.
@@ -76,12 +76,13 @@ fn gateway_order(route: &Route<'_>) -> impl Ord + use<> {
     (Reverse(precedence(route)), route.number)
 }
 
-/// Whether Istio moves it behind the routes of other VirtualServices. One that blocks, and has lost a condition, must stay before them.
+/// Whether the route is a catch-all, which Istio moves behind the routes of other VirtualServices. A blocking route whose conditions
+/// were lost in conversion does not count, so that it stays first.
 fn is_catch_all(route: &Route<'_>) -> bool {
     let http = &route.http;
     matches!(path_of(http), ("prefix", "/") | ("regex", ".*"))
         && http.methods.len() + http.header.len() + http.query_param.len() == 0
-        && (!route.action.blocks() || route.field.get("match").is_carried())
+        && (!route.action.blocks() || route.field.get("match").is_converted())
 }
 
 /// `earlier`, narrowed to the requests that `later` also matches.
@@ -96,23 +97,23 @@ fn overlap<'a>(earlier: &Route<'a>, later: &Route<'a>) -> Option<Route<'a>> {
     (gateway_order(&out) <= gateway_order(later)).then_some(out)
 }
 
-/// Makes routes that apply in order give the same result when the most specific applies. Where a later route would take requests from
-/// an earlier one, the earlier gets another match for exactly those requests. `None` if one match cannot express them.
+/// Rewrites first-match routes to behave the same when the most specific match wins. If a later route would take requests from an
+/// earlier one, the earlier route gets an extra match for exactly those requests. Returns `None` if one match cannot express them.
 fn preserve_order<'a>(routes: &[Route<'a>]) -> Option<Vec<Route<'a>>> {
     let (mut out, mut added, mut weight) = (Vec::<(usize, Route<'_>, _)>::new(), 0, 0);
-    for (place, route) in routes.iter().enumerate() {
-        let mut pending = vec![(place, route.clone())];
-        while let Some((place, route)) = pending.pop() {
-            // It is compared with each earlier route three times.
+    for (position, route) in routes.iter().enumerate() {
+        let mut pending = vec![(position, route.clone())];
+        while let Some((position, route)) = pending.pop() {
+            // Charge for three comparisons with each earlier route.
             if !route.field.object.work(weight, 3 * route.weight()) {
                 return Some(Vec::new());
             }
             weight += route.weight();
-            if out.iter().any(|(p, earlier, _)| *p < place && covers(&earlier.http, &route.http)) {
+            if out.iter().any(|(p, earlier, _)| *p < position && covers(&earlier.http, &route.http)) {
                 continue;
             }
             let order = gateway_order(&route);
-            for (p, earlier, _) in out.iter().filter(|(p, _, other)| *p < place && order < *other) {
+            for (p, earlier, _) in out.iter().filter(|(p, _, other)| *p < position && order < *other) {
                 if are_disjoint(&earlier.http, &route.http) || earlier.action == route.action {
                     continue;
                 }
@@ -124,16 +125,16 @@ fn preserve_order<'a>(routes: &[Route<'a>]) -> Option<Vec<Route<'a>>> {
                 pending.push((*p, both));
             }
             if !out.iter().any(|(_, other, _)| other.number == route.number && other.http == route.http) {
-                out.push((place, route, order));
+                out.push((position, route, order));
             }
         }
     }
-    out.sort_by_key(|(place, route, _)| (route.number, *place));
+    out.sort_by_key(|(position, route, _)| (route.number, *position));
     Some(out.into_iter().map(|(_, route, _)| route).collect())
 }
 
 impl Order {
-    /// The routes of one object, which apply in order, as a gateway needs them.
+    /// Adapts one object's first-match routes to the gateway's ordering.
     pub(super) fn arrange<'a>(&mut self, object: &Object, mut routes: Vec<Route<'a>>) -> Vec<Route<'a>> {
         if object.group == gateway_api::GROUP {
             routes.iter_mut().for_each(|route| route.specificity = gateway_api::precedence(route));
@@ -177,7 +178,7 @@ impl Order {
             let mut rivals =
                 shorter.chain(longer).flatten().take_while(|_| object.work(1, route.weight().pow(2)));
             let (precedence, rank) = (precedence(route), Rank::new(0, position, route));
-            // Among equals, a gateway goes by the names of the entries.
+            // A gateway breaks ties by entry name.
             self.needs_priorities |= rivals.any(|(other, theirs, their_rank)| {
                 their_rank.object != position
                     && precedence.cmp(theirs) != their_rank.cmp(&rank)
@@ -188,7 +189,7 @@ impl Order {
         own.into_iter().for_each(|(start, found)| seen.entry(start).or_default().push(found));
     }
 
-    /// The patterns that lie within another on their port, each with its listener.
+    /// Returns the host patterns that a broader pattern on the same port covers, each with its listener.
     fn nested(&self) -> Vec<(usize, String)> {
         let is_nested = |(port, pattern): &(u32, String)| {
             let mut wider =
@@ -229,7 +230,7 @@ impl Converter<'_, '_> {
         }
     }
 
-    /// Istio tries only the routes of the longest pattern that matches the host, so what they do not match gets 404.
+    /// Adds 404 rules for nested host patterns, because Istio tries only the routes of the longest matching pattern.
     fn close_nested_patterns(&mut self, index: usize) {
         let gateway = &mut self.gateways[index];
         let mut by_listener = BTreeMap::<usize, Vec<String>>::new();

@@ -25,7 +25,7 @@ use types::{
 struct Draft {
     hostnames: Vec<Str>,
     rules: Vec<HttpRule>,
-    /// Of each match of each rule.
+    /// The rank of each match, by rule.
     ranks: Vec<Vec<Rank>>,
     parents: Vec<ResourceReference>,
     gateways: BTreeSet<usize>,
@@ -36,9 +36,9 @@ pub(crate) struct Binding<'a> {
     gateway: usize,
     /// `None` for all listeners of the gateway, which then have the same hosts.
     listener: Option<usize>,
-    /// Names and patterns.
+    /// Host names and patterns.
     hosts: Vec<String>,
-    /// The first that matches applies.
+    /// The routes in order. The first match wins.
     routes: Vec<Route<'a>>,
 }
 
@@ -148,7 +148,8 @@ impl<'a> Converter<'_, 'a> {
                     gateway.order.add((listener.port(), i), host, position, &routes);
                 }
             }
-            // Names have the length 0. A longer pattern precedes a shorter one, so they cannot share their rules.
+            // Group hosts by pattern length, with 0 for exact names. A longer pattern takes precedence, so different lengths cannot
+            // share rules.
             let mut by_length = BTreeMap::<usize, Vec<&String>>::new();
             for host in &binding.hosts {
                 by_length.entry(if host.contains('*') { host.len() } else { 0 }).or_default().push(host);
@@ -277,7 +278,8 @@ impl<'a> Converter<'_, 'a> {
         }
     }
 
-    /// The service that a gateway's route names. It cannot name a subset, so each subset gets a service that redirects to it.
+    /// Returns the service for a gateway route's backend. A route cannot reference a subset, so each subset gets a service that
+    /// redirects to it.
     fn gateway_target(&mut self, Backend { service, subset, .. }: &Backend, origin: &'a Object) -> Name {
         if subset.is_empty() {
             self.reached_whole.insert(service.clone());
@@ -299,7 +301,7 @@ impl<'a> Converter<'_, 'a> {
         name
     }
 
-    /// Writes a `tcp-route` for those of the server names that no earlier route has. No name, or `*`, stands for all.
+    /// Writes a `tcp-route` for the server names that no earlier route uses. An empty list or `*` matches all names.
     pub fn write_tcp_route(
         &mut self,
         field: &Field<'a>,

@@ -1,13 +1,13 @@
-//! What the conversion knows about the hosts of ServiceEntries.
+//! Conversion state for the hosts of ServiceEntries.
 
 use crate::{names::Name, object::Field};
 
 /// A host of a ServiceEntry.
 pub(super) struct Host<'a> {
-    /// The service whose instances stand behind it, if the ServiceEntry lists them.
+    /// The service behind the host, if the ServiceEntry lists its instances.
     pub service: Option<Name>,
-    /// The `trafficPolicy` of its DestinationRule.
+    /// The `trafficPolicy` of the host's DestinationRule.
     pub policy: Option<Field<'a>>,
-    /// Whether a VirtualService routes the mesh's calls to it, usually through an egress gateway.
+    /// Whether a VirtualService routes mesh traffic for the host, usually through an egress gateway.
     pub routed: bool,
 }

@@ -20,10 +20,10 @@ use types::{
     entry::{HeaderModifiers, Mirror, RegexRewrite, RouteHttpMatch},
 };
 
-/// Most `withoutHeaders` with a value in one match. Each doubles the routes.
+/// The maximum number of `withoutHeaders` with a value per match. Each one doubles the number of routes.
 const INVERTED_HEADERS_MAX: usize = 4;
 
-/// Fits a prefix rewrite to the match, because an entry allows one only with an exact path or a prefix.
+/// Adapts a prefix rewrite to the match, because config entries allow one only with an exact or prefix path.
 fn fit_rewrite(http: &mut RouteHttpMatch, action: &mut Action) {
     if action.prefix_rewrite().is_empty() || !http.path_exact.is_empty() || !http.path_prefix.is_empty() {
         return;
@@ -43,7 +43,7 @@ type Match<'a> = (RouteHttpMatch, Audience<'a>);
 type Matches<'a> = Vec<Match<'a>>;
 type Rule<'a> = (Field<'a>, Matches<'a>, Action);
 
-/// The estimated memory of a match, with the spare capacity of the lists in it and around it.
+/// The estimated memory of a match, including the spare capacity of its own lists and the list that holds it.
 fn match_bytes(http: &RouteHttpMatch, audience: &Audience<'_>) -> usize {
     2 * (size_of::<RouteHttpMatch>() + size(http) + audience.bytes())
 }
@@ -52,12 +52,12 @@ fn total_bytes(matches: &[Match<'_>]) -> usize {
     matches.iter().map(|(http, audience)| match_bytes(http, audience)).sum()
 }
 
-/// The estimated memory of a route without its match. While the list of routes doubles, it needs three times its size.
+/// The estimated memory of a route without its match. A growing `Vec` of routes briefly needs three times its size.
 fn route_bytes(action: &Action) -> usize {
     3 * size_of::<Route<'_>>() + action.bytes()
 }
 
-/// How many conditions of these matches are compared with each condition of another.
+/// Returns the total number of conditions in the matches, to estimate the cost of comparing them.
 fn total_conditions(matches: &[Match<'_>]) -> usize {
     matches
         .iter()
@@ -65,7 +65,7 @@ fn total_conditions(matches: &[Match<'_>]) -> usize {
         .sum()
 }
 
-/// The matches of a root that a match of its delegate lies within.
+/// Returns the root VirtualService's matches that cover a match of its delegate.
 fn enclosing<'m, 'a>(outer: &'m [Match<'a>], (inner, audience): &Match<'a>) -> Vec<&'m Match<'a>> {
     let has_path = [&inner.path_exact, &inner.path_prefix, &inner.path_regex].iter().any(|p| !p.is_empty());
     let encloses = |(outer, wider): &&Match<'a>| {
@@ -76,9 +76,10 @@ fn enclosing<'m, 'a>(outer: &'m [Match<'a>], (inner, audience): &Match<'a>) -> V
     outer.iter().filter(encloses).collect()
 }
 
-/// Joins the matches of a delegate's rules with those of the root, which `outer` has for rules that forward and for rules that block.
+/// Intersects the matches of a delegate's rules with the root's. `outer` holds the root's matches for forwarding rules and for
+/// blocking rules.
 ///
-/// The pairs are counted first, so that nothing is built if their routes cannot fit.
+/// The pairs are counted first, so that nothing is built if the routes would exceed the budget.
 fn join<'a>(root: &Field<'a>, outer: &[Matches<'a>; 2], rules: Vec<Rule<'a>>) -> Vec<Rule<'a>> {
     let (mut paired, mut least_bytes) = (Vec::new(), 0_usize);
     for (rule, matches, action) in rules {
@@ -137,7 +138,7 @@ fn rule_matches<'a>(rule: &Field<'a>, blocks: bool) -> Matches<'a> {
 }
 
 impl<'a> Converter<'_, 'a> {
-    /// The routes of a VirtualService in order, with its delegates written out.
+    /// Returns the routes of a VirtualService in order, with delegates inlined.
     pub(super) fn http_routes(&mut self, spec: &Field<'a>) -> Vec<(Route<'a>, Audience<'a>)> {
         let (mut out, mut number) = (Vec::new(), 0);
         for rule in spec.get("http").items() {
@@ -174,7 +175,7 @@ impl<'a> Converter<'_, 'a> {
         };
         let has_hosts = !delegate.spec().get("hosts").items().is_empty();
         if has_hosts || exported_to(delegate).is_some_and(|namespaces| !namespaces.contains(&here)) {
-            root.ignored(format!("{name} has hosts or is not exported here, so it is no delegate"));
+            root.ignored(format!("{name} has hosts or is not exported here, so it cannot be a delegate"));
             return Vec::new();
         }
         // The root's matches, for rules that forward and for rules that block.
@@ -203,7 +204,7 @@ impl<'a> Converter<'_, 'a> {
         join(root, &outer.map(|read| read.map(|(matches, _)| matches).unwrap_or_default()), rules)
     }
 
-    /// The action of a rule. The rule that delegates to it, if any, supplies the settings that it lacks.
+    /// Reads a rule's action. Unset settings are inherited from the delegating rule `root`, if any.
     fn action(&mut self, rule: &Field<'a>, root: Option<&Field<'a>>) -> Action {
         let setting = |key: &str| match (rule.get(key), root.map(|root| root.get(key))) {
             (own, Some(inherited)) if !own.exists() => inherited,
@@ -268,7 +269,7 @@ impl<'a> Converter<'_, 'a> {
         action
     }
 
-    /// The weighted destinations of a route; `None` if none is left.
+    /// Returns the weighted destinations of a route, or `None` if none can be converted.
     pub(super) fn backends(&mut self, list: &Field<'a>, http: bool) -> Option<Vec<Backend>> {
         let (mut out, mut weighted) = (Vec::new(), false);
         for item in list.items() {

@@ -9,10 +9,10 @@ use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use types::{Str, entry::RequestNormalization};
 
-/// The trust domain that stands for the mesh's own in every policy.
+/// The trust domain that policies can always use as an alias for the mesh's own.
 pub(super) const LOCAL_DOMAIN: &str = "cluster.local";
 
-/// How many times more memory a value may need as JSON.
+/// The factor by which a value's memory may grow when converted to JSON.
 pub(super) const JSON_FACTOR: usize = 8;
 /// The work charged for parsing a ConfigMap, whose aliases may expand to the limits of the YAML library.
 const CONFIG_MAP_STEPS: usize = 1_000_000;
@@ -22,18 +22,18 @@ pub(super) struct MeshConfig {
     pub root: String,
     /// The mesh's trust domain and its aliases.
     pub trust_domains: Vec<String>,
-    /// Whether it may hide services from namespaces that their own `exportTo` includes.
+    /// Whether the mesh configuration may hide services from namespaces that the services' own `exportTo` includes.
     pub hides_services: bool,
-    /// The proxies in front of the gateways.
+    /// The number of trusted proxies in front of the gateways.
     pub trusted_hops: u32,
     /// The addresses of OpenTelemetry tracing providers, by name.
     pub collectors: BTreeMap<String, Str>,
     pub default_collector: Option<String>,
-    /// By name.
+    /// External authorization providers by name.
     pub authorizers: BTreeMap<String, Provider>,
 }
 
-/// A value of the input as JSON, where whatever reads as a number or a Boolean is one. This does not consume it.
+/// Converts an input value to JSON without marking it as read. Scalars that look like numbers or booleans get those types.
 pub(super) fn json(node: &Node) -> Json {
     match &node.data {
         Data::Null => Json::Null,
@@ -156,10 +156,10 @@ impl MeshConfig {
                     let hops = value["gatewayTopology"]["numTrustedProxies"].as_u64();
                     self.trusted_hops = hops.and_then(|hops| hops.try_into().ok()).unwrap_or_default();
                     let topology = serde_json::json!({ "numTrustedProxies": self.trusted_hops });
-                    let is_carried = |(key, value): (&String, &serde_json::Value)| {
+                    let is_converted = |(key, value): (&String, &serde_json::Value)| {
                         key == "discoveryAddress" || (key == "gatewayTopology" && topology == *value)
                     };
-                    carried = value.as_object().is_some_and(|keys| keys.iter().all(is_carried));
+                    carried = value.as_object().is_some_and(|keys| keys.iter().all(is_converted));
                 }
                 "defaultServiceExportTo" | "discoverySelectors" => {
                     (self.hides_services, carried) = (true, false);

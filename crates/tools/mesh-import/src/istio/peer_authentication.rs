@@ -1,4 +1,4 @@
-//! PeerAuthentication: where callers without a proxy are admitted.
+//! Converts PeerAuthentication, which decides where plaintext callers are accepted.
 
 use super::{
     Converter, SECURITY,
@@ -16,7 +16,7 @@ use types::{Str, entry::PortSettings};
 #[derive(Clone)]
 struct Policy<'a> {
     object: &'a Object,
-    /// `None` inherits.
+    /// `None` if the mode is inherited.
     permissive: Option<bool>,
     ports: BTreeMap<u32, bool>,
 }
@@ -24,7 +24,7 @@ struct Policy<'a> {
 /// Whether a mode admits plaintext; `None` if it inherits.
 fn is_permissive(mtls: &Field<'_>) -> Option<bool> {
     match mtls.get("mode").word(&["UNSET", "STRICT", "PERMISSIVE", "DISABLE"]) {
-        _ if !mtls.is_carried() => Some(false),
+        _ if !mtls.is_converted() => Some(false),
         None | Some("UNSET") => None,
         Some(mode) => Some(mode != "STRICT"),
     }
@@ -35,7 +35,7 @@ fn mode(permissive: bool) -> Str {
 }
 
 impl<'a> Converter<'_, 'a> {
-    /// Returns the services that admit plaintext. `guarded` says that an extension or a token restricts access.
+    /// Returns the services that accept plaintext. `guarded` is set if an extension or JWT requirement restricts access.
     pub(super) fn peer_authentications(&mut self, guarded: bool) -> BTreeSet<Name> {
         let mut policies = Scoped::<Policy<'a>>::new();
         for object in self.by_age(SECURITY, "PeerAuthentication") {
@@ -57,7 +57,7 @@ impl<'a> Converter<'_, 'a> {
                 let further = self.further_services(&spec.get("selector"), "matchLabels", &scope);
                 policies.insert(further, &Policy { object, permissive: Some(false), ports: BTreeMap::new() });
             }
-            if !spec.is_carried() || scope.iter().any(|(_, whole)| !whole) {
+            if !spec.is_converted() || scope.iter().any(|(_, whole)| !whole) {
                 spec.differs("it may not apply to all pods of a service, so it admits no plaintext");
                 policy.permissive = restricts.then_some(false);
                 policy.ports.clear();
@@ -75,7 +75,8 @@ impl<'a> Converter<'_, 'a> {
         }
         let covered = self.covered(&policies);
         let plaintext = covered.into_iter().filter(|service| self.write_modes(service, &policies)).collect();
-        // proxy-defaults cannot apply intentions to plaintext, so it must not open a service that has any.
+        // Permissive mode in `proxy-defaults` cannot enforce intentions on plaintext, so it must not be used for a service that has
+        // intentions.
         let all = || policies.iter().flat_map(|(_, policies)| policies).map(|(policy, _)| policy);
         let is_open = !guarded
             && self.cx.objects(SECURITY, "AuthorizationPolicy").is_empty()
@@ -105,7 +106,7 @@ impl<'a> Converter<'_, 'a> {
     /// Returns whether the service admits plaintext on any port.
     fn write_modes(&mut self, service: &Name, policies: &Scoped<Policy<'a>>) -> bool {
         let mut applying: Vec<_> = policies.of_service(service).collect();
-        // What restricts some of the pods restricts the service.
+        // A policy that restricts some of the pods is applied to the whole service.
         let is_restricted = applying.iter().any(|(policy, whole)| !whole && policy.permissive == Some(false));
         applying.retain(|(_, whole)| *whole != is_restricted);
         let Some((first, _)) = applying.first() else { return false };
@@ -114,7 +115,7 @@ impl<'a> Converter<'_, 'a> {
         let known = self.cx.cluster.services.get(service).into_iter().flat_map(|known| &known.ports);
         match &known.map(|port| port.target).collect::<Vec<_>>()[..] {
             [Some(only)] => permissive = ports.remove(only).unwrap_or(permissive),
-            // The service's mode opens only its default port.
+            // A service-level permissive mode applies only to the default port.
             several if permissive => {
                 several.iter().flatten().for_each(|port| _ = ports.entry(*port).or_insert(true));
             }
@@ -122,7 +123,7 @@ impl<'a> Converter<'_, 'a> {
         }
         let admits = permissive || ports.values().any(|permissive| *permissive);
         self.declare_protocol(service, first.object);
-        // `strict` is written out, so that it replaces the result of an earlier import.
+        // Write `strict` explicitly, so that it overrides the result of an earlier import.
         let defaults = self.cx.entries.defaults(service, first.object);
         (defaults.mutual_tls_mode, defaults.plaintext_intentions) = (mode(permissive), permissive);
         defaults.ports = ports

@@ -2,12 +2,12 @@
 
 use super::route::{DerivedPort, Route};
 
-/// Where requests arrive.
+/// The scheme and port on which requests arrive.
 #[derive(Clone, Copy)]
 pub(super) struct Arrival {
-    /// `None` if the input does not show it.
+    /// Whether requests use TLS; `None` if unknown.
     pub tls: Option<bool>,
-    /// `None` if the input does not show it.
+    /// The port; `None` if unknown.
     pub port: Option<u32>,
 }
 
@@ -15,8 +15,8 @@ fn default_port(tls: bool) -> u32 {
     if tls { 443 } else { 80 }
 }
 
-/// Gives a redirect its derived port, unless the proxy chooses the same. That keeps the port in a request's `Host`, or uses none if the
-/// redirect replaces the host.
+/// Sets a redirect's derived port, unless it equals the proxy's default. By default the proxy keeps the port of the request's `Host`,
+/// or uses none if the redirect replaces the host.
 pub(super) fn derive_port(route: &mut Route<'_>, arrival: Arrival) {
     let (Some(derived), Some(redirect)) =
         (route.action.derived_port.take(), &mut route.action.settings.policy.redirect)

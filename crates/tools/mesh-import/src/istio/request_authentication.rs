@@ -21,11 +21,12 @@ use url::Url;
 pub(super) struct Issuer<'a> {
     pub field: Field<'a>,
     pub issuer: &'a str,
-    /// Its `jwt-provider` in the default namespace, where every service finds it; `None` if it has no keys.
+    /// The issuer's `jwt-provider`, written to the default namespace so that every service can use it. `None` if the issuer has no
+    /// keys.
     pub provider: Option<Str>,
-    /// Whether it sets request headers, which a client could forge where it does not act.
+    /// Whether the rule sets request headers, which a client could forge wherever the rule is not enforced.
     pub sets_headers: bool,
-    /// False if it applies to only some pods of the destination, or may not apply at all.
+    /// False if the rule applies to only some pods of the destination, or may not apply at all.
     pub covers_all_pods: bool,
 }
 
@@ -132,7 +133,7 @@ impl<'a> Converter<'_, 'a> {
         let sets_headers = provider.forwarding.is_some() || !provider.claims_to_headers.is_empty();
         // An unknown or malformed field may have restricted the tokens.
         rule.get("spaceDelimitedClaims").skip();
-        if provider.json_web_key_set.is_none() || issuer.is_empty() || !rule.is_carried() {
+        if provider.json_web_key_set.is_none() || issuer.is_empty() || !rule.is_converted() {
             rule.differs("no token of it is accepted: it needs an issuer, keys, and only known fields");
             return Issuer { field: rule, issuer, provider: None, sets_headers, covers_all_pods: true };
         }

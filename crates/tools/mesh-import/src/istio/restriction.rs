@@ -1,4 +1,4 @@
-//! The scope of a policy that restricts access. It includes whatever the input does not rule out.
+//! Computes the scope of a restricting policy conservatively, including every target that the input does not rule out.
 
 use super::{
     Converter,
@@ -16,7 +16,8 @@ use std::{
 };
 
 impl<'a> Converter<'_, 'a> {
-    /// Records the services that routes name and the input lacks. Call it before reading policies, which add guessed names.
+    /// Records the services that routes reference but the input does not define. Must run before reading policies, which add guessed
+    /// names.
     pub(super) fn note_unlisted_services(&mut self) {
         let external: BTreeSet<_> = self.hosts.values().filter_map(|host| host.service.as_ref()).collect();
         let named = self.services.iter().chain(&self.reached_whole);
@@ -25,14 +26,14 @@ impl<'a> Converter<'_, 'a> {
         self.unlisted = unlisted.cloned().collect();
     }
 
-    /// [`Self::scope`] with its [`Self::further_targets`].
+    /// Returns [`Self::scope`] plus [`Self::further_targets`].
     pub(super) fn restriction_scope(&mut self, selector: &Field<'a>, key: &str) -> Vec<(Target, bool)> {
         let mut scope = self.scope(selector, key);
         scope.extend(self.further_targets(selector, key, &scope));
         scope
     }
 
-    /// What a restriction must cover beyond its scope.
+    /// Returns the additional targets that a restricting policy may select, and must therefore also cover.
     pub(super) fn further_targets(
         &self,
         selector: &Field<'a>,
@@ -120,7 +121,8 @@ impl<'a> Converter<'_, 'a> {
         names.into_iter().map(|name| (Target::Service(name), false)).collect()
     }
 
-    /// The services that only routes name and that a selector may match. With an application's label, that is the one of that name.
+    /// Returns the services known only from routes that a selector may match. An application label limits this to the service of that
+    /// name.
     fn unlisted_for(&self, namespace: Option<&str>, labels: &Labels<'_>, field: &Field<'a>) -> Vec<Name> {
         let app = app_label(labels);
         if let Some((namespace, app)) = namespace.zip(app) {

@@ -26,13 +26,13 @@ impl Backend {
         Self { service, subset, weight: 1, request_headers: None, response_headers: None }
     }
 
-    /// Its estimated memory.
+    /// The estimated memory use.
     pub fn bytes(&self) -> usize {
         let text = self.service.namespace.len() + self.service.name.len() + self.subset.len();
         size_of::<Self>() + text + size(&self.request_headers) + size(&self.response_headers)
     }
 
-    /// A mirror to it, with its namespace spelled out.
+    /// Builds a mirror to this backend, with an explicit namespace.
     pub fn mirror(self) -> Mirror {
         let Name { namespace, name: service } = self.service;
         Mirror { service, namespace, service_subset: self.subset, ..Mirror::default() }
@@ -46,14 +46,14 @@ pub(crate) enum DerivedPort {
     Request,
 }
 
-/// What happens to a request.
+/// The action of a route.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Action {
     /// Empty if the proxy responds itself.
     pub backends: Vec<Backend>,
-    /// Everything but the service.
+    /// The destination settings, without the service.
     pub settings: RouteDestination,
-    /// How its redirect gets a port, until the listener or service is known.
+    /// The redirect's `derivePort`, pending until the listener or service is known.
     pub derived_port: Option<DerivedPort>,
 }
 
@@ -70,7 +70,7 @@ impl Action {
         Self { backends, settings, derived_port: None }
     }
 
-    /// Its estimated memory.
+    /// The estimated memory use.
     pub fn bytes(&self) -> usize {
         size(&self.settings) + self.backends.iter().map(Backend::bytes).sum::<usize>()
     }
@@ -83,7 +83,8 @@ impl Action {
         action
     }
 
-    /// Whether it keeps requests from the backends. Such a route may match more than it did, never less.
+    /// Whether the action blocks requests from reaching the backends. Conversion may widen a blocking route's match, but never narrow
+    /// it.
     pub fn blocks(&self) -> bool {
         let abort = self.settings.policy.fault.as_ref().and_then(|fault| fault.abort.as_ref());
         self.backends.is_empty() || abort.is_some_and(|abort| abort.percent == Some(Decimal::HUNDRED))
@@ -130,14 +131,14 @@ impl Action {
 /// One match and its action.
 #[derive(Clone)]
 pub(crate) struct Route<'a> {
-    /// The rule that it comes from.
+    /// The source rule.
     pub field: Field<'a>,
-    /// The position of that rule, from 1.
+    /// The 1-based position of the source rule.
     pub number: usize,
     pub http: RouteHttpMatch,
-    /// False if its exact path is only a part of a prefix.
+    /// False if the exact path was expanded from a prefix match.
     pub is_exact: bool,
-    /// Only at a gateway.
+    /// Used only for gateway routes.
     pub specificity: Specificity,
     /// Empty for all callers.
     pub callers: Vec<RouteCaller>,
@@ -145,14 +146,14 @@ pub(crate) struct Route<'a> {
 }
 
 impl<'a> Route<'a> {
-    /// Charges `count` copies of it. If this returns false, do not make them.
+    /// Charges the budget for `count` copies of the route. If this returns false, the caller must not make them.
     pub fn reserve(&self, count: usize) -> bool {
         let (object, own) = (self.field.object, size_of::<Self>() + self.field.path().len());
         object.work(1, 1)
             && object.reserve(count, own + size(&self.http) + size(&self.callers) + self.action.bytes())
     }
 
-    /// The steps of comparing its match with one condition of another.
+    /// The budget steps for comparing this route's match with one condition of another route.
     pub fn weight(&self) -> usize {
         1 + self.http.header.len()
             + self.http.query_param.len()
@@ -167,8 +168,8 @@ impl<'a> Route<'a> {
     }
 }
 
-/// The items of a rule's list of matches, each as `read` gives its alternatives. Without any, the rule has one that is absent.
-/// A match with a condition that is lost is left out, unless the rule `blocks` requests.
+/// Expands each of a rule's matches with `read`. For a rule without matches, `read` gets one absent field. A match with an
+/// unconvertible condition is dropped, unless the rule `blocks` requests.
 pub(crate) fn matches_of<'a, T>(
     rule: &Field<'a>,
     key: &str,
@@ -180,7 +181,7 @@ pub(crate) fn matches_of<'a, T>(
     if items.is_empty() {
         let is_misspelt =
             |(other, _): &(&str, _)| *other != key && other.to_ascii_lowercase().starts_with("ma");
-        if !blocks && (!list.is_carried() || rule.members().iter().any(is_misspelt)) {
+        if !blocks && (!list.is_converted() || rule.members().iter().any(is_misspelt)) {
             rule.differs("it is left out, because its matches cannot be read");
             return out;
         }
@@ -188,7 +189,7 @@ pub(crate) fn matches_of<'a, T>(
     }
     for item in items {
         let alternatives = read(&item);
-        match (item.is_carried() || alternatives.is_empty(), blocks) {
+        match (item.is_converted() || alternatives.is_empty(), blocks) {
             (true, _) => {}
             (false, true) => {
                 item.differs("it matches without the condition that is lost, so it stops more requests");
@@ -226,7 +227,7 @@ fn has_any_path(m: &RouteHttpMatch) -> bool {
     m.path_exact.is_empty() && m.path_regex.is_empty() && matches!(m.path_prefix.as_str(), "" | "/")
 }
 
-/// Text that every matching path starts with.
+/// Returns a literal prefix of every matching path.
 pub(super) fn path_start(m: &RouteHttpMatch) -> &str {
     if m.path_regex.is_empty() {
         return if m.path_exact.is_empty() { &m.path_prefix } else { &m.path_exact };
@@ -299,7 +300,7 @@ pub(crate) fn intersection(a: &RouteHttpMatch, b: &RouteHttpMatch) -> Option<Rou
 }
 
 impl<'a> Converter<'_, 'a> {
-    /// Reports a port that is not the one which the service's sidecar serves by default.
+    /// Reports a port that is not the default port of the service's sidecar.
     pub fn check_port(&self, service: &Name, field: &Field<'a>) {
         let ports = self.cx.cluster.services.get(service).map_or(&[][..], |service| &service.ports);
         if field.u32().is_some() && ports.len() > 1 {
@@ -307,7 +308,7 @@ impl<'a> Converter<'_, 'a> {
         }
     }
 
-    /// Defines a subset that no DestinationRule has, by the label `version`.
+    /// Defines a subset by the label `version` if no DestinationRule defines it.
     pub(super) fn require_subset(&mut self, backend: &Backend, field: &Field<'a>) {
         let Backend { service, subset, .. } = backend;
         if subset.is_empty() {
@@ -332,7 +333,8 @@ impl<'a> Converter<'_, 'a> {
         services.into_iter().filter_map(|service| self.protocol(service)).find(|protocol| *protocol != "tcp")
     }
 
-    /// Gives a route's services the protocol that a discovery chain needs all of them to have. Without it, the route answers 503.
+    /// Sets `protocol` on all of a route's services, as a discovery chain requires. If a backend has another protocol, the route
+    /// returns 503.
     pub(super) fn settle_route(&mut self, route: &mut Route<'a>, protocol: &'static str) {
         let field = &route.field;
         let mut differs = |service: &Name| self.settle_protocol(service, protocol, field.object) != protocol;
@@ -350,7 +352,7 @@ impl<'a> Converter<'_, 'a> {
         });
     }
 
-    /// The one backend of a TCP route: the heaviest.
+    /// Picks the highest-weighted backend, because a TCP route can have only one.
     pub fn tcp_backend(&mut self, backends: Vec<Backend>, field: &Field<'a>) -> Option<Backend> {
         let several = backends.len() > 1;
         let backend = backends.into_iter().rev().max_by_key(|backend| backend.weight)?;

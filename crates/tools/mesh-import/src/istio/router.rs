@@ -22,7 +22,7 @@ pub(crate) enum Router<'a> {
         routes: Vec<Route<'a>>,
         /// The protocol if no Service declares one.
         protocol: &'static str,
-        /// Whether the routes are in force for every caller, so that other requests get 404.
+        /// Whether the routes apply to every caller, so that unmatched requests get 404.
         complete: bool,
     },
     Tcp(Field<'a>, Backend),
@@ -34,7 +34,7 @@ impl Route<'_> {
     }
 }
 
-/// A service as the entry `from` names it: its name and namespace, both empty for itself.
+/// Returns the name and namespace with which the entry `from` references `service`. Both are empty for a self-reference.
 fn relative(service: &Name, from: &Name) -> (Str, Str) {
     match service == from {
         true => Default::default(),
@@ -105,7 +105,7 @@ impl<'a> Converter<'_, 'a> {
         }
         self.cx.entries.router(service, origin).unmatched = if complete { 404 } else { 0 };
         for mut route in routes {
-            // Each split is compared with those before it.
+            // Charge for comparing each split with all earlier ones.
             if !route.field.object.work(route.action.backends.len().pow(2), LOOKUP_STEPS) {
                 break;
             }
@@ -145,7 +145,7 @@ impl<'a> Converter<'_, 'a> {
                 self.cx.entries.splitter(service, origin).splits = splits(backends, service);
             }
             _ => {
-                // A service of its own needs no field that Consul lacks.
+                // Prefer a synthetic service with a splitter, which needs no Praetor-only field.
                 let name = Name::new(&origin.namespace, &format!("{}-split-{}", origin.name, route.number));
                 let shares = splits(backends, &name);
                 let is_usable = match self.cx.entries.get(EntryKind::ServiceSplitter, &name) {

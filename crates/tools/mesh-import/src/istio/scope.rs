@@ -25,7 +25,7 @@ impl Target {
     }
 }
 
-/// Items by what they apply to. The flag is false if an item applies to only some of the target's pods, or may not apply at all.
+/// Items indexed by target. The flag is false if an item applies to only some of the target's pods, or may not apply at all.
 pub(super) struct Scoped<T>(BTreeMap<Target, Vec<(T, bool)>>);
 
 impl<T: Clone> Scoped<T> {
@@ -44,7 +44,7 @@ impl<T: Clone> Scoped<T> {
         self.0.get(target).map_or(&[], Vec::as_slice)
     }
 
-    /// The items for all of a namespace, its own before the mesh's.
+    /// Returns the namespace-wide items, followed by the mesh-wide items.
     pub fn of_namespace(&self, namespace: &str) -> impl Iterator<Item = &(T, bool)> + use<'_, T> {
         self.at(&Target::Namespace(namespace.to_owned())).iter().chain(self.at(&Target::Mesh))
     }
@@ -54,7 +54,7 @@ impl<T: Clone> Scoped<T> {
         self.at(&Target::Service(service.clone())).iter().chain(self.of_namespace(&service.namespace))
     }
 
-    /// The items for a gateway. Those of its namespaces must have been inserted with a [`Converter::restriction_scope`].
+    /// Returns the items for a gateway. Namespace-wide items are included only if inserted with a [`Converter::restriction_scope`].
     pub fn of_gateway(&self, index: usize) -> impl Iterator<Item = &(T, bool)> + use<'_, T> {
         self.at(&Target::Gateway(index)).iter().chain(self.at(&Target::Mesh))
     }
@@ -95,7 +95,8 @@ impl<'a> Converter<'_, 'a> {
             .collect()
     }
 
-    /// The known services that any of the items applies to. This charges a visit of the items for each service, namespace and gateway.
+    /// Returns the known services that any item applies to. Charges the budget for visiting the items once per service, namespace and
+    /// gateway.
     pub(super) fn covered<T: Clone>(&self, items: &Scoped<T>) -> BTreeSet<Name> {
         let services = |(target, _): (&Target, _)| match target {
             Target::Service(service) => vec![service.clone()],
@@ -113,12 +114,12 @@ impl<'a> Converter<'_, 'a> {
         if self.cx.budget.spend(Cost::work(visits, LOOKUP_STEPS)) { covered } else { BTreeSet::new() }
     }
 
-    /// What a policy with `selector.matchLabels` or `targetRefs` applies to.
+    /// Returns the targets of a policy with `selector.matchLabels` or `targetRefs`.
     pub(super) fn policy_scope(&mut self, object: &'a Object) -> Vec<(Target, bool)> {
         self.scope(&object.spec().get("selector"), "matchLabels")
     }
 
-    /// What an object applies to, by its `targetRefs` or by the labels under `key` of its selector.
+    /// Returns an object's targets, from its `targetRefs` or from the labels under `key` in its selector.
     pub(super) fn scope(&mut self, selector: &Field<'a>, key: &str) -> Vec<(Target, bool)> {
         let object = selector.object;
         if !object.work(self.gateways.len() + 1, LOOKUP_STEPS) {
@@ -132,7 +133,7 @@ impl<'a> Converter<'_, 'a> {
             let targets = references.flat_map(|reference| self.referenced(reference, &wide));
             targets.take_while(|_| object.reserve(1, ITEM_BYTES)).collect()
         } else if labels.is_empty() {
-            vec![(wide, selector.is_carried() && object.spec().get("targetRefs").is_carried())]
+            vec![(wide, selector.is_converted() && object.spec().get("targetRefs").is_converted())]
         } else {
             self.selected(selector, &labels, namespace, wide)
         };
@@ -192,7 +193,7 @@ impl<'a> Converter<'_, 'a> {
         let whole = labels.len() == 1;
         let target = |namespace: &String| {
             let service = Name::new(namespace, app);
-            // A Service of that name in the input has other pods, so the policy must not open it.
+            // If the input has a Service of that name, it selects other pods, so the policy must not grant access to it.
             let whole = whole && !cluster.services.contains_key(&service);
             (Target::Service(service), whole)
         };

@@ -18,7 +18,7 @@ use types::{
     entry::{ApiGatewayListener, ApiGatewayTls, EntryBody, EntryKind, HttpRedirect, ResourceReference},
 };
 
-/// The position of each Gateway object's API gateway.
+/// The index of the API gateway for each Gateway object.
 pub(super) type Servers = BTreeMap<Name, usize>;
 
 const PROTOCOLS: [&str; 10] =
@@ -34,7 +34,7 @@ fn tls_version(field: &Field<'_>) -> Str {
         .unwrap_or_default()
 }
 
-/// The IANA name of a cipher suite that OpenSSL calls, for example, `ECDHE-RSA-AES128-GCM-SHA256`.
+/// Converts an OpenSSL cipher suite name, such as `ECDHE-RSA-AES128-GCM-SHA256`, to its IANA name.
 fn cipher_suite(name: &str) -> Option<Str> {
     let exchanges = [("ECDHE-ECDSA-", "ECDHE_ECDSA"), ("ECDHE-RSA-", "ECDHE_RSA"), ("", "RSA")];
     let (rest, exchange) =
@@ -146,7 +146,7 @@ impl<'a> Converter<'_, 'a> {
             }
             mode => entry.tls = self.server_tls(gateway, &tls, mode),
         }
-        if !server.is_carried() {
+        if !server.is_converted() {
             server.differs("the listener is left out, because one of its settings is lost");
             return None;
         }
@@ -166,7 +166,7 @@ impl<'a> Converter<'_, 'a> {
             max_version: tls_version(&tls.get("maxProtocolVersion")),
             ..ApiGatewayTls::default()
         };
-        // TLS 1.3 has no choice of suites.
+        // Cipher suites are not configurable for TLS 1.3.
         let suites = tls.get("cipherSuites");
         let names = suites.strings();
         if out.min_version != "TLSv1_3" {
@@ -248,10 +248,10 @@ impl<'a> Converter<'_, 'a> {
         let mut action = Action::default();
         action.settings.policy.redirect =
             Some(HttpRedirect { scheme: "https".into(), ..HttpRedirect::default() });
-        let binding = |(place, listener): (usize, &Listener<'a>)| {
+        let binding = |(listener_index, listener): (usize, &Listener<'a>)| {
             let route = Route::new(&listener.field, 1, Default::default(), action.clone());
             let hosts = listener.hosts.iter().map(|(_, host)| host.clone()).collect();
-            (listener.field.object, Binding::new(self.gateways.len(), Some(place), hosts, vec![route]))
+            (listener.field.object, Binding::new(self.gateways.len(), Some(listener_index), hosts, vec![route]))
         };
         let bindings: Vec<_> = gateway.listeners.iter().enumerate().skip(first).map(binding).collect();
         self.gateways.push(gateway);

@@ -27,7 +27,7 @@ fn has_instances(object: &Object) -> bool {
     spec.get("workloadSelector").exists() || spec.get("endpoints").items().iter().any(is_other)
 }
 
-/// An address without its prefix length, if that covers one host.
+/// Strips the prefix length from a single-host CIDR. Returns `None` for a wider range.
 fn single_address(text: &str) -> Option<Str> {
     let (address, length) = text.split_once('/').unwrap_or((text, ""));
     let whole = if address.parse::<IpAddr>().ok()?.is_ipv4() { "32" } else { "128" };
@@ -87,7 +87,8 @@ impl<'a> Converter<'_, 'a> {
         self.cx.host(host, &entry.namespace).filter(|name| self.cx.cluster.services.contains_key(name))
     }
 
-    /// The name of the destination for each port. A Service keeps its name, so that it does not get the ServiceEntry's policies.
+    /// Returns the destination name for each port. Avoids the names of Services, which would otherwise get the ServiceEntry's
+    /// policies.
     fn port_names(&self, object: &'a Object) -> Vec<(Name, Field<'a>)> {
         let ports = object.spec().get("ports").items();
         let name = |port: &Field<'_>| {
@@ -212,7 +213,8 @@ impl<'a> Converter<'_, 'a> {
         Some(Written { object, name, protocol, destination, has_policy })
     }
 
-    /// `wanted`, with a number if it is taken. A policy may have named the destination already, so intentions do not take a name.
+    /// Returns `wanted`, with a numeric suffix if it is taken. Existing intentions are not a conflict, because a policy may already
+    /// target this destination.
     fn destination_name(&self, wanted: &Name) -> Name {
         self.numbered(wanted, |name| match self.cx.entries.get(EntryKind::ServiceDefaults, name) {
             Some(EntryBody::ServiceDefaults(other)) if other.destination.is_some() => true,
@@ -224,7 +226,8 @@ impl<'a> Converter<'_, 'a> {
         })
     }
 
-    /// Intentions also govern destinations: admits the namespaces that see the ServiceEntry, whatever `*` says.
+    /// Adds intentions that allow the namespaces that the ServiceEntry is exported to. Wildcard intentions would otherwise apply to
+    /// the destination.
     fn admit_callers(&mut self, name: &Name, exported: Option<&[&str]>, object: &'a Object) {
         let has = |name: &Name| self.cx.entries.get(EntryKind::ServiceIntentions, name).is_some();
         if has(name) || (exported.is_none() && !has(&Name::new(&name.namespace, "*"))) {

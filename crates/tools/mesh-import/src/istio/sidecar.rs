@@ -1,4 +1,4 @@
-//! Sidecar: what the proxies of a workload may call.
+//! Converts the Sidecar resource, which limits the destinations of a workload.
 
 use super::{
     Converter, NETWORKING,
@@ -13,7 +13,7 @@ use types::entry::{EntryBody, EntryKind, MESH_NAME};
 /// The annotation that hides a Service from other namespaces.
 const EXPORT_TO: &str = "networking.istio.io/exportTo";
 
-/// What the Sidecars say about the destinations of callers.
+/// The egress restrictions of all Sidecar resources.
 #[derive(Default)]
 pub(super) struct Egress<'a> {
     root: String,
@@ -33,7 +33,7 @@ impl Egress<'_> {
         self.is_mesh_restricted || self.restricted.contains(namespace)
     }
 
-    /// At most how many patterns [`Self::shows`] compares with a host.
+    /// An upper bound on the number of patterns that [`Self::shows`] compares with a host.
     pub fn patterns(&self, namespace: &str) -> usize {
         [namespace, &self.root]
             .iter()
@@ -67,7 +67,7 @@ fn is_registry_only(sidecar: &Object) -> Option<bool> {
 }
 
 impl<'a> Converter<'_, 'a> {
-    /// Reads the hosts that callers see. Only intentions could limit them to those, so each restriction is reported.
+    /// Reads the egress hosts of Sidecars. Each restriction is reported, because only intentions could enforce it.
     pub(super) fn egress(&self) -> Egress<'a> {
         let sidecars = self.cx.objects(NETWORKING, "Sidecar");
         let mut out = Egress { root: self.config.root.clone(), ..Egress::default() };
@@ -87,7 +87,7 @@ impl<'a> Converter<'_, 'a> {
                     ),
                 }
             }
-            if !lists.is_empty() || !spec.get("egress").is_carried() {
+            if !lists.is_empty() || !spec.get("egress").is_converted() {
                 out.hosts.entry(namespace).or_default().push(patterns);
                 out.overriding.extend((!spec.get("workloadSelector").exists()).then_some(namespace));
             }

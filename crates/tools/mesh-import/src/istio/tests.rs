@@ -151,7 +151,7 @@ fn a_gateway_keeps_the_order_of_routes() {
     ));
     assert_eq!(each(&import.json("http-route", "web")["Rules"], "/Priority"), json!([2, 1]));
     assert!(import.is_equivalent(), "{:?}", import.notes);
-    // Without priorities, the longer path would pass the rule that blocks.
+    // Without priorities, the longer path would bypass the blocking rule.
     let mut import = import;
     let objects: String = import.render(crate::Format::Crd).into_iter().map(|file| file.text).collect();
     assert!(!objects.contains("protocol: HTTP") && !import.is_equivalent(), "{objects}");
@@ -499,7 +499,7 @@ fn a_service_entry_is_copied_to_the_restricted_namespaces_that_see_it() {
 
 #[test]
 fn a_redirect_gets_its_derived_port() {
-    // The port in the redirect, or the one that Envoy then takes from the request.
+    // The redirect's explicit port, or else the port that Envoy takes from the request.
     let effective = |redirect: &Json, request: u64| {
         let default = if redirect["Scheme"] == "https" { 443 } else { 80 };
         let implied = if redirect["Host"].is_string() || request == 80 { default } else { request };

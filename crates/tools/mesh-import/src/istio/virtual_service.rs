@@ -1,4 +1,4 @@
-//! VirtualService: where its routes apply, between services and at gateways.
+//! Converts VirtualService routes, both between services and at gateways.
 
 use super::{
     Converter, NETWORKING, exported_to,
@@ -23,11 +23,11 @@ use types::entry::RouteCaller;
 #[derive(Clone, Default)]
 pub(super) struct Audience<'a> {
     port: Option<(u32, Field<'a>)>,
-    /// They replace those of the VirtualService.
+    /// The match's gateways, which override the VirtualService's.
     gateways: Vec<Option<Name>>,
     labels: Labels<'a>,
     namespace: Option<&'a str>,
-    /// A condition that cannot be decided counts as met.
+    /// Whether a condition that cannot be evaluated counts as met.
     lenient: bool,
 }
 
@@ -57,12 +57,12 @@ impl<'a> Audience<'a> {
         }
     }
 
-    /// The number of its gateways and labels.
+    /// Returns the number of gateway and label conditions.
     pub fn conditions(&self) -> usize {
         self.gateways.len() + self.labels.len()
     }
 
-    /// Its estimated memory.
+    /// The estimated memory use.
     pub fn bytes(&self) -> usize {
         let text: usize = self.labels.iter().map(|(key, value)| key.len() + value.len()).sum();
         size_of::<Self>() + 2 * ITEM_BYTES * self.conditions() + text
@@ -87,7 +87,7 @@ impl<'a> Audience<'a> {
         })
     }
 
-    /// Whether it applies on all of these ports. `ports` is empty if they are unknown.
+    /// Whether the match applies on all of `ports`, which is empty if the ports are unknown.
     fn holds_on(&self, ports: &[u32]) -> bool {
         let Some((wanted, field)) = &self.port else { return true };
         if !ports.is_empty() && ports.iter().all(|port| port == wanted) {
@@ -110,7 +110,8 @@ impl<'a> Audience<'a> {
         applies && self.holds_on(Some(port).filter(|port| *port != 0).as_slice())
     }
 
-    /// The callers within the namespaces that the VirtualService is exported to: empty for all, `None` for none.
+    /// Returns the matching callers in the namespaces that the VirtualService is exported to. An empty list means all callers, and
+    /// `None` means no callers.
     fn callers(&self, exported: Option<&[&str]>) -> Option<Vec<RouteCaller>> {
         if !self.gateways.is_empty() && !self.gateways.contains(&None) {
             return None;
@@ -149,7 +150,7 @@ struct VirtualService<'a> {
 }
 
 impl VirtualService<'_> {
-    /// Charges deciding which routes apply at one host or listener, at `steps` for each condition.
+    /// Charges the budget for selecting the routes of one host or listener, at `steps` per condition.
     fn visit(&self, steps: usize) -> bool {
         let audiences = self
             .http
@@ -164,7 +165,7 @@ impl VirtualService<'_> {
 impl<'a> Converter<'_, 'a> {
     pub(super) fn virtual_services(&mut self, servers: &Servers) {
         let mut objects = self.by_age(NETWORKING, "VirtualService");
-        // For a caller, one that is exported to its namespace precedes the public ones.
+        // A VirtualService exported to the caller's namespace takes precedence over globally exported ones.
         objects.sort_by_key(|object| exported_to(object).is_none());
         let (delegates, roots): (Vec<_>, Vec<_>) =
             objects.into_iter().partition(|object| object.spec().get("hosts").items().is_empty());
@@ -175,7 +176,7 @@ impl<'a> Converter<'_, 'a> {
             let service = VirtualService { object, exported: exported_to(object), http, streams };
             let list = spec.get("gateways");
             let mut targets: BTreeSet<_> = gateways(&list).into_iter().collect();
-            if targets.is_empty() && list.is_carried() {
+            if targets.is_empty() && list.is_converted() {
                 targets.insert(None);
             }
             let mut bindings = Vec::new();
@@ -201,7 +202,7 @@ impl<'a> Converter<'_, 'a> {
             }
             self.write_http_routes(object, bindings, "http");
         }
-        for object in delegates.into_iter().filter(|object| !object.spec().get("http").is_carried()) {
+        for object in delegates.into_iter().filter(|object| !object.spec().get("http").is_converted()) {
             object
                 .spec()
                 .differs("it has no hosts, so only a VirtualService that delegates to it gives it effect");
@@ -257,7 +258,7 @@ impl<'a> Converter<'_, 'a> {
             if !object.has_room(namespaces * audience.bytes()) || !object.work(1, 1) {
                 return None;
             }
-            // One copy here, and one in the router.
+            // Charge for two copies of the route: one here and one in the router.
             Some(Route { callers: callers(audience)?, ..route.clone() }).filter(|route| route.reserve(2))
         };
         let mut own: Vec<_> = source.http.iter().filter_map(route).collect();
@@ -337,7 +338,7 @@ impl<'a> Converter<'_, 'a> {
         };
         let hosts: Vec<String> = spec.get("hosts").strings().into_iter().map(qualified).collect();
         let (before, mut streams) = (out.len(), Vec::new());
-        for (place, listener) in gateway.listeners_of(reference) {
+        for (listener_index, listener) in gateway.listeners_of(reference) {
             let names: usize =
                 source.streams.iter().map(|stream| stream.server_names.as_ref().map_or(1, Vec::len)).sum();
             let patterns = listener.hosts.len() + hosts.len();
@@ -361,7 +362,7 @@ impl<'a> Converter<'_, 'a> {
                 routes.iter_mut().for_each(|route| derive_port(route, arrival));
                 object.reserve(1, host_bytes);
                 out.extend(
-                    (!routes.is_empty()).then(|| Binding::new(index, Some(place), hosts.clone(), routes)),
+                    (!routes.is_empty()).then(|| Binding::new(index, Some(listener_index), hosts.clone(), routes)),
                 );
             }
             for stream in &source.streams {
@@ -376,7 +377,7 @@ impl<'a> Converter<'_, 'a> {
                     && holds(&stream.audience)
                     && object.reserve(1, host_bytes)
                 {
-                    streams.push((place, stream, names, protocol));
+                    streams.push((listener_index, stream, names, protocol));
                 }
             }
         }
@@ -384,12 +385,12 @@ impl<'a> Converter<'_, 'a> {
             spec.get("gateways")
                 .differs(format!("no listener of Gateway {reference} takes any of its routes"));
         }
-        for (place, stream, names, protocol) in streams {
+        for (listener_index, stream, names, protocol) in streams {
             if !object.work(stream.backends.len(), LOOKUP_STEPS) {
                 return;
             }
             let names = if protocol == Protocol::Passthrough { names } else { Vec::new() };
-            self.write_tcp_route(&stream.field, (index, place), names, stream.backends.clone());
+            self.write_tcp_route(&stream.field, (index, listener_index), names, stream.backends.clone());
         }
     }
 }

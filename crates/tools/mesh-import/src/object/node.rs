@@ -10,7 +10,7 @@ pub(crate) const NODE_BYTES: usize = 48;
 pub(super) enum Mark {
     #[default]
     Unread,
-    /// Its children answer for themselves.
+    /// A container that was visited. Its children have their own marks.
     Entered,
     Consumed,
     /// Reported as lost.
@@ -36,7 +36,7 @@ pub(crate) enum Data {
 }
 
 impl Data {
-    /// A map with the first member of each key.
+    /// Builds a map. For duplicate keys, the first member wins.
     pub fn map(mut members: Vec<(Str, Node)>) -> Self {
         members.sort_by(|a, b| a.0.cmp(&b.0));
         members.dedup_by(|later, first| later.0 == first.0);
@@ -55,20 +55,20 @@ impl Node {
         Self { data, line, mark: Cell::default() }
     }
 
-    /// A member, without marking anything.
+    /// Returns a member without marking it as read.
     pub fn peek(&self, key: &str) -> Option<&Self> {
         let Data::Map(map) = &self.data else { return None };
         let index = map.binary_search_by(|(other, _)| other.as_str().cmp(key)).ok()?;
         Some(&map[index].1).filter(|node| !matches!(node.data, Data::Null))
     }
 
-    /// Its text, without marking anything.
+    /// Returns a scalar's text without marking it as read.
     pub fn text(&self) -> Option<&str> {
         let Data::Text(text) = &self.data else { return None };
         Some(text)
     }
 
-    /// Its estimated memory.
+    /// The estimated memory use.
     pub fn bytes(&self) -> usize {
         NODE_BYTES
             + match &self.data {
@@ -81,7 +81,7 @@ impl Node {
             }
     }
 
-    /// Exempts it from the report of unread fields.
+    /// Marks the node as read, which excludes it from the report of unread fields.
     pub fn consume(&self) {
         self.mark.set(Mark::Consumed);
     }
@@ -90,10 +90,10 @@ impl Node {
         matches!(&self.data, Data::Null) || matches!(&self.data, Data::List(items) if items.is_empty())
     }
 
-    pub(super) fn is_carried(&self) -> bool {
+    pub(super) fn is_converted(&self) -> bool {
         match (self.mark.get(), &self.data) {
-            (Mark::Entered, Data::List(items)) => items.iter().all(Self::is_carried),
-            (Mark::Entered, Data::Map(map)) => map.iter().all(|(_, node)| node.is_carried()),
+            (Mark::Entered, Data::List(items)) => items.iter().all(Self::is_converted),
+            (Mark::Entered, Data::Map(map)) => map.iter().all(|(_, node)| node.is_converted()),
             (Mark::Unread, _) => self.is_blank(),
             (mark, _) => mark != Mark::Dropped,
         }

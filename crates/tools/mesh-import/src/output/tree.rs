@@ -6,7 +6,7 @@ use types::{
     entry::{EntryBody, Sink, Value},
 };
 
-/// Fields whose keys are data.
+/// Map fields with user-defined keys.
 const MAPS: [&str; 7] = ["Subsets", "Failover", "Add", "Set", "Meta", "Tags", "To"];
 /// Durations that the API shows as nanoseconds.
 const NANOSECONDS: [&str; 9] = [
@@ -73,7 +73,7 @@ impl Tree {
         Builder::build(|builder| value.show(builder))
     }
 
-    /// As JSON, with the names of fields spelled by `rename`.
+    /// Converts to JSON, applying `rename` to field names.
     pub fn to_json(&self, rename: fn(&str) -> String) -> Json {
         match self {
             Self::Scalar(value) => value.clone(),

@@ -7,7 +7,7 @@ use config::{
     text::{self, Data, Node},
 };
 
-/// What a configuration is checked with.
+/// The host context for checking a configuration.
 pub struct Machine<'a> {
     /// The host, as the resolver sees it.
     pub env: &'a Env<'a>,
@@ -25,7 +25,7 @@ pub fn files(mut sources: Sources, machine: &Machine<'_>) -> Vec<Finding> {
     }
     let located = |severity, message: &str, file: Option<&str>| locate(&keys, severity, message, file);
     let mut findings = Vec::new();
-    // The resolver stops at the first file that it cannot read, so that file is taken out to reach the others.
+    // The resolver stops at the first unreadable file, so remove that file and retry to check the others.
     let built = loop {
         let built = config::build(&sources, machine.env);
         let (name, message) = match &built {
@@ -37,7 +37,7 @@ pub fn files(mut sources: Sources, machine: &Machine<'_>) -> Vec<Finding> {
         let SourceText { name, .. } = sources.files.remove(at);
         findings.extend(list_items(&message).map(|item| located(Severity::Error, item, Some(&name))));
     };
-    // What is left without those files is not the agent's configuration.
+    // Stop if any file was unreadable, because the remaining configuration is incomplete.
     if !findings.is_empty() {
         return findings;
     }
@@ -48,7 +48,7 @@ pub fn files(mut sources: Sources, machine: &Machine<'_>) -> Vec<Finding> {
         }
     };
     let Built { config, mut warnings } = built;
-    // An agent starts despite these, and then cannot join or sign.
+    // These errors do not stop an agent from starting, but it then cannot join or sign certificates.
     let mut errors: Vec<_> =
         config::auto_join::problems(&config).into_iter().map(|problem| problem.message).collect();
     let primary = ["", config.node.datacenter.as_str()].contains(&config.node.primary_datacenter.as_str());
@@ -57,9 +57,9 @@ pub fn files(mut sources: Sources, machine: &Machine<'_>) -> Vec<Finding> {
         Err(e) => errors.push(format!("connect.ca_provider: {e}")),
     }
     unsupported(&config, &mut errors);
-    // Startup stops at its first error, which may be the one above.
+    // Add the first startup error, unless it duplicates the cipher suite error above.
     errors.extend((machine.startup)(&config).err().filter(|error| !error.contains("CBC suites")));
-    // Every server logs how it bootstraps, in Consul too.
+    // Drop the bootstrap warnings, which every server logs, in Consul too.
     warnings.retain(|warning| !warning.to_lowercase().starts_with("bootstrap"));
     findings.extend(errors.iter().map(|error| located(Severity::Error, error, None)));
     findings.extend(warnings.iter().map(|warning| located(Severity::Warning, warning, None)));
@@ -75,7 +75,7 @@ fn unsupported(config: &RuntimeConfig, errors: &mut Vec<String>) {
     }
 }
 
-/// The items of "2 errors occurred: * … * …", or the message itself.
+/// Splits a message such as "2 errors occurred: * … * …" into its items. Any other message is one item.
 fn list_items(message: &str) -> impl Iterator<Item = &str> {
     message.split("\n\t* ").skip(usize::from(message.contains("\n\t* ")))
 }
@@ -106,7 +106,7 @@ fn locate(keys: &[Key], severity: Severity, message: &str, file: Option<&str>) -
     let lower = message.to_lowercase();
     let words =
         lower.split(|c: char| !c.is_alphanumeric() && !matches!(c, '_' | '.')).map(|w| w.trim_matches('.'));
-    // A plain word such as "server" is a key only in quotes.
+    // A plain word such as "server" counts as a configuration key only if the message quotes it.
     let mut names = words.filter(|word| {
         word.contains(['_', '.'])
             || lower.contains(&format!("'{word}'"))

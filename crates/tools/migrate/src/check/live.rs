@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use types::API_LEVEL;
 
-/// Where `/v1/agent/self` shows settings that Praetor may not support, and their configuration keys.
+/// Settings that Praetor may not support, each with its path in `/v1/agent/self` and its configuration key.
 const SETTINGS: [(&str, &str); 13] = [
     ("/RetryJoinLAN", "retry_join"),
     ("/RetryJoinWAN", "retry_join_wan"),
@@ -32,14 +32,14 @@ const SETTINGS: [(&str, &str); 13] = [
     ("/HTTPMaxHeaderBytes", "http_config.max_header_bytes"),
 ];
 
-/// Judges one response.
+/// Checks one API response.
 type Check<'a> = &'a dyn Fn(&Value) -> Vec<Finding>;
 
 fn unreadable(subject: &str, why: impl std::fmt::Display) -> Finding {
     Finding::new(Severity::Error, subject, format!("not checked: {why}"))
 }
 
-/// Checks the cluster of an agent, and that agent's settings. What the token cannot read is an error finding.
+/// Checks the cluster of an agent, and that agent's settings. Data that the token cannot read is reported as an error.
 ///
 /// # Errors
 /// The agent cannot be reached, or does not accept the token.
@@ -78,7 +78,7 @@ pub async fn cluster(cluster: &Cluster, machine: &Machine<'_>, now_ms: u64) -> R
         match read(cluster, &profile, group, &selection).await {
             Ok((listing, _)) => {
                 if listing.filtered {
-                    findings.push(unreadable(group.name(), "ACLs hide some from the token"));
+                    findings.push(unreadable(group.name(), "ACLs hide some objects from the token"));
                 }
                 let count = plural(listing.objects.values().filter(|o| !is_agent(o)).count(), "object");
                 findings.push(Finding::new(Severity::Info, group.name(), format!("{count} checked")));

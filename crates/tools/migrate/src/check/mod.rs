@@ -1,4 +1,4 @@
-//! `migrate check`: what would differ or not work in Praetor. Verdicts come from the validators that an agent uses.
+//! `migrate check`: reports what would differ or fail in Praetor, using the agent's own validators.
 
 mod files;
 mod live;
@@ -10,15 +10,15 @@ pub use live::cluster;
 use crate::{cluster::one_line, copy::report::plural};
 use serde::Serialize;
 
-/// How much a finding matters.
+/// The severity of a finding.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// It does not work, or could not be checked.
+    /// The setting or object does not work, or could not be checked.
     Error,
-    /// It works differently.
+    /// The setting or object works differently.
     Warning,
-    /// A fact to plan for.
+    /// Information for planning the migration.
     Info,
 }
 
@@ -26,17 +26,17 @@ pub enum Severity {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Finding {
-    /// How much it matters.
+    /// The severity.
     pub severity: Severity,
-    /// The configuration file, if it concerns one.
+    /// The configuration file, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<String>,
-    /// The line in that file.
+    /// The line in the configuration file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub line: Option<u32>,
     /// The configuration key or the object.
     pub subject: String,
-    /// What differs.
+    /// A description of the difference.
     pub message: String,
 }
 
@@ -52,11 +52,11 @@ impl Finding {
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Summary {
-    /// How many findings are errors.
+    /// The number of errors.
     pub errors: usize,
-    /// How many are warnings.
+    /// The number of warnings.
     pub warnings: usize,
-    /// All of them.
+    /// All findings.
     pub findings: Vec<Finding>,
 }
 
@@ -78,8 +78,8 @@ impl std::fmt::Display for Summary {
                 Severity::Info => "info",
             };
             let line = line.map(|line| format!(":{line}")).unwrap_or_default();
-            let place = file.as_ref().map(|file| format!("{file}{line}: ")).unwrap_or_default();
-            writeln!(f, "{severity:8}{place}{subject}: {message}")?;
+            let location = file.as_ref().map(|file| format!("{file}{line}: ")).unwrap_or_default();
+            writeln!(f, "{severity:8}{location}{subject}: {message}")?;
         }
         write!(f, "{}, {}", plural(self.errors, "error"), plural(self.warnings, "warning"))
     }

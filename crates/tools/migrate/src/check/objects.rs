@@ -1,4 +1,4 @@
-//! Puts a cluster's objects through the validators of Praetor's servers.
+//! Validates a cluster's objects as Praetor's servers would.
 
 use super::{Finding, Severity};
 use crate::{
@@ -26,24 +26,24 @@ pub(super) fn check(listing: &Listing, route: &Route<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut entries = Vec::new();
     for (id, object) in listing.objects.iter().filter(|(_, object)| !crate::shape::is_agent(object)) {
-        let mut found = |severity, text: &str| findings.push(Finding::new(severity, id, text));
+        let mut report = |severity, text: &str| findings.push(Finding::new(severity, id, text));
         match object.hold.clone().or_else(|| route.hold(id, object)) {
-            Some(Hold::Skip(why)) => found(Severity::Info, &format!("`migrate copy` skips it: {why}")),
-            Some(Hold::Refuse(why)) => found(Severity::Error, &why),
+            Some(Hold::Skip(reason)) => report(Severity::Info, &format!("`migrate copy` skips it: {reason}")),
+            Some(Hold::Refuse(reason)) => report(Severity::Error, &reason),
             None => match validate(id, object, listing, &mut entries) {
-                Ok(warnings) => warnings.iter().for_each(|warning| found(Severity::Warning, warning)),
-                Err(why) => found(Severity::Error, &why),
+                Ok(warnings) => warnings.iter().for_each(|warning| report(Severity::Warning, warning)),
+                Err(reason) => report(Severity::Error, &reason),
             },
         }
     }
-    // With some entries hidden, valid ones would seem to lack what they need.
+    // Skip cross-entry validation if ACLs hid some entries, because valid entries would appear to lack their dependencies.
     if !listing.filtered {
-        findings.extend(combine(entries));
+        findings.extend(validate_together(entries));
     }
     findings
 }
 
-/// Returns warnings. A valid config entry is added to `entries`, to be checked against the others.
+/// Validates an object and returns its warnings. A valid config entry is added to `entries` for cross-entry validation.
 fn validate<'a>(
     id: &'a Id,
     object: &Object,
@@ -77,7 +77,7 @@ fn validate<'a>(
         Kind::BindingRule => {
             let rule = request::binding_rule(&bytes(object), &tenancy).map_err(message)?;
             let parent = object.needs.first().and_then(|need| listing.objects.get(need));
-            // An invalid method has its own finding.
+            // An invalid auth method is reported separately.
             let parent = parent.and_then(|parent| method(parent).ok());
             if let Some(parent) = parent.filter(|parent| Logins::check_stored(parent, &[]).is_ok()) {
                 Logins::check_stored(&parent, &[rule]).map_err(message)?;
@@ -86,15 +86,15 @@ fn validate<'a>(
         Kind::Config => {
             let mut entry = api::entry::decode_for(&object.body, &tenancy).map_err(message)?;
             entries::prepare(&mut entry).map_err(message)?;
-            let doubts = entries::doubts(&entry);
+            let warnings = entries::warnings(&entry);
             let write = Command::ConfigEntrySet { entry: entry.into(), cas: None };
             entries.push((id, Command::Revised(write.into())));
-            return Ok(doubts);
+            return Ok(warnings);
         }
         Kind::Query => {
-            let given = request::prepared_query(&bytes(object)).map_err(message)?;
-            given.query.check(given.bad_ttl.as_deref()).map_err(message)?;
-            let command = Command::PreparedQuerySet { query: given.query.into(), create: true };
+            let decoded = request::prepared_query(&bytes(object)).map_err(message)?;
+            decoded.query.check(decoded.bad_ttl.as_deref()).map_err(message)?;
+            let command = Command::PreparedQuerySet { query: decoded.query.into(), create: true };
             Store::new().admit(&command).and_then(|()| catalog::prepare(command)).map_err(message)?;
         }
         Kind::Node | Kind::Service => {
@@ -113,9 +113,9 @@ fn validate<'a>(
     Ok(Vec::new())
 }
 
-/// Applies config entries to an empty state, until those that remain are refused in any order.
-fn combine(mut entries: Vec<(&Id, Command)>) -> Vec<Finding> {
-    // Entries of other namespaces would need those namespaces in the state.
+/// Applies config entries to an empty store repeatedly until no more are accepted, and reports the rest.
+fn validate_together(mut entries: Vec<(&Id, Command)>) -> Vec<Finding> {
+    // Skip the check if any entry is outside the default namespace, because the empty store has no other namespaces.
     if entries.iter().any(|(id, _)| !id.scope.is_default()) {
         return Vec::new();
     }
@@ -127,8 +127,8 @@ fn combine(mut entries: Vec<(&Id, Command)>) -> Vec<Finding> {
             let context = ApplyCtx { index, proposed_at_ms: 0 };
             let response =
                 store.admit(command).map(|()| store.apply(&context, command, &mut ChangeSet::default()));
-            let (Err(why) | Ok(CommandResponse::Refused(why))) = response else { return false };
-            findings.push(Finding::new(Severity::Error, id, why));
+            let (Err(reason) | Ok(CommandResponse::Refused(reason))) = response else { return false };
+            findings.push(Finding::new(Severity::Error, id, reason));
             true
         });
         if entries.len() == before {
@@ -144,7 +144,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn objects_are_judged_by_the_servers_validators() {
+    fn objects_are_checked_by_the_servers_validators() {
         let splitter = |name| json!({"Kind": "service-splitter", "Name": name, "Splits": [{"Weight": 100}]});
         let rows = [
             (Kind::Policy, json!({"Name": "fine", "Rules": "operator = \"read\""})),
@@ -173,7 +173,7 @@ mod tests {
         }
         let profile = Profile::default();
         let findings = check(&listing, &Route { source: &profile, dest: &profile, acls: true, now_ms: 0 });
-        let found: Vec<_> = findings.iter().map(|f| format!("{:?} {}", f.severity, f.subject)).collect();
+        let report: Vec<_> = findings.iter().map(|f| format!("{:?} {}", f.severity, f.subject)).collect();
         let expected = [
             "Warning policy odd",
             "Error policy sentinel",
@@ -182,6 +182,6 @@ mod tests {
             "Error query q",
             "Error config service-splitter/tcp",
         ];
-        assert_eq!(found, expected, "{findings:?}");
+        assert_eq!(report, expected, "{findings:?}");
     }
 }

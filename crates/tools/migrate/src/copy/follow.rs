@@ -5,20 +5,20 @@ use futures_util::future::{pending, select_all};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Blocking queries for one group. An agent allows 200 connections per client by default.
+/// The maximum number of blocking queries per group. An agent allows 200 connections per client by default.
 const WATCHES_MAX: usize = 32;
-/// How often a group with more listings than that is compared.
+/// The polling interval for a group with more than `WATCHES_MAX` listings.
 const POLL: Duration = Duration::from_secs(5);
 /// How often a group without problems is compared, which finds changes in the destination.
 const RESYNC: Duration = Duration::from_secs(300);
 /// How often a group with conflicts is compared.
 const CONFLICT_RESYNC: Duration = Duration::from_secs(30);
-/// The longest wait after an error.
+/// The maximum backoff after an error.
 const RETRY_MAX: Duration = Duration::from_secs(15);
-/// The shortest time between two copies of a group.
+/// The minimum time between two copies of a group.
 const GAP: Duration = Duration::from_millis(200);
 
-/// How the last copy of a group went.
+/// The result of the last copy of a group.
 #[derive(Default)]
 pub(super) struct Round {
     pub(super) watches: Vec<Watch>,
@@ -26,7 +26,7 @@ pub(super) struct Round {
     /// Time since the whole group was compared.
     pub(super) age: Duration,
     pub(super) conflicts: bool,
-    /// Copies in a row that ended with errors.
+    /// The number of consecutive copies that ended with errors.
     pub(super) failures: u32,
 }
 
@@ -44,7 +44,7 @@ pub(super) async fn until_due(source: &Cluster, round: Round) {
     if round.watches.len() > WATCHES_MAX || round.watches.iter().any(|watch| watch.index == 0) {
         limit = limit.min(POLL);
     }
-    // A source that changes all the time is read for at most half of the time.
+    // Sleep as long as the last copy took, so that a constantly changing source is read at most half of the time.
     sleep(round.took.clamp(GAP, RETRY_MAX)).await;
     let watches = round.watches.iter().filter(|watch| watch.index != 0).take(WATCHES_MAX);
     let changes: Vec<_> = watches.map(|watch| Box::pin(until_changed(source, watch))).collect();
@@ -52,7 +52,7 @@ pub(super) async fn until_due(source: &Cluster, round: Round) {
     let _timed_out = timeout(limit, any).await;
 }
 
-/// Also returns on an error, or an index that went back: the source may have been restarted or restored.
+/// Waits for a change. Also returns on an error or a lower index, because the source may have been restarted or restored.
 async fn until_changed(source: &Cluster, watch: &Watch) {
     let mut params = watch.params.clone();
     params.extend([("index", watch.index.to_string()), ("wait", "60s".into())]);

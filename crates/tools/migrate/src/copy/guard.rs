@@ -1,12 +1,12 @@
-//! Keeps two copies between the same clusters from working against each other.
+//! Prevents conflicting copies between the same clusters.
 //!
-//! A follower puts a key in its destination. The state directory's lock does the same on one host, where it also shows that a key
-//! with our own name was left by a follower that was killed.
+//! A `-follow` process writes a marker key to its destination. On one host, the state directory's lock serves the same purpose.
+//! Holding that lock also proves that a marker with our own name was left by a killed process.
 
 use crate::{Cluster, Error, cluster::refusal, select::OWN_PREFIX};
 use http::Method;
 
-/// The key, in the destination, of a follower of this source.
+/// Returns the marker key that a `-follow` copy from `source` writes to its destination.
 pub(super) fn key(source: &str) -> String {
     format!("{OWN_PREFIX}following/{source}")
 }
@@ -15,13 +15,13 @@ fn path(source: &str) -> String {
     format!("/v1/kv/{}", key(source))
 }
 
-/// Fails if `cluster` follows `source` through another state directory than that of `owner`.
+/// Fails if `cluster` has a marker for `source` from a state directory other than `owner`.
 pub(super) async fn check(cluster: &Cluster, source: &str, owner: &str, follow: bool) -> Result<(), Error> {
     let answer = cluster.get(&path(source), vec![("raw", String::new())]).await?;
     let problem = match answer.status {
         404 => return Ok(()),
         200 if answer.body == owner.as_bytes() => return Ok(()),
-        // A single copy cannot loop, and may run with a token for a few keys.
+        // Tolerate a denied read in a one-time copy, which cannot loop and may use a token limited to a few keys.
         403 if !follow => return Ok(()),
         200 => format!(
             "another `migrate copy -follow` between these clusters writes to it. Stop that first; if it no longer runs, \
@@ -33,7 +33,7 @@ pub(super) async fn check(cluster: &Cluster, source: &str, owner: &str, follow: 
     Err(Error::Fatal(cluster.error(problem).to_string()))
 }
 
-/// Puts the key, unless it exists.
+/// Writes the marker key, unless it exists.
 pub(super) async fn claim(dest: &Cluster, source: &str, owner: &str) -> Result<(), Error> {
     let answer = dest.call(Method::PUT, &path(source), &[("cas", "0".into())], owner.into()).await?;
     dest.decode::<bool>(&path(source), &answer).map(drop)

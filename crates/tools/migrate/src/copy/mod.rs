@@ -32,13 +32,13 @@ use std::{
 use tokio::time::Instant;
 use write::Writer;
 
-/// How long a follower that is told to stop tries to remove its key.
+/// The timeout for removing the marker key when a `-follow` copy stops.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How to copy.
+/// The options of a copy.
 #[derive(Default, Debug)]
 pub struct Options {
-    /// Which objects.
+    /// The objects to copy.
     pub selection: Selection,
     /// Keep the destination current until stopped.
     pub follow: bool,
@@ -48,15 +48,15 @@ pub struct Options {
     pub overwrite: bool,
     /// Also delete the selected objects that only the destination has.
     pub prune: bool,
-    /// Where the record of what was copied is kept.
+    /// The directory for the record of copied objects.
     pub state_dir: PathBuf,
 }
 
-/// Copies `source` to `dest`, and passes each line of output to `print`. Returns whether no conflict or error remains; a follower
+/// Copies `source` to `dest`, and passes each line of output to `print`. Returns whether no conflict or error remains. With `follow`,
 /// returns `true` when `stop` completes.
 ///
 /// # Errors
-/// The copy could not start or go on, or a single copy was stopped.
+/// The copy could not start or continue, or a one-time copy was interrupted.
 pub async fn run(
     (source, dest): (&Cluster, &Cluster),
     mut options: Options,
@@ -114,7 +114,7 @@ pub async fn run(
     outcome
 }
 
-/// The names of both clusters in the record and in a follower's key. Fails if they are the same cluster.
+/// Returns the names of both clusters for the record and the marker key. Fails if they are the same cluster.
 async fn names(
     (source, dest): (&Cluster, &Cluster),
     from: &Profile,
@@ -123,7 +123,7 @@ async fn names(
     if from.id != to.id {
         return Ok((from.id.clone(), to.id.clone()));
     }
-    // One may have been restored from the other.
+    // A cluster restored from the other's snapshot has the same ID, so compare the servers.
     let (ours, theirs) = (source.servers().await?, dest.servers().await?);
     if !ours.is_disjoint(&theirs) {
         return Err(Error::Fatal("the source and the destination are the same cluster".into()));
@@ -132,7 +132,7 @@ async fn names(
     Ok((name(ours), name(theirs)))
 }
 
-/// Checks that the destination protects what it gets.
+/// Checks that the destination's ACL settings protect the copied data.
 async fn compare_acls(
     (source, dest): (&Cluster, &Cluster),
     from: &Profile,
@@ -169,7 +169,7 @@ struct Copier<'a> {
     followed: Option<FollowedKeys>,
 }
 
-/// What a follower keeps from a copy of the KV group without errors, so that the next one covers only the keys that changed.
+/// State that `-follow` keeps after an error-free KV copy, so that the next copy covers only changed keys.
 struct FollowedKeys {
     known: KnownKeys,
     findings: Findings,
@@ -186,7 +186,7 @@ impl FollowedKeys {
 impl Copier<'_> {
     async fn run(&mut self, dest_name: &str) -> Result<bool, Error> {
         if !self.options.dry_run {
-            // After our own claim, so that of two opposite followers at least one sees the other.
+            // Check after writing our own marker, so that at least one of two opposite copies detects the other.
             guard::check(self.source, dest_name, &self.record.owner, self.options.follow).await?;
         }
         let mut due: BTreeMap<Group, u32> = Group::ALL
@@ -242,7 +242,7 @@ impl Copier<'_> {
         let mut round = Round { watches, took: started.elapsed(), ..Round::default() };
         if let Some(followed) = self.followed.as_ref().filter(|_| group == Group::Kv) {
             round.age = followed.compared.elapsed();
-            // The next copy is cheap, so it need not wait.
+            // After a scheduled full comparison the next copy is incremental, so it needs no throttling.
             if is_scheduled {
                 round.took = Duration::ZERO;
             }
@@ -257,7 +257,7 @@ impl Copier<'_> {
         findings: &mut Findings,
     ) -> Result<Vec<Watch>, Error> {
         let changes = match &mut last {
-            // If the source fails, the complete read reports it.
+            // Ignore errors here. The full read that follows reports them.
             Some(last) => last.known.read_changes(self.source, &self.from).await.unwrap_or_default(),
             None => None,
         };
@@ -286,14 +286,14 @@ impl Copier<'_> {
         Ok(watches)
     }
 
-    /// Holds back what must not be written.
+    /// Marks the source objects that must not be written.
     fn hold_back(&self, group: Group, source: &mut Listing, findings: &mut Findings) {
         let selection = &self.options.selection;
         if source.filtered {
             findings.note(
                 Level::Error,
                 group.name(),
-                "ACLs hide some from the source's token, so none is deleted",
+                "ACLs hide some objects from the source's token, so none is deleted",
             );
         }
         let route = Route {
@@ -318,13 +318,13 @@ impl Copier<'_> {
             None => read(self.dest, &self.to, group, &self.options.selection).await?.0,
         };
         if dest.filtered {
-            return Err(self.dest.error("ACLs hide some from the token, so none is written"));
+            return Err(self.dest.error("ACLs hide some objects from the token, so none is written"));
         }
         dest.scopes.extend(self.simulated.iter().cloned());
         Ok(dest)
     }
 
-    /// Fails if an address now leads to another cluster, whose listings say nothing about what was copied.
+    /// Fails if either address now points to a different cluster, to which the record does not apply.
     async fn confirm_clusters(&self) -> Result<(), Error> {
         for (cluster, profile) in [(self.source, &self.from), (self.dest, &self.to)] {
             if cluster.profile().await? != *profile {
@@ -353,7 +353,7 @@ impl Copier<'_> {
             let planner =
                 Planner { group, source: &source, dest: &dest, record, options, accessor, written: &written };
             let mut plan = only.map_or_else(|| planner.plan(), |ids| planner.plan_for(ids.iter().collect()));
-            // What the destination refused may depend on what was written since, as config entries do.
+            // A rejected write may succeed after later writes, because config entries depend on each other.
             let is_open =
                 |step: &&Step| outcomes.get(step).is_none_or(|outcome| outcome.is_err() && progress);
             let steps: Vec<Step> = plan.steps.iter().filter(is_open).cloned().collect();
@@ -403,7 +403,7 @@ impl Copier<'_> {
         Ok(())
     }
 
-    /// Carries out steps and records them. Returns those that succeeded.
+    /// Executes and records steps. Returns the steps that succeeded.
     async fn write(
         &mut self,
         steps: &[Step],

@@ -14,7 +14,7 @@ use crate::{
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Config entries in an order in which each finds what it refers to. Other kinds follow.
+/// Config entry kinds in dependency order. Unlisted kinds come last.
 const ENTRY_ORDER: [&str; 12] = [
     "mesh",
     "proxy-defaults",
@@ -43,7 +43,7 @@ pub(crate) struct Step {
     pub(crate) id: Id,
 }
 
-/// Why an object stays as it is.
+/// Why an object is left unchanged.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Level {
     Skip,
@@ -56,12 +56,12 @@ type Verdict = Result<Option<Action>, (Level, String)>;
 
 #[derive(Default)]
 pub(crate) struct Plan {
-    /// In the order in which to write.
+    /// The steps in write order.
     pub(crate) steps: Vec<Step>,
     pub(crate) notes: Vec<(Level, Id, String)>,
     /// Changes of the record, to be stored before the first step.
     pub(crate) record: Vec<(Id, Option<Entry>)>,
-    /// Selected objects in the source.
+    /// The number of selected objects in the source.
     pub(crate) objects: usize,
 }
 
@@ -77,12 +77,12 @@ pub(crate) struct Planner<'a> {
     pub(crate) written: &'a BTreeSet<Id>,
 }
 
-/// What the objects of the destination mean for a write of another one.
+/// Information about other objects that is needed to plan one write.
 #[derive(Default)]
 struct Context<'a> {
-    /// Objects that are not the same on both sides, or that need such an object.
+    /// Objects that differ between the clusters, or that depend on such an object.
     differing: BTreeSet<&'a Id>,
-    /// For each object that others need, one of those.
+    /// Maps each object that has dependents to one of them.
     needed_by: BTreeMap<&'a Id, &'a Id>,
     tokens_by_secret: BTreeMap<&'a str, (&'a Id, &'a Object)>,
 }
@@ -93,7 +93,7 @@ impl<'a> Planner<'a> {
         self.plan_for(self.source.objects.keys().chain(self.dest.objects.keys()).chain(recorded).collect())
     }
 
-    /// Plans only for these objects, of which the listings must have all that exist.
+    /// Plans only for `ids`. The listings must contain each of these objects that exists.
     pub(crate) fn plan_for(&self, ids: BTreeSet<&'a Id>) -> Plan {
         let mut context = Context::default();
         for (id, object) in &self.dest.objects {
@@ -107,7 +107,7 @@ impl<'a> Planner<'a> {
         }
         let mut plan = Plan::default();
         for id in ids {
-            // The source's agents register themselves wherever they move.
+            // Skip nodes with agents, which register themselves in whichever cluster they join.
             let source = self.source.objects.get(id).filter(|object| !is_agent(object));
             let dest = self.dest.objects.get(id);
             let mut entry = self.entry(id, dest);
@@ -169,7 +169,7 @@ impl<'a> Planner<'a> {
         entry
     }
 
-    /// For an object that is not the same on both sides.
+    /// Decides the action for an object that differs between the clusters.
     fn decide(
         &self,
         id: &Id,
@@ -202,7 +202,7 @@ impl<'a> Planner<'a> {
             let fields = differences(&source.body, &dest.body);
             return Err((Level::Error, format!("the destination does not store it as written: {fields}")));
         }
-        // A revoked token must stop working, whatever was done to its copy.
+        // Delete a revoked token even if its copy was modified in the destination.
         let revoked = id.kind == Kind::Token && source.is_none();
         if !(self.options.overwrite || pruned || (entry.ours && (unchanged || revoked))) {
             return conflict(match (source, entry.ours) {
@@ -230,7 +230,7 @@ impl<'a> Planner<'a> {
         if !scope.is_default() && !self.dest.scopes.contains(&scope) {
             return Err((Level::Error, "its namespace does not exist in the destination".into()));
         }
-        // A link that the copy already has gives it nothing new, and must not keep it from losing others.
+        // Check only new links. An existing link grants nothing new, and must not block an update that removes other links.
         let is_new = |need: &&Id| !dest.is_some_and(|dest| dest.needs.contains(need));
         let link = source.needs.iter().filter(is_new).find(|need| context.differing.contains(need));
         let bound = || context.differing.iter().copied().find(|other| binds(id, source, other));
@@ -243,7 +243,7 @@ impl<'a> Planner<'a> {
         if dest.is_some() {
             return Ok(Some(Action::Update));
         }
-        // Both clusters were started with the same `initial_management`.
+        // The secret may already exist if both clusters were started with the same `initial_management` token.
         match context.tokens_by_secret.get(source.text("SecretID")).filter(|_| id.kind == Kind::Token) {
             Some((twin, object)) if GRANTS.iter().all(|key| object.body[key] == source.body[key]) => {
                 Err((Level::Skip, format!("the destination's own {twin} has the same secret and links")))
@@ -256,7 +256,7 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Equal, or written by us and completed with the defaults of another version.
+/// Whether the objects are equal, or differ only by defaults that the destination added to our write.
 fn is_same(id: &Id, source: &Object, dest: &Object, entry: &Entry) -> bool {
     source.digest == dest.digest
         || (matches!(id.kind.group(), Group::Config | Group::Query | Group::Catalog)
@@ -276,14 +276,14 @@ fn contains(whole: &Value, part: &Value) -> bool {
     }
 }
 
-/// The names of the fields that differ. Values may be secret.
+/// Returns the names of the fields that differ. Values are omitted, because they may be secret.
 fn differences(a: &Value, b: &Value) -> String {
     let keys: BTreeSet<&str> =
         [a, b].into_iter().filter_map(Value::as_object).flatten().map(|f| &**f.0).collect();
     keys.into_iter().filter(|key| a[key] != b[key]).collect::<Vec<_>>().join(", ")
 }
 
-/// Whether a field differs that an update cannot change.
+/// Whether an immutable field differs, so that the object must be recreated.
 fn needs_replacing(kind: Kind, source: &Object, dest: &Object) -> bool {
     let fixed: &[&str] = match kind {
         Kind::Token => &["SecretID", "Local", "ExpirationTime"],
@@ -308,7 +308,8 @@ fn binds(id: &Id, rule: &Object, other: &Id) -> bool {
         && matches
 }
 
-/// Revocations come first, and so does freeing the ID of a renamed query. Other deletions come last, in reverse order.
+/// Returns a step's sort key. Revocations and deletions that free a renamed query's ID come first. Other deletions come last, in
+/// reverse order.
 fn order(Step { action, id }: &Step) -> (u8, i32) {
     let entry = |name: &str| ENTRY_ORDER.iter().take_while(|kind| !name.starts_with(**kind)).count();
     let rank = id.kind as i32 * 100 + if id.kind == Kind::Config { entry(&id.name) as i32 } else { 0 };

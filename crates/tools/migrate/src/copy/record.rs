@@ -1,6 +1,6 @@
-//! The record of what was copied: a local file of JSON lines for each direction, in which the last line about an object counts.
+//! The record of copied objects: one local JSON Lines file per direction, in which an object's last line wins.
 //!
-//! It is not kept in the destination, because whoever can write it decides what a copy overwrites and deletes.
+//! It is not stored in the destination, because write access to it controls what a copy overwrites and deletes.
 
 use crate::object::{Digest, Id};
 use platform::fs::Existing;
@@ -12,19 +12,19 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Outdated lines that are tolerated in a small file before it is rewritten.
+/// The number of obsolete lines tolerated in a small file before it is compacted.
 const SLACK_LINES: usize = 10_000;
 
-/// What is known about one object.
+/// The recorded state of one object.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Entry {
-    /// Its content in the source and in the destination when they last agreed.
+    /// The object's digests in the source and the destination when they were last in sync.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) base: Option<(Digest, Digest)>,
-    /// Content whose write was begun. It is recorded first, so that an interrupted run does not disown its writes.
+    /// The digest of a write in progress. It is recorded first, so that the write is recognized as ours after an interruption.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) pending: Option<Digest>,
-    /// A copy wrote it, so a copy may change and delete it.
+    /// Whether `migrate copy` wrote the object, and may therefore update or delete it.
     #[serde(default)]
     pub(crate) ours: bool,
 }
@@ -41,7 +41,7 @@ pub(crate) type Entries = BTreeMap<Id, Entry>;
 #[derive(Default)]
 pub(crate) struct Record {
     pub(crate) entries: Entries,
-    /// What copies in the opposite direction recorded.
+    /// The record of copies in the opposite direction.
     pub(crate) opposite: Entries,
     /// Identifies this state directory to the clusters.
     pub(crate) owner: String,
@@ -125,7 +125,7 @@ fn load(path: &Path) -> io::Result<Entries> {
         read => read?,
     };
     let mut entries = Entries::new();
-    // A last line without its end was cut off by a crash, before the write that it announced.
+    // Ignore an unterminated last line. A crash truncated it before the corresponding write was sent.
     for (at, line) in text.split_inclusive(|byte| *byte == b'\n').filter(|l| l.ends_with(b"\n")).enumerate() {
         let damaged = |e| io::Error::other(format!("line {} is damaged: {e}", at + 1));
         let (id, entry) = serde_json::from_slice(line).map_err(damaged)?;

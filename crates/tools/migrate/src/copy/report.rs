@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Default)]
 pub(super) struct Findings {
     pub(super) objects: usize,
-    /// Each with its subject and reason.
+    /// The notes, each as level, subject and reason.
     pub(super) notes: BTreeSet<(Level, String, String)>,
 }
 
@@ -27,7 +27,7 @@ impl Findings {
     }
 }
 
-/// Prints each change, each problem when it appears, and the status when there is news.
+/// Prints each change, each new problem, and the status when it changes.
 pub(super) struct Report<'a> {
     print: &'a mut dyn FnMut(&str),
     dry_run: bool,

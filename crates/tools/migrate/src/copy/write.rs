@@ -1,4 +1,4 @@
-//! Carries out the steps of a plan in the destination.
+//! Executes the steps of a plan in the destination.
 
 use super::plan::{Action, Step};
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
     read::{kv_op, routes},
     shape::remove,
 };
-use api_client::{Answer, Path};
+use api_client::{ApiResponse, Path};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::Method;
 use serde_json::{Value, json};
@@ -59,7 +59,7 @@ impl Writer<'_> {
         path: Path,
         params: &Params,
         body: Vec<u8>,
-    ) -> Result<Answer, Error> {
+    ) -> Result<ApiResponse, Error> {
         let answer = self.cluster.call(method, path, params, body).await?;
         match answer.status {
             429 | 502..=504 => Err(self.cluster.error(refusal(&answer))),
@@ -120,7 +120,7 @@ impl Writer<'_> {
         self.request(Method::PUT, path, &params, &body).await
     }
 
-    /// Registering only adds checks, so those that the source no longer has are removed afterwards.
+    /// Registers a node or service. Registration only adds checks, so checks that the source no longer has are removed afterwards.
     async fn register(&self, id: &Id, source: &Object, dest: Option<&Object>) -> Result<Outcome, Error> {
         let (params, node) = (id.scope.params(), source.text("Node"));
         let mut outcome =
@@ -133,7 +133,7 @@ impl Writer<'_> {
                         .iter()
                         .any(|c| text(c, "CheckID").eq_ignore_ascii_case(check))
             };
-            // It may have moved to another service of the node.
+            // The check may have moved to another service of the node.
             let moved = || {
                 self.source.objects.iter().any(|(other, object)| other.scope == id.scope && has_it(object))
             };
@@ -145,7 +145,7 @@ impl Writer<'_> {
         Ok(outcome)
     }
 
-    /// Clients execute queries by ID, so it is kept where the destination allows that.
+    /// Creates a prepared query, preserving its ID if the destination allows that, because clients execute queries by ID.
     async fn create_query(&self, source: &Object) -> Result<Outcome, Error> {
         if let Some(id) = source.handles.first().filter(|_| self.profile.praetor)
             && self.cluster.get(Path::of("/v1/query/", id), Vec::new()).await?.status == 404
@@ -247,7 +247,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Base64 makes a value a third larger, so the largest ones fit only in a plain write.
+    /// Writes a key outside a transaction. Base64 adds a third, so the largest values do not fit in one.
     async fn large_key(&self, step: &Step) -> Result<Outcome, Error> {
         let (key, op) = (&step.id.name, self.kv_op(step));
         let op = &op["KV"];
@@ -266,7 +266,7 @@ impl Writer<'_> {
     }
 }
 
-/// These always exist: creating or deleting one sets or clears its links.
+/// Whether the object is built in and always exists. Creating or deleting it only sets or clears its links.
 fn is_builtin(id: &Id) -> bool {
     (id.kind == Kind::Token && id.name == ANONYMOUS) || (id.kind == Kind::Namespace && id.name == "default")
 }
@@ -277,7 +277,7 @@ fn path_of(id: &Id, object: &Object, handle: Option<&String>) -> Path {
     Path::of(&format!("{route}/"), handle.map_or(name, String::as_str))
 }
 
-fn outcome(answer: &Answer) -> Outcome {
+fn outcome(answer: &ApiResponse) -> Outcome {
     match answer.status {
         200 if answer.body.trim_ascii() == b"false" => Err("it changed in the destination meanwhile".into()),
         200 => Ok(()),

@@ -1,7 +1,7 @@
 //! Finds the keys that changed since the last read, without reading the others.
 //!
-//! Praetor answers a change query. Otherwise, a listing of any prefix has the index of the last write or deletion under it. The search
-//! descends, one character at a time, into the prefixes whose index has moved, and reads those that are small.
+//! Praetor supports change queries. The fallback uses the index of a prefix listing, which is that of the last write or deletion
+//! under the prefix. It descends, one character at a time, into prefixes whose index has increased, and reads small prefixes in full.
 
 use super::{Reader, Watch, names_params};
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
     object::{Id, Kind, Listing, Scope},
     shape::{self, KvRow},
 };
-use api_client::{Answer, Path};
+use api_client::{ApiResponse, Path};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +21,7 @@ use types::txn::TXN_OPS_MAX;
 
 /// A prefix with at most this many keys is read instead of searched.
 const SMALL_PREFIX_KEYS: usize = 128;
-/// Most listings in one search. With more, or with more changed keys, reading everything is cheaper.
+/// The maximum number of listings or changed keys in one search. Beyond it, a full read is cheaper.
 const LISTINGS_MAX: usize = 1024;
 const CHANGES_MAX: usize = 8192;
 const LISTINGS_AT_ONCE: usize = 8;
@@ -37,17 +37,17 @@ pub(crate) struct KnownKeys {
     keys: BTreeMap<Scope, Indexes>,
 }
 
-/// What happened in the source since the last read.
+/// The KV changes in the source since the last read.
 pub(crate) struct Changes {
     /// The keys that were written or deleted, and whether each existed before.
     pub(crate) ids: BTreeMap<Id, bool>,
-    /// Those of them that exist.
+    /// The changed keys that still exist.
     pub(crate) listing: Listing,
     pub(crate) watches: Vec<Watch>,
 }
 
 impl KnownKeys {
-    /// From a complete read of the KV group.
+    /// Builds the state from a full read of the KV group.
     pub(crate) fn new(listing: &Listing, watches: &[Watch]) -> Self {
         let mut keys = BTreeMap::<Scope, Indexes>::new();
         for (id, object) in &listing.objects {
@@ -58,7 +58,7 @@ impl KnownKeys {
         Self { scopes: listing.scopes.clone(), prefixes, keys }
     }
 
-    /// Reads what changed, and remembers it. After `None` or an error, everything must be read again.
+    /// Reads and records the changes. After `None` or an error, a full read is required.
     pub(crate) async fn read_changes(
         &mut self,
         cluster: &Cluster,
@@ -98,11 +98,11 @@ impl KnownKeys {
 
 /// The changes under one prefix.
 struct Delta {
-    /// At least the keys that were written.
+    /// A superset of the keys that were written.
     found: Listing,
-    /// At least the known keys that were deleted.
+    /// A superset of the known keys that were deleted.
     gone: Vec<String>,
-    /// Where the next read continues.
+    /// The index from which the next read continues.
     index: u64,
 }
 
@@ -114,7 +114,7 @@ struct KvChanges {
 }
 
 impl Reader<'_> {
-    /// `None` if the agent lacks change queries, or cannot answer this one.
+    /// Runs a change query. Returns `None` if the agent does not support change queries or cannot serve this one.
     async fn query_changes(
         &mut self,
         scope: &Scope,
@@ -145,7 +145,7 @@ impl Reader<'_> {
     ) -> Result<Option<Delta>, Error> {
         let top = names(self.cluster, scope, prefix).await?;
         let index = top.index;
-        // An index goes back after a restore.
+        // The index can decrease after a snapshot restore.
         if index == 0 || index < since {
             return Ok(None);
         }
@@ -175,7 +175,7 @@ pub(crate) async fn read_keys(
 }
 
 /// The keys and folders directly under a prefix.
-async fn names(cluster: &Cluster, scope: &Scope, prefix: &str) -> Result<Answer, Error> {
+async fn names(cluster: &Cluster, scope: &Scope, prefix: &str) -> Result<ApiResponse, Error> {
     cluster.get(Path::of("/v1/kv/", prefix), names_params(scope)).await
 }
 
@@ -186,7 +186,7 @@ async fn search(
     scope: &Scope,
     known: &Indexes,
     since: u64,
-    top: (String, Answer),
+    top: (String, ApiResponse),
 ) -> Result<Option<(Listing, Vec<String>)>, Error> {
     let mut reader = Reader { cluster, listing: Listing::default(), watches: Vec::new() };
     let (mut level, mut listings, mut single) = (vec![top], 0, Vec::new());
@@ -201,7 +201,7 @@ async fn search(
                 404 => Vec::new(),
                 _ => cluster.decode("/v1/kv", &answer)?,
             };
-            // A key that is not UTF-8 cannot be asked for.
+            // A key that is not valid UTF-8 cannot be requested by name.
             if names.iter().any(|name| name.contains('\u{fffd}')) {
                 return Ok(None);
             }
@@ -238,15 +238,15 @@ fn under<'a>(known: &'a Indexes, prefix: &'a str, from: &str) -> impl Iterator<I
     rest.map(|(key, _)| key).take_while(move |key| key.starts_with(prefix))
 }
 
-/// The parts of a prefix. They do not overlap, and together they cover its present and its known keys.
+/// A partition of a prefix into disjoint parts that cover both its current and its previously known keys.
 #[derive(PartialEq, Eq, Debug)]
 struct Split {
-    /// The key that all others begin with.
+    /// The key that equals the common prefix, if there is one.
     key: Option<String>,
     prefixes: BTreeSet<String>,
 }
 
-/// Splits a prefix where its keys first differ. `names` is its listing; `None` if it should be read whole.
+/// Splits a prefix at the first position where its keys differ. `names` is its listing. Returns `None` if it should be read in full.
 fn split(prefix: &str, names: &[String], known: &Indexes) -> Option<Split> {
     if names.is_empty() || under(known, prefix, prefix).nth(SMALL_PREFIX_KEYS).is_none() {
         return None;
@@ -259,7 +259,7 @@ fn split(prefix: &str, names: &[String], known: &Indexes) -> Option<Split> {
             continue;
         };
         all.push(&key[..=at]);
-        // Skips the folder's other keys, so that the cost depends only on the size of the listing. `0` follows `/`.
+        // Skip the rest of the folder, so that the cost depends only on the size of the listing. `0` is the character after `/`.
         rest = under(known, prefix, &format!("{}0", &key[..at]));
     }
     let (first, last) = (*all.iter().min()?, *all.iter().max()?);
@@ -285,7 +285,7 @@ fn split(prefix: &str, names: &[String], known: &Indexes) -> Option<Split> {
     split.prefixes.iter().all(|part| part.len() > prefix.len()).then_some(split)
 }
 
-/// Whether the agent takes it as a path, instead of redirecting to another.
+/// Whether the prefix is a clean URL path, which the agent does not redirect.
 fn is_clean(prefix: &str) -> bool {
     !prefix.strip_suffix('/').unwrap_or(prefix).split('/').any(|step| matches!(step, "" | "." | ".."))
 }
@@ -298,7 +298,7 @@ mod tests {
         keys.map(|key| (key, 1)).collect()
     }
 
-    /// What `?keys&separator=/` returns.
+    /// Simulates a `?keys&separator=/` listing.
     fn listing(keys: &Indexes, prefix: &str) -> Vec<String> {
         let cut = |key: &String| {
             key[..key[prefix.len()..].find('/').map_or(key.len(), |at| prefix.len() + at + 1)].to_owned()
@@ -306,7 +306,7 @@ mod tests {
         under(keys, prefix, prefix).map(cut).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    /// The listings and the known keys that are read to find a change of `key`.
+    /// Returns the number of listings and of known keys read to find a change to `key`.
     fn cost(known: &Indexes, now: &Indexes, key: &str) -> (usize, usize) {
         let (mut prefix, mut listings) = (String::new(), 1);
         while let Some(Split { key: single, prefixes }) = split(&prefix, &listing(now, &prefix), known) {

@@ -3,17 +3,18 @@
 use std::{cmp::Reverse, collections::HashMap};
 use types::{Str, entry::HttpMatch};
 
-/// What the gateway's order does to a match.
+/// How an API gateway's ordering affects a match.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Outcome {
     Same,
-    /// It wins some requests that an earlier match had.
+    /// The match takes some requests that an earlier match handled in App Mesh.
     Overtakes,
-    /// An earlier match had all its requests.
+    /// An earlier match handled all of this match's requests in App Mesh.
     Unreachable,
 }
 
-/// The higher one wins at an API gateway: an exact path, a longer path, more headers, more parameters, an earlier route name.
+/// A match's precedence at an API gateway; the highest wins. Compares exact path, path length, header count, parameter count, then
+/// route name.
 type Rank = (bool, usize, usize, usize, Reverse<Str>);
 
 struct Earlier {
@@ -26,7 +27,7 @@ struct Earlier {
 pub(super) struct Order(HashMap<(Str, u32, Str, Str), Earlier>);
 
 impl Order {
-    /// Adds the next match in App Mesh's order. An empty host or port 0 stands for all.
+    /// Adds the next match in App Mesh's order. An empty host or port 0 is a wildcard.
     pub fn add(&mut self, route: &Str, (host, port): (&Str, u32), m: &HttpMatch) -> Outcome {
         let (kind, path) = (m.path.matching.as_str(), m.path.value.as_str());
         let rank = (kind == "exact", path.len(), m.headers.len(), m.query.len(), Reverse(route.clone()));

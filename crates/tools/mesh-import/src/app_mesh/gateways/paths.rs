@@ -1,7 +1,7 @@
 //! Combines the paths of a gateway route with the routes of its virtual service.
 //!
-//! App Mesh passed the rewritten request through the virtual router. An `http-route` does not pass a `service-router`, so each
-//! combination of the two becomes a rule.
+//! App Mesh sends the rewritten request through the virtual router. An `http-route` bypasses any `service-router`, so each
+//! combination of gateway route and router route becomes one rule.
 
 use crate::object::Field;
 use types::{
@@ -16,7 +16,7 @@ pub(super) enum PathKind {
     Regex,
 }
 
-/// Paths that a gateway route matches, and what replaces the matched part.
+/// A gateway route's path match and its rewrite.
 #[derive(Clone)]
 pub(super) struct Paths {
     pub kind: PathKind,
@@ -32,7 +32,7 @@ pub(super) fn path(m: &RouteHttpMatch) -> (PathKind, Str) {
     }
 }
 
-/// The paths of a gateway route. Unless `rewrite` says otherwise, an HTTP route's prefix is replaced by `/`.
+/// Returns the path matches of a gateway route. By default, App Mesh rewrites an HTTP route's prefix to `/`.
 pub(super) fn paths(m: &RouteHttpMatch, rewrite: &Field<'_>, grpc: bool) -> Vec<Paths> {
     let (kind, value) = path(m);
     if grpc || kind != PathKind::Prefix {
@@ -49,39 +49,39 @@ pub(super) fn paths(m: &RouteHttpMatch, rewrite: &Field<'_>, grpc: bool) -> Vec<
     if value.ends_with('/') || !to.as_ref().is_some_and(|to| to.ends_with('/')) {
         return vec![Paths { kind, value, rewrite: to }];
     }
-    // Replacing the prefix `/a` by `/` would turn `/a/b` into `//b`.
+    // Split into the exact path `/a` and the prefix `/a/`, because rewriting the prefix `/a` to `/` would turn `/a/b` into `//b`.
     let below = Paths { kind, value: format!("{value}/").into(), rewrite: to.clone() };
     vec![Paths { kind: PathKind::Exact, value, rewrite: to }, below]
 }
 
-/// The result would need a regular expression to be combined with another condition on the path.
+/// The error for a regular expression that would have to be combined with another path condition.
 pub(super) struct Inexpressible;
 
 impl Paths {
-    /// Those of the paths that a route matches after the rewrite.
+    /// Narrows this match to the paths that `route` matches after the rewrite.
     pub fn within(&self, route: &RouteHttpMatch) -> Result<Option<Self>, Inexpressible> {
         use PathKind::{Exact, Prefix, Regex};
-        let (kind, wanted) = path(route);
-        let seen = self.rewrite.as_ref().unwrap_or(&self.value);
+        let (kind, route_path) = path(route);
+        let rewritten = self.rewrite.as_ref().unwrap_or(&self.value);
         let is_one_path = self.kind == Exact || (self.kind == Regex && self.rewrite.is_some());
         Ok(match (self.kind, kind) {
-            (_, Prefix) if wanted == "/" => Some(self.clone()),
+            (_, Prefix) if route_path == "/" => Some(self.clone()),
             (Prefix, Regex) if self.value == "/" && self.rewrite.is_none() => {
-                Some(Self { kind, value: wanted, rewrite: None })
+                Some(Self { kind, value: route_path, rewrite: None })
             }
             (_, Regex) => return Err(Inexpressible),
             (Regex, _) if !is_one_path => return Err(Inexpressible),
-            (_, Prefix) if seen.starts_with(wanted.as_str()) => Some(self.clone()),
-            _ if is_one_path => (*seen == wanted).then(|| self.clone()),
-            _ => wanted.strip_prefix(seen.as_str()).map(|rest| Self {
+            (_, Prefix) if rewritten.starts_with(route_path.as_str()) => Some(self.clone()),
+            _ if is_one_path => (*rewritten == route_path).then(|| self.clone()),
+            _ => route_path.strip_prefix(rewritten.as_str()).map(|rest| Self {
                 kind,
                 value: [&self.value, rest].concat().into(),
-                rewrite: self.rewrite.as_ref().map(|_| wanted.clone()),
+                rewrite: self.rewrite.as_ref().map(|_| route_path.clone()),
             }),
         })
     }
 
-    /// A match for these paths with the other conditions of all of `conditions`.
+    /// Builds a match from these paths and the non-path conditions in `conditions`.
     pub fn to_match(&self, conditions: &[&RouteHttpMatch]) -> HttpMatch {
         let matching = match self.kind {
             PathKind::Exact => "exact",
@@ -89,13 +89,13 @@ impl Paths {
             PathKind::Regex => "regex",
         };
         let header = |h: &HeaderMatch| {
-            named(
+            named_match(
                 &h.name,
                 h.invert,
                 &[("exact", &h.exact), ("prefix", &h.prefix), ("suffix", &h.suffix), ("regex", &h.regex)],
             )
         };
-        let query = |q: &QueryMatch| named(&q.name, false, &[("exact", &q.exact), ("regex", &q.regex)]);
+        let query = |q: &QueryMatch| named_match(&q.name, false, &[("exact", &q.exact), ("regex", &q.regex)]);
         HttpMatch {
             headers: conditions.iter().flat_map(|m| &m.header).map(header).collect(),
             method: conditions.iter().find_map(|m| m.methods.first().cloned()).unwrap_or_default(),
@@ -110,7 +110,7 @@ impl Paths {
     }
 }
 
-fn named(name: &Str, invert: bool, values: &[(&str, &Str)]) -> HttpNamedMatch {
+fn named_match(name: &Str, invert: bool, values: &[(&str, &Str)]) -> HttpNamedMatch {
     let set = values.iter().find(|(_, value)| !value.is_empty());
     let (matching, value) =
         set.map_or(("present", Str::default()), |(matching, value)| (*matching, (*value).clone()));

@@ -31,7 +31,7 @@ use types::{
 };
 
 struct GatewayRoute<'a> {
-    /// Its `httpRoute` or the like.
+    /// The protocol-specific spec, such as `httpRoute`.
     field: Field<'a>,
     priority: Option<u32>,
     /// Empty for any host.
@@ -62,8 +62,8 @@ fn read(object: &Object) -> Option<GatewayRoute<'_>> {
     let rewrite = field.at("action.rewrite");
     let paths = paths::paths(&conditions, &rewrite, grpc);
     rewrite.at("hostname.defaultTargetHostname").word(&["ENABLED", "DISABLED"]);
-    // A lost rewrite would expose other paths of the service.
-    if !matched.is_carried() || !rewrite.is_carried() {
+    // Require the match and rewrite to convert fully, because a lost rewrite would expose other paths of the service.
+    if !matched.is_converted() || !rewrite.is_converted() {
         field.at("action.target").skip();
         field.differs("a condition or a rewrite is lost, so the route is left out");
         return None;
@@ -78,7 +78,7 @@ pub(super) struct Converter<'c, 'a> {
     pub names: &'c mut ServiceNames,
     pub allowed: &'c mut Allowed<'a>,
     pub route_names: ServiceNames,
-    /// The made-up services that redirect to subsets, which a rule cannot name.
+    /// Synthetic services that redirect to subsets, because a rule cannot reference a subset directly.
     pub subset_services: HashMap<(Name, Str), Name>,
 }
 
@@ -167,7 +167,7 @@ impl<'a> Converter<'_, 'a> {
         let mut rules = Vec::<HttpRule>::new();
         let mut is_next = |paths: &Paths, conditions: &[&RouteHttpMatch]| {
             let matched = paths.to_match(conditions);
-            // Each start of its path is looked up.
+            // Charge the budget for looking up every prefix of the path.
             let (object, length) = (route.field.object, matched.path.value.len());
             let bytes = size_of::<HttpRule>() + size_of::<HttpMatch>() + 2 * size(&matched);
             (object.reserve(1, bytes) && object.work(4 * length, LOOKUP_STEPS + length / 32)).then_some(())?;
@@ -229,7 +229,7 @@ impl<'a> Converter<'_, 'a> {
                 );
             }
         }
-        // The rest must not fall through to a broader gateway route.
+        // Fail the requests that no router route matches, so that they do not fall through to a broader gateway route.
         for (paths, _) in route.paths.iter().zip(complete).filter(|(_, complete)| !complete) {
             if let Some(matched) = is_next(paths, &[&route.conditions]) {
                 push(matched, answer(if service.is_some() { 404 } else { UNAVAILABLE }));

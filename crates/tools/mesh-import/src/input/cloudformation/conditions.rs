@@ -6,7 +6,7 @@ use super::{
 };
 use crate::object::Node;
 
-/// What YAML 1.1, which CloudFormation reads, makes of a scalar without quotes.
+/// Normalizes an unquoted scalar by the rules of YAML 1.1, which CloudFormation uses.
 fn normalized(text: &str) -> String {
     match text.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" => "true".to_owned(),
@@ -40,7 +40,7 @@ impl Stack<'_> {
             ("Condition", [name]) => stack.condition(name.text().ok_or(malformed)?),
             ("Fn::Not", [inner]) => stack.holds(inner).map(|holds| !holds),
             ("Fn::And" | "Fn::Or", operands @ [_, ..]) => {
-                // One operand with this value decides, even if others are unknown.
+                // One operand with this value determines the result, even if the others are unknown.
                 let decisive = name == "Fn::Or";
                 let results: Vec<_> = operands.iter().map(|operand| stack.holds(operand)).collect();
                 match results.contains(&Ok(decisive)) {

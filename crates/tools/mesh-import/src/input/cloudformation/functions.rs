@@ -11,7 +11,8 @@ fn is_function(key: &str) -> bool {
     key == "Ref" || key.starts_with("Fn::")
 }
 
-/// All results, or the first reason. Unlike `collect`, this evaluates every item, so that one run names all values that are missing.
+/// Collects all results, or returns the first error. Unlike `collect`, evaluates every item, so that one run reports all missing
+/// values.
 fn all<T>(results: impl Iterator<Item = Known<T>>) -> Known<Vec<T>> {
     let results: Vec<_> = results.collect();
     results.into_iter().collect()
@@ -41,7 +42,7 @@ impl Stack<'_> {
         Value::map(members.map(|(key, node)| (key.clone(), self.evaluate(node))))
     }
 
-    /// Some of a resource's properties.
+    /// Evaluates the resource properties that satisfy `is_wanted`.
     pub fn properties(self, resource: &Node, is_wanted: impl Fn(&str) -> bool) -> Value {
         let (node, all) = (resource.peek("Properties"), members(resource.peek("Properties")));
         match node.filter(|node| !matches!(node.data, Data::Map(_))).is_some()
@@ -52,7 +53,7 @@ impl Stack<'_> {
         }
     }
 
-    /// A string, unless CloudFormation would look a part of it up.
+    /// Evaluates a string literal. It is unknown if it contains a dynamic reference.
     pub fn literal(self, text: &str) -> Known<Str> {
         self.reserve(text.len())?;
         match text.contains("{{resolve:") {
@@ -61,7 +62,7 @@ impl Stack<'_> {
         }
     }
 
-    /// The parts of a string as a list.
+    /// Builds a list value from the parts of a string.
     pub fn parts<'t>(self, parts: impl Iterator<Item = &'t str>) -> Known<Value> {
         parts.map(|part| self.literal(part).map(Value::Text)).collect::<Known<_>>().map(Value::List)
     }
@@ -93,7 +94,7 @@ impl Stack<'_> {
             }
             ("Fn::Select", [index, list]) => {
                 let index = self.text(index)?.parse().ok().ok_or_else(malformed)?;
-                // `AWS::NoValue` keeps its position here.
+                // `AWS::NoValue` items count when indexing this list.
                 let item = match &list.data {
                     Data::List(items) => items.get(index).map(|item| self.evaluate(item)),
                     Data::Null | Data::Text(_) | Data::Map(_) => {

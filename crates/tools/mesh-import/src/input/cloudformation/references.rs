@@ -1,4 +1,4 @@
-//! What the names in a template stand for: parameters, other resources, and the exports of other templates.
+//! Resolves names in a template: parameters, other resources, and the exports of other templates.
 
 use super::{
     Template, kind_of, parent_of,
@@ -14,17 +14,17 @@ use std::{
 };
 use types::Str;
 
-/// Deepest nesting of an expression, with the references in it followed.
+/// The maximum nesting depth of an expression, including the references that it follows.
 const EXPRESSION_DEPTH_MAX: usize = 100;
 
 /// The pseudo parameters that are strings.
 const PSEUDO_PARAMETERS: [&str; 6] =
     ["AWS::AccountId", "AWS::Partition", "AWS::Region", "AWS::StackId", "AWS::StackName", "AWS::URLSuffix"];
 
-/// What the evaluation of one template has found so far.
+/// The evaluation state of one template.
 #[derive(Default)]
 struct Progress {
-    /// Conditions, attributes and exports.
+    /// The cached results of conditions, attributes and exports.
     results: BTreeMap<String, Known<Str>>,
     /// The names that needed a value from the user.
     missing: BTreeSet<String>,
@@ -36,7 +36,7 @@ struct Progress {
 pub(super) struct Stacks<'a> {
     templates: &'a [Template<'a>],
     progress: Vec<RefCell<Progress>>,
-    /// The user's values, each with whether a template has a use for it.
+    /// The user-supplied values, each with whether a template has used it.
     given: BTreeMap<&'a str, (&'a str, Cell<bool>)>,
     /// The template and output of each export; `None` if several have the name.
     exports: BTreeMap<Str, Option<(usize, &'a Node)>>,
@@ -70,7 +70,7 @@ impl<'a> Stacks<'a> {
                 }
             }
         }
-        // What only the names of exports need is not reported.
+        // Reset the state, so that values needed only for export names are not reported.
         Self { exports, progress: progress(), ..stacks }
     }
 
@@ -78,7 +78,7 @@ impl<'a> Stacks<'a> {
         (0..self.templates.len()).map(|index| Stack { stacks: self, index, depth: 0 })
     }
 
-    /// A name that the user gave a value for in vain.
+    /// Returns the name of a user-supplied value that no template used.
     pub fn unused(&self) -> Option<&'a str> {
         self.given.iter().find(|(_, (_, is_used))| !is_used.get()).map(|(name, _)| *name)
     }
@@ -99,13 +99,13 @@ impl<'a> Stack<'a> {
         (progress.missing.iter().cloned().collect(), progress.defaults.iter().cloned().collect())
     }
 
-    /// Charges one value with `bytes` of text.
+    /// Charges the budget for one value with `bytes` of text.
     pub fn reserve(self, bytes: usize) -> Known<()> {
         let cost = Cost { bytes: ITEM_BYTES.saturating_add(bytes), steps: LOOKUP_STEPS + bytes / 32 };
         if self.stacks.budget.spend(cost) { Ok(()) } else { Err(Str::default()) }
     }
 
-    /// Itself, one level further into an expression.
+    /// Returns this evaluator one nesting level deeper, or fails at the depth limit.
     pub fn deeper(self) -> Known<Self> {
         self.reserve(0)?;
         match self.depth < EXPRESSION_DEPTH_MAX {
@@ -114,7 +114,7 @@ impl<'a> Stack<'a> {
         }
     }
 
-    /// The result of `evaluate`, which runs only the first time that `what` is asked for.
+    /// Memoizes `evaluate` under the key `what`.
     pub fn once(self, what: String, evaluate: impl FnOnce(Self) -> Known<Str>) -> Known<Str> {
         let stack = self.deeper()?;
         self.reserve(2 * what.len())?;
@@ -125,7 +125,7 @@ impl<'a> Stack<'a> {
             self.progress().results.insert(what, result.clone());
             result
         });
-        self.reserve(result.as_ref().map_or_else(|why| why.len(), |text| text.len()))?;
+        self.reserve(result.as_ref().map_or_else(|reason| reason.len(), |text| text.len()))?;
         result
     }
 
@@ -143,8 +143,8 @@ impl<'a> Stack<'a> {
         found.into_iter().flatten().next().map(|(value, _)| *value)
     }
 
-    /// A value that only the user can supply.
-    fn ask(self, name: &str) -> Known<Str> {
+    /// Returns a value that only the user can supply, or records it as missing.
+    fn require_user_value(self, name: &str) -> Known<Str> {
         let Some(value) = self.given(name) else {
             self.reserve(2 * name.len())?;
             self.progress().missing.insert(name.to_owned());
@@ -162,23 +162,23 @@ impl<'a> Stack<'a> {
         }
     }
 
-    /// `Ref`.
+    /// Evaluates `Ref`.
     pub fn reference(self, name: &str) -> Known<Value> {
         if let Some(declaration) = self.template().body.peek("Parameters").and_then(|all| all.peek(name)) {
             return self.parameter(name, declaration);
         }
         match name {
             "AWS::NoValue" => return Ok(Value::Absent),
-            _ if PSEUDO_PARAMETERS.contains(&name) => self.ask(name),
+            _ if PSEUDO_PARAMETERS.contains(&name) => self.require_user_value(name),
             _ if kind_of(self.resource(name)?).is_some() => self.attribute(name, "Arn"),
-            _ => self.ask(name),
+            _ => self.require_user_value(name),
         }
         .map(Value::Text)
     }
 
     fn parameter(self, name: &str, declaration: &Node) -> Known<Value> {
         let kind = text_of(declaration, "Type").unwrap_or_default();
-        // The default of such a parameter is a key in Parameter Store.
+        // The default of an SSM parameter is a Parameter Store key, not the value.
         let is_stored = kind.starts_with("AWS::SSM::Parameter::Value");
         let text = self.once(format!("the parameter {name}"), |stack| {
             let text =
@@ -187,7 +187,7 @@ impl<'a> Stack<'a> {
                         stack.progress().defaults.insert(name.to_owned());
                         return stack.literal(default);
                     }
-                    None => stack.ask(name)?,
+                    None => stack.require_user_value(name)?,
                 };
             let allowed = declaration.peek("AllowedValues").filter(|_| !is_stored && !kind.contains("List"));
             match allowed.is_none_or(|all| items(all).iter().any(|item| item.text() == Some(text.as_str()))) {
@@ -198,7 +198,7 @@ impl<'a> Stack<'a> {
         if kind.contains("List") { self.parts(text.split(',').map(str::trim)) } else { Ok(Value::Text(text)) }
     }
 
-    /// `Fn::GetAtt`.
+    /// Evaluates `Fn::GetAtt`.
     pub fn attribute(self, id: &str, attribute: &str) -> Known<Str> {
         let name = format!("{id}.{attribute}");
         self.once(name.clone(), |stack| {
@@ -212,18 +212,18 @@ impl<'a> Stack<'a> {
                 }
             };
             if stack.given(&name).is_some() {
-                return stack.ask(&name);
+                return stack.require_user_value(&name);
             }
             if let Some(kind) = kind.filter(|_| attribute == "Arn") {
                 return stack.arn(id, kind);
             }
             if !is_property {
-                return stack.ask(&name);
+                return stack.require_user_value(&name);
             }
             match stack.properties(resource, |key| key == attribute).get(attribute).clone() {
-                // CloudFormation makes one up.
+                // CloudFormation generates a name for an unnamed resource.
                 Value::Absent if kind == named => Ok(format!("{id}-{}", stack.index + 1).into()),
-                Value::Absent => stack.ask(&name),
+                Value::Absent => stack.require_user_value(&name),
                 value @ (Value::Unknown(_) | Value::Text(_) | Value::List(_) | Value::Map(_)) => {
                     Some(value.into_text()?)
                         .filter(|text| !text.is_empty())
@@ -235,7 +235,7 @@ impl<'a> Stack<'a> {
 
     fn arn(self, id: &str, kind: &str) -> Known<Str> {
         let [partition, region, account] =
-            ["AWS::Partition", "AWS::Region", "AWS::AccountId"].map(|name| self.ask(name));
+            ["AWS::Partition", "AWS::Region", "AWS::AccountId"].map(|name| self.require_user_value(name));
         let mut arn = format!(
             "arn:{}:appmesh:{}:{}:mesh/{}",
             partition?,
@@ -249,10 +249,10 @@ impl<'a> Stack<'a> {
         Ok(arn.into())
     }
 
-    /// `Fn::ImportValue`.
+    /// Evaluates `Fn::ImportValue`.
     pub fn import(self, name: &str) -> Known<Str> {
         let export = self.stacks.exports.get(name).copied().flatten().filter(|_| self.given(name).is_none());
-        let Some((index, output)) = export else { return self.ask(name) };
+        let Some((index, output)) = export else { return self.require_user_value(name) };
         Self { index, ..self }.once(format!("the export {name}"), |stack| {
             stack.exists(output)?;
             stack.text(output.peek("Value").ok_or_else(|| format!("the export {name} has no value"))?)

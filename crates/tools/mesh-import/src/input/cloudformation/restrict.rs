@@ -1,9 +1,9 @@
-//! Replaces the unknown parts of a resource by something that allows no more than any value could have.
+//! Replaces the unknown parts of a resource with values at least as restrictive as any real value.
 
 use super::value::Value;
 use types::Str;
 
-/// Settings that do not decide who can reach what.
+/// Settings that do not affect access, and can be dropped if unknown.
 const OPTIONAL: [&str; 8] = [
     "backendDefaults",
     "clientPolicy",
@@ -14,39 +14,39 @@ const OPTIONAL: [&str; 8] = [
     "retryPolicy",
     "timeout",
 ];
-/// Most characters of a path or key that a report repeats.
+/// The maximum length of a path or key in a report, in characters.
 const FIELD_CHARS_MAX: usize = 200;
-const VERIFIES: &str = "the listener counts as one that requires client certificates";
+const ASSUMES_CLIENT_CERTS: &str = "the listener counts as one that requires client certificates";
 
 /// An unknown value.
 pub(super) struct Gap {
     pub field: String,
-    pub why: Str,
+    pub reason: Str,
 }
 
-/// Each gap that was filled, with what follows from that.
+/// The unknown values that were replaced, each with the consequence.
 type Replaced = Vec<(Gap, &'static str)>;
 
-/// A resource's properties without unknown values, or the first of them that has no replacement.
+/// Replaces the unknown values in a resource's properties. Fails with the first one that has no safe replacement.
 pub(super) fn replace_unknown(properties: Value, replaced: &mut Replaced) -> Result<Value, Gap> {
     replace(properties, "", "", Some(replaced))
 }
 
-/// What stands in for the value of a key if any part of it is unknown. `KEY[]` is an item of a list.
+/// Returns the replacement for a key whose value is partly unknown, and the consequence. `KEY[]` denotes a list item.
 fn replacement(key: &str) -> Option<(Value, &'static str)> {
     let validation = || Value::Map(Vec::new());
     Some(match key {
         _ if OPTIONAL.contains(&key) => (Value::Absent, "the setting is left out"),
         "backends" | "backends[]" => (Value::Absent, "the call is not allowed"),
-        "weightedTargets" | "target" => (Value::Absent, "the route leads nowhere"),
+        "weightedTargets" | "target" => (Value::Absent, "the route has no target"),
         "certificate" => (Value::Absent, "the certificate is left out"),
-        "validation" => (validation(), VERIFIES),
-        "tls" => (Value::map([("validation".into(), validation())]), VERIFIES),
+        "validation" => (validation(), ASSUMES_CLIENT_CERTS),
+        "tls" => (Value::map([("validation".into(), validation())]), ASSUMES_CLIENT_CERTS),
         _ => return None,
     })
 }
 
-/// Without `replaced`, this only looks for a gap.
+/// Replaces unknown values recursively. If `replaced` is `None`, fails on any unknown value instead.
 fn replace(value: Value, key: &str, field: &str, mut replaced: Option<&mut Replaced>) -> Result<Value, Gap> {
     let is_whole = OPTIONAL.contains(&key);
     let mut child = |value, key: &str, field: String| {
@@ -54,7 +54,7 @@ fn replace(value: Value, key: &str, field: &str, mut replaced: Option<&mut Repla
     };
     let result = match value {
         Value::Absent | Value::Text(_) => Ok(value),
-        Value::Unknown(why) => Err(Gap { field: field.to_owned(), why }),
+        Value::Unknown(reason) => Err(Gap { field: field.to_owned(), reason }),
         Value::List(items) => {
             let key = format!("{key}[]");
             let items =
@@ -81,8 +81,8 @@ fn replace(value: Value, key: &str, field: &str, mut replaced: Option<&mut Repla
     }
 }
 
-/// What the converter needs of a resource that is left out: the service discovery of a node that may have verified its clients.
-pub(super) fn remains(kind: &str, properties: &Value) -> Value {
+/// Returns the properties to keep for an unresolved resource: the service discovery of a node that may require client certificates.
+pub(super) fn retained_properties(kind: &str, properties: &Value) -> Value {
     let (spec, verifies) = (properties.get("spec"), |listener: &Value| {
         !matches!(listener.get("tls").get("validation"), Value::Absent)
     });

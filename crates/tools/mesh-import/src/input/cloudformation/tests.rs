@@ -8,7 +8,7 @@ use crate::{
 use serde_json::{Value as Json, json};
 use std::rc::Rc;
 
-/// A gateway in front of a router, whose route for `/admin` leads elsewhere than the rest.
+/// A gateway in front of a router that sends `/admin` to a different target than other paths.
 const SHOP: &str = r#"
 Parameters:
   Domain: {Type: String, Default: shop.example}
@@ -95,7 +95,7 @@ fn import(text: &str) -> Import {
     import_all(&[("t", text)], &[]).unwrap()
 }
 
-/// The shop with one piece of text replaced.
+/// Imports `SHOP` with `from` replaced by `to`.
 #[track_caller]
 fn changed(from: &str, to: &str) -> Import {
     assert_eq!(SHOP.matches(from).count(), 1, "{from}");

@@ -10,7 +10,7 @@ pub(super) type Known<T> = Result<T, Str>;
 pub(super) enum Value {
     /// `AWS::NoValue` or `null`. No list or map holds it.
     Absent,
-    /// With the reason.
+    /// A value that cannot be evaluated, with the reason.
     Unknown(Str),
     Text(Str),
     List(Vec<Self>),
@@ -26,7 +26,7 @@ impl Value {
         Self::Map(members.into_iter().filter(|(_, value)| !matches!(value, Self::Absent)).collect())
     }
 
-    /// A member. That of an unknown value is unknown.
+    /// Returns a member. Any member of an unknown value is unknown.
     pub fn get(&self, key: &str) -> &Self {
         match self {
             Self::Map(members) => {
@@ -40,7 +40,7 @@ impl Value {
     pub fn into_text(self) -> Known<Str> {
         match self {
             Self::Text(text) => Ok(text),
-            Self::Unknown(why) => Err(why),
+            Self::Unknown(reason) => Err(reason),
             Self::Absent | Self::List(_) | Self::Map(_) => Err("a string is expected".into()),
         }
     }
@@ -48,7 +48,7 @@ impl Value {
     pub fn into_items(self) -> Known<Vec<Self>> {
         match self {
             Self::List(items) => Ok(items),
-            Self::Unknown(why) => Err(why),
+            Self::Unknown(reason) => Err(reason),
             Self::Absent | Self::Text(_) | Self::Map(_) => Err("a list is expected".into()),
         }
     }
@@ -63,7 +63,7 @@ impl Value {
         }
     }
 
-    /// Its known parts.
+    /// Converts the known parts to a node.
     pub fn into_node(self) -> Option<Node> {
         let data = match self {
             Self::Absent | Self::Unknown(_) => return None,
@@ -97,7 +97,7 @@ pub(super) fn items(node: &Node) -> &[Node] {
     items
 }
 
-/// A member that is written as a string.
+/// Returns a member if it is a literal string.
 pub(super) fn text_of<'n>(node: &'n Node, key: &str) -> Option<&'n str> {
     node.peek(key)?.text()
 }

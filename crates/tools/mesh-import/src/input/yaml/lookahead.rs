@@ -2,7 +2,7 @@
 //!
 //! For valid YAML a count is never too high. It may be too low, so the parser enforces the limit as well.
 
-/// How many times the length of the text may be scanned in total. Each level of nesting scans its part again.
+/// The total scan allowance, as a multiple of the text length. Each nesting level rescans its own part.
 const PASSES_MAX: usize = 4;
 
 /// The notation of a list or map.
@@ -37,7 +37,7 @@ impl<'a> Lookahead<'a> {
         let (items, scanned) = match style {
             Style::Flow if self.is_json => json_items(rest, limit),
             Style::Flow => return false,
-            // The parser reports a list that is not indented under its key after the first dash.
+            // For a list that is not indented under its key, the parser reports a position after the first dash.
             Style::BlockList if !is_list_item(rest) => block_items(rest, indentation(prefix), style, limit),
             Style::BlockList | Style::BlockMap => block_items(rest, prefix.len(), style, limit),
         };
@@ -54,7 +54,7 @@ fn is_list_item(text: &str) -> bool {
     matches!(text.as_bytes(), [b'-'] | [b'-', b' ' | b'\t' | b'\r' | b'\n', ..])
 }
 
-/// The items of a block collection, whose first is on the first line of `text`, and the bytes scanned.
+/// Counts the items of a block collection that starts on the first line of `text`. Also returns the bytes scanned.
 fn block_items(text: &str, column: usize, style: Style, limit: usize) -> (usize, usize) {
     let mut lines = text.split_inclusive('\n');
     let (mut items, mut scanned) = (1, lines.next().map_or(0, str::len));
@@ -80,7 +80,7 @@ fn block_items(text: &str, column: usize, style: Style, limit: usize) -> (usize,
     (items, scanned)
 }
 
-/// The items of the non-empty JSON array or object that `text` starts with, and the bytes scanned.
+/// Counts the items of the non-empty JSON array or object at the start of `text`. Also returns the bytes scanned.
 fn json_items(text: &str, limit: usize) -> (usize, usize) {
     let (bytes, mut scanned) = (text.as_bytes(), 0);
     let (mut items, mut depth, mut in_string) = (1, 0_isize, false);

@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 use types::entry::{EntryBody, EntryKind};
 
 impl<'a> Converter<'_, 'a> {
-    /// Returns whether the policy became an extension. Otherwise it is to deny what it would have checked.
+    /// Returns whether the policy was converted to an extension. If not, the caller must deny the requests that it would have
+    /// checked.
     pub(super) fn convert_custom(
         &mut self,
         policy: &Policy<'a>,
@@ -66,7 +67,7 @@ impl<'a> Converter<'_, 'a> {
         let is_whole = |(target, whole): &(Target, bool)| {
             *whole && matches!(target, Target::Service(_) | Target::Gateway(_))
         };
-        // Envoy would let that traffic pass unchecked.
+        // Envoy would let traffic that the extension does not cover pass unchecked.
         let has_other_traffic = |(target, _): &(Target, bool)| match target {
             Target::Service(service) => {
                 let defaults = self.cx.entries.get(EntryKind::ServiceDefaults, service);

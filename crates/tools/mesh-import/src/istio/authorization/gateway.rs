@@ -16,11 +16,12 @@ use types::entry::{ApiGatewayPolicy, IntentionPermission};
 /// The `Override` and the `Access` of a listener.
 type Guard = (Option<ApiGatewayPolicy>, Vec<IntentionPermission>);
 
-/// A provider verifies tokens only on a listener that names it, so the others are named where no request arrives.
+/// Builds a listener's access settings. Unused JWT providers are referenced in an unreachable permission, because a provider verifies
+/// tokens only on listeners that reference it.
 fn guard(destination: &Destination<'_, '_>, decision: Decision) -> Guard {
     let (token, is_open) = (decision.required_token(), decision.allows_all());
     let mut access = decision.into_permissions();
-    match (destination.idle_providers(&access), token) {
+    match (destination.unused_providers(&access), token) {
         (Some(idle), _) => access.push(idle),
         (None, Some(jwt)) => {
             return (Some(ApiGatewayPolicy { jwt: Some(jwt), ..Default::default() }), Vec::new());
@@ -47,7 +48,7 @@ impl<'a> Converter<'_, 'a> {
         for listener in &mut gateway.listeners {
             let (port, http) = (listener.port(), listener.entry.protocol == "http");
             let found = by_port.entry(port).or_insert_with(|| {
-                // Policies name the port of the pods, which depends on the chart that installed them.
+                // Policies match the gateway pods' port, which depends on the chart that installed them.
                 let mapped = [(80, 8080), (443, 8443)]
                     .into_iter()
                     .filter(|_| gateway.origin.group != gateway_api::GROUP);
@@ -60,7 +61,7 @@ impl<'a> Converter<'_, 'a> {
                     ..Destination::any(&gateway.name)
                 };
                 let has_certificates = !listener.entry.tls.client_ca.is_empty();
-                guard(&destination, Rules::new(&destination, policies).for_strangers(has_certificates))
+                guard(&destination, Rules::new(&destination, policies).for_external_clients(has_certificates))
             });
             if !listener.field.object.reserve(2, size(&found.0) + size(&found.1)) {
                 return;

@@ -1,4 +1,4 @@
-//! Istio identifies a caller by its service account, intentions by its service.
+//! Maps caller identities. Istio identifies a caller by service account, and intentions by service name.
 
 use super::rule::Policy;
 use crate::{
@@ -21,9 +21,9 @@ pub(super) enum Subject {
 /// A set of identities.
 #[derive(PartialEq)]
 pub(super) enum Set {
-    Nobody,
+    Empty,
     /// Every caller with a certificate.
-    Everybody,
+    All,
     Account(Name),
     Namespace(Str),
     /// The namespaces that match a pattern.
@@ -34,7 +34,7 @@ pub(super) enum Set {
 
 pub(super) struct Pattern {
     pub set: Set,
-    /// False if it names a trust domain that is not known to be the mesh's.
+    /// False if the pattern names a trust domain that is not known to be the mesh's.
     pub is_local: bool,
 }
 
@@ -47,8 +47,8 @@ pub(super) enum Peer<'n> {
     Namespace(&'n str),
     /// The namespaces that no rule names.
     Other,
-    /// A gateway's client, whose certificate may hold anything.
-    Stranger,
+    /// An external client of a gateway, whose certificate may hold any identity.
+    External,
 }
 
 /// Whether a text matches Istio's `exact`, `prefix*`, `*suffix` or `*`.
@@ -60,7 +60,8 @@ pub(super) fn glob_matches(pattern: &str, text: &str) -> bool {
     }
 }
 
-/// Whether Kubernetes allows this name. Intentions ignore case and know wildcards, so another must not become a source.
+/// Whether `text` is a valid Kubernetes name. Other text must not become a source, because intentions ignore case and support
+/// wildcards.
 fn is_name(text: &str) -> bool {
     !text.is_empty()
         && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-.".contains(&b))
@@ -71,23 +72,23 @@ fn principal(Name { namespace, name }: &Name) -> String {
 }
 
 fn account(namespace: &str, name: &str) -> Set {
-    if is_name(namespace) && is_name(name) { Set::Account(Name::new(namespace, name)) } else { Set::Nobody }
+    if is_name(namespace) && is_name(name) { Set::Account(Name::new(namespace, name)) } else { Set::Empty }
 }
 
 fn namespace(name: &str) -> Set {
-    if is_name(name) { Set::Namespace(name.into()) } else { Set::Nobody }
+    if is_name(name) { Set::Namespace(name.into()) } else { Set::Empty }
 }
 
-/// The principals that continue `TRUST_DOMAIN/ns/` with `start`.
+/// Returns the set of principals with the prefix `TRUST_DOMAIN/ns/` followed by `start`.
 fn starting_with(start: &str) -> Set {
     match start.split_once('/') {
-        None if start.is_empty() => Set::Everybody,
+        None if start.is_empty() => Set::All,
         None => Set::Namespaces(format!("{start}*")),
         Some((name, rest)) if "sa/".starts_with(rest) => namespace(name),
         Some((name, _)) if is_name(name) => {
             Set::Principals(format!("{LOCAL_DOMAIN}/ns/{start}*"), Some(name.into()))
         }
-        Some(_) => Set::Nobody,
+        Some(_) => Set::Empty,
     }
 }
 
@@ -99,15 +100,15 @@ impl Pattern {
                 let (namespace, name) = value.split_once('/').unwrap_or((here, value));
                 (account(namespace, name), true)
             }
-            _ if value == "*" => (Set::Everybody, true),
-            (Subject::TrustDomain, _) => (Set::Everybody, is_local(value)),
+            _ if value == "*" => (Set::All, true),
+            (Subject::TrustDomain, _) => (Set::All, is_local(value)),
             (Subject::Namespace, _) if !value.contains('*') => (namespace(value), true),
             (Subject::Namespace, _)
                 if value.matches('*').count() == 1 && value.trim_matches('*') != value =>
             {
                 (Set::Namespaces(value.to_owned()), true)
             }
-            (Subject::Namespace, _) => (Set::Everybody, false),
+            (Subject::Namespace, _) => (Set::All, false),
             (Subject::Principal, Some((domain, rest))) => {
                 let set = match (
                     rest.strip_suffix('*').filter(|_| !domain.starts_with('*')),
@@ -115,7 +116,7 @@ impl Pattern {
                 ) {
                     (Some(start), _) => starting_with(start),
                     (None, Some((namespace, name))) => account(namespace, name),
-                    (None, None) => Set::Nobody,
+                    (None, None) => Set::Empty,
                 };
                 (set, is_local(domain))
             }
@@ -123,20 +124,20 @@ impl Pattern {
                 (Set::Principals(value.to_owned(), None), true)
             }
             (Subject::Principal, None) if value.ends_with('*') => (
-                Set::Everybody,
+                Set::All,
                 trust_domains.iter().any(|domain| glob_matches(value, &format!("{domain}/ns/"))),
             ),
-            (Subject::Principal, None) => (Set::Nobody, true),
+            (Subject::Principal, None) => (Set::Empty, true),
         };
         Self { set, is_local }
     }
 
-    /// Whether it matches all of these callers, or none; `None` if that is not known.
+    /// Returns true if the pattern matches all of these callers, false if it matches none, and `None` if that is unknown.
     pub fn matches(&self, peer: Peer<'_>) -> Option<bool> {
         let matches = match (&self.set, peer) {
-            (_, Peer::Stranger) => return None,
-            (Set::Nobody, _) | (_, Peer::Plaintext) => false,
-            (Set::Everybody, _) => true,
+            (_, Peer::External) => return None,
+            (Set::Empty, _) | (_, Peer::Plaintext) => false,
+            (Set::All, _) => true,
             (Set::Account(wanted), Peer::Account(account)) => wanted == account,
             (Set::Namespace(wanted), Peer::Account(account)) => *wanted == account.namespace,
             (Set::Namespace(wanted), Peer::Namespace(namespace)) => wanted == namespace,
@@ -154,7 +155,7 @@ impl Pattern {
     }
 }
 
-/// Names by a text, for the patterns `prefix*` and `*suffix`.
+/// An index of names by string key, for `prefix*` and `*suffix` lookups.
 #[derive(Default)]
 pub(super) struct GlobIndex {
     forward: BTreeMap<Vec<u8>, Vec<Name>>,
@@ -178,18 +179,19 @@ impl GlobIndex {
     }
 }
 
-/// Who runs with which account.
+/// The mapping between services and service accounts.
 #[derive(Default)]
 pub(super) struct Directory {
     /// The accounts of each service.
     pub accounts: BTreeMap<Name, BTreeSet<Name>>,
     /// The services of each account.
     pub services: BTreeMap<Name, BTreeSet<Name>>,
-    /// Services that are in another namespace than their accounts, such as gateways. A namespace's wildcard misjudges them.
+    /// Services in a different namespace from their accounts, such as gateways. A namespace wildcard would give them the wrong
+    /// decision.
     pub displaced: BTreeSet<Name>,
     /// The services by the principals of their accounts.
     pub by_principal: GlobIndex,
-    /// `NAMESPACE/*` by the namespace.
+    /// The `NAMESPACE/*` sources, indexed by namespace.
     pub by_namespace: GlobIndex,
 }
 
@@ -220,7 +222,7 @@ impl<'a> Converter<'_, 'a> {
             let account = Name::new(&workload.object.namespace, workload.account);
             workload.services.iter().for_each(|service| out.add(&account, service));
             if workload.services.is_empty() {
-                // It logs in under its account's name.
+                // A workload without a Service logs in under its account's name.
                 out.add(&account, &account);
             }
         }
@@ -236,7 +238,7 @@ impl<'a> Converter<'_, 'a> {
         {
             for (value, pattern) in term.values.iter().zip(&term.patterns) {
                 match &pattern.set {
-                    Set::Nobody => term.field.todo(format!("{value:?} matches no caller")),
+                    Set::Empty => term.field.todo(format!("{value:?} matches no caller")),
                     Set::Account(account) => {
                         if seen.insert(account) && term.field.object.reserve(12, ITEM_BYTES) {
                             self.cx

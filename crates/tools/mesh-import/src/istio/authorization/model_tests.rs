@@ -8,7 +8,7 @@ use types::entry::{
     IntentionPermission, IntentionSource,
 };
 
-/// Namespace, service and account. `cart` shares an account, `mixed` has two, and the input lacks the last two.
+/// Namespace, service and account of each pod. `cart` shares an account, `mixed` has two, and the last two pods are not in the input.
 const PODS: [[&str; 3]; 8] = [
     ["shop", "api", "api"],
     ["shop", "web", "front"],
@@ -23,9 +23,9 @@ const ROUNDS: usize = 150;
 const ISSUERS: [&str; 2] = ["one", "two"];
 
 /// A xorshift generator, so that every run tries the same policies.
-pub(super) struct Dice(pub u64);
+pub(super) struct Rng(pub u64);
 
-impl Dice {
+impl Rng {
     pub fn below(&mut self, bound: usize) -> usize {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -73,42 +73,42 @@ const CONDITIONS: [(&str, &str); 6] = [
     ("connection.sni", "api"),
 ];
 
-fn random_policy(dice: &mut Dice, number: usize) -> Json {
-    let field = |dice: &mut Dice, fields: &[(&'static str, &'static str)]| {
-        let (key, values) = dice.pick(fields);
+fn random_policy(rng: &mut Rng, number: usize) -> Json {
+    let field = |rng: &mut Rng, fields: &[(&'static str, &'static str)]| {
+        let (key, values) = rng.pick(fields);
         let values: Vec<_> = values.split(' ').collect();
-        (key, dice.below(4) == 0, dice.several(2, |dice| dice.pick(&values)))
+        (key, rng.below(4) == 0, rng.several(2, |rng| rng.pick(&values)))
     };
-    let item = |dice: &mut Dice, name: &str, fields| {
-        let members = dice.several(2, |dice| match field(dice, fields) {
+    let item = |rng: &mut Rng, name: &str, fields| {
+        let members = rng.several(2, |rng| match field(rng, fields) {
             (key, true, values) => (format!("not{}{}", key[..1].to_uppercase(), &key[1..]), values),
             (key, false, values) => (key.to_owned(), values),
         });
         json!({ name: members.into_iter().collect::<Json>() })
     };
-    let rule = |dice: &mut Dice| {
+    let rule = |rng: &mut Rng| {
         let mut rule = json!({});
-        if dice.below(3) > 0 {
-            rule["from"] = dice.several(2, |dice| item(dice, "source", &SOURCES[..])).into();
+        if rng.below(3) > 0 {
+            rule["from"] = rng.several(2, |rng| item(rng, "source", &SOURCES[..])).into();
         }
-        if dice.below(3) > 0 {
-            rule["to"] = dice.several(2, |dice| item(dice, "operation", &OPERATIONS[..])).into();
+        if rng.below(3) > 0 {
+            rule["to"] = rng.several(2, |rng| item(rng, "operation", &OPERATIONS[..])).into();
         }
-        if dice.below(3) == 0 {
-            let (key, negated, values) = field(dice, &CONDITIONS);
+        if rng.below(3) == 0 {
+            let (key, negated, values) = field(rng, &CONDITIONS);
             rule["when"] = json!([{ "key": key, (if negated { "notValues" } else { "values" }): values }]);
         }
         rule
     };
     let mut spec =
-        json!({ "action": dice.pick(&["ALLOW", "ALLOW", "DENY"]), "rules": dice.several(2, rule) });
-    match dice.below(10) {
+        json!({ "action": rng.pick(&["ALLOW", "ALLOW", "DENY"]), "rules": rng.several(2, rule) });
+    match rng.below(10) {
         0 | 1 => {}
         2 => spec["selector"] = json!({ "matchLabels": { "app": "mixed", "account": "old" } }),
         3 => spec["selector"] = json!({ "matchLabels": { "app": "mixed" } }),
         _ => spec["selector"] = json!({ "matchLabels": { "app": "api" } }),
     }
-    let namespace = dice.pick(&["shop", "shop", "shop", "istio-system"]);
+    let namespace = rng.pick(&["shop", "shop", "shop", "istio-system"]);
     object("security.istio.io/v1", "AuthorizationPolicy", namespace, &format!("p{number}"), spec)
 }
 
@@ -153,24 +153,24 @@ struct Request {
     role: Option<&'static str>,
     /// Issuer, subject and tier.
     token: Option<[&'static str; 3]>,
-    /// What a condition that intentions lack comes to.
+    /// The result of any condition that intentions cannot express.
     unknown: bool,
 }
 
-fn random_request(dice: &mut Dice, plaintext: bool) -> Request {
-    let to = dice.pick(&[PODS[0], PODS[0], PODS[0], PODS[3], PODS[4], PODS[6]]);
+fn random_request(rng: &mut Rng, plaintext: bool) -> Request {
+    let to = rng.pick(&[PODS[0], PODS[0], PODS[0], PODS[3], PODS[4], PODS[6]]);
     Request {
-        from: Some(dice.pick(&PODS)).filter(|_| !plaintext || to == PODS[6] || dice.below(4) > 0),
+        from: Some(rng.pick(&PODS)).filter(|_| !plaintext || to == PODS[6] || rng.below(4) > 0),
         to,
-        ip: dice.pick(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]),
-        port: dice.pick(&[8080, 9090]),
-        host: dice.pick(&["api", "API", "api:8080", "www.example"]),
-        method: dice.pick(&["GET", "POST", "PUT"]),
-        path: dice.pick(&["/a", "/a/x/c", "/a/x.js", "/b", "/other"]),
-        role: dice.pick(&[None, Some("admin"), Some("adviser"), Some("guest")]),
-        token: Some([dice.pick(&ISSUERS), dice.pick(&["ann", "al"]), dice.pick(&["gold", "green"])])
-            .filter(|_| dice.below(3) > 0),
-        unknown: dice.below(2) == 0,
+        ip: rng.pick(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]),
+        port: rng.pick(&[8080, 9090]),
+        host: rng.pick(&["api", "API", "api:8080", "www.example"]),
+        method: rng.pick(&["GET", "POST", "PUT"]),
+        path: rng.pick(&["/a", "/a/x/c", "/a/x.js", "/b", "/other"]),
+        role: rng.pick(&[None, Some("admin"), Some("adviser"), Some("guest")]),
+        token: Some([rng.pick(&ISSUERS), rng.pick(&["ann", "al"]), rng.pick(&["gold", "green"])])
+            .filter(|_| rng.below(3) > 0),
+        unknown: rng.below(2) == 0,
     }
 }
 
@@ -324,11 +324,11 @@ fn intentions_allow(import: &Import, r: &Request) -> Option<bool> {
 
 #[test]
 fn intentions_never_allow_more_and_are_equal_unless_reported() {
-    let dice = &mut Dice(0x9e37_79b9_7f4a_7c15);
+    let rng = &mut Rng(0x9e37_79b9_7f4a_7c15);
     let (mut equivalent, mut decided) = (0, [0, 0]);
     for round in 0..ROUNDS {
         let plaintext = round % 2 == 0;
-        let policies: Vec<_> = (0..=dice.below(3)).map(|number| random_policy(dice, number)).collect();
+        let policies: Vec<_> = (0..=rng.below(3)).map(|number| random_policy(rng, number)).collect();
         let items: Vec<_> = cluster(plaintext).into_iter().chain(policies.clone()).collect();
         let bytes = json!({ "apiVersion": "v1", "kind": "List", "items": items }).to_string().into_bytes();
         let import =
@@ -336,12 +336,12 @@ fn intentions_never_allow_more_and_are_equal_unless_reported() {
                 .unwrap();
         let shown = || format!("{}\n{:#?}", json!(policies), import.notes);
         assert!(import.notes.iter().all(|note| !note.text.contains("is invalid")), "{}", shown());
-        // The model calls no service outside the input's namespaces.
+        // The `ROOT_POLICY` note can be ignored, because the model calls no service outside the input's namespaces.
         let is_exact =
             import.notes.iter().all(|note| note.level > Level::Differs || note.text == super::ROOT_POLICY);
         equivalent += usize::from(is_exact);
         for _ in 0..60 {
-            let request = random_request(dice, plaintext);
+            let request = random_request(rng, plaintext);
             let (before, after) =
                 (istio_allows(&policies, &request), intentions_allow(&import, &request).unwrap_or(true));
             assert!(before || !after, "more open: {request:?}\n{}", shown());

@@ -1,6 +1,6 @@
 //! Random policies and pods. Whichever pods the input lacks, the import admits no client that Istio refuses.
 
-use super::model_tests::Dice;
+use super::model_tests::Rng;
 use crate::{Import, InputFile, Options, Source, convert};
 use serde_json::{Map, Value as Json, json};
 
@@ -55,17 +55,17 @@ fn map(labels: &[(&str, &str)]) -> Json {
 
 #[test]
 fn missing_pods_never_widen_access() {
-    let (mut dice, mut admitted) = (Dice(0x5eed), 0);
+    let (mut rng, mut admitted) = (Rng(0x5eed), 0);
     for _ in 0..1500 {
         let server =
             json!({ "port": { "number": 7001, "name": "http", "protocol": "HTTP" }, "hosts": ["*"] });
-        let home = dice.pick(&NAMESPACES);
+        let home = rng.pick(&NAMESPACES);
         let spec = json!({ "selector": { "istio": "ingress" }, "servers": [server] });
         let mut input = vec![object("networking.istio.io/v1", "Gateway", home, "edge", &spec)];
         let mut pods = |input: &mut Vec<Json>, namespaces: &[&'static str], own: &Labels| {
-            let pods = dice
-                .several(2, |dice| (dice.pick(namespaces), [&own[..], &[dice.pick(&EXTRA_LABELS)]].concat()));
-            let is_given = dice.below(2) == 0;
+            let pods = rng
+                .several(2, |rng| (rng.pick(namespaces), [&own[..], &[rng.pick(&EXTRA_LABELS)]].concat()));
+            let is_given = rng.below(2) == 0;
             for (namespace, labels) in pods.iter().filter(|_| is_given) {
                 let spec = json!({ "template": { "metadata": { "labels": map(labels) } } });
                 input.push(object("apps/v1", "Deployment", namespace, &format!("d{}", input.len()), &spec));
@@ -78,17 +78,17 @@ fn missing_pods_never_widen_access() {
             input.push(object("v1", "Service", "shop", name, &spec));
             (name, pods(&mut input, &["shop"], &vec![("app", name)]))
         });
-        let policies = dice.several(3, |dice| {
+        let policies = rng.several(3, |rng| {
             let names = [("istio", "ingress"), ("app", "edge"), ("app", "api")];
-            let selector = [dice.pick(&names), dice.pick(&EXTRA_LABELS)]
+            let selector = [rng.pick(&names), rng.pick(&EXTRA_LABELS)]
                 .into_iter()
-                .filter(|_| dice.below(2) == 0)
+                .filter(|_| rng.below(2) == 0)
                 .collect();
             Policy {
-                namespace: dice.pick(&NAMESPACES),
+                namespace: rng.pick(&NAMESPACES),
                 selector,
-                allows: dice.below(3) > 0,
-                client: dice.pick(&CLIENTS),
+                allows: rng.below(3) > 0,
+                client: rng.pick(&CLIENTS),
             }
         });
         for (n, policy) in policies.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! The conditions of a clause, other than those on the caller, as permissions.
+//! Converts the conditions of a clause to permissions, except for conditions on the caller's identity.
 
 use super::{
     rule::{Attribute, Clause, Term},
@@ -15,15 +15,15 @@ use types::{
     entry::{IntentionExclusion, IntentionHeaderMatch, IntentionHttp, IntentionJwt, IntentionPermission},
 };
 
-/// What intentions are written for.
+/// The destination that intentions are generated for.
 pub(super) struct Destination<'d, 'a> {
     pub name: &'d Name,
     pub http: bool,
-    /// Whether it admits callers without a certificate.
+    /// Whether the destination accepts callers without a certificate.
     pub plaintext: bool,
-    /// It is a listener of a gateway.
+    /// Whether the destination is a gateway listener.
     pub at_gateway: bool,
-    /// If its pods have one port only, the numbers that this may have.
+    /// The possible numbers of the destination's port, if its pods have only one port.
     pub ports: Vec<u32>,
     pub issuers: Vec<&'d Issuer<'a>>,
 }
@@ -54,7 +54,7 @@ fn path(value: &str) -> IntentionHttp {
     out
 }
 
-/// A header that has one of the values.
+/// Builds a header match for any of the values.
 fn header(name: &str, values: &[&str], ignore_case: bool) -> IntentionHeaderMatch {
     let mut out = IntentionHeaderMatch { name: name.to_ascii_lowercase().into(), ..Default::default() };
     match values {
@@ -75,7 +75,8 @@ fn header(name: &str, values: &[&str], ignore_case: bool) -> IntentionHeaderMatc
     out
 }
 
-/// A gateway routes a host with any port, so a condition that depended on the port would let clients choose their rule.
+/// Strips the port from a host value. A gateway ignores that port when routing, so matching on it would let clients choose their
+/// rule.
 fn without_port<'v>(term: &Term<'_>, value: &'v str) -> &'v str {
     let (host, port) = value.split_once(':').unwrap_or((value, "*"));
     if port != "*" && !term.values.contains(&host) {
@@ -90,11 +91,11 @@ fn is_address_block(text: &str) -> bool {
     length <= if address.is_ipv4() { 32 } else { 128 }
 }
 
-/// What a term's values match, whether or not it is negated.
+/// The requests that a term's values match, ignoring negation.
 enum Matched {
     Constant(bool),
     Requests(Box<IntentionExclusion>),
-    /// It cannot be expressed.
+    /// Intentions cannot express the match.
     Unknown,
 }
 
@@ -148,7 +149,7 @@ impl<'d, 'a> Destination<'d, 'a> {
         out
     }
 
-    /// `widen` says in which direction the result may be inexact.
+    /// Converts a term. An inexact result matches more requests if `widen` is set, and fewer otherwise.
     fn matched(&self, term: &Term<'a>, widen: bool) -> Matched {
         let (values, mut out) = (&term.values, IntentionExclusion::default());
         let texts = || values.iter().copied().map(Str::new).collect::<Vec<_>>();
@@ -227,7 +228,7 @@ impl<'d, 'a> Destination<'d, 'a> {
         let (mut all, mut paths) = (IntentionPermission::default(), &[][..]);
         let result = if denies { "it denies without" } else { "it allows nothing that depends on" };
         for term in clause.terms.iter().filter(|term| !matches!(term.attribute, Attribute::Caller(_))) {
-            let is_carried = if self.name.name == "*" {
+            let is_converted = if self.name.name == "*" {
                 clause.rule.differs(format!(
                     "for a Service that is not in the input, {result} conditions other than the caller"
                 ));
@@ -241,7 +242,7 @@ impl<'d, 'a> Destination<'d, 'a> {
                 paths = &term.values;
                 true
             } else {
-                let is_carried = match self.matched(term, denies != term.negated) {
+                let is_converted = match self.matched(term, denies != term.negated) {
                     Matched::Constant(matches) if matches == term.negated => return Vec::new(),
                     Matched::Constant(_) => true,
                     Matched::Requests(requests) if term.negated => {
@@ -251,12 +252,12 @@ impl<'d, 'a> Destination<'d, 'a> {
                     Matched::Requests(requests) => require(&mut all, *requests),
                     Matched::Unknown => false,
                 };
-                if !is_carried {
-                    clause.rule.differs(format!("{result} {}, which cannot be carried", term.field.path()));
+                if !is_converted {
+                    clause.rule.differs(format!("{result} {}, which cannot be converted", term.field.path()));
                 }
-                is_carried
+                is_converted
             };
-            if !is_carried && !denies {
+            if !is_converted && !denies {
                 return Vec::new();
             }
         }

@@ -1,4 +1,4 @@
-//! The rules of an AuthorizationPolicy, as alternatives of conditions.
+//! Parses the rules of an AuthorizationPolicy into alternative clauses, each a conjunction of conditions.
 
 use super::identity::{Pattern, Subject};
 use crate::{
@@ -7,7 +7,7 @@ use crate::{
 };
 use std::rc::Rc;
 
-/// What a condition looks at.
+/// The attribute that a condition tests.
 #[derive(Clone, PartialEq)]
 pub(super) enum Attribute<'a> {
     Caller(Subject),
@@ -20,7 +20,7 @@ pub(super) enum Attribute<'a> {
     Header(&'a str),
     RequestPrincipal,
     Claim(Vec<&'a str>),
-    /// Something that is lost.
+    /// An attribute that cannot be converted.
     Unknown,
 }
 
@@ -41,7 +41,7 @@ pub(super) struct Term<'a> {
 }
 
 impl Term<'_> {
-    /// The steps of comparing its values with one caller or request.
+    /// The budget steps for comparing the term's values with one caller or request.
     fn weight(&self) -> usize {
         1 + self.values.iter().map(|value| 1 + value.len() / 32).sum::<usize>()
     }
@@ -54,7 +54,7 @@ pub(super) struct Clause<'a> {
 }
 
 impl Clause<'_> {
-    /// Charges `steps` for each of its values. If this returns false, do not visit them.
+    /// Charges `steps` for each value in the clause. If this returns false, the caller must skip the values.
     pub fn visit(&self, steps: usize) -> bool {
         let object = self.rule.object;
         object.work(1, steps) && object.work(self.terms.iter().map(|term| term.weight()).sum(), steps)
@@ -63,21 +63,21 @@ impl Clause<'_> {
 
 pub(super) struct Policy<'a> {
     pub object: &'a Object,
-    /// Otherwise it denies.
+    /// Whether the policy allows matching requests, as opposed to denying them.
     pub allows: bool,
-    /// An external authorizer decides about the requests that match.
+    /// Whether an external authorizer decides on matching requests.
     pub is_custom: bool,
     pub dry_run: bool,
-    /// Its namespace and labels. Policies for which these are equal select the same pods.
+    /// The policy's namespace and selector labels. Policies with equal values select the same pods.
     pub selector: (&'a str, Labels<'a>),
     pub clauses: Vec<Clause<'a>>,
-    /// Whether it looks at more than the caller's identity.
+    /// Whether the policy tests more than the caller's identity.
     pub has_conditions: bool,
     pub reads_requests: bool,
     pub reads_forwarded_for: bool,
 }
 
-/// Most alternatives of one rule: its `from` items times its `to` items.
+/// The maximum number of alternatives per rule, which is its `from` items times its `to` items.
 const ALTERNATIVES_MAX: usize = 4096;
 
 const SOURCE_FIELDS: [(&str, &str, Attribute<'static>); 7] = [
@@ -128,15 +128,15 @@ struct Reader<'t> {
 }
 
 impl Reader<'_> {
-    /// The terms of a list and of its negated twin.
+    /// Reads the terms of a field and its negated form, such as `paths` and `notPaths`.
     fn pair<'a>(&self, parent: &Field<'a>, keys: [&str; 2], attribute: &Attribute<'a>) -> Vec<Rc<Term<'a>>> {
         let term = |(key, negated): (&str, bool)| {
             let field = parent.get(key);
             let values = field.strings();
-            if !field.is_carried() || values.len() < field.items().len() || values.contains(&"") {
+            if !field.is_converted() || values.len() < field.items().len() || values.contains(&"") {
                 return Some(unknown(&field));
             }
-            // Each pattern is also compared with the trust domains.
+            // The charge includes comparing each pattern with the trust domains.
             let (object, count) = (field.object, values.len() + usize::from(!values.is_empty()));
             if !(object.reserve(count, ITEM_BYTES) && object.work(count, self.trust_domains.len())) {
                 return None;
@@ -170,8 +170,8 @@ impl Reader<'_> {
                 .iter()
                 .flat_map(|(is, not, attribute)| self.pair(&inner, [is, not], attribute))
                 .collect();
-            // Istio refuses an empty item, which must not be read as "anything".
-            if terms.is_empty() || !item.is_carried() {
+            // Istio rejects an empty item, so it must not be treated as matching everything.
+            if terms.is_empty() || !item.is_converted() {
                 terms.push(unknown(item));
             }
             terms
@@ -191,7 +191,7 @@ impl Reader<'_> {
             let terms = attribute
                 .map(|attribute| self.pair(&item, ["values", "notValues"], &attribute))
                 .unwrap_or_default();
-            if terms.is_empty() || !item.is_carried() {
+            if terms.is_empty() || !item.is_converted() {
                 item.lost("intentions have no such condition");
                 shared.push(unknown(&item));
             }
@@ -201,8 +201,8 @@ impl Reader<'_> {
         let from = self.alternatives(&rule.get("from"), "source", &SOURCE_FIELDS);
         let to = self.alternatives(&rule.get("to"), "operation", &OPERATION_FIELDS);
         let is_malformed = !rule.exists()
-            || (rule.members().is_empty() && !rule.is_carried())
-            || (when.items().is_empty() && !when.is_carried());
+            || (rule.members().is_empty() && !rule.is_converted())
+            || (when.items().is_empty() && !when.is_converted());
         if has_other_keys || is_malformed {
             shared.push(unknown(rule));
         }
@@ -210,7 +210,7 @@ impl Reader<'_> {
             rule.lost(format!("it has more than {ALTERNATIVES_MAX} combinations of from and to"));
             return vec![Clause { rule: rule.clone(), terms: vec![unknown(rule)] }];
         }
-        // Each clause is searched for callers and conditions several times.
+        // Charge for scanning each clause several times for callers and conditions.
         let weight = |terms: &[Rc<Term<'a>>]| terms.iter().map(|term| term.weight()).sum::<usize>();
         let total = |all: &[Vec<Rc<Term<'a>>>]| all.iter().map(|terms| weight(terms)).sum::<usize>();
         let count = from.len() * to.len();
@@ -250,7 +250,7 @@ impl<'a> Policy<'a> {
         Self::new(object, false, vec![Clause { rule: object.spec(), terms: Vec::new() }])
     }
 
-    /// `None` if it does not decide about access.
+    /// Reads a policy. Returns `None` if it does not affect access.
     pub fn read(object: &'a Object, trust_domains: &[String]) -> Option<Self> {
         let spec = object.spec();
         let (field, rules) = (spec.get("action"), spec.get("rules"));
@@ -262,10 +262,10 @@ impl<'a> Policy<'a> {
         let is_unknown = |(key, _): &(&str, _)| {
             !["selector", "targetRef", "targetRefs", "action", "provider", "rules"].contains(key)
         };
-        let is_readable = field.is_carried()
+        let is_readable = field.is_converted()
             && !spec.members().iter().any(is_unknown)
-            && (!spec.members().is_empty() || spec.is_carried())
-            && (!rules.items().is_empty() || rules.is_carried())
+            && (!spec.members().is_empty() || spec.is_converted())
+            && (!rules.items().is_empty() || rules.is_converted())
             && (spec.exists()
                 || object
                     .root()

@@ -1,4 +1,4 @@
-//! The sources of one destination, each with everything that decides for its callers.
+//! Builds the intention sources of one destination, each with the complete permissions for its callers.
 
 use super::{
     identity::{Directory, Pattern, Peer, Set},
@@ -16,7 +16,7 @@ use types::{
     names::DEFAULT,
 };
 
-/// Most exclusions of a permission.
+/// The maximum number of exclusions per permission.
 const EXCLUSIONS_MAX: usize = 64;
 
 /// A clause with the permissions for its conditions.
@@ -41,13 +41,13 @@ fn is_unconditional(permission: &IntentionPermission) -> bool {
     *permission == unconditional(&permission.action)
 }
 
-/// The requests that a permission matches, apart from its own exclusions.
+/// Converts a permission's conditions into an exclusion, ignoring the permission's own exclusions.
 fn exclusion(permission: &IntentionPermission) -> IntentionExclusion {
     let IntentionPermission { conditions, http, jwt, .. } = permission.clone();
     IntentionExclusion { conditions, http, jwt, ..Default::default() }
 }
 
-/// Whether two permissions are known to match different requests, whatever the token.
+/// Whether two permissions are known to match disjoint requests, ignoring JWT conditions.
 fn are_disjoint(a: &IntentionPermission, b: &IntentionPermission) -> bool {
     let (Some(a), Some(b)) = (&a.http, &b.http) else { return false };
     let reaches = |a: &IntentionHttp, b: &IntentionHttp| match a.path_exact.as_str() {
@@ -59,10 +59,11 @@ fn are_disjoint(a: &IntentionPermission, b: &IntentionPermission) -> bool {
     !share_method || !(reaches(a, b) || reaches(b, a))
 }
 
-/// An allow with a token denies the requests that lack it, so each must step aside for the later ones.
+/// Combines allow permissions that require a JWT. Each denies matching requests without its token, so it must exclude the requests
+/// that later ones allow.
 fn token_allows(found: Vec<Found<'_, '_>>) -> Vec<IntentionPermission> {
     let mut merged: Vec<Found<'_, '_>> = Vec::new();
-    // Each is compared with the others, and may become one of their exclusions.
+    // Charge for comparing each permission with the others, and for copying it into their exclusions.
     let (count, copies) = (found.len(), found.len().min(EXCLUSIONS_MAX / 2));
     let is_affordable = |(clause, permission): &Found<'_, '_>| {
         clause.rule.object.work(count, LOOKUP_STEPS) && clause.rule.object.borrow(copies, bytes(permission))
@@ -83,7 +84,7 @@ fn token_allows(found: Vec<Found<'_, '_>>) -> Vec<IntentionPermission> {
             None => merged.push((clause, permission)),
         }
     }
-    // Exclusions do not nest, so the permissions that have any come first.
+    // Exclusions cannot nest, so sort the permissions that already have exclusions first.
     merged.sort_by_key(|(_, permission)| permission.not.is_empty());
     let step_aside = |(i, (_, own)): (usize, &Found<'_, '_>)| {
         let mut out = own.clone();
@@ -114,7 +115,8 @@ impl Decision {
         if allows.is_empty() || denies.iter().any(|(_, permission)| is_unconditional(permission)) {
             return Self(vec![unconditional("deny")]);
         }
-        // A token on a deny is a condition only under default allow; as an exclusion it always is.
+        // Turn JWT denies into exclusions of the allows. A JWT on a deny permission acts as a condition only under default allow,
+        // but in an exclusion it always does.
         for (clause, permission) in &by_token {
             if !clause.rule.object.reserve(allows.len(), bytes(permission)) {
                 break;
@@ -145,7 +147,7 @@ impl Decision {
         self.0 == [unconditional("allow")]
     }
 
-    /// The token that every request needs, if nothing else decides.
+    /// Returns the JWT requirement, if it applies to every request and is the only condition.
     pub fn required_token(&self) -> Option<IntentionJwt> {
         let [first, last] = &self.0[..] else { return None };
         let jwt = first.jwt.clone().or_else(|| first.not.first()?.jwt.clone());
@@ -191,10 +193,10 @@ fn applies(clause: &Clause<'_>, peers: &[Peer<'_>], denies: bool) -> bool {
     denies
 }
 
-/// The clauses of one action, indexed so that a caller is not compared with those that name only others.
+/// The clauses of one action, indexed by caller so that lookups skip clauses for other callers.
 struct Clauses<'r, 'a> {
     all: Vec<Lowered<'r, 'a>>,
-    /// Positions by the account, or `NAMESPACE/*`, that a clause requires. `None` has the other clauses.
+    /// Clause indexes, keyed by the account or `NAMESPACE/*` that the clause requires. The key `None` holds all other clauses.
     by_caller: BTreeMap<Option<Name>, Vec<usize>>,
 }
 
@@ -203,7 +205,7 @@ impl<'r, 'a> Clauses<'r, 'a> {
         let key = |pattern: &Pattern| match &pattern.set {
             Set::Account(account) => Some(account.clone()),
             Set::Namespace(namespace) => Some(Name::new(namespace, "*")),
-            Set::Nobody | Set::Everybody | Set::Namespaces(_) | Set::Principals(..) => None,
+            Set::Empty | Set::All | Set::Namespaces(_) | Set::Principals(..) => None,
         };
         let mut out = Self { all: Vec::new(), by_caller: BTreeMap::new() };
         let mut total = 0;
@@ -232,7 +234,7 @@ impl<'r, 'a> Clauses<'r, 'a> {
                     keys.extend([(*account).clone(), Name::new(&account.namespace, "*")].map(Some));
                 }
                 Peer::Namespace(namespace) => keys.push(Some(Name::new(namespace, "*"))),
-                Peer::Stranger => keys.extend(self.by_caller.keys().cloned()),
+                Peer::External => keys.extend(self.by_caller.keys().cloned()),
                 Peer::Plaintext | Peer::Other => {}
             }
         }
@@ -285,12 +287,12 @@ impl<'r, 'a> Rules<'r, 'a> {
         Decision::new(find(&self.denies, true), self.allows.as_ref().map(|allows| find(allows, false)))
     }
 
-    /// Charges looking at one more caller.
+    /// Charges the budget for one more caller.
     fn can_continue(&self) -> bool {
         self.origin.is_none_or(|origin| origin.work(4, LOOKUP_STEPS))
     }
 
-    /// Charges keeping a decision as a source.
+    /// Charges the budget for storing a decision as a source.
     fn keep(&self, decision: Decision) -> Decision {
         let bytes = size_of::<IntentionSource>() + ITEM_BYTES + decision.0.iter().map(bytes).sum::<usize>();
         self.origin.inspect(|origin| _ = origin.reserve(1, bytes));
@@ -298,11 +300,11 @@ impl<'r, 'a> Rules<'r, 'a> {
     }
 
     /// The decision for the clients of a gateway.
-    pub fn for_strangers(&self, with_certificates: bool) -> Decision {
-        self.decide(&[if with_certificates { Peer::Stranger } else { Peer::Plaintext }], false)
+    pub fn for_external_clients(&self, with_certificates: bool) -> Decision {
+        self.decide(&[if with_certificates { Peer::External } else { Peer::Plaintext }], false)
     }
 
-    /// The sources that need a decision, each with whether it is written even if a wider one decides the same.
+    /// Returns the candidate sources, each with whether it must be written even if a broader source has the same decision.
     fn candidates(&self, directory: &Directory) -> BTreeMap<Name, bool> {
         let (mut named, mut others) = (BTreeSet::new(), BTreeSet::new());
         let more = |_: &&Name| self.can_continue();
@@ -313,11 +315,11 @@ impl<'r, 'a> Rules<'r, 'a> {
                 clause.terms.iter().flat_map(|term| term.patterns.iter().map(move |p| (term, p)))
             {
                 by_caller = true;
-                // For a wider source it is unknown whether a wildcard matches. If that counts as a match, the callers that do not
-                // match need sources of their own too.
+                // A wildcard pattern cannot be evaluated for a broader source. If failing closed treats it as a match, the callers
+                // that do not match also need their own sources.
                 let affects_all = denies != term.negated;
                 match &pattern.set {
-                    Set::Nobody | Set::Everybody => {}
+                    Set::Empty | Set::All => {}
                     Set::Account(account) => {
                         named.extend(
                             directory.services.get(account).into_iter().flatten().take_while(more).cloned(),
@@ -357,7 +359,7 @@ impl<'r, 'a> Rules<'r, 'a> {
             .collect()
     }
 
-    /// The sources, the most specific first. Those of `also` are among them.
+    /// Returns the sources, most specific first. Every caller named in `also` gets a source.
     pub fn sources(&self, directory: &Directory, also: &[IntentionSource]) -> Vec<IntentionSource> {
         let mut candidates = self.candidates(directory);
         let also = also.iter().filter(|source| source.namespace != "*");

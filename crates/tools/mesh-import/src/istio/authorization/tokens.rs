@@ -1,4 +1,4 @@
-//! Conditions on tokens, as lists of providers with claims.
+//! Converts JWT conditions to lists of providers with claims.
 
 use super::rule::{Attribute, Term};
 use crate::{
@@ -7,16 +7,16 @@ use crate::{
 };
 use types::entry::{ClaimVerification, IntentionJwtProvider};
 
-/// Most alternatives of providers and claims in one permission.
+/// The maximum number of provider and claim alternatives in one permission.
 const TOKENS_MAX: usize = 64;
 
-/// A request has one of these tokens.
+/// Alternative JWT requirements. A request must satisfy one of them.
 pub(super) type Tokens = Vec<IntentionJwtProvider>;
 
 enum Match {
     Never,
     Exactly(Vec<ClaimVerification>),
-    /// Tokens with these claims match, and others may.
+    /// Tokens with these claims match, but other tokens may match too.
     AtLeast(Option<ClaimVerification>),
 }
 
@@ -24,7 +24,7 @@ fn claim(path: &[&str]) -> ClaimVerification {
     ClaimVerification { path: path.iter().map(|key| (*key).into()).collect(), ..ClaimVerification::default() }
 }
 
-/// Which tokens of an issuer have a value.
+/// Determines which of an issuer's tokens have `value` for `attribute`.
 fn classify(attribute: &Attribute<'_>, value: &str, issuer: &Issuer<'_>) -> Match {
     let all = |matches: bool| if matches { Match::Exactly(Vec::new()) } else { Match::Never };
     let is_pattern = value.starts_with('*') || value.ends_with('*');
@@ -64,8 +64,8 @@ fn applies_with(issuer: &Issuer<'_>, term: &Term<'_>) -> bool {
             && matches(&wider, &narrower))
 }
 
-/// The tokens that have one of a term's values. Where that cannot be said exactly, more of them if `widen`, else fewer.
-/// `None` if not even that is possible.
+/// Returns the JWT requirements that match any of a term's values. An inexact result matches more tokens if `widen` is set, and fewer
+/// otherwise. `None` if no approximation exists.
 pub(super) fn matching(term: &Term<'_>, issuers: &[&Issuer<'_>], widen: bool) -> Option<Tokens> {
     if issuers.is_empty() {
         term.field.lost("no RequestAuthentication in the input applies to the service");

@@ -19,7 +19,7 @@ use types::{
     },
 };
 
-/// Longest body of a direct response, in bytes.
+/// The maximum body size of a direct response, in bytes.
 const BODY_MAX: usize = 4096;
 
 const RETRY_CONDITIONS: [&str; 12] = [
@@ -62,7 +62,7 @@ fn header_matches(field: &Field<'_>) -> Vec<HeaderMatch> {
     field.members().into_iter().filter_map(header).collect()
 }
 
-/// The alternatives that together make one `HTTPMatchRequest`.
+/// Converts an `HTTPMatchRequest` into matches whose union is equivalent to it.
 pub(super) fn request_matches(field: &Field<'_>) -> Vec<RouteHttpMatch> {
     let mut http = RouteHttpMatch { header: header_matches(&field.get("headers")), ..Default::default() };
     field.get("name").skip();
@@ -97,7 +97,7 @@ pub(super) fn request_matches(field: &Field<'_>) -> Vec<RouteHttpMatch> {
         if !field.object.borrow(2 * all.len(), bytes) {
             break;
         }
-        // An inverted value does not match a missing header.
+        // Add an alternative for a missing header, which an inverted value match does not cover.
         let missing = HeaderMatch { name: header.name.clone(), present: true, ..HeaderMatch::default() };
         let cases = if header.present { vec![missing] } else { vec![header, missing] };
         let with = |http: &RouteHttpMatch, case: &HeaderMatch| {
@@ -163,7 +163,7 @@ pub(super) fn retries(field: &Field<'_>, out: &mut RouteDestination) {
             match word.parse() {
                 Ok(code @ 100..600) => out.retry_on_status_codes.push(code),
                 _ if RETRY_CONDITIONS.contains(&word) => out.retry_on.push(word.into()),
-                // The codes imply it.
+                // `retriable-status-codes` is implied by listing status codes.
                 _ if matches!(word, "" | "retriable-status-codes") => {}
                 _ => retry_on.lost(format!("requests are not retried on {word}")),
             }
@@ -190,7 +190,7 @@ pub(super) fn retries(field: &Field<'_>, out: &mut RouteDestination) {
 pub(super) fn cors(field: &Field<'_>) -> Option<Cors> {
     let list = |key: &str| field.get(key).strings().into_iter().map(Str::new).collect::<Vec<_>>();
     let origin = |item: &Field<'_>| match string_match("", item) {
-        HeaderMatch { present: true, .. } if item.is_carried() => {
+        HeaderMatch { present: true, .. } if item.is_converted() => {
             Some(OriginMatch { regex: ".*".into(), ..OriginMatch::default() })
         }
         HeaderMatch { present, exact, prefix, regex, .. } => {

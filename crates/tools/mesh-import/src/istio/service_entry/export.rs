@@ -15,7 +15,7 @@ pub(in crate::istio) struct Written<'a> {
     pub name: Name,
     pub protocol: &'static str,
     pub destination: Destination,
-    /// Whether a policy decides about its callers.
+    /// Whether an authorization policy applies to the destination.
     pub has_policy: bool,
 }
 

@@ -2,7 +2,7 @@ use super::*;
 use crate::{object::Scope, shape};
 use serde_json::json;
 
-/// Two clusters of one group, and the record between them.
+/// One object group in a source and a destination, with the copy record.
 struct World {
     group: Group,
     source: Listing,
