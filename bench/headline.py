@@ -41,13 +41,13 @@ HEADLINES = [
     ("T11", "binary MiB", "Binary size", " MiB"),
 ]
 
-# Further rows of the comparison between releases. Those with 10,000 watchers are not interleaved.
+# Extra rows of the comparison between releases. The rows with 10,000 watchers are not interleaved.
 WATCHER_RATES = [
     ("T7 1000", "responses per s", "Responses to 1,000 blocking queries on a key", "/s"),
     ("T8 1000", "responses per s", "Responses to 1,000 blocking queries on a service", "/s"),
 ]
 
-# The headlines of the README, each with its label there and the words for a ratio above and below 1.
+# The README's headlines, each with its label and the words for a ratio above and below 1.
 FASTER, SMALLER = ("faster", "slower"), ("smaller", "larger")
 SUMMARY = {
     "KV reads, 1 server": ("KV reads, 1 server, 64 connections", FASTER),
@@ -121,7 +121,7 @@ def draw(rows: list[Row], path: Path) -> None:
 
 
 def summary(rows: list[Row]) -> str:
-    """The rows of the README's table. Those in which Praetor is behind are bold."""
+    """The rows of the README's table, in bold where Praetor is behind."""
     by_label = {row.label: row for row in rows}
     lines = []
     for key, (label, (better, worse)) in SUMMARY.items():

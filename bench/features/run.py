@@ -16,7 +16,7 @@ from cluster import NAMESPACE, PORTS, TOKEN, Agent, Cluster, empty_cluster, wait
 from h2.connection import H2Connection
 from h2.events import DataReceived
 
-# Each is a label and a value with its unit.
+# Pairs of a label and a value with its unit.
 Figures = Iterator[tuple[str, str]]
 
 KEYS = 10_000

@@ -1,4 +1,4 @@
-//! Access control: the same reads with it and without it, what tokens cost, and how soon a change counts everywhere.
+//! ACL benchmarks: reads with and without ACLs, the cost of tokens, and how fast a policy change takes effect.
 
 use crate::{
     cluster::{Agent, Plan},
@@ -16,9 +16,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Token that may do everything.
+/// The management token.
 pub const ROOT: &str = "e0000000-0000-4000-8000-00000000000e";
-/// Clients, each with a token and an identity of its own.
+/// Number of clients. Each has its own token and service identity.
 const CLIENTS: u64 = 1000;
 const REVOCATIONS: usize = 201;
 const LIMIT: Duration = Duration::from_secs(300);
@@ -29,7 +29,7 @@ pub fn secret(client: u64) -> String {
     format!("{client:08x}-0000-4000-8000-000000000001")
 }
 
-/// The request with the token of somebody, which has no effect without access control.
+/// Encodes a request with an `X-Consul-Token` header, which is ignored if ACLs are disabled.
 pub fn with(method: &str, path: &str, body: &[u8], token: &str) -> Vec<u8> {
     let request = http::request(method, path, body);
     let line = request.iter().position(|b| *b == b'\n').map_or(0, |end| end + 1);
@@ -45,10 +45,10 @@ pub fn manage(to: &Agent, path: &str, body: &serde_json::Value) -> Result<()> {
     Ok(())
 }
 
-/// Starts `n` servers, with ACLs if `on`.
-pub fn servers(program: &Path, n: u8, on: bool) -> Result<Vec<Agent>> {
+/// Starts `n` servers, with or without ACLs.
+pub fn servers(program: &Path, n: u8, acls_enabled: bool) -> Result<Vec<Agent>> {
     let tokens = json!({"initial_management": ROOT, "agent": ROOT, "dns": secret(0)});
-    let acl = json!({"acl": {"enabled": on, "default_policy": if on { "deny" } else { "allow" }, "tokens": tokens}});
+    let acl = json!({"acl": {"enabled": acls_enabled, "default_policy": if acls_enabled { "deny" } else { "allow" }, "tokens": tokens}});
     let mut out: Vec<Agent> = Vec::new();
     for i in 1..=n {
         let join = out.iter().map(|a| a.lan).collect();
@@ -62,17 +62,17 @@ pub fn servers(program: &Path, n: u8, on: bool) -> Result<Vec<Agent>> {
         out.push(Agent::spawn(program, &plan)?);
     }
     for agent in &out {
-        agent.ready_for(if on { ROOT } else { "" }, Duration::from_secs(60))?;
+        agent.ready_for(if acls_enabled { ROOT } else { "" }, Duration::from_secs(60))?;
     }
-    if on {
+    if acls_enabled {
         manage(&out[0], "/v1/acl/policy", &json!({"Name": "reader", "Rules": READER}))?;
     }
     Ok(out)
 }
 
-/// Creates the tokens of the first `many` clients.
-pub fn give_tokens(agent: &Agent, many: u64) -> Result<load::Measured> {
-    load::run(agent.http, 64, LIMIT, many, |i| {
+/// Creates the tokens of the first `count` clients.
+pub fn create_tokens(agent: &Agent, count: u64) -> Result<load::Measured> {
+    load::run(agent.http, 64, LIMIT, count, |i| {
         let body = json!({
             "SecretID": secret(i), "Policies": [{"Name": "reader"}], "ServiceIdentities": [{"ServiceName": format!("client-{i}")}],
         });
@@ -80,25 +80,25 @@ pub fn give_tokens(agent: &Agent, many: u64) -> Result<load::Measured> {
     })
 }
 
-/// What the load asks for.
+/// The kind of read to measure.
 #[derive(Clone, Copy)]
 pub enum Read {
     /// One of 10,000 keys.
     Key,
     /// The health of ten instances.
     Health,
-    /// Their addresses.
+    /// The addresses of ten instances, over DNS.
     Dns,
 }
 
-/// How often the agent with access control and the one without it are measured in turn.
+/// How many times the measurement alternates between the agents with and without ACLs.
 const TURNS: u32 = 3;
 
-/// An agent with what is read, and a token for each client if it has access control.
-fn prepared(program: &Path, on: bool, read: Read) -> Result<Agent> {
-    let agent = servers(program, 1, on)?.remove(0);
-    if on {
-        give_tokens(&agent, CLIENTS)?;
+/// Starts an agent with the data to read and, if ACLs are enabled, a token for each client.
+fn prepare_agent(program: &Path, acls_enabled: bool, read: Read) -> Result<Agent> {
+    let agent = servers(program, 1, acls_enabled)?.remove(0);
+    if acls_enabled {
+        create_tokens(&agent, CLIENTS)?;
     }
     match read {
         Read::Key => load::run(agent.http, 64, LIMIT, 10_000, |i| {
@@ -113,9 +113,9 @@ fn prepared(program: &Path, on: bool, read: Read) -> Result<Agent> {
     Ok(agent)
 }
 
-/// Answers a second with access control, and as a share of those to the same requests without it.
+/// Measures responses per second with ACLs, also as a percentage of the rate without ACLs.
 pub fn share(program: &Path, o: &Options, read: Read) -> Result<Vec<Figure>> {
-    let agents = [prepared(program, false, read)?, prepared(program, true, read)?];
+    let agents = [prepare_agent(program, false, read)?, prepare_agent(program, true, read)?];
     let load = |agent: &Agent, length| match read {
         Read::Dns => dns::run(agent.dns, "svc.service.consul", 1, 0, length),
         _ => load::run(agent.http, 64, length, u64::MAX, |i| {
@@ -147,20 +147,20 @@ pub fn share(program: &Path, o: &Options, read: Read) -> Result<Vec<Figure>> {
 
 /// Memory of 100,000 tokens.
 pub fn tokens(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
-    const MANY: u64 = 100_000;
+    const TOKENS: u64 = 100_000;
     let agent = servers(program, 1, true)?.remove(0);
     let before = cpu::rss_mib(agent.pid())?;
-    let rate = turns::timed(vec![agent.pid()], || give_tokens(&agent, MANY))?.rate;
+    let rate = turns::timed(vec![agent.pid()], || create_tokens(&agent, TOKENS))?.rate;
     let grown = cpu::rss_mib(agent.pid())? - before;
-    Ok(vec![less("KiB per token", grown * 1024.0 / MANY as f64), more("tokens made per s", rate)])
+    Ok(vec![less("KiB per token", grown * 1024.0 / TOKENS as f64), more("tokens made per s", rate)])
 }
 
-/// From the moment at which a changed policy is acknowledged until no server lets its token in any more.
+/// Measures the time from the acknowledgement of a policy change until every server denies the policy's token.
 pub fn change(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
     let agents = servers(program, 3, true)?;
-    give_tokens(&agents[0], 1)?;
+    create_tokens(&agents[0], 1)?;
     manage(&agents[0], "/v1/kv/bench/x", &json!(1))?;
-    let ask = |agent: &Agent| {
+    let read_status = |agent: &Agent| {
         http::once(agent.http, "GET", &format!("/v1/kv/bench/x?stale&token={}", secret(0)), b"")
             .map(|(status, _)| status)
     };
@@ -174,7 +174,7 @@ pub fn change(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
             &json!({"ID": id, "Name": "reader", "Rules": rules}),
         )?;
         let begin = Instant::now();
-        while agents.iter().any(|agent| ask(agent).ok() != Some(expected)) {
+        while agents.iter().any(|agent| read_status(agent).ok() != Some(expected)) {
             ensure!(begin.elapsed() < LIMIT, "a server does not respond with {expected}");
         }
         Ok(begin.elapsed().as_secs_f64() * 1e3)

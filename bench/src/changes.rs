@@ -1,4 +1,4 @@
-//! The cost of one change to the watcher of a prefix.
+//! The cost of delivering one change to the watcher of a KV prefix.
 
 use crate::{
     cluster::{cpu_of, servers},
@@ -52,7 +52,7 @@ pub fn run(program: &Path, options: &Options, keys: u64) -> Result<Vec<Figure>> 
     Ok(figures(&load::measured(latencies, bytes, begin.elapsed()), cpu_of(&agents)? - before))
 }
 
-/// The figures of any load, and the size of what the watcher received.
+/// Returns the standard load figures, plus the size of the watcher's responses.
 pub fn figures(measured: &Measured, cpu: Duration) -> Vec<Figure> {
     let mut figures = load::figures(measured, cpu);
     figures.push(less("body bytes per change", measured.bytes_per_s / measured.rate));

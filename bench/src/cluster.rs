@@ -1,4 +1,4 @@
-//! Agents under test: started on free loopback ports, pinned to core 0, killed with the value.
+//! Agents under test: started on free loopback ports, pinned to core 0, and killed on drop.
 
 use crate::{cpu, http};
 use anyhow::{Context, Result, ensure};
@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 /// One agent.
 pub struct Agent {
-    /// Its process.
+    /// The agent's process.
     pub child: Child,
     /// HTTP address.
     pub http: SocketAddr,
@@ -21,7 +21,7 @@ pub struct Agent {
     pub dns: SocketAddr,
     /// LAN gossip address.
     pub lan: SocketAddr,
-    /// gRPC address, if the plan wanted one.
+    /// gRPC address, if the plan enables gRPC.
     pub grpc: SocketAddr,
     dir: TempDir,
     program: PathBuf,
@@ -41,7 +41,7 @@ pub fn ports(ip: &str, n: usize) -> Result<Vec<u16>> {
     held.iter().map(|l| Ok(l.local_addr()?.port())).collect()
 }
 
-/// What differs between agents.
+/// Per-agent settings.
 pub struct Plan {
     /// Loopback address.
     pub ip: String,
@@ -53,11 +53,11 @@ pub struct Plan {
     pub join: Vec<SocketAddr>,
     /// `raft_multiplier`; 0 leaves the default.
     pub multiplier: u32,
-    /// Further settings, merged over the others.
+    /// Extra configuration, merged over the generated one.
     pub extra: Value,
     /// Pinned to this core; `None` runs anywhere.
     pub core: Option<usize>,
-    /// Whether it configures proxies.
+    /// Whether to open the gRPC port for xDS.
     pub grpc: bool,
 }
 
@@ -77,7 +77,7 @@ impl Default for Plan {
 }
 
 impl Agent {
-    /// Starts an agent and waits for nothing.
+    /// Starts an agent without waiting for it to become ready.
     pub fn spawn(program: &Path, plan: &Plan) -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let p = ports(&plan.ip, 6)?;
@@ -118,7 +118,7 @@ impl Agent {
         })
     }
 
-    /// Kills the process and starts it again over the same data.
+    /// Kills the process and restarts it with the same data directory.
     pub fn restart(&mut self) -> Result<()> {
         self.child.kill()?;
         self.child.wait()?;
@@ -126,27 +126,27 @@ impl Agent {
         Ok(())
     }
 
-    /// Bytes written so far to the disk that its data is on.
+    /// Total bytes written to the block device of the data directory.
     pub fn device_written(&self) -> Result<u64> {
         cpu::device_written(self.dir.path())
     }
 
-    /// Bytes in its data directory.
+    /// Size of the data directory in bytes.
     pub fn disk(&self) -> Result<u64> {
         cpu::directory_size(self.dir.path())
     }
 
-    /// The process; `taskset` replaces itself by the agent, so the id stays.
+    /// The process ID. `taskset` execs the agent, so the child's ID is the agent's.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Waits until a write is answered.
+    /// Waits until a write succeeds.
     pub fn ready(&self, limit: Duration) -> Result<()> {
         self.ready_for("", limit)
     }
 
-    /// The same for whoever has this token.
+    /// Waits until a write with `token` succeeds.
     pub fn ready_for(&self, token: &str, limit: Duration) -> Result<()> {
         let end = Instant::now() + limit;
         let path = format!("/v1/kv/bench-ready?token={token}");
@@ -173,7 +173,7 @@ impl Agent {
     }
 }
 
-/// Starts the process over the configuration in `dir`; its output goes to a file there.
+/// Starts the process with the configuration in `dir`, and logs to a file there.
 fn start(program: &Path, dir: &Path, core: Option<usize>) -> Result<Child> {
     let log = std::fs::OpenOptions::new().create(true).append(true).open(dir.join("log"))?;
     let mut command = match core {
@@ -190,7 +190,7 @@ fn start(program: &Path, dir: &Path, core: Option<usize>) -> Result<Child> {
     Ok(child)
 }
 
-/// Servers that form a cluster.
+/// Starts a cluster of `n` servers.
 pub fn servers(program: &Path, n: u32, multiplier: u32) -> Result<Vec<Agent>> {
     let mut out: Vec<Agent> = vec![];
     for i in 0..n {
@@ -204,7 +204,7 @@ pub fn servers(program: &Path, n: u32, multiplier: u32) -> Result<Vec<Agent>> {
     Ok(out)
 }
 
-/// Processor time of all agents together.
+/// Total CPU time of the agents.
 pub fn cpu_of(agents: &[Agent]) -> Result<Duration> {
     agents.iter().map(|a| cpu::cpu_time(a.pid())).sum()
 }

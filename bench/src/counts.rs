@@ -1,7 +1,7 @@
-//! Counts per operation, which repeat far better than times: system calls, context switches, instructions and allocations.
+//! Counts per operation, which are far more reproducible than timings: system calls, context switches, instructions and allocations.
 //!
-//! Counting slows an agent, so each count has a pass of its own after the timed one. A count that cannot be taken is NaN, and its
-//! reason is printed once.
+//! Counting slows an agent, so each count gets a separate pass after the timed one. An unavailable count is NaN, and the reason is
+//! printed once.
 
 mod callgrind;
 mod perf;
@@ -17,16 +17,16 @@ use crate::{
 use anyhow::{Context, Result};
 use std::{collections::BTreeSet, sync::Mutex, time::Duration};
 
-/// Length of a counted pass of a load.
+/// Duration of a counting pass.
 const PASS: Duration = Duration::from_millis(500);
-/// The same under callgrind, where a shorter one would count mostly the opening of its connections.
+/// Duration of a counting pass under callgrind, where a shorter pass would mostly count connection setup.
 const SLOW_PASS: Duration = Duration::from_secs(8);
 
 /// The figure that a run under callgrind supplies.
 pub const INSTRUCTIONS: &str = "user instructions per op";
 const ALLOCATIONS: &str = "allocations per op";
 
-/// Figures and their events.
+/// Figure names and their `perf` events.
 const EVENTS: [(&str, &str); 3] = [
     ("system calls per op", "raw_syscalls:sys_enter"),
     ("context switches per op", "context-switches"),
@@ -70,9 +70,9 @@ fn figure(name: &'static str, value: Result<f64>) -> Figure {
     less(name, value)
 }
 
-/// Allocations per operation. The outer error is that of the work, the inner one that of counting.
+/// Counts allocations per operation. The outer error means that the workload failed, the inner one that counting failed.
 ///
-/// Go's runtime counts them. For Praetor, breakpoints count the calls of the allocator, so the binary needs symbols but no counter.
+/// Go's runtime counts them. For Praetor, breakpoints count allocator calls, so the binary needs symbols but no counter.
 fn allocations(agents: &[Agent], pass: &mut impl FnMut(Duration) -> Result<u64>) -> Result<Result<f64>> {
     let go = || agents.iter().map(go_allocations).sum::<Result<f64>>();
     if let Ok(before) = go() {
@@ -89,7 +89,7 @@ fn allocations(agents: &[Agent], pass: &mut impl FnMut(Duration) -> Result<u64>)
     Ok(stats.into_iter().map(total).sum::<Result<f64>>().map(|calls| calls / operations))
 }
 
-/// `runtime.MemStats.Mallocs`, which ends the text form of a heap profile.
+/// Reads `runtime.MemStats.Mallocs` from the end of a heap profile in text format.
 fn go_allocations(agent: &Agent) -> Result<f64> {
     let path = format!("/debug/pprof/allocs?debug=1&token={}", access::ROOT);
     let (_, body) = http::once(agent.http, "GET", &path, b"")?;

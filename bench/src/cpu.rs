@@ -1,4 +1,4 @@
-//! Pinning, and CPU time and memory of processes from `/proc`.
+//! CPU pinning, and the CPU time and memory of processes from `/proc`.
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal};
@@ -55,7 +55,7 @@ pub struct Stopwatch {
 }
 
 impl Stopwatch {
-    /// Notes the time of each thread.
+    /// Records the current CPU time of each thread.
     pub fn start(pid: u32) -> Result<Self> {
         let mut by_thread = HashMap::new();
         for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
@@ -114,8 +114,8 @@ pub fn directory_size(path: &std::path::Path) -> Result<u64> {
     Ok(sum)
 }
 
-/// Bytes written to the disk that holds `path` since the machine started, by whomever: what the kernel counts for a process
-/// is whole pages that it touched, however large they are.
+/// Bytes that all processes have written since boot to the device that holds `path`. The kernel's per-process counter is unsuitable,
+/// because it counts whole dirtied pages, however large.
 pub fn device_written(path: &std::path::Path) -> Result<u64> {
     let device = rustix::fs::stat(path)?.st_dev;
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));

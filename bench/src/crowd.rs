@@ -19,7 +19,7 @@ use std::{
 const SERVERS: usize = 3;
 const AGENTS: usize = 63;
 const KILLED: usize = 5;
-/// Kills of our agents, unless `BENCH_KILLS` is set. Consul takes several times as long for each.
+/// Number of kill rounds for Praetor, unless `BENCH_KILLS` is set. Consul takes several times as long per round.
 const KILLS: usize = 10;
 const CONSUL_KILLS: usize = 2;
 const LIMIT: Duration = Duration::from_secs(120);
@@ -91,7 +91,7 @@ pub fn run(program: &Path, o: &Options) -> Result<Vec<Figure>> {
     ])
 }
 
-/// Waits until each agent has listed `count` members with `status`. One is polled at a time, to disturb them little.
+/// Waits until each agent has listed `count` members with `status`. Polls one agent at a time to keep the load low.
 fn all_see<'a>(agents: impl Iterator<Item = &'a Agent>, status: u64, count: usize) -> Result<()> {
     let end = Instant::now() + LIMIT;
     for agent in agents {
@@ -114,7 +114,7 @@ fn all_see<'a>(agents: impl Iterator<Item = &'a Agent>, status: u64, count: usiz
 /// The logs of all agents. Unlike polling, they show even the briefest false alarm.
 struct Logs {
     dir: tempfile::TempDir,
-    /// Bytes of each file that were checked.
+    /// How many bytes of each file have been checked.
     read: BTreeMap<PathBuf, usize>,
 }
 

@@ -1,4 +1,4 @@
-//! The disk of the agents' data: the floor of a durable write, and how to keep other I/O out of a measurement.
+//! Measures the minimum latency of a durable write on the agents' disk, and keeps other I/O out of measurements.
 
 use anyhow::{Result, ensure};
 use rustix::fs::{MemfdFlags, memfd_create};
@@ -16,7 +16,7 @@ const STALL: Duration = Duration::from_millis(20);
 const IDLE_FOR: Duration = Duration::from_secs(8);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A file that is never written to the disk, where its writeback would stall the syncs of an agent.
+/// Creates an in-memory file. Writeback of a file on disk would stall the agent's syncs.
 pub fn memory_file() -> Result<File> {
     Ok(memfd_create("bench", MemfdFlags::CLOEXEC)?.into())
 }

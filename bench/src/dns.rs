@@ -1,4 +1,4 @@
-//! DNS load over UDP: eight sockets, 25 questions outstanding on each.
+//! DNS load over UDP: eight sockets, with 25 outstanding queries on each.
 
 use crate::{
     load::{Measured, measured},
@@ -13,8 +13,8 @@ use std::{
 
 const SOCKETS: usize = 8;
 const OUTSTANDING: usize = 25;
-/// A question without an answer for so long counts as lost and is asked again.
-const PATIENCE: Duration = Duration::from_millis(500);
+/// A query without a response after this timeout counts as lost and is resent.
+const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 
 fn question(id: u16, name: &str, qtype: u16) -> Vec<u8> {
     let mut out = Vec::with_capacity(64);
@@ -44,7 +44,7 @@ pub fn answers(to: SocketAddr, name: &str) -> Result<u16> {
     Ok(u16::from_be_bytes([buf[6], buf[7]]))
 }
 
-/// Asks for `length`; every answer must have response code `rcode`.
+/// Sends queries for the duration `length`. Every response must have the code `rcode`.
 pub fn run(to: SocketAddr, name: &str, qtype: u16, rcode: u8, length: Duration) -> Result<Measured> {
     let mut sockets = Vec::new();
     for _ in 0..SOCKETS {
@@ -55,7 +55,7 @@ pub fn run(to: SocketAddr, name: &str, qtype: u16, rcode: u8, length: Duration) 
     }
     let packets: Vec<Vec<u8>> = (0..SOCKETS * OUTSTANDING).map(|i| question(i as u16, name, qtype)).collect();
     let send = |id: usize, now| sockets[id / OUTSTANDING].send(&packets[id]).map(|_| Some(now));
-    // When each outstanding question was sent.
+    // The send time of each outstanding query.
     let mut sent: Vec<Option<Duration>> = vec![None; packets.len()];
     let mut latencies = Vec::with_capacity(1 << 21);
     let mut bytes = 0;
@@ -65,10 +65,10 @@ pub fn run(to: SocketAddr, name: &str, qtype: u16, rcode: u8, length: Duration) 
         let (now, is_draining) = (clock.elapsed(), clock.is_turn_over());
         if !is_draining {
             busy_until = now;
-        } else if sent.iter().flatten().all(|at| now - *at > PATIENCE) {
-            // The server was idle while this waited for lost questions.
+        } else if sent.iter().flatten().all(|at| now - *at > QUERY_TIMEOUT) {
+            // Exclude the wait for lost queries, during which the server was idle.
             clock.pass_at(busy_until)?;
-            // Late answers would add to the outstanding questions.
+            // Discard late responses, which would increase the number of outstanding queries.
             for s in &sockets {
                 while s.recv(&mut buf).is_ok() {}
             }
@@ -77,9 +77,9 @@ pub fn run(to: SocketAddr, name: &str, qtype: u16, rcode: u8, length: Duration) 
             continue;
         }
         if !is_draining && now >= next_check {
-            next_check = now + PATIENCE;
+            next_check = now + QUERY_TIMEOUT;
             for (id, at) in sent.iter_mut().enumerate() {
-                if at.is_none_or(|at| now - at > PATIENCE) {
+                if at.is_none_or(|at| now - at > QUERY_TIMEOUT) {
                     *at = send(id, now)?;
                 }
             }

@@ -56,7 +56,7 @@ pub fn scenario(target: &str) -> Option<Scenario> {
     Some(Scenario { members, connections, writes, watched: None })
 }
 
-/// `PutRequest`, and without a value `RangeRequest`.
+/// Encodes a `PutRequest`, or a `RangeRequest` if the value is empty.
 #[derive(Message)]
 struct KeyValue {
     #[prost(string, tag = "1")]
@@ -242,7 +242,7 @@ async fn drive(leader: SocketAddr, scenario: Scenario, length: Duration) -> Resu
     Ok(load::measured(latencies.concat(), 0, begin.elapsed()))
 }
 
-/// The operation of [`changes::run`], with a watch stream. Each of its messages is small enough for one frame.
+/// The equivalent of [`changes::run`], using a watch stream. Each stream message fits in one frame.
 async fn watch(leader: SocketAddr, keys: u32, length: Duration) -> Result<Measured> {
     let (watcher, writer) = (Client::connect(leader).await?, Client::connect(leader).await?);
     let create_request = Some(KeyRange { key: "bench/".into(), range_end: "bench0".into() });
@@ -263,7 +263,7 @@ async fn watch(leader: SocketAddr, keys: u32, length: Duration) -> Result<Measur
     Ok(load::measured(latencies, bytes, begin.elapsed()))
 }
 
-/// Measures etcd. The figures have the names of those of the corresponding target.
+/// Measures etcd, using the same figure names as the corresponding target.
 pub fn run(program: &Path, scenario: Scenario, options: &Options) -> Result<Vec<Figure>> {
     let members = start(program, scenario.members)?;
     let cpu = || members.iter().map(|member| cpu::cpu_time(member.child.id())).sum::<Result<Duration>>();

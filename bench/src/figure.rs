@@ -1,26 +1,26 @@
 //! The result of a measurement.
 
-/// One number.
+/// One measured value.
 pub struct Figure {
     /// Name with unit.
     pub name: &'static str,
     /// Value.
     pub value: f64,
-    /// Which way is better.
+    /// Whether a higher value is better.
     pub more_is_better: bool,
 }
 
-/// A figure of which more is better.
+/// A figure for which higher is better.
 pub fn more(name: &'static str, value: f64) -> Figure {
     Figure { name, value, more_is_better: true }
 }
 
-/// A figure of which less is better.
+/// A figure for which lower is better.
 pub fn less(name: &'static str, value: f64) -> Figure {
     Figure { name, value, more_is_better: false }
 }
 
-/// The least, median and greatest of the finite values.
+/// The minimum, median and maximum of the finite values.
 pub fn spread(values: impl IntoIterator<Item = f64>) -> Option<[f64; 3]> {
     let mut values = Vec::from_iter(values.into_iter().filter(|value| value.is_finite()));
     values.sort_by(f64::total_cmp);

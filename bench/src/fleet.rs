@@ -87,7 +87,7 @@ fn measure(options: &Options, dir: &Path) -> Result<()> {
     faults::restart_servers(&mut fleet, &baseline)?;
     usage::peak(&fleet)?;
     fleet.phase("verified");
-    // Each of them would have ended the run.
+    // Any of these events would have aborted the run, so their counts are zero.
     fleet.row("healthy nodes declared dead; registrations lost; second elections", "0; 0; 0");
     Ok(())
 }

@@ -1,8 +1,8 @@
-//! `bench gateway`: TLS connections through the built-in mesh gateway, beside the same through Envoy's routing by SNI.
+//! `bench gateway`: compares TLS connections through the built-in mesh gateway with Envoy's SNI routing.
 //!
-//! The gateway under test is pinned to core 0; clients and the backend behind it share core 1. Only the first bytes of a
-//! connection are TLS: neither program looks at what follows. The built-in gateway follows an agent's catalog; Envoy gets one
-//! static cluster, named like the SNI, as a control plane would give it.
+//! The gateway under test is pinned to core 0; the clients and the backend share core 1. Only the first bytes of a connection are
+//! TLS, since neither program inspects the rest. The built-in gateway watches an agent's catalog. Envoy gets one static cluster named
+//! after the SNI, as a control plane would configure it.
 
 use crate::{
     cluster::{Agent, Plan},
@@ -26,16 +26,16 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// Connections of the throughput figures.
+/// Number of connections in the throughput measurements.
 const STREAMS: usize = 4;
-/// Size of one write of a client.
+/// Size of one client write.
 const BLOCK: usize = 256 << 10;
-/// Size of a message there and back.
+/// Size of a round-trip message.
 const MESSAGE: usize = 64;
-/// An Envoy with 1,000 upstreams takes longest.
+/// Startup timeout, sized for the slowest case: Envoy with 1,000 upstreams.
 const START_LIMIT: Duration = Duration::from_secs(120);
 
-/// What was asked for after `gateway`.
+/// The command line of `bench gateway`.
 pub struct Options {
     pub(crate) ours: PathBuf,
     pub(crate) envoy: Option<PathBuf>,
@@ -59,7 +59,7 @@ impl Options {
                 }
                 "--rounds" => out.rounds = positive(&flag, &value()?)?,
                 _ => {
-                    bail!("unknown flag {flag}; after gateway there are --ours, --envoy, --seconds, --rounds")
+                    bail!("unknown flag {flag}; gateway accepts --ours, --envoy, --seconds, --rounds")
                 }
             }
         }
@@ -68,7 +68,7 @@ impl Options {
     }
 }
 
-/// A process that is killed with the value.
+/// A process that is killed on drop.
 pub(crate) struct Process(pub(crate) Child);
 
 impl Drop for Process {
@@ -92,7 +92,7 @@ pub(crate) fn free() -> Result<SocketAddr> {
 pub(crate) fn wait(what: &str, mut ready: impl FnMut() -> bool) -> Result<()> {
     let end = Instant::now() + START_LIMIT;
     while !ready() {
-        ensure!(Instant::now() < end, "waited {START_LIMIT:?} in vain: {what}");
+        ensure!(Instant::now() < end, "timed out after {START_LIMIT:?} waiting for {what}");
         thread::sleep(Duration::from_millis(5));
     }
     Ok(())
@@ -175,7 +175,7 @@ fn envoy(program: &Path, sni: &str, backend: SocketAddr) -> Result<UnderTest> {
     start(program, &args, dir, addr, admin)
 }
 
-/// A TLS client's first flight for `name`, with nothing in it but the name.
+/// Builds a minimal TLS `ClientHello` with only the SNI `name`.
 fn hello(name: &str) -> Result<Vec<u8>> {
     let two = |n: usize| -> Result<[u8; 2]> { Ok(u16::try_from(n)?.to_be_bytes()) };
     let entry = [&[0], &two(name.len())?[..], name.as_bytes()].concat();
@@ -187,12 +187,12 @@ fn hello(name: &str) -> Result<Vec<u8>> {
     Ok([&[22, 3, 1], &two(message.len())?[..], &message].concat())
 }
 
-/// What the backend does after the hello; the byte that follows it chooses.
+/// Backend modes, selected by the byte that follows the `ClientHello`.
 const SINK: u8 = 1;
 const ECHO: u8 = 2;
 const SOURCE: u8 = 3;
 
-/// Swallows, echoes or sends; counts what it swallowed.
+/// A backend that discards, echoes or sends data, and counts the discarded bytes.
 pub(crate) struct Backend {
     pub(crate) addr: SocketAddr,
     swallowed: Arc<AtomicU64>,
@@ -244,7 +244,7 @@ fn dial(to: SocketAddr, hello: &[u8], mode: u8) -> Result<TcpStream> {
     Ok(stream)
 }
 
-/// Bytes a second of several streams, and of each second of the gateway's CPU.
+/// Measures the throughput of several streams, per second and per second of gateway CPU time.
 fn throughput(
     to: SocketAddr,
     hello: &[u8],
@@ -274,7 +274,7 @@ fn throughput(
         }));
     }
     let counter = if mode == SINK { &backend.swallowed } else { &received };
-    // Windows grow and buffers fill before anything is measured.
+    // Warm up, so that TCP windows grow and buffers fill.
     thread::sleep(length / 4);
     let cpu = || pid.map_or(Ok(Duration::ZERO), cpu::cpu_time);
     let (bytes, busy, began) = (counter.load(Relaxed), cpu()?, Instant::now());
@@ -287,7 +287,7 @@ fn throughput(
     Ok((moved / took.as_secs_f64(), moved / busy.as_secs_f64()))
 }
 
-/// Round trips of one connection: median and 99th percentile in microseconds, and how many there were.
+/// Measures round trips on one connection. Returns the median and p99 in microseconds, and the count.
 pub(crate) fn round_trips(to: SocketAddr, hello: &[u8], length: Duration) -> Result<(f64, f64, u64)> {
     let mut stream = dial(to, hello, ECHO)?;
     let mut message = [9; MESSAGE];
@@ -304,7 +304,7 @@ pub(crate) fn round_trips(to: SocketAddr, hello: &[u8], length: Duration) -> Res
     Ok((m.p50_us / 10.0, m.p99_us / 10.0, m.count))
 }
 
-/// New connections one after the other, each with one message there and back: per second.
+/// Measures sequential new connections per second, each with one round trip.
 fn connections(to: SocketAddr, hello: &[u8], length: Duration) -> Result<f64> {
     let began = Instant::now();
     let mut n = 0_u32;
@@ -318,7 +318,7 @@ fn connections(to: SocketAddr, hello: &[u8], length: Duration) -> Result<f64> {
     Ok(f64::from(n) / began.elapsed().as_secs_f64())
 }
 
-/// Names of the figures, and whether more is better.
+/// Figure names, and whether higher is better.
 const FIGURES: [(&str, bool); 8] = [
     ("Gb/s per core, client to backend", true),
     ("Gb/s per core, backend to client", true),
@@ -339,7 +339,7 @@ pub(crate) fn figures(
     let pid = gateway.process.0.id();
     let (up, up_core) = throughput(gateway.addr, hello, SINK, backend, Some(pid), length)?;
     let (down, down_core) = throughput(gateway.addr, hello, SOURCE, backend, Some(pid), length)?;
-    // The same two ends without anything between, just before.
+    // Measure a direct connection immediately beforehand, as the baseline.
     let (direct50, direct99, _) = round_trips(backend.addr, hello, length / 2)?;
     let busy = cpu::cpu_time(pid)?;
     let (p50, p99, n) = round_trips(gateway.addr, hello, length)?;
@@ -377,7 +377,7 @@ pub fn run(args: impl Iterator<Item = String>) -> Result<()> {
     ensure!(status == 200, "the service cannot be registered: {status}");
 
     let built_in = ours(&options.ours, &agent)?;
-    // Routed when a message comes back.
+    // The route is ready once a round trip succeeds.
     wait("the route", || round_trips(built_in.addr, &hello, Duration::from_millis(1)).is_ok())?;
     let other = options.envoy.as_deref().map(|program| envoy(program, &sni, backend.addr)).transpose()?;
     let (mut mine, mut theirs) = (Vec::new(), Vec::new());

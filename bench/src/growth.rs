@@ -180,7 +180,7 @@ pub fn run(options: &Options) -> Result<()> {
     for wanted in options.only.iter().map(|name| name.to_lowercase()) {
         ensure!(
             names.contains(&wanted.as_str()),
-            "unknown workload {wanted}; there are {}",
+            "unknown workload {wanted}; valid workloads: {}",
             names.join(", ")
         );
     }

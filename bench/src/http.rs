@@ -1,4 +1,4 @@
-//! The little HTTP/1.1 that a load generator needs.
+//! A minimal HTTP/1.1 client for the load generator.
 
 use anyhow::{Context, Result, bail};
 use std::{
@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-/// A request as bytes.
+/// Encodes a request.
 pub fn request(method: &str, path: &str, body: &[u8]) -> Vec<u8> {
     let mut out = format!("{method} {path} HTTP/1.1\r\nHost: bench\r\n");
     if !body.is_empty() || method != "GET" {
@@ -19,17 +19,17 @@ pub fn request(method: &str, path: &str, body: &[u8]) -> Vec<u8> {
     out
 }
 
-/// What the front of a buffer holds.
+/// The result of parsing the start of a buffer.
 pub enum Parsed {
-    /// Not a whole answer yet.
+    /// The response is incomplete.
     Partial,
-    /// An answer: status, where its body begins, where it ends.
-    Whole(u16, usize, usize),
-    /// No HTTP, or a form that agents never send for these requests.
+    /// A complete response: its status, and the start and end offsets of its body.
+    Complete(u16, usize, usize),
+    /// Not HTTP, or a form that agents never send for these requests.
     Bad,
 }
 
-/// Looks for one whole answer at the front of `buf`.
+/// Parses one response at the start of `buf`.
 pub fn parse(buf: &[u8]) -> Parsed {
     let Some(head) = buf.windows(4).position(|w| w == b"\r\n\r\n") else {
         return if buf.len() > 64 << 10 { Parsed::Bad } else { Parsed::Partial };
@@ -64,16 +64,16 @@ pub fn parse(buf: &[u8]) -> Parsed {
                 return Parsed::Partial;
             }
             if size == 0 {
-                return Parsed::Whole(status, start, at);
+                return Parsed::Complete(status, start, at);
             }
         }
     }
     let end = start + length.unwrap_or(0);
-    if buf.len() < end { Parsed::Partial } else { Parsed::Whole(status, start, end) }
+    if buf.len() < end { Parsed::Partial } else { Parsed::Complete(status, start, end) }
 }
 
-/// The body without the sizes of its chunks; both have been looked at by [`parse`].
-fn plain(head: &[u8], body: &[u8]) -> Vec<u8> {
+/// Removes the chunked encoding from a response body that [`parse`] has validated.
+fn dechunk(head: &[u8], body: &[u8]) -> Vec<u8> {
     let head = String::from_utf8_lossy(head).to_ascii_lowercase();
     if !head.contains("\r\ntransfer-encoding: chunked") {
         return body.to_vec();
@@ -88,7 +88,7 @@ fn plain(head: &[u8], body: &[u8]) -> Vec<u8> {
     out
 }
 
-/// One request on a connection of its own.
+/// Sends one request on a new connection, and returns the status and body.
 pub fn once(to: SocketAddr, method: &str, path: &str, body: &[u8]) -> Result<(u16, Vec<u8>)> {
     receive(send(to, method, path, body)?)
 }
@@ -109,7 +109,7 @@ pub fn send_bytes(to: SocketAddr, request: &[u8]) -> Result<TcpStream> {
 /// Reads the status and body of the response to [`send`].
 pub fn receive(mut stream: TcpStream) -> Result<(u16, Vec<u8>)> {
     let (status, head, body) = response(&mut stream)?;
-    Ok((status, plain(&head, &body)))
+    Ok((status, dechunk(&head, &body)))
 }
 
 /// Reads the status, head and encoded body of one response.
@@ -118,7 +118,7 @@ pub fn response(stream: &mut TcpStream) -> Result<(u16, Vec<u8>, Vec<u8>)> {
     let mut chunk = [0; 64 << 10];
     loop {
         match parse(&buf) {
-            Parsed::Whole(status, start, end) => {
+            Parsed::Complete(status, start, end) => {
                 return Ok((status, buf[..start].to_vec(), buf[start..end].to_vec()));
             }
             Parsed::Bad => bail!("not an HTTP answer"),
@@ -132,7 +132,7 @@ pub fn response(stream: &mut TcpStream) -> Result<(u16, Vec<u8>, Vec<u8>)> {
     }
 }
 
-/// A JSON answer.
+/// Sends a GET request and parses the response as JSON.
 pub fn json(to: SocketAddr, path: &str) -> Result<serde_json::Value> {
     let (status, body) = once(to, "GET", path, b"")?;
     if status != 200 {
@@ -141,12 +141,12 @@ pub fn json(to: SocketAddr, path: &str) -> Result<serde_json::Value> {
     serde_json::from_slice(&body).with_context(|| format!("{path}: not JSON"))
 }
 
-/// The index that an answer carries.
+/// Sends a GET request and returns the response's `X-Consul-Index`.
 pub fn index(to: SocketAddr, path: &str) -> Result<u64> {
     index_in(&response(&mut send(to, "GET", path, b"")?)?.1)
 }
 
-/// The index in the head of a response.
+/// Parses `X-Consul-Index` from a response head.
 pub fn index_in(head: &[u8]) -> Result<u64> {
     const NAME: &[u8] = b"x-consul-index:";
     let mut lines = head.split(|b| *b == b'\n').filter_map(|line| line.split_at_checked(NAME.len()));
@@ -154,11 +154,10 @@ pub fn index_in(head: &[u8]) -> Result<u64> {
     Ok(std::str::from_utf8(value)?.trim().parse()?)
 }
 
-/// Reads an answer's body to its end into `out` (`Content-Length`, chunked, or until the connection closes) after
-/// sending `body` of `length` bytes; its size. For bodies too large for memory.
+/// Sends `body` with the given length, streams the response body into `out` and returns its size. For bodies too large for memory.
 ///
 /// # Errors
-/// Another status than 200, with the body's beginning.
+/// The status is not 200. The error includes the start of the body.
 pub fn stream(
     to: SocketAddr,
     method: &str,
@@ -169,7 +168,7 @@ pub fn stream(
     let mut stream = TcpStream::connect_timeout(&to, Duration::from_secs(2))?;
     stream.set_read_timeout(Some(Duration::from_secs(600)))?;
     let length = body.as_ref().map_or(0, |(_, n)| *n);
-    // HTTP/1.0 has no chunks: the body is what comes until the end.
+    // HTTP/1.0 has no chunked encoding, so the body ends when the connection closes.
     let head = format!("{method} {path} HTTP/1.0\r\nHost: bench\r\nContent-Length: {length}\r\n\r\n");
     stream.write_all(head.as_bytes())?;
     if let Some((mut from, _)) = body {

@@ -39,7 +39,7 @@ fn record(out: &mut Vec<u8>, n: u64, value: &[u8]) -> Result<()> {
     Ok(())
 }
 
-/// An archive and its number of keys. Values are random hexadecimal digits, so it compresses to about half.
+/// Generates an archive and returns it with its number of keys. Values are random hex digits, so it compresses to about half.
 fn generate() -> Result<(Vec<u8>, u64)> {
     let (mut encoded, mut value) = (Vec::new(), [0; VALUE_BYTES]);
     record(&mut encoded, 0, &value)?;

@@ -13,12 +13,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// What a run measured.
+/// The results of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Measured {
     /// The duration of the load.
     pub took: Duration,
-    /// Answers a second.
+    /// Responses per second.
     pub rate: f64,
     /// Median latency, microseconds.
     pub p50_us: f64,
@@ -26,13 +26,13 @@ pub struct Measured {
     pub p99_us: f64,
     /// 99.9th percentile, microseconds.
     pub p999_us: f64,
-    /// The longest, microseconds.
+    /// Maximum latency, microseconds.
     pub max_us: f64,
-    /// Answers in each whole second.
+    /// Number of responses in each full second.
     pub per_second: Vec<u64>,
-    /// Bytes of answers a second.
+    /// Response bytes per second.
     pub bytes_per_s: f64,
-    /// Answers in all.
+    /// Total number of responses.
     pub count: u64,
     /// Responses with a status other than 200, in a [`tolerant`] run.
     pub failed: u64,
@@ -45,7 +45,7 @@ struct Conn {
 }
 
 impl Measured {
-    /// Answers in the slowest whole second over those in the median one.
+    /// The ratio of the responses in the slowest full second to those in the median second.
     pub fn slowest_second(&self) -> f64 {
         let mut sorted = self.per_second.clone();
         sorted.sort_unstable();
@@ -56,7 +56,7 @@ impl Measured {
     }
 }
 
-/// Latencies to figures.
+/// Computes the results from raw latencies.
 pub fn measured(mut latencies_us: Vec<u32>, bytes: u64, took: Duration) -> Measured {
     latencies_us.sort_unstable();
     let at = |q: f64| latencies_us.get(((latencies_us.len() as f64) * q) as usize).copied().unwrap_or(0);
@@ -74,7 +74,7 @@ pub fn measured(mut latencies_us: Vec<u32>, bytes: u64, took: Duration) -> Measu
     }
 }
 
-/// Rate, processor time and latencies of a load.
+/// Rate, CPU time and latencies of a load.
 pub fn figures(m: &Measured, cpu: Duration) -> Vec<Figure> {
     vec![
         more("per s", m.rate),
@@ -84,20 +84,20 @@ pub fn figures(m: &Measured, cpu: Duration) -> Vec<Figure> {
     ]
 }
 
-/// How a load runs.
+/// The parameters of a load.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
     /// Connections, each with at most one request in flight.
     pub connections: usize,
-    /// It ends after this time,
+    /// Maximum duration.
     pub length: Duration,
-    /// or after so many answers.
+    /// Maximum number of responses.
     pub total: u64,
-    /// Requests a second at most; 0 = as fast as answers come.
+    /// Maximum requests per second; 0 is unlimited.
     pub rate: f64,
 }
 
-/// Keeps `connections` busy for `length` (or until `total` answers); `next` makes the request with this number.
+/// Keeps `connections` busy for `length`, or until `total` responses. `next` builds a request from its sequence number.
 pub fn run(
     to: SocketAddr,
     connections: usize,
@@ -108,24 +108,24 @@ pub fn run(
     shaped(to, Shape { connections, length, total, rate: 0.0 }, next, || true)
 }
 
-/// As [`run`], for as long as `go_on` says too (asked about twenty times a second or more often).
+/// Like [`run`], but also stops when `should_continue` returns false. It is polled about 20 times per second or more.
 pub fn shaped(
     to: SocketAddr,
     shape: Shape,
     next: impl FnMut(u64) -> Vec<u8>,
-    go_on: impl FnMut() -> bool,
+    should_continue: impl FnMut() -> bool,
 ) -> Result<Measured> {
-    drive(to, shape, false, next, go_on)
+    drive(to, shape, false, next, should_continue)
 }
 
-/// As [`shaped`], but an error response is counted and does not end the run.
+/// Like [`shaped`], but counts error responses instead of aborting.
 pub fn tolerant(
     to: SocketAddr,
     shape: Shape,
     next: impl FnMut(u64) -> Vec<u8>,
-    go_on: impl FnMut() -> bool,
+    should_continue: impl FnMut() -> bool,
 ) -> Result<Measured> {
-    drive(to, shape, true, next, go_on)
+    drive(to, shape, true, next, should_continue)
 }
 
 fn drive(
@@ -133,7 +133,7 @@ fn drive(
     shape: Shape,
     tolerate_errors: bool,
     mut next: impl FnMut(u64) -> Vec<u8>,
-    mut go_on: impl FnMut() -> bool,
+    mut should_continue: impl FnMut() -> bool,
 ) -> Result<Measured> {
     let poll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
     let mut conns = Vec::with_capacity(shape.connections);
@@ -150,7 +150,7 @@ fn drive(
     let (mut bytes, mut done, mut number, mut failed) = (0_u64, 0_u64, 0_u64, 0_u64);
     let mut events = Vec::with_capacity(shape.connections.max(64));
     let mut chunk = vec![0; 256 << 10];
-    while clock.elapsed() < shape.length && done < shape.total && go_on() {
+    while clock.elapsed() < shape.length && done < shape.total && should_continue() {
         let is_draining = clock.is_turn_over();
         if is_draining && done == number {
             clock.pass()?;
@@ -180,7 +180,7 @@ fn drive(
             c.buf.extend_from_slice(&chunk[..n]);
             match parse(&c.buf) {
                 Parsed::Partial => {}
-                Parsed::Whole(status, start, stop) => {
+                Parsed::Complete(status, start, stop) => {
                     if status != 200 && !tolerate_errors {
                         bail!("status {status}: {}", String::from_utf8_lossy(&c.buf[start..stop]));
                     }
@@ -198,13 +198,13 @@ fn drive(
             }
         }
     }
-    // The last second is not whole.
+    // The last second is partial.
     per_second.pop();
     Ok(Measured { per_second, failed, ..measured(latencies, bytes, clock.elapsed()) })
 }
 
 fn send(c: &mut Conn, request: &[u8]) -> Result<()> {
     c.sent = Instant::now();
-    // Blocking: with one request in flight only a large one can wait, for its own server.
+    // A blocking write is fine: with one request in flight, only a large request can block, and only on its own server.
     c.stream.write_all(request).context("send")
 }

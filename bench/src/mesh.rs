@@ -1,4 +1,4 @@
-//! Many proxies at one agent, as Envoys connect: a stream each, which hears of clusters, endpoints and listeners, and acknowledges them.
+//! Simulates many Envoys on one agent. Each opens an xDS stream, and receives and ACKs clusters, endpoints and listeners.
 
 use crate::{
     cluster::{Agent, Plan},
@@ -27,9 +27,10 @@ use std::{
 use tokio::{net::TcpStream, sync::Semaphore, task::JoinSet};
 
 const LIMIT: Duration = Duration::from_secs(180);
-/// What an agent with thousands of checks uses of 400 ms while nothing happens.
-const REST: Duration = Duration::from_millis(100);
-/// Connection attempts at a time among 10,000 proxies. All at once overflow the listen backlog, and the kernel resets some.
+/// CPU time per 400 ms that an idle agent with thousands of checks uses.
+const IDLE_CPU: Duration = Duration::from_millis(100);
+/// Maximum concurrent connection attempts with 10,000 proxies. Without a limit, the listen backlog overflows and the kernel resets
+/// some.
 const CONNECTING_MAX: usize = 100;
 const PATH: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
 const REQUEST: &str = "envoy.service.discovery.v3.DeltaDiscoveryRequest";
@@ -39,13 +40,13 @@ const LISTENERS: &str = "type.googleapis.com/envoy.config.listener.v3.Listener";
 const ROUTES: &str = "type.googleapis.com/envoy.config.route.v3.RouteConfiguration";
 const SECRETS: &str = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret";
 
-/// The service that all proxies call, and the successive addresses of an instance that comes later.
+/// The upstream of all proxies, and the successive addresses of an instance that is registered later.
 const UPSTREAM: &str = "db";
 const NEWCOMERS: [&str; 5] = ["10.99.99.1", "10.99.99.2", "10.99.99.3", "10.99.99.4", "10.99.99.5"];
 
-/// What all proxies have heard so far.
+/// Counts of the updates that all proxies have received.
 #[derive(Default)]
-struct Heard {
+struct Received {
     /// Proxies with endpoints and listeners.
     ready: AtomicUsize,
     /// Addresses of [`NEWCOMERS`] that were received, summed over the proxies.
@@ -56,7 +57,7 @@ struct Heard {
     routes: AtomicUsize,
 }
 
-/// Fields of bytes in a message, by number.
+/// Parses the length-delimited fields of a protobuf message, with their field numbers.
 fn fields(mut bytes: &[u8]) -> Vec<(u64, &[u8])> {
     fn number(bytes: &mut &[u8]) -> Option<u64> {
         let (mut out, mut shift) = (0, 0);
@@ -89,18 +90,18 @@ fn frame(request: &Value) -> Result<Bytes> {
     Ok([&[0][..], &length, &message].concat().into())
 }
 
-/// What one proxy knows.
+/// The xDS state of one proxy.
 #[derive(Default)]
-struct Known {
+struct ProxyState {
     clusters: BTreeSet<String>,
     endpoints: bool,
     listeners: bool,
     newcomers: usize,
 }
 
-impl Known {
-    /// Takes in a message; answers what to ask for, the acknowledgement first.
-    fn hear(&mut self, i: usize, message: &[u8], heard: &Heard) -> Vec<Value> {
+impl ProxyState {
+    /// Handles an xDS response. Returns the requests to send, starting with the ACK.
+    fn on_response(&mut self, i: usize, message: &[u8], received: &Received) -> Vec<Value> {
         let has = |mark: &str| message.windows(mark.len()).any(|part| part == mark.as_bytes());
         let all = fields(message);
         let text = |number| {
@@ -134,30 +135,30 @@ impl Known {
                 self.endpoints = true;
                 if NEWCOMERS.get(self.newcomers).is_some_and(|address| has(address)) {
                     self.newcomers += 1;
-                    heard.newcomers.fetch_add(1, Relaxed);
+                    received.newcomers.fetch_add(1, Relaxed);
                 }
             }
             ROUTES => {
-                heard.routes.fetch_add(1, Relaxed);
+                received.routes.fetch_add(1, Relaxed);
             }
             LISTENERS => {
                 if !self.listeners && has("http_connection_manager") {
                     asks.push(json!({ "type_url": ROUTES }));
                 }
                 self.listeners = true;
-                heard.listeners.fetch_add(1, Relaxed);
+                received.listeners.fetch_add(1, Relaxed);
             }
             _ => {}
         }
         if self.endpoints && self.listeners && !was_ready {
-            heard.ready.fetch_add(1, Relaxed);
+            received.ready.fetch_add(1, Relaxed);
         }
         asks
     }
 }
 
-/// One proxy, until the benchmark ends. It holds a permit of `connecting` until the agent has accepted its stream.
-async fn proxy(at: SocketAddr, i: usize, heard: Arc<Heard>, connecting: Arc<Semaphore>) -> Result<()> {
+/// Runs one proxy until the benchmark ends. Holds a permit of `connecting` until the agent has accepted the stream.
+async fn proxy(at: SocketAddr, i: usize, received: Arc<Received>, connecting: Arc<Semaphore>) -> Result<()> {
     let permit = connecting.acquire().await?;
     let stream = TcpStream::connect(at).await?;
     stream.set_nodelay(true)?;
@@ -173,7 +174,7 @@ async fn proxy(at: SocketAddr, i: usize, heard: Arc<Heard>, connecting: Arc<Sema
         out.send_data(frame(&json!({ "node": node, "type_url": CLUSTERS }))?, false)?;
         let mut body = answer.await?.into_body();
         drop(permit);
-        let (mut buffer, mut known) = (Vec::new(), Known::default());
+        let (mut buffer, mut known) = (Vec::new(), ProxyState::default());
         while let Some(data) = body.data().await {
             let data = data?;
             body.flow_control().release_capacity(data.len())?;
@@ -181,7 +182,7 @@ async fn proxy(at: SocketAddr, i: usize, heard: Arc<Heard>, connecting: Arc<Sema
             while let Some((head, rest)) = buffer.split_first_chunk::<5>() {
                 let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
                 let Some(message) = rest.get(..length) else { break };
-                for ask in known.hear(i, message, &heard) {
+                for ask in known.on_response(i, message, &received) {
                     out.send_data(frame(&ask)?, false)?;
                 }
                 buffer.drain(..5 + length);
@@ -203,7 +204,7 @@ pub fn put(agent: &Agent, path: &str, body: &Value) -> Result<()> {
     Ok(())
 }
 
-/// Waits until a count is there; answers how long that took, milliseconds.
+/// Waits until `count` reaches `wanted`, and returns the elapsed milliseconds.
 fn until(what: &str, count: &AtomicUsize, wanted: usize, failures: &mut JoinSet<Result<()>>) -> Result<f64> {
     let mut clock = turns::Clock::start();
     while count.load(Relaxed) < wanted {
@@ -219,13 +220,13 @@ fn until(what: &str, count: &AtomicUsize, wanted: usize, failures: &mut JoinSet<
 /// Connects the sidecar of `svc-0`, then makes each change and waits until the sidecar has received new routes.
 pub fn push_routes(agent: &Agent, changes: usize, change: impl Fn(usize) -> Result<()>) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-    let (heard, mut proxies) = (Arc::new(Heard::default()), JoinSet::new());
-    proxies.spawn_on(proxy(agent.grpc, 0, heard.clone(), Arc::new(Semaphore::new(1))), runtime.handle());
-    until("the first routes", &heard.routes, 1, &mut proxies)?;
+    let (received, mut proxies) = (Arc::new(Received::default()), JoinSet::new());
+    proxies.spawn_on(proxy(agent.grpc, 0, received.clone(), Arc::new(Semaphore::new(1))), runtime.handle());
+    until("the first routes", &received.routes, 1, &mut proxies)?;
     for round in 0..changes {
-        let before = heard.routes.load(Relaxed);
+        let before = received.routes.load(Relaxed);
         change(round)?;
-        until("new routes", &heard.routes, before + 1, &mut proxies)?;
+        until("new routes", &received.routes, before + 1, &mut proxies)?;
     }
     Ok(())
 }
@@ -243,14 +244,14 @@ fn without_rate_limit() -> Value {
     json!({ "enabled": true, "ca_config": { "csr_max_per_second": 0 } })
 }
 
-/// `n` proxies of as many services, all of which call the same one.
+/// Measures `n` proxies, one per service, that all have the same upstream.
 pub fn streams(program: &Path, options: &Options, n: usize) -> Result<Vec<Figure>> {
     // The CA's rate limit would refill during the other build's turns.
     let connect = if options.is_interleaved() { without_rate_limit() } else { json!({ "enabled": true }) };
     measure(program, n, n, &connect)
 }
 
-/// `connect` is that section of the agent's configuration.
+/// Runs the measurement. `connect` is the `connect` section of the agent's configuration.
 fn measure(program: &Path, n: usize, connecting_max: usize, connect: &Value) -> Result<Vec<Figure>> {
     let ttl = |name: &str| json!({ "name": name, "ttl": "10h", "status": "passing" });
     let upstreams = json!([{ "destination_name": UPSTREAM, "local_bind_port": 9000 }]);
@@ -269,7 +270,7 @@ fn measure(program: &Path, n: usize, connecting_max: usize, connect: &Value) -> 
     // Consul builds a proxy's state when it is registered and Praetor when it connects, so the total starts from an empty agent.
     let empty = {
         let agent = start(&[])?;
-        settle_below(&agent, REST)?;
+        settle_below(&agent, IDLE_CPU)?;
         cpu::rss_mib(agent.pid())?
     };
     let agent = start(&services)?;
@@ -279,20 +280,20 @@ fn measure(program: &Path, n: usize, connecting_max: usize, connect: &Value) -> 
         put(&agent, "/v1/catalog/register", &json!({ "Node": node, "Address": address, "Service": service }))
     };
     instance("first", "10.0.0.1")?;
-    settle_below(&agent, REST)?;
+    settle_below(&agent, IDLE_CPU)?;
 
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-    let (heard, connecting) = (Arc::new(Heard::default()), Arc::new(Semaphore::new(connecting_max)));
+    let (received, connecting) = (Arc::new(Received::default()), Arc::new(Semaphore::new(connecting_max)));
     let (before, busy) = (cpu::rss_mib(agent.pid())?, cpu::cpu_time(agent.pid())?);
     let _inside = runtime.enter();
     let mut proxies = JoinSet::new();
     let all = turns::timed(vec![agent.pid()], || {
         for i in 0..n {
-            proxies.spawn(proxy(agent.grpc, i, heard.clone(), connecting.clone()));
+            proxies.spawn(proxy(agent.grpc, i, received.clone(), connecting.clone()));
         }
-        until("proxies with a configuration", &heard.ready, n, &mut proxies)
+        until("proxies with a configuration", &received.ready, n, &mut proxies)
     })?;
-    settle_below(&agent, REST)?;
+    settle_below(&agent, IDLE_CPU)?;
     let start = cpu::cpu_time(agent.pid())? - busy;
     let connected = cpu::rss_mib(agent.pid())?;
     let per_proxy = |since: f64| (connected - since) * 1024.0 / n as f64;
@@ -301,17 +302,17 @@ fn measure(program: &Path, n: usize, connecting_max: usize, connect: &Value) -> 
     for (count, address) in (1..).zip(NEWCOMERS) {
         pushes.push(timed(std::slice::from_ref(&agent), || {
             instance("second", address)?;
-            let took = until("received addresses", &heard.newcomers, count * n, &mut proxies)?;
-            settle_below(&agent, REST).map(|()| took)
+            let took = until("received addresses", &received.newcomers, count * n, &mut proxies)?;
+            settle_below(&agent, IDLE_CPU).map(|()| took)
         })?);
     }
 
-    // Rules of one service concern its own proxy alone.
-    let (busy, listeners) = (cpu::cpu_time(agent.pid())?, heard.listeners.load(Relaxed));
+    // An intention for one service affects only that service's proxy.
+    let (busy, listeners) = (cpu::cpu_time(agent.pid())?, received.listeners.load(Relaxed));
     let intention = "/v1/connect/intentions/exact?source=nobody&destination=svc-7";
     put(&agent, intention, &json!({ "Action": "deny" }))?;
-    let one = until("a proxy with new rules", &heard.listeners, listeners + 1, &mut proxies)?;
-    settle_below(&agent, REST)?;
+    let one = until("a proxy with new rules", &received.listeners, listeners + 1, &mut proxies)?;
+    settle_below(&agent, IDLE_CPU)?;
     let single = cpu::cpu_time(agent.pid())? - busy;
     let ms = |time: Duration| time.as_secs_f64() * 1e3;
     Ok(vec![

@@ -17,9 +17,9 @@ use std::{
 };
 use tokio::task::JoinSet;
 
-/// Clients that connect and register, or start their queries, at a time.
+/// Maximum number of clients that concurrently connect and register, or start their queries.
 const STARTING_MAX: usize = 100;
-/// Time for each step.
+/// Timeout of each step.
 const LIMIT: Duration = Duration::from_secs(120);
 /// Changes of a service with few watchers.
 const SMALL_CHANGES: usize = 21;
@@ -44,7 +44,7 @@ fn options(mut args: impl Iterator<Item = String>) -> Result<Options> {
                 out.sizes = value.split(',').map(|size| positive(&flag, size)).collect::<Result<_>>()?;
             }
             "--seconds" => out.steady = Duration::from_secs(positive(&flag, &value)?),
-            _ => bail!("unknown flag {flag}; there are --ours, --nodes and --seconds"),
+            _ => bail!("unknown flag {flag}; nodes accepts --ours, --nodes and --seconds"),
         }
     }
     out.ours = out.ours.canonicalize().with_context(|| out.ours.display().to_string())?;
@@ -80,7 +80,7 @@ pub fn run(args: impl Iterator<Item = String>) -> Result<()> {
     Ok(())
 }
 
-/// The clients and their tasks, of which none may fail.
+/// The clients and their tasks. The failure of any task fails the run.
 struct Load {
     clients: Vec<Arc<Client>>,
     progress: Arc<Progress>,

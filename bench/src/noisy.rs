@@ -1,7 +1,7 @@
-//! The latency of well-behaved clients beside one that floods the server and ignores 429, without and with a limit.
+//! The latency of well-behaved clients while another floods the server and ignores 429, with and without a rate limit.
 
 use crate::{
-    access::{give_tokens, manage, secret, servers, with},
+    access::{create_tokens, manage, secret, servers, with},
     cluster::Agent,
     figure::{Figure, less},
     http::{Parsed, parse},
@@ -26,11 +26,11 @@ use tokio::{
 };
 
 const KEY: &str = "/v1/kv/bench/key";
-/// Well-behaved clients, each with its own token. The flooder has the next one.
+/// Number of well-behaved clients, each with its own token. The flooder uses the next token.
 const CLIENTS: u64 = 4;
-/// Their requests per second, together.
+/// Total requests per second of the well-behaved clients.
 const RATE: f64 = 2000.0;
-/// Reads per second of one token or one address.
+/// The rate limit: reads per second per token or address.
 const LIMIT: u32 = 2500;
 const FLOOD_CONNECTIONS: usize = 64;
 /// Time in which the flooder uses up its burst.
@@ -45,7 +45,7 @@ struct Responses {
     refused: AtomicU64,
 }
 
-/// Sends the next request as soon as the last one is answered, whatever the answer.
+/// Sends the next request as soon as a response arrives, regardless of its status.
 async fn flood_connection(from: Ipv4Addr, to: SocketAddr, responses: Arc<Responses>) -> Result<()> {
     let socket = TcpSocket::new_v4()?;
     socket.bind((from, 0).into())?;
@@ -59,9 +59,9 @@ async fn flood_connection(from: Ipv4Addr, to: SocketAddr, responses: Arc<Respons
             ensure!(stream.read_buf(&mut buf).await? > 0, "the server closed a connection");
             match parse(&buf) {
                 Parsed::Partial => {}
-                Parsed::Whole(200, ..) => break &responses.served,
-                Parsed::Whole(429, ..) => break &responses.refused,
-                Parsed::Whole(..) | Parsed::Bad => bail!("{}", String::from_utf8_lossy(&buf)),
+                Parsed::Complete(200, ..) => break &responses.served,
+                Parsed::Complete(429, ..) => break &responses.refused,
+                Parsed::Complete(..) | Parsed::Bad => bail!("{}", String::from_utf8_lossy(&buf)),
             }
         };
         count.fetch_add(1, Relaxed);
@@ -74,7 +74,7 @@ fn p99(agent: &Agent, length: Duration) -> Result<f64> {
     Ok(load::shaped(agent.http, shape, |i| with("GET", KEY, b"", &secret(i % CLIENTS)), || true)?.p99_us)
 }
 
-/// Their p99 during a flood, and the flooder's requests per second that were served and refused.
+/// Measures the well-behaved clients' p99 during a flood, and the flooder's served and rejected requests per second.
 fn beside_flood(agent: &Agent, from: Ipv4Addr, length: Duration) -> Result<[f64; 3]> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let (responses, mut flood) = (Arc::<Responses>::default(), JoinSet::new());
@@ -98,7 +98,7 @@ pub fn run(program: &Path, o: &Options) -> Result<Vec<Figure>> {
         return Ok(Vec::new());
     }
     let agent = servers(program, 1, true)?.remove(0);
-    give_tokens(&agent, CLIENTS + 1)?;
+    create_tokens(&agent, CLIENTS + 1)?;
     manage(&agent, KEY, &json!("value"))?;
     let length = Duration::from_secs(o.seconds.min(SECONDS_MAX));
     let limited = |field: &str, value: Value, from| {

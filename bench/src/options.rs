@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, bail, ensure};
 use std::{error::Error, path::PathBuf, str::FromStr};
 
-/// What was asked for on the command line.
+/// The parsed command line.
 #[derive(Clone)]
 pub struct Options {
     /// Our binary.
@@ -16,7 +16,7 @@ pub struct Options {
     pub consul: Option<PathBuf>,
     /// An etcd to compare KV with.
     pub etcd: Option<PathBuf>,
-    /// Only these targets, by their whole id or its first word; empty = all.
+    /// The targets to run, by full ID or its first word. Empty selects all.
     pub only: Vec<String>,
     /// Length of each measurement, seconds.
     pub seconds: u64,
@@ -25,7 +25,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Whether two builds take turns. That lowers their rates, which would distort the ratios to programs that run alone.
+    /// Whether two builds are interleaved. Interleaving lowers their rates, which would distort ratios to programs that run alone.
     pub fn is_interleaved(&self) -> bool {
         self.baseline.is_some() && self.consul.is_none() && self.etcd.is_none()
     }
@@ -41,7 +41,7 @@ where
     Ok(number)
 }
 
-/// Reads the flags.
+/// Parses the flags.
 pub fn options(mut args: impl Iterator<Item = String>) -> Result<Options> {
     let own = std::env::current_exe()?;
     let ours = own.parent().context("directory of the benchmark")?.join("praetor");
@@ -67,7 +67,7 @@ pub fn options(mut args: impl Iterator<Item = String>) -> Result<Options> {
             "--seconds" => out.seconds = positive(&flag, &value()?)?,
             "--rounds" => out.rounds = positive(&flag, &value()?)?,
             _ => bail!(
-                "unknown flag {flag}; there are gateway, proxy, growth, fleet and nodes as the first argument, and there are --ours, --baseline, --callgrind, --consul, --etcd, --only, --seconds, --rounds"
+                "unknown flag {flag}; subcommands: gateway, proxy, growth, fleet, nodes; flags: --ours, --baseline, --callgrind, --consul, --etcd, --only, --seconds, --rounds"
             ),
         }
     }

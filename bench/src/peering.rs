@@ -33,7 +33,7 @@ fn send(agent: &Agent, method: &str, path: &str, body: &Value) -> Result<Value> 
     Ok(serde_json::from_slice(&answer)?)
 }
 
-/// Instance `i`, of one of `services`. The first has a tag of its own.
+/// Builds instance `i`, which belongs to one of `services` services. The first instance has a unique tag.
 fn instance(i: u64, services: u64, port: u64) -> Value {
     let (node, id) = (i / 10, format!("instance-{i}"));
     json!({
@@ -95,7 +95,7 @@ pub fn sync(program: &Path, services: u64) -> Result<Vec<Figure>> {
         let index = http::index(importer.http, path)?;
         // The servers keep their cores, and are idle during the other build's change.
         latencies.push(turns::timed(Vec::new(), || {
-            // Changes are apart, so that neither side's batching or rate limit is measured.
+            // Space the changes out, so that neither side's batching or rate limit is measured.
             std::thread::sleep(Duration::from_millis(250));
             let begin = Instant::now();
             send(&exporter, "PUT", "/v1/catalog/register", &instance(0, services, port))?;

@@ -1,4 +1,4 @@
-//! `bench proxy`: traffic through two built-in sidecars with mutual TLS between them, beside the same through Envoy and HAProxy.
+//! `bench proxy`: compares traffic through two built-in sidecars over mutual TLS with Envoy and HAProxy.
 //!
 //! All proxies are pinned to core 0, clients and the backend to core 1. One agent configures the built-in proxies and Envoy.
 //! The rows are `tcp`, `memory` and those of [`requests::ROWS`]; `--only` selects those that begin with one of its values.
@@ -22,7 +22,7 @@ use std::{
     time::Duration,
 };
 
-/// One of the two programs, from the caller's port to the backend.
+/// The two sidecars between the caller's port and the backend.
 struct Pair {
     caller: UnderTest,
     _called: Process,
@@ -58,7 +58,7 @@ fn sidecar(
     Ok(Process(command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?))
 }
 
-/// Two sidecars, and a connection through both.
+/// Starts two sidecars, and waits until a connection through both succeeds.
 fn pair(program: &Path, agent: &Agent, backend: &Backend, name: &str, envoy: Option<&Path>) -> Result<Pair> {
     let (to, called, caller) = (free()?, format!("{name}-called"), format!("{name}-caller"));
     register(agent, &called, backend.addr.port(), &json!([]))?;
@@ -108,7 +108,7 @@ fn start_agent(options: &Options) -> Result<Agent> {
     Ok(agent)
 }
 
-/// CPU and memory are those of the calling sidecar.
+/// Runs the TCP benchmark. CPU and memory are measured on the calling sidecar.
 fn tcp(options: &Options, baseline: Option<&Path>) -> Result<()> {
     let agent = start_agent(options)?;
     let backend = Backend::start(0)?;

@@ -12,13 +12,13 @@ use anyhow::Result;
 use rand::{SeedableRng, rngs::SmallRng, seq::SliceRandom};
 use std::path::Path;
 
-/// Head of the table.
+/// The table header.
 pub const HEAD: &str = "| target | what | figure | ours | Consul | ratio | etcd | ratio | baseline | ratio | first |\n\
                         |---|---|---|---|---|---|---|---|---|---|---|";
 
 #[derive(Clone, Copy)]
 enum Program {
-    /// Ours, with the baseline if there is one.
+    /// Praetor, together with the baseline build if there is one.
     Praetor,
     Consul,
     Etcd,
@@ -95,7 +95,7 @@ pub fn run(target: &Target, options: &Options) -> Result<()> {
     let mut order = [Program::Praetor, Program::Consul, Program::Etcd];
     let mut rng = SmallRng::seed_from_u64(1);
     for round in 0..options.rounds {
-        // In a fixed order, one program would always start while the disk is busy with the data of the same other one.
+        // Shuffle, or each program would always start while the disk is busy with the same predecessor's data.
         order.shuffle(&mut rng);
         for next in order {
             match (

@@ -1,4 +1,4 @@
-//! What is measured with much of something: watchers, keys, bytes, nodes.
+//! Benchmarks at scale: many watchers, keys, bytes or nodes.
 
 use crate::{
     cluster::{Agent, Plan, cpu_of, servers},
@@ -19,14 +19,14 @@ use std::{path::Path, thread, time::Duration};
 
 const LONG: Duration = Duration::from_secs(600);
 
-/// A server on which many connections of one client are welcome.
+/// Starts a single server that allows many connections per client.
 fn alone(program: &Path, extra: serde_json::Value) -> Result<Agent> {
     let agent = Agent::spawn(program, &Plan { extra, ..Plan::default() })?;
     agent.ready(Duration::from_secs(60))?;
     Ok(agent)
 }
 
-/// Writes beside watchers of other keys: what do those who wait for something else cost?
+/// Measures how much watchers of unrelated keys slow down writes.
 pub fn beside(program: &Path, o: &Options, watchers: usize) -> Result<Vec<Figure>> {
     const RATE: f64 = 10_000.0;
     let agent = alone(program, json!({}))?;
@@ -164,11 +164,11 @@ fn save_and_restore(program: &Path, fill: fn(&mut SmallRng, &mut [u8])) -> Resul
     let mut archive = disk::memory_file()?;
     let small = |i: u64| http::request("PUT", &format!("/v1/kv/small/{}", i % 1_000), b"0123456789");
     let shape = Shape { connections: 8, length: LONG, total: u64::MAX, rate: 500.0 };
-    // What the same load sees while nothing else goes on.
+    // Baseline: the same load on an otherwise idle server.
     let brief = Shape { length: Duration::from_secs(3), ..shape };
     let quiet = turns::timed(vec![agent.pid()], || load::shaped(agent.http, brief, small, || true))?;
 
-    // Returns the bytes of the response, the load beside the transfer, and the peak memory.
+    // Returns the response size, the results of the concurrent load, and the peak memory.
     let under_load = |transfer: &mut (dyn FnMut() -> Result<u64> + Send)| {
         turns::timed(vec![agent.pid()], || {
             thread::scope(|scope| {

@@ -1,4 +1,4 @@
-//! What is measured: one function a target.
+//! The benchmark targets, one function each.
 
 use crate::{
     access::{self, Read},
@@ -19,19 +19,19 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// One thing to measure.
+/// A benchmark scenario.
 pub struct Target {
-    /// Id; its first word selects it.
+    /// The ID. `--only` also accepts its first word.
     pub id: &'static str,
-    /// In words.
+    /// The description.
     pub what: &'static str,
-    /// What is to be reached first.
+    /// The initial performance goal.
     pub first: &'static str,
     /// Measures a program.
     pub run: fn(&Path, &Options) -> Result<Vec<Figure>>,
 }
 
-/// Everything, in order.
+/// All targets, in run order.
 pub const ALL: &[Target] = &[
     Target {
         id: "T1 default",
@@ -386,12 +386,12 @@ pub fn timed<T>(agents: &[Agent], load: impl FnOnce() -> Result<T>) -> Result<(T
     })
 }
 
-/// The agent that leads.
+/// Returns the index of the leader.
 pub fn leader(agents: &[Agent]) -> Result<usize> {
     leader_with(agents, "")
 }
 
-/// The same with an ACL token.
+/// Returns the index of the leader, using an ACL token.
 pub fn leader_with(agents: &[Agent], token: &str) -> Result<usize> {
     for (i, a) in agents.iter().enumerate() {
         let info = http::json(a.http, &format!("/v1/agent/self?token={token}"))?;
@@ -509,7 +509,7 @@ fn idle(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
     };
     let client = Agent::spawn(program, &plan)?;
     client.ready(Duration::from_secs(60))?;
-    // Memory is read once the services are in the catalog and nothing moves any more.
+    // Read the memory once the services are in the catalog and the agent is idle.
     let end = Instant::now() + Duration::from_secs(30);
     while http::json(server.http, "/v1/catalog/services")?.as_object().map_or(0, serde_json::Map::len) < 21 {
         ensure!(Instant::now() < end, "services were not synced");

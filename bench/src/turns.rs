@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Shorter than the changes in the speed of a shared VM, and long beside one request.
+/// The length of a turn: shorter than the speed fluctuations of a shared VM, but much longer than one request.
 const TURN: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, PartialEq)]
@@ -48,7 +48,7 @@ pub fn alternate<T: Send>([first, second]: [T; 2], scenario: impl Fn(T) + Sync) 
     });
 }
 
-/// Lets the other scenario run until it passes or ends. Returns its phase, unless it has ended.
+/// Lets the other scenario run until it yields or ends. Returns its phase, or `None` if it has ended.
 fn pass() -> Result<Option<Phase>> {
     PARTNER.with_borrow(|partner| {
         let Some(other) = partner else { return Ok(None) };
@@ -59,8 +59,8 @@ fn pass() -> Result<Option<Phase>> {
     })
 }
 
-/// A single server stops, so that its background work counts in its own turns. A stopped cluster would hold elections, so it moves
-/// to the load generator's core.
+/// Pauses or resumes the servers. A single server is stopped, so that its background work counts in its own turns. A stopped cluster
+/// would hold elections, so a cluster is moved to the load generator's core instead.
 fn set_paused(is_paused: bool) -> Result<()> {
     SERVERS.with_borrow(|servers| match servers[..] {
         [only] => cpu::signal(only, if is_paused { Signal::STOP } else { Signal::CONT }),
@@ -68,8 +68,8 @@ fn set_paused(is_paused: bool) -> Result<()> {
     })
 }
 
-/// Waits until the other scenario has set up too, interleaves the loads in `work` with its loads, and waits for their end.
-/// The processes `servers` pause during the other's turns.
+/// Waits for the other scenario's setup, interleaves the loads of both, and waits until both finish. The `servers` processes are
+/// paused during the other scenario's turns.
 pub fn timed<T>(servers: Vec<u32>, work: impl FnOnce() -> Result<T>) -> Result<T> {
     SERVERS.set(servers);
     if pass()?.is_some() {
@@ -95,7 +95,7 @@ pub fn timed_call<T: Send>(server: u32, call: impl FnOnce() -> Result<T> + Send)
     })
 }
 
-/// Runs `work` while the other scenario stays paused, for loads that do not fit the machine twice.
+/// Runs `work` while the other scenario stays paused, for loads too large to run twice on the machine.
 pub fn exclusive<T>(work: impl FnOnce() -> T) -> T {
     let partner = PARTNER.take();
     let result = work();
@@ -103,7 +103,7 @@ pub fn exclusive<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// The time of one load, without the turns of the other scenario.
+/// A clock for one load that excludes the other scenario's turns.
 pub struct Clock {
     earlier_turns: Duration,
     turn_began: Instant,
@@ -120,12 +120,12 @@ impl Clock {
         self.at(Instant::now())
     }
 
-    /// The same at an instant of the current turn.
+    /// The total length of all turns up to `now`, an instant in the current turn.
     pub fn at(&self, now: Instant) -> Duration {
         self.earlier_turns + (now - self.turn_began)
     }
 
-    /// If so, the load waits for its outstanding responses and calls [`Self::pass`].
+    /// Whether the turn is over. The load must then wait for its outstanding responses and call [`Self::pass`].
     pub fn is_turn_over(&self) -> bool {
         PHASE.get() == Phase::Timed && self.turn_began.elapsed() >= TURN
     }
@@ -144,7 +144,7 @@ impl Clock {
         self.pass_at(self.elapsed())
     }
 
-    /// The same, but discards the time after `elapsed`.
+    /// Waits for the next turn, and discards the time after `elapsed`.
     pub fn pass_at(&mut self, elapsed: Duration) -> Result<()> {
         self.earlier_turns = elapsed;
         pass()?;

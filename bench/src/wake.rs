@@ -54,7 +54,7 @@ pub fn woken(program: &Path, options: &Options, watchers: usize, service: bool) 
     let memory = grown()?;
     let mut wake = |open: &mut Watchers| -> Result<f64> {
         let begin = Instant::now();
-        // Its own response may come after those of the watchers.
+        // The write's response may arrive after the watchers' responses, so it is read last.
         let write = change()?;
         let answered = open.answered(watchers, LIMIT)?;
         ensure!(answered == watchers, "only {answered} of {watchers} were answered");

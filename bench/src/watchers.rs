@@ -1,4 +1,4 @@
-//! Many blocked queries at once: one connection each, one thread, one epoll.
+//! Many concurrent blocking queries: one connection each, one thread, one epoll.
 
 use crate::{
     cluster::Agent,
@@ -14,17 +14,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Blocked queries that wait for an answer.
+/// A set of pending blocking queries.
 pub struct Watchers {
     poll: OwnedFd,
     conns: Vec<(TcpStream, Vec<u8>)>,
-    /// The path of the next query, from the index of a response.
+    /// Builds the path of the next query from the index of a response.
     next: Option<Box<dyn Fn(u64) -> String>>,
 }
 
 impl Watchers {
-    /// Opens `n` connections that ask for `path(i)` and waits until the agent has taken all of them in, which is when it
-    /// uses no processor time any more.
+    /// Opens `n` connections that request `path(i)`, and waits until the agent is idle, which means that all queries are parked.
     pub fn open(agent: &Agent, n: usize, mut path: impl FnMut(usize) -> String) -> Result<Self> {
         let poll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         let mut conns = Vec::with_capacity(n);
@@ -37,11 +36,11 @@ impl Watchers {
         }
         settle(agent)?;
         let mut this = Self { poll, conns, next: None };
-        ensure!(this.take(Duration::ZERO)? == 0, "a query that should wait was answered at once");
+        ensure!(this.take(Duration::ZERO)? == 0, "a blocking query returned immediately");
         Ok(this)
     }
 
-    /// Sends a query on every connection. Each must have been answered.
+    /// Sends a query on every connection. No earlier query may still be pending.
     pub fn send(&mut self, path: &str) -> Result<()> {
         let request = http::request("GET", path, b"");
         Ok(self.conns.iter_mut().try_for_each(|(stream, _)| stream.write_all(&request))?)
@@ -52,7 +51,7 @@ impl Watchers {
         self.next = Some(Box::new(path));
     }
 
-    /// Waits until `wanted` of them are answered or the time is over; the number of answers.
+    /// Waits for `wanted` responses or the timeout, and returns the number received.
     pub fn answered(&mut self, wanted: usize, limit: Duration) -> Result<usize> {
         let end = Instant::now() + limit;
         let mut done = 0;
@@ -66,7 +65,7 @@ impl Watchers {
         Ok(done)
     }
 
-    /// Whole answers that came within `limit`.
+    /// Returns the number of complete responses that arrive within `limit`.
     pub fn take(&mut self, limit: Duration) -> Result<usize> {
         let timeout = rustix::event::Timespec {
             tv_sec: limit.as_secs() as i64,
@@ -86,8 +85,8 @@ impl Watchers {
             }
             match parse(buf) {
                 Parsed::Partial => {}
-                // A key that does not exist is an answer, too.
-                Parsed::Whole(200 | 404, start, stop) => {
+                // A 404 for a missing key is a valid response.
+                Parsed::Complete(200 | 404, start, stop) => {
                     if let Some(path) = &self.next {
                         stream.write_all(&http::request(
                             "GET",
@@ -98,7 +97,7 @@ impl Watchers {
                     buf.drain(..stop);
                     done += 1;
                 }
-                Parsed::Whole(status, ..) => bail!("a blocked query was answered {status}"),
+                Parsed::Complete(status, ..) => bail!("a blocked query was answered {status}"),
                 Parsed::Bad => bail!("not an HTTP answer"),
             }
         }
@@ -106,20 +105,20 @@ impl Watchers {
     }
 }
 
-/// Waits until an agent uses less than a twentieth of a core.
+/// Waits until an agent uses less than 5% of a core.
 pub fn settle(agent: &Agent) -> Result<()> {
     settle_below(agent, Duration::from_millis(20))
 }
 
-/// Waits until an agent uses no more than this of 400 ms.
-pub fn settle_below(agent: &Agent, most: Duration) -> Result<()> {
+/// Waits until an agent uses at most `max_cpu` of CPU time in 400 ms.
+pub fn settle_below(agent: &Agent, max_cpu: Duration) -> Result<()> {
     let end = Instant::now() + Duration::from_secs(120);
     loop {
         let before = cpu::cpu_time(agent.pid())?;
         std::thread::sleep(Duration::from_millis(400));
-        if cpu::cpu_time(agent.pid())? - before <= most {
+        if cpu::cpu_time(agent.pid())? - before <= max_cpu {
             return Ok(());
         }
-        ensure!(Instant::now() < end, "the agent does not come to rest");
+        ensure!(Instant::now() < end, "the agent did not become idle");
     }
 }

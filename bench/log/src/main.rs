@@ -1,4 +1,4 @@
-//! Our log against `raft-log` on the disk of the current directory: lone commits, and 64 writers that share syncs.
+//! Compares our log with `raft-log` on the current directory's disk: single commits, and group commit with 64 writers.
 //!
 //! `cargo run --release --manifest-path bench/log/Cargo.toml [directory]`
 
@@ -32,7 +32,7 @@ const EACH: usize = 1000;
 type Reply = SyncSender<io::Result<()>>;
 
 trait Log: Send + Sync {
-    /// Appends one entry; the reply comes when it is on disk.
+    /// Appends one entry, and replies once it is durable.
     fn append(&self, reply: Reply);
 }
 

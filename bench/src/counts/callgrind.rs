@@ -26,7 +26,7 @@ impl Wrapper {
         Ok(wrapper)
     }
 
-    /// What to run in place of the program.
+    /// The path of the script, to run in place of the program.
     pub fn path(&self) -> PathBuf {
         self.0.path().join("callgrind")
     }
@@ -38,7 +38,7 @@ pub fn runs(pid: u32) -> bool {
     program.file_name().is_some_and(|name| name.to_string_lossy().starts_with("callgrind-"))
 }
 
-/// The instructions of all `pids` during `work`, and its result.
+/// Counts the instructions that all `pids` execute during `work`. Also returns the result of `work`.
 pub fn count<T>(pids: &[u32], work: impl FnOnce() -> Result<T>) -> Result<(f64, T)> {
     let all = |command| pids.iter().map(|pid| monitor(*pid, command)).collect::<Result<Vec<_>>>();
     let total = || all("status internal")?.iter().map(|status| instructions(status)).sum::<Result<f64>>();
@@ -55,7 +55,7 @@ fn monitor(pid: u32, command: &str) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// Adds up the lines `events-THREAD: COUNT`. Lines `events-THREAD-FRAME` repeat parts of them.
+/// Sums the `events-THREAD: COUNT` lines. The `events-THREAD-FRAME` lines are already included in those counts.
 fn instructions(status: &str) -> Result<f64> {
     let lines = status.lines().filter_map(|line| line.strip_prefix("events-")?.split_once(':'));
     let threads: Vec<_> = lines.filter(|(id, _)| !id.contains('-')).collect();

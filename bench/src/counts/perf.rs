@@ -7,7 +7,7 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-/// A `perf stat` that counts for as long as its command, `cat`, has input.
+/// A `perf stat` process that counts until the stdin of its command, `cat`, is closed.
 pub struct Stat {
     child: Child,
     events: Vec<String>,
@@ -38,7 +38,7 @@ impl Stat {
         Ok(self.events.iter().map(|event| count(&output, event)).collect())
     }
 
-    /// perf starts its command after it has enabled the counters.
+    /// Waits for an echo from `cat`, which perf starts only after enabling the counters.
     fn echo(&mut self) -> Result<()> {
         self.child.stdin.as_mut().context("stdin")?.write_all(b"\n")?;
         Ok(self.child.stdout.as_mut().context("stdout")?.read_exact(&mut [0])?)
@@ -52,12 +52,12 @@ impl Stat {
 
 impl Drop for Stat {
     fn drop(&mut self) {
-        // This closes the input first.
+        // `wait` closes stdin first.
         let _ = self.child.wait();
     }
 }
 
-/// Without privileges, perf renames an event and counts only its user part, which is not what was asked for.
+/// Parses the count of exactly `event`. Unprivileged perf renames an event and counts only user mode, so that count is ignored.
 fn count(output: &str, event: &str) -> Option<f64> {
     output.lines().find_map(|line| match line.split(';').collect::<Vec<_>>()[..] {
         [count, _unit, name, ..] if name == event => count.parse().ok(),
@@ -71,7 +71,7 @@ pub fn calls(pid: u32, functions: &[&str]) -> Result<Vec<String>> {
     let symbols = Command::new("nm").arg(&program).output().context("cannot run nm")?.stdout;
     let symbols = String::from_utf8_lossy(&symbols);
     ensure!(!symbols.is_empty(), "{} has no symbols", program.display());
-    // The first mapping of a position-independent program is that of address 0.
+    // The first mapping of a position-independent executable is its load base.
     let maps = fs::read_to_string(format!("/proc/{pid}/maps"))?;
     let first = maps.lines().find(|line| line.ends_with(&*program.to_string_lossy()));
     let base = u64::from_str_radix(first.and_then(|line| line.split('-').next()).context("mapping")?, 16)?;

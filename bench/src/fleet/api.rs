@@ -9,17 +9,17 @@ fn authorized(path: &str) -> String {
     format!("{path}{}token={MANAGEMENT_TOKEN}", if path.contains('?') { '&' } else { '?' })
 }
 
-/// A read.
+/// Sends a GET request and returns its JSON response.
 pub fn get(node: Node, path: &str) -> Result<Value> {
     http::json(node.http(), &authorized(path)).with_context(|| node.to_string())
 }
 
-/// A read of a list.
+/// Sends a GET request whose response is a JSON array.
 pub fn list(node: Node, path: &str) -> Result<Vec<Value>> {
     Ok(serde_json::from_value(get(node, path)?)?)
 }
 
-/// A write.
+/// Sends a PUT request.
 pub fn put(node: Node, path: &str, body: &Value) -> Result<()> {
     let (status, text) = http::once(node.http(), "PUT", &authorized(path), body.to_string().as_bytes())?;
     ensure!(status == 200, "{node}: {path}: status {status}: {}", String::from_utf8_lossy(&text));

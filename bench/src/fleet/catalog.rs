@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const SERF_HEALTH: &str = "serfHealth";
 
-/// The clients' rows.
+/// The catalog rows of the client agents.
 #[derive(Default)]
 pub struct Catalog {
     /// The `CreateIndex` of each service and check, by node and description.
@@ -44,7 +44,7 @@ impl Catalog {
         for row in rows {
             let node = node_of(row)?;
             if !node.is_client() {
-                // Autopilot deregisters a server that was killed. The logs cover the others.
+                // Skip servers: autopilot deregisters a killed server, and the logs reveal false failures of the others.
                 continue;
             }
             let what = match row["CheckID"].as_str() {
@@ -59,7 +59,7 @@ impl Catalog {
         Ok(catalog)
     }
 
-    /// Succeeds if each client is healthy and has the services and checks of its file.
+    /// Succeeds if each client is healthy and has the services and checks of its configuration file.
     pub fn is_complete(&self, clients: &[Node]) -> Result<()> {
         for &node in clients {
             ensure!(self.healthy.contains_key(&node), "{node} is not healthy");

@@ -15,9 +15,9 @@ pub const GATEWAY_PORT: u16 = 8443;
 pub const SERVERS: [Node; 3] = [Node::Server(0), Node::Server(1), Node::Server(2)];
 /// The client that serves DNS and the mesh gateway in the primary datacenter. It is never killed.
 pub const ENTRY: Node = Node::Client(0);
-/// Services of each client.
+/// Number of services per client.
 const SERVICES: usize = 10;
-/// Clients that run the same services.
+/// Number of clients that run the same services.
 const INSTANCES: usize = 20;
 
 /// An agent.
@@ -42,7 +42,7 @@ impl std::fmt::Display for Node {
 }
 
 impl Node {
-    /// The agent with this node name, or this name in the WAN pool.
+    /// Parses a node name or a WAN member name.
     pub fn parse(name: &str) -> Option<Self> {
         let name = name.split('.').next()?;
         match name.split_once('-') {
@@ -57,12 +57,12 @@ impl Node {
         matches!(self, Self::Client(_))
     }
 
-    /// Its datacenter.
+    /// The agent's datacenter.
     pub fn datacenter(self) -> &'static str {
         if self == Self::Secondary { "dc2" } else { "dc1" }
     }
 
-    /// The address of all its listeners.
+    /// The address of all the agent's listeners.
     pub fn ip(self) -> Ipv4Addr {
         match self {
             Self::Server(i) => Ipv4Addr::new(127, 1, 0, i as u8 + 1),
@@ -71,17 +71,17 @@ impl Node {
         }
     }
 
-    /// Its HTTP address.
+    /// The agent's HTTP address.
     pub fn http(self) -> SocketAddr {
         (self.ip(), 8500).into()
     }
 
-    /// Its DNS address.
+    /// The agent's DNS address.
     pub fn dns(self) -> SocketAddr {
         (self.ip(), 8600).into()
     }
 
-    /// Its agent token. A client's allows only its node and its services.
+    /// The agent token. A client's token covers only its own node and services.
     pub fn token(self) -> String {
         match self {
             Self::Client(i) => format!("f1ee7000-0000-4000-8001-{i:012}"),
@@ -89,18 +89,18 @@ impl Node {
         }
     }
 
-    /// The services in its file. The first has a TCP check, the others TTL checks.
+    /// The services in the agent's configuration. The first has a TCP check, the others TTL checks.
     pub fn services(self) -> Vec<String> {
         let Self::Client(i) = self else { return vec![] };
         (0..SERVICES).map(|k| format!("app-{}-{k}", i / INSTANCES)).collect()
     }
 
-    /// Its data directory, relative to the working directory.
+    /// The data directory, relative to the working directory.
     pub fn data_dir(self) -> String {
         if self.is_client() { format!("{TMPFS}/{self}") } else { self.to_string() }
     }
 
-    /// Its configuration file.
+    /// Renders the agent's configuration file.
     pub fn hcl(self, gossip_key: &str) -> String {
         let (datacenter, ip, data_dir, token) = (self.datacenter(), self.ip(), self.data_dir(), self.token());
         let join = format!("retry_join = {:?}", SERVERS.map(|server| server.ip().to_string()));

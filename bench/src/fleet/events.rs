@@ -1,4 +1,4 @@
-//! Follows every agent's view of the fleet in its log. Unlike polling the API, this misses no short failure and adds no load.
+//! Tracks every agent's view of the fleet by tailing its log. Unlike polling the API, this misses no brief failure and adds no load.
 
 use super::config::Node;
 use anyhow::{Result, bail, ensure};
@@ -13,11 +13,11 @@ struct Log {
     file: File,
     /// An incomplete last line.
     rest: Vec<u8>,
-    /// The living members of its LAN pool.
+    /// The alive members of the agent's LAN pool.
     alive: BTreeSet<Node>,
 }
 
-/// What the agents have logged.
+/// The events parsed from the agents' logs.
 #[derive(Default)]
 pub struct Events {
     logs: BTreeMap<Node, Log>,
@@ -28,12 +28,12 @@ pub struct Events {
 }
 
 impl Events {
-    /// Follows the log of an agent that is starting, from the file's current position.
+    /// Tails the log of a starting agent, from the file's current position.
     pub fn follow(&mut self, node: Node, file: File) {
         self.logs.insert(node, Log { file, rest: vec![], alive: BTreeSet::new() });
     }
 
-    /// Stops following an agent that was killed.
+    /// Stops tailing the log of a killed agent.
     pub fn forget(&mut self, node: Node) {
         self.logs.remove(&node);
     }
@@ -119,7 +119,7 @@ mod tests {
         assert!(events.agree().is_err());
         append(&mut events, "agent.serf.lan: EventMemberFailed: member=client-1 addr=b\n").unwrap();
         events.agree().unwrap();
-        // The rest of the line makes it another member.
+        // An incomplete line must not be parsed: its remainder changes the member's name.
         append(&mut events, "agent.serf.lan: EventMemberFailed: member=client-1").unwrap();
         assert!(append(&mut events, "2 addr=c\n").is_err());
         assert!(append(&mut events, "agent.serf.wan: EventMemberFailed: member=secondary.dc2\n").is_err());

@@ -10,11 +10,11 @@ use anyhow::{Result, ensure};
 use serde_json::json;
 use std::time::{Duration, Instant};
 
-/// How long after a server was killed the verdict on it may arrive, although it is running again: a probe, and the longest
-/// suspicion among 10,000 members.
-const VERDICT_MAX: Duration = Duration::from_secs(17);
+/// How long after its kill a restarted server may still be declared dead: one probe plus the maximum suspicion timeout for 10,000
+/// members.
+const FAILURE_DETECTION_MAX: Duration = Duration::from_secs(17);
 /// How long the fleet is watched after the last recovery.
-const AFTERMATH: Duration = Duration::from_secs(15);
+const FINAL_OBSERVATION: Duration = Duration::from_secs(15);
 /// A linearizable read, which needs a connection to a server, and a leader.
 const READ: &str = "/v1/catalog/service/consul";
 /// The service that every client registers while the servers are down.
@@ -36,7 +36,7 @@ pub fn kill_clients(fleet: &mut Fleet, baseline: &Catalog) -> Result<()> {
     verify(fleet, baseline, leader, elections).map(drop)
 }
 
-/// Kills the leader while every client sends a request, and starts it again once all know that it failed.
+/// Kills the leader while every client sends a request, and restarts it once all agents see it as failed.
 pub fn kill_leader(fleet: &mut Fleet, baseline: &Catalog) -> Result<()> {
     fleet.phase("leader killed");
     let ((victim, term), elections) = (api::leader()?, fleet.events.elections);
@@ -87,9 +87,9 @@ pub fn restart_servers(fleet: &mut Fleet, baseline: &Catalog) -> Result<()> {
         ],
     )?;
     let baseline = &verify(fleet, baseline, leader, elections + 1)?;
-    fleet.observe(VERDICT_MAX.saturating_sub(killed.elapsed()))?;
+    fleet.observe(FAILURE_DETECTION_MAX.saturating_sub(killed.elapsed()))?;
     fleet.events.killed.retain(|node| node.is_client());
-    fleet.observe(AFTERMATH)?;
+    fleet.observe(FINAL_OBSERVATION)?;
     fleet.events.agree()?;
     failed_nodes_are(&fleet.events.killed)?;
     verify(fleet, baseline, leader, elections + 1).map(drop)

@@ -10,7 +10,7 @@ use anyhow::{Result, ensure};
 use serde_json::json;
 use std::time::{Duration, Instant};
 
-/// Checks that fail, one after the other and each on another client.
+/// Number of checks to fail, sequentially and each on a different client.
 const SAMPLES: usize = 9;
 const POLL: Duration = Duration::from_millis(1);
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,4 +1,4 @@
-//! The fleet's processes, and waiting while they are watched.
+//! Runs the fleet's processes, and monitors them while waiting for conditions.
 
 use super::{
     Options, api,
@@ -20,23 +20,23 @@ use std::{
 
 /// The scheduling priority of clients. Servers keep the default.
 pub const CLIENT_NICE: i32 = 19;
-/// That of a client that is starting. With a thousandth of the machine, it would be declared dead before it has read the member list.
+/// The priority of a starting client. With a thousandth of the CPU, it would be declared dead before it had read the member list.
 const STARTING_NICE: &str = "10";
 /// The interval between two reads of the logs, and so the resolution of most times.
 const POLL: Duration = Duration::from_millis(200);
 /// The longest wait for one condition.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// A condition that [`Fleet::wait`] reports the time of. Its error says what is still missing.
+/// A condition that [`Fleet::wait`] times. Its error describes what is still missing.
 pub type Goal<'a> = (&'a str, &'a mut dyn FnMut(&Events) -> Result<()>);
 
-/// The agents and gateways. They end with the sandbox.
+/// The agents and gateways, which are killed when the sandbox exits.
 pub struct Fleet {
     /// The working directory of all processes.
     pub dir: PathBuf,
     /// The clients that were not killed, including those that are yet to start.
     pub clients: Vec<Node>,
-    /// What the agents have logged.
+    /// The events parsed from the agents' logs.
     pub events: Events,
     program: PathBuf,
     logs: PathBuf,
@@ -45,7 +45,7 @@ pub struct Fleet {
     gateways: Vec<Child>,
     phase: String,
     began: Instant,
-    /// The CPU time of the running agents at the last progress message, and the time of that.
+    /// The running agents' CPU times at the last progress message, and when that message was printed.
     cpu: (BTreeMap<u32, Duration>, Instant),
 }
 
@@ -104,7 +104,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// Gives all threads of a client that has started the priority of the others.
+    /// Lowers all threads of a client that has finished starting to the normal client priority.
     pub fn lower_priority(&self, client: Node) -> Result<()> {
         let group = self.agents.get(&client).map(rustix::process::Pid::from_child);
         ensure!(group.is_some(), "{client} is not running");
@@ -126,7 +126,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// Kills agents at once with SIGKILL, and returns the time of that.
+    /// Kills agents simultaneously with SIGKILL, and returns the time of the kill.
     pub fn kill(&mut self, nodes: &[Node]) -> Result<Instant> {
         self.watch()?;
         let mut children: Vec<Child> = nodes.iter().filter_map(|node| self.agents.remove(node)).collect();
@@ -149,7 +149,7 @@ impl Fleet {
     /// Reads the logs. Fails if a healthy node was declared dead, or a process has exited.
     pub fn watch(&mut self) -> Result<()> {
         self.events.read()?;
-        // Killed agents have been waited for.
+        // Killed agents have already been reaped, so any exit here is unexpected.
         let Some((pid, status)) = rustix::process::wait(rustix::process::WaitOptions::NOHANG).ok().flatten()
         else {
             return Ok(());
@@ -203,7 +203,7 @@ impl Fleet {
         })
     }
 
-    /// Fails unless `leader` still leads in its term, and no other election than `elections` was won so far.
+    /// Fails unless `leader` still leads in the same term, and the number of elections so far is `elections`.
     pub fn no_further_election(&mut self, leader: (Node, u64), elections: usize) -> Result<()> {
         self.watch()?;
         let now = api::leader()?;

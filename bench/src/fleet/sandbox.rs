@@ -1,6 +1,6 @@
 //! Runs the benchmark in its own PID, network and mount namespaces.
 //!
-//! The kernel kills all processes of a PID namespace with its first one, so no agent outlives the benchmark, however that ends.
+//! The kernel kills all processes of a PID namespace when its first process exits, so no agent outlives the benchmark.
 //! The network namespace frees the default ports, and its loopback interface counts only the fleet's traffic.
 
 use anyhow::{Context, Result, bail, ensure};
@@ -55,7 +55,7 @@ pub fn enter() -> Result<Option<PathBuf>> {
     Ok(Some(dir))
 }
 
-/// Runs a program to its end in `dir`, and returns its output.
+/// Runs a program to completion in `dir`, and returns its output.
 pub fn execute(program: &Path, args: &[&str], dir: &Path) -> Result<String> {
     let what = || format!("{} {}", program.display(), args.join(" "));
     let output =

@@ -14,7 +14,7 @@ use std::{
 
 /// Time for the gossip about the last joins to end.
 const SETTLE: Duration = Duration::from_secs(10);
-/// Covers each TCP check twice.
+/// Duration of the idle measurement, long enough for each TCP check to run twice.
 const IDLE: Duration = Duration::from_secs(20);
 const MIB: f64 = 1024.0 * 1024.0;
 

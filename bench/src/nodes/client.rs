@@ -25,7 +25,7 @@ use types::{
     record::{HealthCheck, NodeService, Weights},
 };
 
-/// The load, for the results.
+/// A description of the load, printed with the results.
 pub const DESCRIPTION: &str = "\
 One process stands in for all client agents. Each has its own TLS connection, its own ACL token, and a node with 10 services and 11 checks.
 A service has 20 instances. Each node holds 12 blocking queries: on 10 services with 20 watchers each, and on one service and one key that all watch.
@@ -33,11 +33,11 @@ It also sends keepalive pings, coordinates and anti-entropy reads at an agent's 
 There is no gossip and no Raft replication.
 ";
 
-/// Nodes that run the same services: a group.
+/// Number of nodes in a group. All nodes of a group run the same services.
 pub const INSTANCES: usize = 20;
 /// The key that all nodes watch.
 pub const KEY: &str = "settings";
-/// Services of each node.
+/// Number of services per node.
 const SERVICES: usize = 10;
 /// The default wait time of a blocking query.
 const WAIT: Duration = Duration::from_secs(300);
@@ -47,12 +47,12 @@ pub fn node_name(i: usize) -> String {
     format!("node-{i}")
 }
 
-/// Its token.
+/// The token of node `i`.
 pub fn token(i: usize) -> String {
     format!("0de50000-0000-4000-8001-{i:012}")
 }
 
-/// The names of its services.
+/// The service names of node `i`.
 pub fn services(i: usize) -> impl Iterator<Item = String> {
     (0..SERVICES).map(move |slot| service_name(i / INSTANCES, slot))
 }
@@ -61,12 +61,12 @@ fn service_name(group: usize, slot: usize) -> String {
     format!("app-{group}-{slot}")
 }
 
-/// What a blocking query watches.
+/// The data that a blocking query watches.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Subject {
     /// The health of one of a group's services.
     Service { group: usize, slot: usize },
-    /// [`KEY`].
+    /// The key that all nodes watch, [`KEY`].
     Key,
 }
 
@@ -74,7 +74,7 @@ impl Subject {
     /// The service that all nodes watch.
     pub const POPULAR: Self = Self::Service { group: 0, slot: 0 };
 
-    /// A node that may change it.
+    /// Returns a node that is allowed to change this subject.
     pub fn writer(self) -> usize {
         match self {
             Self::Service { group, .. } => group * INSTANCES,
@@ -82,7 +82,7 @@ impl Subject {
         }
     }
 
-    /// The number of blocking queries on it.
+    /// The number of blocking queries on this subject.
     pub fn watchers(self, nodes: usize) -> usize {
         match self {
             Self::POPULAR => nodes + INSTANCES,
@@ -158,7 +158,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Node `index` of `nodes`. It connects from a loopback address of its own, with its first request.
+    /// Creates node `index` of `nodes`. It connects on its first request, from its own loopback address.
     pub fn new(index: usize, nodes: usize, server: &Server, tasks: &Tasks) -> Self {
         let address = Ipv4Addr::new(127, 1, (index / 250) as u8, (index % 250) as u8 + 1);
         let pool =
@@ -169,7 +169,7 @@ impl Client {
     /// The first round of anti-entropy.
     pub async fn register(&self) -> Result<()> {
         self.perform(Chore::Compare).await?;
-        // In place of `serfHealth`: the leader would remove a node that has it and is no gossip member.
+        // A substitute for `serfHealth`: the leader would remove a node that has that check but is not a gossip member.
         let alive = HealthCheck {
             node: node_name(self.index).as_str().into(),
             check_id: "agent".into(),
@@ -193,7 +193,7 @@ impl Client {
             .await
     }
 
-    /// What its applications watch: each calls a service of another group.
+    /// The subjects that the node's applications watch. Each application calls a service of another group.
     pub fn subjects(&self) -> impl Iterator<Item = Subject> {
         let (own, groups) = (self.index / INSTANCES, self.nodes / INSTANCES);
         let upstreams =
@@ -205,7 +205,7 @@ impl Client {
     pub async fn watch(self: Arc<Self>, subject: Subject, progress: Arc<Progress>) -> Result<()> {
         let mut min_index = self.read(subject.query(), QueryOptions::default()).await?.meta.index;
         progress.report();
-        // As if the queries had started at different times, so that they time out at a steady rate.
+        // Randomize the first wait, so that the queries time out at a steady rate.
         let (mut wait, mut seen) = (WAIT.mul_f64(rand::random()).max(Duration::from_millis(1)), 0);
         loop {
             let options = QueryOptions { min_index, max_wait: Some(wait), ..QueryOptions::default() };
@@ -241,7 +241,7 @@ impl Client {
         .await
     }
 
-    /// Its periodic requests with their mean intervals, which an agent scales with the size of the datacenter.
+    /// The node's periodic requests and their mean intervals, which an agent scales with the size of the datacenter.
     pub fn chores(&self) -> [(Chore, Duration); 4] {
         let coordinates = Duration::from_secs(15).max(Duration::from_secs_f64(self.nodes as f64 / 64.0));
         [
@@ -252,7 +252,7 @@ impl Client {
         ]
     }
 
-    /// Performs a chore at its interval, from a random moment on, until it fails.
+    /// Sends a periodic request at its interval, after a random initial delay, until it fails.
     pub async fn repeat(self: Arc<Self>, (chore, interval): (Chore, Duration)) -> Result<()> {
         tokio::time::sleep(interval.mul_f64(rand::random())).await;
         loop {
@@ -280,7 +280,7 @@ impl Client {
                 self.read(Query::Acl(AclQuery::Resolve), options).await.map(drop)
             }
             Chore::CheckOutput => {
-                // The measured changes use slot 0.
+                // Avoid slot 0, which the measured changes use.
                 let output = format!("HTTP GET /health: 200 OK in {} us", rand::random::<u16>());
                 let check = self.check(rand::random_range(1..SERVICES), "passing", output.into());
                 self.write(self.registration(None, check)).await

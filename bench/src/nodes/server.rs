@@ -26,17 +26,17 @@ const POLL: Duration = Duration::from_millis(100);
 
 /// A running server.
 pub struct Server {
-    /// Its process.
+    /// The server's process.
     pub agent: Agent,
-    /// Its server port.
+    /// The server's RPC address.
     pub rpc: SocketAddr,
-    /// The certificate and trust of the clients.
+    /// The clients' certificate and trusted CA.
     pub client_tls: Arc<Tls>,
     _certificates: TempDir,
 }
 
 impl Server {
-    /// Starts it, and creates a token for each of `nodes` clients.
+    /// Starts the server, and creates a token for each of `nodes` clients.
     pub fn start(program: &Path, nodes: usize) -> Result<Self> {
         let dir = tempfile::tempdir()?;
         for args in ["tls ca create", "tls cert create -server -dc dc1", "tls cert create -client -dc dc1"] {

@@ -19,7 +19,7 @@ const BODY_MAX: usize = 1 << 20;
 const WINDOW: u32 = 4 << 20;
 /// A request that takes longer is an error.
 const REQUEST_LIMIT: Duration = Duration::from_secs(20);
-/// Requests that may wait for one connection at a fixed rate. Further ones are errors.
+/// Maximum queued requests per connection in a fixed-rate run. Excess requests count as errors.
 const BACKLOG: usize = 4096;
 /// The header of a gRPC message.
 const PREFIX: usize = 5;
@@ -30,13 +30,13 @@ pub(super) enum Protocol {
     Grpc,
 }
 
-/// What the clients ask for.
+/// The workload of one benchmark row.
 #[derive(Clone, Copy)]
 pub(super) struct Row {
     pub(super) name: &'static str,
     pub(super) protocol: Protocol,
     pub(super) bytes: usize,
-    /// Each has one request at a time.
+    /// Number of connections, each with one request in flight.
     pub(super) connections: usize,
 }
 
@@ -196,16 +196,16 @@ impl Client {
     }
 }
 
-/// What clients saw.
+/// The results measured by the clients.
 #[derive(Default)]
 pub(super) struct Outcome {
-    /// Of the requests that succeeded, in ascending order.
+    /// Latencies of successful requests, in ascending order.
     pub(super) latencies: Vec<Duration>,
     pub(super) errors: usize,
 }
 
 impl Outcome {
-    /// In microseconds.
+    /// Returns a latency percentile in microseconds.
     pub(super) fn percentile(&self, percent: usize) -> f64 {
         let latency = self.latencies.get(self.latencies.len() * percent / 100);
         latency.map_or(f64::NAN, |latency| latency.as_secs_f64() * 1e6)
@@ -221,7 +221,7 @@ pub(super) async fn connect(to: SocketAddr, row: Row) -> Result<Vec<Client>> {
     Ok(clients)
 }
 
-/// Sends requests for `length`: `rate` in each second, or else as many as possible. A latency counts from when its request was due.
+/// Sends requests for `length`, at `rate` per second or else as fast as possible. Latency is measured from the scheduled send time.
 pub(super) async fn run(
     to: SocketAddr,
     row: Row,
@@ -257,7 +257,7 @@ pub(super) async fn run(
     if let Some(rate) = rate {
         let (mut due, interval) = (start, Duration::try_from_secs_f64(1.0 / rate)?);
         for queue in queues.iter().cycle() {
-            // The runtime's timers have steps of a millisecond, which is longer than the latencies.
+            // Busy-wait: the runtime's timers have a resolution of 1 ms, which exceeds the latencies.
             while Instant::now() < due {
                 tokio::task::yield_now().await;
             }

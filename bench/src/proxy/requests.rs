@@ -19,7 +19,7 @@ const fn row(name: &'static str, protocol: Protocol, bytes: usize, connections: 
     Row { name, protocol, bytes, connections }
 }
 
-/// Named by protocol, response size and number of connections.
+/// The benchmark rows, named by protocol, response size and number of connections.
 pub(super) const ROWS: [Row; 10] = [
     row("http1-1k-c64", Protocol::Http1, 1 << 10, 64),
     row("http1-1k-single", Protocol::Http1, 1 << 10, 1),
@@ -36,7 +36,7 @@ const IDLE: Row = row("memory", Protocol::Http1, 1 << 10, 1000);
 const UPSTREAMS: u16 = 1000;
 const WARM_UP: Duration = Duration::from_millis(300);
 
-/// The values of one figure: for each program, one for each round.
+/// The values of one figure, indexed by program and round.
 #[derive(Clone)]
 struct Figure(Vec<Vec<f64>>);
 
@@ -104,7 +104,7 @@ impl Bench<'_> {
         load::backend(protocol, &mut self.backends)
     }
 
-    /// Starts a pair, and waits until a request passes it.
+    /// Starts a pair of sidecars, and waits until a request through them succeeds.
     fn pair(&mut self, program: usize, row: Row, backend: SocketAddr, more: &[Value]) -> Result<Pair> {
         let pair = self.mesh.pair(&self.programs[program], row.protocol, backend, more)?;
         wait(self.programs[program].name(), || {
@@ -169,7 +169,7 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// Of the calling sidecar, which is new in each round and has served one request.
+    /// Measures the memory of the calling sidecar, which is restarted in each round and has served one request.
     fn memory(&mut self) -> Result<()> {
         let backend = self.backend(IDLE.protocol)?;
         let [mut rss, mut idle, mut per_connection, mut large] = self.figures();

@@ -1,4 +1,4 @@
-//! Starts a calling and a called HTTP sidecar of each program. The called one has one rule about paths.
+//! Starts a calling and a called HTTP sidecar for each program. The called sidecar enforces one path rule.
 
 use super::{load::Protocol, register};
 use crate::{
@@ -83,7 +83,7 @@ impl Mesh {
         Ok(())
     }
 
-    /// Registers services of one instance each, which nobody calls, and returns them as upstreams.
+    /// Registers unused services with one instance each, and returns them as upstreams.
     pub(super) fn unused_upstreams(&self, count: u16) -> Result<Vec<Value>> {
         let (port, mut upstreams) = (free()?.port(), Vec::new());
         for number in 0..count {
@@ -100,7 +100,7 @@ impl Mesh {
         Ok(upstreams)
     }
 
-    /// `more` are further upstreams of the caller, which HAProxy does not get.
+    /// Starts a pair of sidecars. `more` lists extra upstreams of the caller, which HAProxy does not get.
     pub(super) fn pair(
         &mut self,
         program: &Program,
@@ -177,7 +177,8 @@ impl Mesh {
 }
 
 fn start_haproxy(haproxy: &Path, dir: &Path, name: &str, section: &str) -> Result<Process> {
-    // By default it closes upstream connections once they take a quarter of its descriptors, and then makes a handshake for each request.
+    // By default, HAProxy closes upstream connections once they use a quarter of its descriptors, and then handshakes for each
+    // request.
     const COMMON: &str = "global\nnbthread 1\nmaxconn 2100\ntune.pool-low-fd-ratio 90\ntune.pool-high-fd-ratio 90\n\
                           defaults\nmode http\nhttp-reuse always\n\
                           timeout connect 5s\ntimeout client 1h\ntimeout server 1h\nlisten sidecar\n";
