@@ -1,4 +1,4 @@
-// What libFuzzer otherwise gets from a sanitizer's runtime, which stable Rust lacks.
+// The hooks that libFuzzer normally gets from a sanitizer's runtime, which stable Rust lacks.
 
 #include <signal.h>
 #include <string.h>
@@ -13,7 +13,7 @@ int __wrap_bcmp(const void *left, const void *right, size_t length) {
 }
 
 __attribute__((constructor)) static void prepare_signals(void) {
-  // Rust's `main` does the same, but libFuzzer has its own.
+  // Rust's `main` ignores SIGPIPE, but libFuzzer supplies its own `main`.
   signal(SIGPIPE, SIG_IGN);
   // After a stack overflow, the handler that saves the input needs another stack.
   static char memory[1 << 18];

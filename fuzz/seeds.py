@@ -1,4 +1,4 @@
-"""Derives first inputs from the recorded formats, the examples, the manual and openapi.json, so that a new message or endpoint has one."""
+"""Derives seed inputs from the recorded formats, examples, manual and openapi.json, so new messages and endpoints get one."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def snapshots() -> Iterator[bytes]:
 
 
 def example(schemas: dict[str, Any], schema: dict[str, Any], name: str, depth: int) -> Any:
-    """A value of a schema, with objects down to `depth`."""
+    """Builds an example value for a schema, with objects nested up to `depth`."""
     if "$ref" in schema:
         return example(schemas, schemas[schema["$ref"].rpartition("/")[2]], name, depth)
     if choices := schema.get("oneOf") or schema.get("anyOf") or schema.get("allOf"):

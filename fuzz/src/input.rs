@@ -23,7 +23,7 @@ pub(crate) fn split_once<'a>(bytes: &'a [u8], separator: &[u8]) -> Option<(&'a [
     Some((&bytes[..at], &bytes[at + separator.len()..]))
 }
 
-/// `bytes` after their length, which is a little-endian `u32`.
+/// Prefixes `bytes` with their length as a little-endian `u32`.
 pub(crate) fn with_length(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as u32).to_le_bytes(), bytes].concat()
 }

@@ -1,4 +1,4 @@
-//! The targets, by subject. The comment of each describes its input and the properties that it asserts.
+//! The fuzz targets, by subject. Each target's doc comment describes its input, then the properties that it asserts.
 
 mod access;
 mod authorizer;
@@ -20,7 +20,7 @@ mod state;
 mod storage;
 mod xds;
 
-/// Processes one input, and panics if it finds a fault.
+/// Processes one input, and panics if it finds a bug.
 pub type Target = fn(&[u8]);
 
 /// Each target with its name, which is also its directory in `fuzz/corpus`.

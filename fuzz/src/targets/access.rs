@@ -6,7 +6,7 @@ use acl::{
 };
 use types::Tenancy;
 
-/// The rules of a policy, in the default namespace and in another partition.
+/// Input: the rules of a policy, which are evaluated in the default namespace and in another partition.
 pub(super) fn acl_rules(input: &[u8]) {
     let Ok(text) = str::from_utf8(input) else { return };
     for home in [Tenancy::default(), Tenancy::new("p", "team")] {
@@ -17,8 +17,8 @@ pub(super) fn acl_rules(input: &[u8]) {
     }
 }
 
-/// Asks for what each rule names. The order of rules does not matter, `write` implies `read`, an exact `deny` wins, and the policy of a
-/// namespace grants nothing in another partition.
+/// Authorizes the resource of each rule. Asserts that rule order does not matter, `write` implies `read`, an exact `deny` wins, and a
+/// namespace's policy grants nothing in another partition.
 fn check(rules: &[Rule], home: &Tenancy, defaults: Defaults) {
     let (rights, reversed) =
         (Authorizer::new(rules, defaults), Authorizer::new(rules.iter().rev(), defaults));

@@ -16,7 +16,7 @@ use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;
 
-/// A gRPC message, then the names and values of HTTP headers. No answer may change the request's host, path or framing.
+/// Input: a gRPC message, then HTTP header names and values. No response may change the request's host, path or framing.
 pub(super) fn authorizer_response(input: &[u8]) {
     let parts = parts(input);
     let field =

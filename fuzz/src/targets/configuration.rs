@@ -30,7 +30,7 @@ fn interfaces() -> Vec<IfAddr> {
     .into()
 }
 
-/// Resolves an agent's file, on top of one with the required settings.
+/// Resolves an agent configuration file on top of a base file with the required settings.
 fn resolve(input: &[u8], format: Format) {
     let Ok(text) = str::from_utf8(input) else { return };
     let file = |text: &str, format| SourceText { name: "file".into(), text: text.into(), format };
@@ -57,7 +57,7 @@ pub(super) fn json_config(input: &[u8]) {
     resolve(input, Format::Json);
 }
 
-/// A template, on hosts with and without interfaces. Text around it does not change its expansion.
+/// Input: an address template, expanded on hosts with and without interfaces. Surrounding text must not change its expansion.
 pub(super) fn address_template(input: &[u8]) {
     let Ok(template) = str::from_utf8(input) else { return };
     for interfaces in [interfaces(), Vec::new()] {
@@ -67,14 +67,14 @@ pub(super) fn address_template(input: &[u8]) {
     }
 }
 
-/// An entry as JSON, then as HCL. What can be read is shown in a form that reads as the same.
+/// Input: a config entry, parsed as JSON and as HCL. A parsed entry must survive a round trip through its JSON form.
 pub(super) fn config_entry(input: &[u8]) {
     let check = |value: &serde_json::Value| {
         let Ok(mut entry) = api::entry::decode(value) else { return };
         let mut shown = Vec::new();
         api::entry::encode(&mut shown, &entry);
-        let again = api::decode::first_value(&shown).expect("what is shown is JSON").to_value();
-        let again = api::entry::decode(&again).expect("what is shown can be read");
+        let again = api::decode::first_value(&shown).expect("the rendered entry is JSON").to_value();
+        let again = api::entry::decode(&again).expect("the rendered entry parses");
         assert_eq!(again.body, entry.body, "round trip");
         let _ = entries::prepare(&mut entry);
     };

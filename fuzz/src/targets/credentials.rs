@@ -6,7 +6,7 @@ use crate::{
 };
 use auth_methods::{AutoConfigAuthorizer, Deps, Logins};
 use base64::Engine as _;
-use cloud_credentials::{Answer, Fetch, FetchError};
+use cloud_credentials::{FetchResponse, Fetch, FetchError};
 use jwks::{Algorithm, BASE64, Key, Signed};
 use proxy_core::{
     admit::Arrival,
@@ -30,7 +30,7 @@ const SECRET: [u8; 32] = [7; 32];
 /// The default tolerance for clock skew, in seconds.
 const SKEW: u64 = 60;
 
-/// A request to sign, as PEM and as what is inside of it.
+/// Input: a CSR, tried both as PEM and as the contents of a PEM block.
 pub(super) fn csr(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     let _ = connect_ca::Csr::parse(&text);
@@ -40,7 +40,7 @@ pub(super) fn csr(input: &[u8]) {
     let _ = connect_ca::SpiffeId::parse(&text);
 }
 
-/// Keys as a JWKS, PEM or DER, then an algorithm and a signature. No key of an auth method serves as an HMAC secret.
+/// Input: keys as JWKS, PEM or DER, then an algorithm and a signature. An auth method's key must never work as an HMAC secret.
 pub(super) fn jwks(input: &[u8]) {
     let [document, algorithm, signature] = parts(input)[..] else { return };
     let json = serde_json::from_slice(document).unwrap_or_default();
@@ -74,7 +74,8 @@ fn hs256(secret: &[u8], message: &[u8]) -> hmac::Tag {
     hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), message)
 }
 
-/// The header and the claims of a token, which is signed here. It is accepted only with that signature, from the issuer and in time.
+/// Input: the header and claims of a JWT, which the target signs. The token must be accepted only with that signature, the expected
+/// issuer and valid times.
 pub(super) fn jwt(input: &[u8]) {
     let [header, claims] = parts(input)[..] else { return };
     if is_accepted(header, claims) {
@@ -124,9 +125,9 @@ fn proxy_accepts(token: &str) -> bool {
 struct Provider(Value);
 
 impl Fetch for Provider {
-    fn fetch(&self, _: cloud_credentials::Request) -> BoxFuture<'_, Result<Answer, FetchError>> {
+    fn fetch(&self, _: cloud_credentials::Request) -> BoxFuture<'_, Result<FetchResponse, FetchError>> {
         let (content_type, body) = ("application/json".into(), self.0.to_string());
-        Box::pin(async { Ok(Answer { status: 200, content_type, body, ..Answer::default() }) })
+        Box::pin(async { Ok(FetchResponse { status: 200, content_type, body, ..FetchResponse::default() }) })
     }
 }
 

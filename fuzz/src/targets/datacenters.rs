@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// A peering token, a stream message, and every type of resource. What the importer plans, the catalog must accept.
+/// Decodes the input as a peering token, a stream message and each resource type. The catalog must accept the importer's writes.
 pub(super) fn peering(input: &[u8]) {
     use peering::message::Kind;
     use types::peering::{Peering, PeeringCommand, TrustBundle};
@@ -38,7 +38,7 @@ pub(super) fn peering(input: &[u8]) {
     }
 }
 
-/// Whole and byte by byte the same packets come out, and what comes out goes in again.
+/// Input: framed WAN packets. Decoding must not depend on chunking, and decoded packets must survive a round trip.
 pub(super) fn wan_packets(input: &[u8]) {
     use federation::packets::{Frame, PACKET_BYTES_MAX, put, take};
     let read = |step: usize| {
@@ -52,35 +52,35 @@ pub(super) fn wan_packets(input: &[u8]) {
                     Err(_) => return (frames, false),
                 }
             }
-            assert!(buf.len() < PACKET_BYTES_MAX + 4 + step, "nothing piles up");
+            assert!(buf.len() < PACKET_BYTES_MAX + 4 + step, "the buffer is bounded");
         }
         (frames, true)
     };
     let whole = read(input.len().max(1));
-    assert_eq!(whole, read(1), "pieces make no difference");
-    let mut again = bytes::BytesMut::new();
+    assert_eq!(whole, read(1), "chunking has no effect");
+    let mut encoded = bytes::BytesMut::new();
     let packets = |frames: &[Frame]| {
         frames.iter().filter(|f| matches!(f, Frame::Packet(_))).cloned().collect::<Vec<_>>()
     };
     for frame in &whole.0 {
         if let Frame::Packet(packet) = frame {
-            put(&mut again, packet);
+            put(&mut encoded, packet);
         }
     }
-    let mut back = Vec::new();
-    while let Ok(Some(frame)) = take(&mut again) {
-        back.push(frame);
+    let mut decoded = Vec::new();
+    while let Ok(Some(frame)) = take(&mut encoded) {
+        decoded.push(frame);
     }
-    assert_eq!(back, packets(&whole.0));
+    assert_eq!(decoded, packets(&whole.0));
 }
 
-/// Whole, in pieces and byte by byte the answer is the same, and the bytes go on as they came.
+/// Input: a TLS `ClientHello`. The result must not depend on chunking, and the buffered bytes must be forwarded unchanged.
 pub(super) fn tls_preface(input: &[u8]) {
     let read = |step: usize| {
         let mut peek = gateway::hello::Peek::new();
         for piece in input.chunks(step) {
             match peek.push(piece) {
-                Ok(None) => assert!(input.starts_with(peek.wire()), "bytes go on as they came"),
+                Ok(None) => assert!(input.starts_with(peek.wire()), "the bytes are unchanged"),
                 Ok(Some(hello)) => return Some(Ok(hello)),
                 Err(e) => return Some(Err(e)),
             }
@@ -88,7 +88,7 @@ pub(super) fn tls_preface(input: &[u8]) {
         None
     };
     let whole = read(input.len().max(1));
-    // Beyond the bound it matters what comes with the byte that crosses it.
+    // Above the size limit, the result depends on the chunk that crosses the limit.
     if input.len() < gateway::hello::HELLO_BYTES_MAX {
         for step in [1, 2, 61] {
             assert_eq!(read(step), whole, "in pieces of {step}");

@@ -1,4 +1,4 @@
-//! DNS questions, and the answers of recursors.
+//! DNS queries, and responses from recursors.
 
 use crate::fixture::{
     clock,
@@ -43,7 +43,8 @@ fn ask(packet: &[u8], net: ScriptedNet) -> Option<[Vec<u8>; 2]> {
     })
 }
 
-/// The responses have the query's ID. If hickory reads the query it reads them too, and the UDP one fits the client's buffer.
+/// Asserts that the responses have the query's ID. If hickory parses the query, it must parse the responses too, and the UDP response
+/// must fit the client's buffer.
 fn check(packet: &[u8], [udp, tcp]: &[Vec<u8>; 2]) {
     assert_eq!([&udp[..2], &tcp[..2]], [&packet[..2]; 2]);
     let Ok(query) = Message::from_vec(packet) else { return };
@@ -54,7 +55,7 @@ fn check(packet: &[u8], [udp, tcp]: &[Vec<u8>; 2]) {
     }
 }
 
-/// A packet, answered from the catalog with the properties of [`check`].
+/// Input: a query packet, which is answered from the catalog. The responses must pass [`check`].
 pub(super) fn dns_question(input: &[u8]) {
     if let Some(responses) = ask(input, ScriptedNet::default()) {
         check(input, &responses);
@@ -75,8 +76,8 @@ fn question(name: &str, kind: u16) -> Vec<u8> {
     [&[0x12, 0x34, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0], name.wire(), &kind.to_be_bytes(), &[0, 1]].concat()
 }
 
-/// A recursor's answer about `db.example`, without its ID. It is forwarded unchanged or not at all, and responses that include its
-/// records pass [`check`].
+/// Input: a recursor's response for `db.example`, without its ID. It must be forwarded unchanged or not at all, and responses that
+/// include its records must pass [`check`].
 pub(super) fn recursor_answer(input: &[u8]) {
     for (name, kind) in
         [("db.service.consul", rtype::A), ("db.service.consul", rtype::SRV), ("n3.node.consul", rtype::ANY)]

@@ -34,7 +34,7 @@ fn seal(content: &[u8]) -> Vec<u8> {
     [&[0x10][..], &hasher.finish().to_be_bytes(), content].concat()
 }
 
-/// Packets, one per second, each as it is and with a valid checksum. None of them removes the member from its own table.
+/// Input: packets, delivered one per second, both raw and with a valid checksum. None may remove the member from its own table.
 pub(super) fn gossip_packet(input: &[u8]) {
     let (mut core, from) = (member(), ([10, 0, 0, 1], 2).into());
     let mut now = Duration::ZERO;
@@ -49,7 +49,7 @@ pub(super) fn gossip_packet(input: &[u8]) {
     assert!(core.members().iter().any(|m| m.name == "n1"), "it is still a member");
 }
 
-/// One message, as a request and as each kind of response.
+/// Input: one stream message, handled as a request and as each kind of response.
 pub(super) fn gossip_stream(input: &[u8]) {
     let mut core = member();
     let now = Duration::from_secs(1);

@@ -25,7 +25,7 @@ fn exchange(streams: &[Vec<u8>], piece_bytes: usize) -> (Vec<Vec<u8>>, Option<St
     exchange_with(populated(), None, streams, piece_bytes)
 }
 
-/// With the rules of the anonymous token, ACLs are enabled.
+/// Like `exchange`, but enables ACLs if rules for the anonymous token are given.
 pub(super) fn exchange_with(
     store: Store,
     anonymous_rules: Option<&str>,
@@ -61,7 +61,7 @@ pub(super) fn exchange_with(
     })
 }
 
-/// The bytes of a connection. Whether a request succeeds does not depend on how they are cut into pieces.
+/// Input: the bytes of a connection. Whether a request succeeds must not depend on chunking.
 pub(super) fn http_head(input: &[u8]) {
     let [whole, cut] = [usize::MAX, input.len() % 7 + 1].map(|piece_bytes| {
         let received = exchange(&[input.to_vec()], piece_bytes).0.concat();
@@ -72,7 +72,7 @@ pub(super) fn http_head(input: &[u8]) {
     assert!(whole.starts_with(&cut) || cut.starts_with(&whole), "status classes {whole} and {cut}");
 }
 
-/// Completes a request, which is a line with the method and the target, headers, an empty line and the body.
+/// Builds an HTTP request from a short form: a line with the method and target, headers, an empty line and the body.
 pub(super) fn frame(request: &[u8]) -> Vec<u8> {
     let (head, body) = split_once(request, b"\n\n").unwrap_or((request, b""));
     let mut lines = head.split(|byte| *byte == b'\n');
@@ -82,7 +82,7 @@ pub(super) fn frame(request: &[u8]) -> Vec<u8> {
     [&framed[..], b"\r\n", body].concat()
 }
 
-/// `GET` writes nothing, responses that claim to be JSON are JSON, and the resulting state survives a snapshot.
+/// Asserts that `GET` writes nothing, JSON responses are valid JSON, and the resulting state survives a snapshot.
 fn check_requests(requests: &[&[u8]]) {
     let (responses, changed) = exchange(&requests.iter().copied().map(frame).collect::<Vec<_>>(), usize::MAX);
     for (head, body) in responses.iter().filter_map(|response| split_once(response, b"\r\n\r\n")) {
@@ -101,19 +101,19 @@ fn check_requests(requests: &[&[u8]]) {
     }
 }
 
-/// Requests as for [`frame`], with the properties of [`check_requests`].
+/// Input: requests in the short form of [`frame`]. They must pass [`check_requests`].
 pub(super) fn http_request(input: &[u8]) {
     check_requests(&parts(input));
 }
 
-/// A catalog registration, which is written and read back.
+/// Input: a catalog registration, which is written and read back.
 pub(super) fn http_register(input: &[u8]) {
     if api::request::register(input).is_ok() {
         check_requests(&[&[b"PUT /v1/catalog/register\n\n", input].concat(), b"GET /v1/internal/ui/nodes"]);
     }
 }
 
-/// A filter expression over instances, nodes, services and checks. Its negation selects exactly the other rows.
+/// Input: a filter expression over instances, nodes, services and checks. Its negation must select exactly the other rows.
 pub(super) fn filter(input: &[u8]) {
     let Ok(expression) = str::from_utf8(input) else { return };
     let instances = |service: &str| {

@@ -17,14 +17,14 @@ use types::{
     query::{Query, QueryResult},
 };
 
-/// Of the anonymous token.
+/// The ACL rules of the anonymous token.
 const RULES: &str = r#"
     key_prefix "a" { policy = "write" }
     service_prefix "web" { policy = "write" }
     node_prefix "" { policy = "read" }
     query_prefix "" { policy = "read" }
 "#;
-/// A management token, which is also in a key, a prepared query and the metadata of `db`.
+/// A management token. It is also stored in a key, a prepared query and the metadata of `db`.
 const SECRET: &str = "5ec2e700-0000-4000-8000-000000000000";
 
 static STATE: LazyLock<Store> = LazyLock::new(|| {
@@ -55,7 +55,7 @@ static STATE: LazyLock<Store> = LazyLock::new(|| {
     store
 });
 
-/// What [`RULES`] do not allow to change.
+/// Reads the data that [`RULES`] grant no write access to.
 fn protected(store: &Store) -> [QueryResult; 7] {
     let (tenancy, peer) = (Tenancy::default, Default::default);
     [
@@ -76,12 +76,13 @@ fn protected(store: &Store) -> [QueryResult; 7] {
     .map(|query| catalog::run_query(store, &query, &[]).0)
 }
 
-/// Requests as for [`frame`], without a token. No response has [`SECRET`], and nothing that is [`protected`] changes.
+/// Input: requests in the short form of [`frame`], without a token. No response may contain [`SECRET`], and no [`protected`] data may
+/// change.
 pub(super) fn http_acl(input: &[u8]) {
     let has_secret = |bytes: &[u8]| {
         [SECRET, &STANDARD.encode(SECRET)].iter().any(|text| find(bytes, text.as_bytes()).is_some())
     };
-    // The fuzzer learns the operands of comparisons.
+    // Skip inputs that contain the secret, which the fuzzer can learn from comparison operands.
     if has_secret(input) {
         return;
     }

@@ -1,6 +1,6 @@
 //! Data that is imported from other systems.
 
-/// Objects of Istio or App Mesh. The HCL that they become must read back as the same, valid entries.
+/// Input: Istio or App Mesh objects. The generated HCL must parse back to the same, valid entries.
 pub(super) fn mesh_import(input: &[u8]) {
     use mesh_import::{Format, InputFile, Options, Source};
 
@@ -18,7 +18,7 @@ pub(super) fn mesh_import(input: &[u8]) {
     }
 }
 
-/// The state in a snapshot of Consul. Servers must be able to load whatever it is converted to.
+/// Input: the state in a Consul snapshot. Servers must be able to load the converted state.
 pub(super) fn consul_snapshot(input: &[u8]) {
     let _ = consul_snapshot::walk(input, |record| drop(record.data()));
     let mut rest = Vec::new();

@@ -7,7 +7,7 @@ use k8s_core::{
 };
 use serde_json::Value;
 
-/// A pod or a custom resource as JSON. The patch of a pod applies to it, and gives a pod that can be registered and is not injected again.
+/// Input: a pod or custom resource as JSON. A pod's patch must apply, and the result must be registrable and not be injected again.
 pub(super) fn admission_request(input: &[u8]) {
     let Ok(object) = serde_json::from_slice::<Value>(input) else { return };
     let install = |login| Install {
@@ -28,13 +28,13 @@ pub(super) fn admission_request(input: &[u8]) {
         account_service_name: None,
         quotas: None,
     };
-    // The API server refuses such a pod after the webhook has run.
+    // The API server rejects a pod with an invalid port after the webhook has run.
     let containers = target.pod.spec.iter().flat_map(|spec| &spec.containers);
     let has_invalid_port = containers
         .flat_map(|container| container.ports.iter().flatten())
         .any(|port| !(1..=65_535).contains(&port.container_port));
     let check_patch = |injection: &Injection| {
-        // The API server also sends the pod as it has encoded it.
+        // Patch the re-encoded pod, since the API server also sends its own encoding.
         let mut patched = serde_json::to_value(&pod).expect("a pod is JSON");
         json_patch::patch(&mut patched, &injection.patch).expect("the patch applies");
         assert_eq!(serde_json::from_value(patched).ok().as_ref(), Some(&injection.pod));

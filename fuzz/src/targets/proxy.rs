@@ -1,4 +1,4 @@
-//! A client's bytes on their way through the built-in proxy to an application.
+//! Raw client bytes sent through the built-in proxy to an application.
 
 use crate::fixture::{clock, from_json};
 use http::{Request, Response};
@@ -93,21 +93,21 @@ async fn exchange(input: &[u8]) -> io::Result<Vec<u8>> {
     assert_eq!(proxy.apply(plan(directory.path())).await, []);
     let mut client = UnixStream::connect(directory.path().join("in")).await?;
     client.write_all(input).await?;
-    // The proxy cancels the requests of a client that has closed its connection. All sockets are served by this thread, so turns of the
-    // scheduler measure its progress.
+    // Keep the connection open for a while, since closing it cancels its requests. This thread serves all sockets, so each yield
+    // lets the proxy make progress.
     for _ in 0..32 {
         tokio::task::yield_now().await;
     }
     let mut response = Vec::with_capacity(1024);
-    // An incomplete request has none.
+    // An incomplete request gets no response.
     let _ = client.try_read_buf(&mut response);
     drop(client);
     proxy.idle().await;
     Ok(response)
 }
 
-/// The bytes of an HTTP/1 or HTTP/2 connection. The application gets only well-formed, normalized requests that the intentions allow,
-/// without an identity that the client chose. The proxy becomes idle once the client has left.
+/// Input: the bytes of an HTTP/1 or HTTP/2 connection. The application must get only well-formed, normalized requests that the
+/// intentions allow, without a client-chosen identity. The proxy must become idle once the client disconnects.
 pub(super) fn proxy_request(input: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(exchange(input)).expect("the temporary directory can hold sockets");

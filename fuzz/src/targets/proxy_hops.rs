@@ -1,4 +1,4 @@
-//! A parsed HTTP request on its way through two built-in proxies.
+//! A parsed HTTP request sent through two built-in proxies.
 
 use http::Request;
 use proxy_core::{
@@ -12,7 +12,8 @@ use proxy_plan::{EscapedSlashes, ForwardedFor, Http, Normalization, Ppm};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
-/// Lines of two words: the method and the target, then each header. The second proxy must see the path that the first authorized.
+/// Input: two-word lines, first the method and target, then the headers. The second proxy must see the path that the first
+/// authorized.
 pub(super) fn proxy_hops(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     let mut lines = text.lines().filter_map(|line| line.split_once(' '));

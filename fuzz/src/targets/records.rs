@@ -29,7 +29,7 @@ pub(super) fn tagged_record(input: &[u8]) {
     }
 }
 
-/// The tagged layout holds whatever was decoded. Bytes are compared, because a coordinate may be NaN.
+/// Asserts that any decoded value round-trips through the tagged layout. Compares bytes, because a coordinate may be NaN.
 fn round_trips<T: Serialize + DeserializeOwned>(message: &[u8]) -> Option<T> {
     let value: T = codec::decode(message).ok()?;
     let tagged = |value: &T| codec::encode_as(TAGGED, value).expect("what was decoded can be encoded");

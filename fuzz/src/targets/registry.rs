@@ -37,8 +37,8 @@ fn in_catalog(store: &Store) -> NodeState {
     }
 }
 
-/// Definitions of services or checks, as the HTTP API takes them. A refused one changes nothing, and none adds a script. The catalog
-/// accepts what the agent has accepted, and one sync leaves nothing to do.
+/// Input: service or check definitions in the HTTP API's format. A rejected definition must change nothing, and none may add a script
+/// check. The catalog must accept what the agent accepted, and one sync must converge.
 pub(super) fn http_service(input: &[u8]) {
     let (mut registry, mut store) = (registry(), Store::new());
     let (token, tenancy) = (SecretToken::default(), Tenancy::default);

@@ -13,8 +13,8 @@ use rpc::{
 use std::{sync::Arc, time::Duration};
 use types::codec;
 
-/// Frames without their lengths, sent to servers with and without ACLs. Every response can be decoded, and the resulting state survives
-/// a snapshot. The input is also decoded as it is, as a client would.
+/// Input: frames without length prefixes, sent to servers with and without ACLs. Every response must decode, and the resulting state
+/// must survive a snapshot. The raw input is also passed to the client's decoder.
 pub(super) fn rpc_frame(input: &[u8]) {
     let mut raw = BytesMut::from(input);
     while let Ok(Some(frame)) = take_frame(&mut raw) {

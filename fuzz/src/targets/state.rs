@@ -15,7 +15,7 @@ use types::{
     txn::TxnOp,
 };
 
-/// Applies a command. One that fails must change only the index of the state.
+/// Applies a command. A failed command must change only the state's index.
 fn apply_atomically(store: &mut Store, command: &Command) -> (CommandResponse, ChangeSet) {
     let mut unchanged = store.clone();
     let (response, changes) = apply(store, command);
@@ -32,7 +32,7 @@ fn apply_atomically(store: &mut Store, command: &Command) -> (CommandResponse, C
     (response, changes)
 }
 
-/// Encoded log entries. Each survives a round trip and applies atomically, and the resulting state survives a snapshot.
+/// Input: encoded log entries. Each must round-trip and apply atomically, and the resulting state must survive a snapshot.
 pub(super) fn log_entry(input: &[u8]) {
     let mut store = populated();
     for entry in parts(input) {
@@ -46,7 +46,7 @@ pub(super) fn log_entry(input: &[u8]) {
     assert_reloads(&store);
 }
 
-/// Builds a value from few names and small numbers, so that commands meet. Each byte is one choice.
+/// Builds a value from few names and small numbers, so that commands touch the same rows. Each byte is one choice.
 fn generate<T: DeserializeOwned>(variants: &[&str], choices: &[u8]) -> Option<T> {
     const WORDS: &[&str] = &[
         "",
@@ -74,7 +74,8 @@ fn generate<T: DeserializeOwned>(variants: &[&str], choices: &[u8]) -> Option<T>
     exemplar::throw(variants.get(usize::from(*variant))?, Dice { thrown, words: WORDS }).ok()
 }
 
-/// The choices for a query, then for each command. Beyond the properties of [`log_entry`], a change of the result wakes the query.
+/// Input: generator choices for a query, then for each command. In addition to the properties of [`log_entry`], a changed result must
+/// wake the query.
 pub(super) fn commands(input: &[u8]) {
     static QUERIES: LazyLock<&[&str]> = LazyLock::new(exemplar::variants::<Query>);
     static COMMANDS: LazyLock<&[&str]> = LazyLock::new(exemplar::variants::<Command>);
@@ -96,7 +97,7 @@ pub(super) fn commands(input: &[u8]) {
     assert_reloads(&store);
 }
 
-/// Bodies of `PUT /v1/txn`. A failed transaction changes nothing, and one that only reads has the same results as a query.
+/// Input: bodies of `PUT /v1/txn`. A failed transaction must change nothing, and a read-only one must match the equivalent query.
 pub(super) fn transaction(input: &[u8]) {
     let mut store = populated();
     for body in parts(input) {

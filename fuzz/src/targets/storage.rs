@@ -25,7 +25,7 @@ fn frame_records(input: &[u8]) -> Vec<u8> {
     [&SNAPSHOT_MAGIC[..], &[FORMAT, 0], &length.to_le_bytes(), &checksum.to_le_bytes(), &records].concat()
 }
 
-/// A snapshot, or the records of one. What can be loaded also passes verification in pieces, and can be saved and loaded again.
+/// Input: a snapshot, or its records. A loadable snapshot must also pass chunked verification, and survive another save and load.
 pub(super) fn snapshot(input: &[u8]) {
     for bytes in [input, &frame_records(input)] {
         let mut verifier = Verifier::new(io::sink());
@@ -77,7 +77,7 @@ fn unpack(bytes: &[u8]) -> Option<(Meta, Vec<u8>)> {
     Some((meta.ok()?, state))
 }
 
-/// An archive, a tar file, or the metadata and the state. The size limit holds, and what is accepted survives a round trip.
+/// Input: an archive, a tar file, or metadata and state. The size limit must hold, and an accepted archive must round-trip.
 pub(super) fn archive(input: &[u8]) {
     let bytes = match parts(input)[..] {
         [meta, state] => pack(meta, state),
@@ -92,38 +92,38 @@ pub(super) fn archive(input: &[u8]) {
     assert_eq!(unpack(&written), Some((meta, state)));
 }
 
-/// Writes a log. The first byte of each part selects what the rest is.
+/// Writes a log. The first byte of each part selects the meaning of the rest.
 fn write_log(segments: &Segments, input: &[u8]) -> io::Result<()> {
     segments.files().create_dir(segments.dir())?;
     let (mut segment, mut offset, mut number) = (1_u64, HEADER as u64, 0_u64);
     let mut file = segments.create(segment, 0, Fill::Zeroed)?.0;
     for (kind, body) in parts(input).into_iter().filter_map(<[u8]>::split_first) {
         match kind {
-            // The records of a frame.
+            // Append a frame whose records are the body.
             b'F' => {
                 number += 1;
-                let place = [segment, offset, number].map(u64::to_le_bytes).concat();
+                let position = [segment, offset, number].map(u64::to_le_bytes).concat();
                 let head =
-                    [body.len() as u32, crc32fast::hash(&[&place, body].concat())].map(u32::to_le_bytes);
+                    [body.len() as u32, crc32fast::hash(&[&position, body].concat())].map(u32::to_le_bytes);
                 let frame = [head.as_flattened(), &number.to_le_bytes(), body].concat();
                 file.write_at(&frame, offset)?;
                 offset += frame.len().next_multiple_of(8) as u64;
             }
-            // The next segment, after a gap if there is a body.
+            // Start the next segment. A non-empty body leaves a gap in the segment numbers.
             b'S' => {
                 (segment, offset) = (segment + 1 + body.len() as u64, HEADER as u64);
                 file = segments.create(segment, 0, Fill::Zeroed)?.0;
             }
-            // A lost frame.
+            // Skip a frame number, as if a frame were lost.
             b'L' => number += 1,
-            // Damage at this offset.
+            // Corrupt the segment at an offset derived from the byte.
             at => file.write_at(body, u64::from(*at) * 2)?,
         }
     }
     Ok(())
 }
 
-/// A log, as for [`write_log`]. Recovery fails or finds consecutive, readable entries, and a second one has the same outcome.
+/// Input: a log description for [`write_log`]. Recovery must fail or yield consecutive, readable entries, and must be idempotent.
 pub(super) fn log_recovery(input: &[u8]) {
     let files = MemFiles::new();
     let open = || Segments::new(Arc::new(files.clone()), "/wal".into(), ServerId(1), 1024);

@@ -61,7 +61,7 @@ impl xds::Agent for Agent {
     ) -> BoxFuture<'a, Result<bool, RequestError>> {
         Box::pin(async { Ok(proxy.id == "web-proxy") })
     }
-    fn may_speak_for<'a>(
+    fn authorize_service<'a>(
         &'a self,
         _: &'a SecretToken,
         _: &'a Tenancy,
@@ -96,8 +96,8 @@ async fn exchange(requests: &[&[u8]]) -> Vec<DeltaDiscoveryResponse> {
     responses
 }
 
-/// Requests in protobuf. The server falls silent when the proxy does, repeats no nonce, and sends resources that match Envoy's schema
-/// and that the same response does not remove.
+/// Input: protobuf requests. The server must stop sending when the proxy does, and never repeat a nonce. Its resources must match
+/// Envoy's schema, and must not be removed by the same response.
 pub(super) fn xds_request(input: &[u8]) {
     let mut nonces = BTreeSet::new();
     for response in simulate(exchange(&parts(input))) {
