@@ -1,4 +1,4 @@
-//! One attack with everything around it: what this machine gives, servers, network, and taking it all away again.
+//! The lifecycle of one attack: probing the host, setting up the servers and the network, and teardown.
 
 use crate::{
     cluster::{Cluster, Setup, try_disk, try_net, try_preload},
@@ -9,15 +9,15 @@ use crate::{
 use anyhow::Result;
 use std::path::Path;
 
-/// The default `raft_multiplier`. The timeouts of 1 are meant for fast disks and links.
+/// The default `raft_multiplier`. A multiplier of 1 gives timeouts that need fast disks and links.
 pub(crate) const DEFAULT_MULTIPLIER: u32 = 5;
 
-/// What cannot be had on this machine, and why.
+/// The capabilities of this machine.
 #[derive(Clone, Debug, Default)]
-pub struct Here {
-    /// Namespaces and a switch between them.
+pub struct Capabilities {
+    /// Why network namespaces and the switch are unavailable, if they are.
     pub net: Option<String>,
-    /// Small file systems.
+    /// Why size-limited file systems are unavailable, if they are.
     pub disk: Option<String>,
 }
 
@@ -25,16 +25,16 @@ pub struct Here {
 #[derive(Debug)]
 pub struct Unsupported(pub String);
 
-impl Here {
-    /// Tries everything once, below `dir`.
-    pub fn look(dir: &Path) -> Self {
+impl Capabilities {
+    /// Probes each capability once, using `dir` for temporary files.
+    pub fn probe(dir: &Path) -> Self {
         Self { net: why(try_net()), disk: why(try_disk(dir)) }
     }
 
-    /// Adds what the nemeses need to a setup.
+    /// Extends a setup with the features that the nemeses need.
     ///
     /// # Errors
-    /// One of them cannot run here.
+    /// A nemesis cannot run with this machine or setup.
     pub fn equip(&self, setup: &Setup, mix: &Mix) -> Result<Setup, Unsupported> {
         let slow = mix.has(Nemesis::SlowDisk) || mix.has(Nemesis::Bandwidth);
         let setup = Setup {
@@ -59,40 +59,40 @@ fn why(tried: Result<()>) -> Option<String> {
     tried.err().map(|e| format!("{e:#}"))
 }
 
-/// Whether an attack could be made.
+/// The result of attempting an attack.
 #[derive(Debug)]
-pub enum Tried {
-    /// It was.
+pub enum Attempt {
+    /// The attack ran.
     Done(Box<Outcomes>),
-    /// Not on this machine, or not on this program; why.
-    NotHere(String),
+    /// This machine or binary does not support the attack, for the given reason.
+    Skipped(String),
 }
 
-/// Starts servers, attacks them, and takes everything away. With `keep`, their directory and the history stay.
+/// Starts servers, attacks them and cleans up. `keep` preserves their directory and the history.
 ///
 /// # Errors
-/// When servers cannot be started or do not become well before anybody does them harm, or when the attack panics.
+/// The servers do not start or do not become healthy before the first fault, or the attack panics.
 pub fn attack(
     setup: &Setup,
     workload: &dyn Workload,
     mix: &Mix,
     plan: &Plan,
-    here: &Here,
+    capabilities: &Capabilities,
     keep: bool,
     interrupted: &(dyn Fn() -> bool + Sync),
-) -> Result<Tried> {
-    let setup = match here.equip(setup, mix) {
+) -> Result<Attempt> {
+    let setup = match capabilities.equip(setup, mix) {
         Ok(setup) => setup,
-        Err(Unsupported(why)) => return Ok(Tried::NotHere(why)),
+        Err(Unsupported(why)) => return Ok(Attempt::Skipped(why)),
     };
     let outcomes = with_cluster(&setup, &workload.settings(), interrupted, |cluster| {
         run(cluster, workload, mix, plan, keep.then_some(&*setup.dir), interrupted)
     });
     if !keep {
-        // The next run needs the space; what cannot be removed goes with the parent.
+        // Free the space for the next run. Leftovers are removed with the parent directory.
         let _ = std::fs::remove_dir_all(&setup.dir);
     }
-    outcomes.map(|o| Tried::Done(Box::new(o)))
+    outcomes.map(|o| Attempt::Done(Box::new(o)))
 }
 
 /// Starts a cluster, runs `work` once it is healthy, and stops it.
@@ -104,14 +104,14 @@ pub(crate) fn with_cluster<T: Send>(
 ) -> Result<T> {
     std::fs::create_dir_all(&setup.dir)?;
     let cluster = Cluster::new(setup, settings)?;
-    // Every thread that asks servers has to be where they can be reached; this one lives as long as the cluster.
+    // A thread must enter the clients' namespace to reach the servers. This thread lives as long as the cluster.
     let done = std::thread::scope(|scope| {
         let work = || {
             if let Some(net) = &cluster.net {
                 net.enter()?;
             }
             cluster.start_all()?;
-            cluster.wait_well(interrupted)?;
+            cluster.wait_ready(interrupted)?;
             work(&cluster)
         };
         scope.spawn(work).join()

@@ -1,9 +1,9 @@
-//! Which attack is known to find which fault.
+//! Maps each deliberate bug (`Fault`) to the attack that is known to detect it.
 
 use crate::scenario::Scenario;
 use faults::Fault;
 
-/// A fault and what finds it.
+/// A deliberate bug, and the workload and nemesis that detect it.
 #[derive(Clone, Copy, Debug)]
 pub struct Catch {
     /// The fault.
@@ -18,7 +18,7 @@ const fn by(fault: Fault, workload: &'static str, nemesis: &'static str) -> Catc
     Catch { fault, workload, nemesis }
 }
 
-/// The faults that a workload finds.
+/// The deliberate bugs that a workload detects.
 pub const ALL: [Catch; 10] = [
     by(Fault::AckBeforeFsync, "set", "kill"),
     by(Fault::ReadWithoutQuorum, "kv", "partition"),
@@ -32,7 +32,7 @@ pub const ALL: [Catch; 10] = [
     by(Fault::StaleReadByDefault, "kv", "delay"),
 ];
 
-/// The faults that a scenario finds.
+/// The deliberate bugs that a scenario detects.
 pub const BY_SCENARIO: [(Fault, Scenario); 3] = [
     (Fault::ForeignClusterAccepted, Scenario::Neighbor),
     (Fault::EmptyStaleRead, Scenario::EmptyRestart),

@@ -1,8 +1,8 @@
-//! Whether a history is linearizable: the search of Wing and Gong, with Lowe's memory of configurations that led nowhere.
+//! The linearizability checker: Wing and Gong's search, with Lowe's memoization of visited configurations.
 //!
-//! A configuration is the set of calls that have taken effect and the state that they led to. Calls without an answer may
-//! take effect at any time after they began, or never. The search tries, at each point, every call that has begun before
-//! any other pending one has ended. Histories are checked key by key, since linearizability is local.
+//! A configuration is the set of linearized calls and the resulting state. A call without a response may take effect at any time
+//! after its start, or never. At each step, the search tries every call that started before any other pending call ended. Histories
+//! are checked per key, since linearizability is a local property.
 
 use crate::history::{Call, Outcome};
 use std::{
@@ -11,26 +11,26 @@ use std::{
     hash::Hash,
 };
 
-/// An object as a sequential machine.
+/// The sequential specification of an object.
 pub trait Model {
-    /// An operation with its answer.
+    /// An operation with its result.
     type Op: Clone + fmt::Debug;
     /// State.
     type State: Clone + Eq + Hash + fmt::Debug;
 
-    /// Before the first operation.
+    /// Returns the initial state.
     fn init(&self) -> Self::State;
-    /// The state after `op`, or `None` if it could not have had its answer. A call without an answer is tried as one that
-    /// succeeded.
+    /// Returns the state after `op`, or `None` if its result is impossible in `state`. A call without a response is treated as
+    /// successful.
     fn step(&self, state: &Self::State, op: &Self::Op) -> Option<Self::State>;
-    /// Whether `op` can never change a state, so that a history without it allows whatever it allowed with it.
+    /// Whether `op` never changes the state. Removing such an operation keeps a linearizable history linearizable.
     fn is_read(&self, op: &Self::Op) -> bool;
-    /// What `op` is about, for objects whose histories can be reduced to some subjects: whatever order explains the whole
-    /// then also explains what [`Model::about`] leaves of it. Empty for others.
+    /// Returns the values ("subjects") that `op` involves, or nothing if the model does not support projection. A linearization of a
+    /// history must also be valid for its projection by [`Model::about`].
     fn subjects(&self, _op: &Self::Op) -> Vec<u64> {
         Vec::new()
     }
-    /// What is left of `op` in a history about `kept` alone; `None` if nothing is.
+    /// Projects `op` onto the subjects in `kept`. Returns `None` if the projection drops it.
     fn about(&self, op: &Self::Op, _kept: &BTreeSet<u64>) -> Option<Self::Op> {
         Some(op.clone())
     }
@@ -39,17 +39,17 @@ pub trait Model {
 /// The result for one key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// There is an order.
+    /// A linearization exists.
     Linearizable,
-    /// There is none.
+    /// No linearization exists.
     Not,
-    /// The search became too large; nothing is known.
+    /// The search exceeded its limit.
     Undecided,
 }
 
-/// Configurations that are looked at before the search gives up.
+/// Maximum number of configurations that the search visits.
 pub const LIMIT: usize = 1_000_000;
-/// The same for parts, of which there are many.
+/// The lower limit for searches of partial histories, which are numerous.
 const PART_LIMIT: usize = 20_000;
 
 /// A set of calls.
@@ -68,27 +68,27 @@ impl Bits {
     }
 }
 
-/// A step that was taken: the call, and the state before it.
+/// A linearized call and the state before it, for backtracking.
 struct Taken<S> {
     call: usize,
     before: S,
 }
 
-/// Looks for an order. `calls` are those of one key in order of start, without those that certainly did not happen.
+/// Searches for a linearization. `calls` must belong to one key, be sorted by start time, and exclude definite failures.
 ///
-/// Most of what is wrong is wrong with two values alone, and quickly found there; the search over the whole then is for the rest,
-/// and for certainty.
+/// Most violations involve only two values and are found quickly in projections. The full search then finds the rest, or proves the
+/// history linearizable.
 pub fn check<M: Model>(model: &M, calls: &[Call<M::Op>]) -> Verdict {
     if wrong_pair(model, calls).is_some() { Verdict::Not } else { search(model, calls, LIMIT) }
 }
 
-/// The history of some subjects.
+/// Projects a history onto the subjects in `kept`.
 fn project<M: Model>(model: &M, calls: &[Call<M::Op>], kept: &BTreeSet<u64>) -> Vec<Call<M::Op>> {
     let left = |c: &Call<M::Op>| model.about(&c.op, kept).map(|op| Call { op, ..c.clone() });
     calls.iter().filter_map(left).collect()
 }
 
-/// One or two subjects whose history has no order.
+/// Finds one or two subjects whose projected history is not linearizable.
 fn wrong_pair<M: Model>(model: &M, calls: &[Call<M::Op>]) -> Option<BTreeSet<u64>> {
     let all: BTreeSet<u64> = calls.iter().flat_map(|c| model.subjects(&c.op)).collect();
     let alone = all.iter().map(|a| BTreeSet::from([*a]));
@@ -110,7 +110,7 @@ pub(crate) fn search<M: Model>(model: &M, calls: &[Call<M::Op>], limit: usize) -
         while first < calls.len() && done.has(first) {
             first += 1;
         }
-        // Whatever takes effect next has begun before the first pending call ended.
+        // The next call to linearize must have started before the earliest pending call ended.
         let pending = (first..calls.len()).filter(|i| !done.has(*i));
         let until = horizon(calls, pending);
         let mut found = None;
@@ -149,8 +149,8 @@ pub(crate) fn search<M: Model>(model: &M, calls: &[Call<M::Op>], limit: usize) -
     }
 }
 
-/// The earliest end of a pending call that must take effect. Calls are in order of start, so that none behind the first one
-/// that starts after it can be earlier.
+/// Returns the earliest end of a pending call that must take effect. Calls are sorted by start time, so the scan stops at the first
+/// call that starts after the current minimum.
 fn horizon<O>(calls: &[Call<O>], pending: impl Iterator<Item = usize>) -> u64 {
     let mut until = u64::MAX;
     for i in pending {
@@ -162,17 +162,17 @@ fn horizon<O>(calls: &[Call<O>], pending: impl Iterator<Item = usize>) -> u64 {
     until
 }
 
-/// The smallest part of a history without an order.
+/// A minimal non-linearizable part of a history.
 #[derive(Clone, Debug)]
 pub struct Failure<O> {
-    /// Calls without an order, in order of start.
+    /// The non-linearizable calls, sorted by start time.
     pub calls: Vec<Call<O>>,
-    /// Calls of the key before they were reduced.
+    /// The number of calls on the key before shrinking.
     pub of: usize,
 }
 
-/// Reduces a history without an order: to two subjects if that is enough, to what had been answered when it became impossible,
-/// and without answers of reads that do not matter. Each step only ever allows more, so what is left is wrong by itself.
+/// Shrinks a non-linearizable history: projects it onto two subjects if possible, cuts it to the shortest failing prefix, and drops
+/// irrelevant reads. Each step only relaxes constraints, so the result is a violation on its own.
 pub fn shrink<M: Model>(model: &M, calls: &[Call<M::Op>]) -> Failure<M::Op> {
     let of = calls.len();
     let mut best = match wrong_pair(model, calls) {
@@ -182,7 +182,7 @@ pub fn shrink<M: Model>(model: &M, calls: &[Call<M::Op>]) -> Failure<M::Op> {
     let bad = |part: &[Call<M::Op>]| search(model, part, PART_LIMIT * 4) == Verdict::Not;
     let mut ends: Vec<u64> = best.iter().filter_map(Call::deadline).collect();
     ends.sort_unstable();
-    // A longer history only demands more, so the first bad cut can be found by halves.
+    // A longer prefix only adds constraints, so binary search finds the shortest failing one.
     let (mut low, mut high) = (0, ends.len().saturating_sub(1));
     while low < high {
         let middle = usize::midpoint(low, high);
@@ -191,7 +191,7 @@ pub fn shrink<M: Model>(model: &M, calls: &[Call<M::Op>]) -> Failure<M::Op> {
     if let Some(short) = ends.get(low).map(|end| cut(model, &best, *end)).filter(|short| bad(short)) {
         best = short;
     }
-    // Several at a time first: most answers have nothing to do with it.
+    // Start with large batches, since most reads are irrelevant to the violation.
     let mut size = best.len().max(1);
     loop {
         let mut at = 0;
@@ -218,10 +218,10 @@ pub fn shrink<M: Model>(model: &M, calls: &[Call<M::Op>]) -> Failure<M::Op> {
     Failure { calls: best, of }
 }
 
-/// The history as it was at `end`: later calls are not there, and those that had no answer yet have none.
+/// Returns the history as of `end`: later calls are dropped, and calls still in flight lose their response.
 fn cut<M: Model>(model: &M, calls: &[Call<M::Op>], end: u64) -> Vec<Call<M::Op>> {
     let open = |c: &Call<M::Op>| c.deadline().is_none_or(|d| d > end);
-    // A read without an answer says nothing.
+    // A read without a response imposes no constraint.
     let begun = calls.iter().filter(|c| c.start <= end && !(open(c) && model.is_read(&c.op)));
     begun.map(|c| Call { outcome: if open(c) { Outcome::Info } else { c.outcome }, ..c.clone() }).collect()
 }

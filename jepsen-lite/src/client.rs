@@ -1,4 +1,4 @@
-//! An HTTP client that can tell what did not happen from what may have.
+//! An HTTP client that distinguishes definite failures from unknown outcomes.
 
 use anyhow::{Context, Result};
 use std::{
@@ -7,16 +7,16 @@ use std::{
     time::Duration,
 };
 
-/// Time to connect. A server that is there connects at once, even when it is busy.
+/// The connect timeout. A running server accepts immediately, even when it is busy.
 const CONNECT: Duration = Duration::from_secs(1);
-/// Larger answers are an error.
+/// Maximum size of a response body.
 const BODY_MAX: usize = 32 << 20;
 
-/// What came of a request.
+/// The result of a request.
 #[derive(Clone, Debug)]
 pub enum Reply {
-    /// An answer.
-    Answer {
+    /// The server responded.
+    Response {
         /// Status.
         status: u16,
         /// `X-Consul-Index`; 0 if there is none.
@@ -26,37 +26,37 @@ pub enum Reply {
         /// Body.
         body: Vec<u8>,
     },
-    /// The server never had the request.
+    /// The request never reached the server.
     NotSent(String),
-    /// It may have had it.
+    /// No response arrived, but the server may have received the request.
     Lost(String),
 }
 
-/// The errors that promise that a write had no effect.
+/// The errors that guarantee that a write had no effect.
 const NOT_APPLIED: [&str; 3] = ["No cluster leader", "No known Consul servers", "nothing was changed"];
 
-/// What a request that should change something did.
+/// The outcome of a write.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Done {
-    /// It was answered with 200; the body.
+    /// The write returned 200, with this body.
     Yes(String),
-    /// Answered otherwise, and certainly without effect; status and body.
+    /// The write definitely had no effect. Holds the status and body.
     No(u16, String),
-    /// Nobody knows.
+    /// The write may or may not have taken effect.
     Unknown(String),
 }
 
 impl Reply {
-    /// Reads it as the answer to a write.
+    /// Interprets the reply as the outcome of a write.
     pub fn done(self) -> Done {
         match self {
             Self::NotSent(why) => Done::No(0, why),
             Self::Lost(why) => Done::Unknown(why),
-            Self::Answer { status, body, .. } => {
+            Self::Response { status, body, .. } => {
                 let text = String::from_utf8_lossy(&body).trim().to_owned();
                 match status {
                     200 => Done::Yes(text),
-                    // Refused before anybody tried.
+                    // A client error is rejected before the write is attempted.
                     400..=499 => Done::No(status, text),
                     _ if NOT_APPLIED.iter().any(|promise| text.contains(promise)) => Done::No(status, text),
                     _ => Done::Unknown(format!("{status}: {text}")),
@@ -65,26 +65,26 @@ impl Reply {
         }
     }
 
-    /// Reads it as JSON of status 200, with its index; `Ok(None)` for 404.
+    /// Returns the JSON body and index of a 200 response. The body is `None` for 404.
     ///
     /// # Errors
-    /// What else there was instead.
+    /// A description of any other result.
     pub fn read(self) -> Result<(Option<serde_json::Value>, u64), String> {
         match self {
             Self::NotSent(why) | Self::Lost(why) => Err(why),
-            Self::Answer { status: 404, index, .. } => Ok((None, index)),
-            Self::Answer { status: 200, index, body, .. } => {
+            Self::Response { status: 404, index, .. } => Ok((None, index)),
+            Self::Response { status: 200, index, body, .. } => {
                 let value = serde_json::from_slice(&body).map_err(|e| format!("not JSON: {e}"))?;
                 Ok((Some(value), index))
             }
-            Self::Answer { status, body, .. } => {
+            Self::Response { status, body, .. } => {
                 Err(format!("{status}: {}", String::from_utf8_lossy(&body).trim()))
             }
         }
     }
 }
 
-/// A client of one server; its connection is kept.
+/// A client of one server, with a keep-alive connection.
 #[derive(Debug)]
 pub struct Client {
     server: SocketAddr,
@@ -93,17 +93,17 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client that gives up after `limit`.
+    /// Creates a client with the request timeout `limit`.
     pub fn new(server: SocketAddr, limit: Duration) -> Self {
         Self { server, limit, stream: None }
     }
 
-    /// Sends one request and waits for its answer.
+    /// Sends one request and waits for its response.
     pub fn send(&mut self, method: &str, path: &str, body: &str) -> Reply {
         self.send_for(method, path, body, Duration::ZERO)
     }
 
-    /// The same for a request that the server keeps for up to `wait`.
+    /// Sends a request that the server may block for up to `wait`.
     pub fn send_for(&mut self, method: &str, path: &str, body: &str, wait: Duration) -> Reply {
         let mut stream = match self.stream.take() {
             Some(stream) => stream,
@@ -118,12 +118,12 @@ impl Client {
             body.len()
         );
         let limit = Some(self.limit + wait);
-        let asked = stream
+        let write_result = stream
             .set_nodelay(true)
             .and_then(|()| stream.set_read_timeout(limit))
             .and_then(|()| stream.set_write_timeout(limit))
             .and_then(|()| stream.write_all(request.as_bytes()));
-        match asked.map_err(anyhow::Error::from).and_then(|()| receive(&mut stream)) {
+        match write_result.map_err(anyhow::Error::from).and_then(|()| receive(&mut stream)) {
             Ok((reply, keep)) => {
                 self.stream = keep.then_some(stream);
                 reply
@@ -138,7 +138,7 @@ fn receive(stream: &mut TcpStream) -> Result<(Reply, bool)> {
     let mut more = |bytes: &mut Vec<u8>| -> Result<()> {
         let n = stream.read(&mut chunk)?;
         anyhow::ensure!(n > 0, "the connection was closed");
-        anyhow::ensure!(bytes.len() < BODY_MAX, "the answer is too long");
+        anyhow::ensure!(bytes.len() < BODY_MAX, "the response is too long");
         bytes.extend_from_slice(&chunk[..n]);
         Ok(())
     };
@@ -177,7 +177,7 @@ fn receive(stream: &mut TcpStream) -> Result<(Reply, bool)> {
                 }
                 more(&mut bytes)?;
             };
-            anyhow::ensure!(size < BODY_MAX, "the answer is too long");
+            anyhow::ensure!(size < BODY_MAX, "the response is too long");
             while bytes.len() < at + size + 2 {
                 more(&mut bytes)?;
             }
@@ -193,7 +193,7 @@ fn receive(stream: &mut TcpStream) -> Result<(Reply, bool)> {
         }
         body.extend_from_slice(&bytes[at..at + length]);
     }
-    Ok((Reply::Answer { status, index, date, body }, keep))
+    Ok((Reply::Response { status, index, date, body }, keep))
 }
 
 #[cfg(test)]
@@ -201,7 +201,7 @@ mod tests {
     use super::*;
     use std::net::TcpListener;
 
-    /// What a client makes of these bytes.
+    /// Returns the client's result when a server responds with `bytes`.
     fn reply(bytes: &'static [u8]) -> Result<Reply> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let server = listener.local_addr()?;
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn outcomes_are_told_apart() -> Result<()> {
+    fn outcomes_are_distinguished() -> Result<()> {
         let whole = reply(b"HTTP/1.1 200 OK\r\nX-Consul-Index: 7\r\nContent-Length: 4\r\n\r\ntrue")?;
         assert_eq!(whole.clone().read().map(|r| r.1), Ok(7));
         assert_eq!(whole.done(), Done::Yes("true".into()));

@@ -1,78 +1,78 @@
-//! What a sweep answers to whoever started it.
+//! The exit code of a sweep.
 
-/// What came of one task.
+/// The result of one task.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Came {
-    /// Nothing is wrong.
-    Well,
-    /// A promise was broken.
-    Broken,
-    /// Something else went wrong, or was not decided: it says nothing about promises.
-    Unclear,
-    /// This machine, or this program, does not allow it.
-    NotHere,
-    /// It was ended early.
+pub enum Conclusion {
+    /// All guarantees held.
+    Passed,
+    /// A guarantee was violated.
+    Violation,
+    /// The task failed for another reason, or the checker was undecided.
+    Inconclusive,
+    /// This machine or binary does not support the task.
+    Skipped,
+    /// The task was interrupted.
     Interrupted,
 }
 
-/// What a sweep was asked.
+/// The purpose of a sweep.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Asked {
-    /// Whether promises hold.
-    Promises,
-    /// Whether a fault shows.
+pub enum Goal {
+    /// Check that the guarantees hold.
+    Guarantees,
+    /// Check that one deliberate bug is detected.
     Fault,
-    /// Whether each of all faults shows.
+    /// Check that every deliberate bug is detected.
     AllFaults,
 }
 
-const YES: u8 = 0;
-const NO: u8 = 1;
+const SUCCESS: u8 = 0;
+const FAILURE: u8 = 1;
 const NOT_TRIED: u8 = 2;
 
-/// The exit code. A fault counts as found when a promise was broken, not when something else went wrong.
-pub fn code(asked: Asked, came: &[Came]) -> u8 {
-    let any = |kinds: &[Came]| came.iter().any(|c| kinds.contains(c));
-    let skipped = |kinds: &[Came]| came.iter().all(|c| *c == Came::NotHere) || any(kinds);
-    match asked {
-        Asked::Promises if any(&[Came::Broken, Came::Unclear]) => NO,
-        Asked::Promises if skipped(&[Came::Interrupted]) => NOT_TRIED,
-        Asked::Fault if any(&[Came::Broken]) => NO,
-        Asked::Fault if skipped(&[Came::Unclear, Came::NotHere, Came::Interrupted]) => NOT_TRIED,
-        Asked::AllFaults if any(&[Came::Well, Came::Unclear]) => NO,
-        Asked::AllFaults if skipped(&[Came::NotHere, Came::Interrupted]) => NOT_TRIED,
-        _ => YES,
+/// Returns the exit code. A deliberate bug counts as detected only by a violation, not by another failure.
+pub fn code(goal: Goal, conclusions: &[Conclusion]) -> u8 {
+    let any = |kinds: &[Conclusion]| conclusions.iter().any(|c| kinds.contains(c));
+    let skipped = |kinds: &[Conclusion]| conclusions.iter().all(|c| *c == Conclusion::Skipped) || any(kinds);
+    match goal {
+        Goal::Guarantees if any(&[Conclusion::Violation, Conclusion::Inconclusive]) => FAILURE,
+        Goal::Guarantees if skipped(&[Conclusion::Interrupted]) => NOT_TRIED,
+        Goal::Fault if any(&[Conclusion::Violation]) => FAILURE,
+        Goal::Fault if skipped(&[Conclusion::Inconclusive, Conclusion::Skipped, Conclusion::Interrupted]) => NOT_TRIED,
+        Goal::AllFaults if any(&[Conclusion::Passed, Conclusion::Inconclusive]) => FAILURE,
+        Goal::AllFaults if skipped(&[Conclusion::Skipped, Conclusion::Interrupted]) => NOT_TRIED,
+        _ => SUCCESS,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use Asked::*;
-    use Came::*;
+    use Goal::*;
+    use Conclusion::*;
 
     #[test]
-    fn promises_hold_only_where_they_were_tried() {
-        assert_eq!(code(Promises, &[Well, Well]), 0);
-        assert_eq!(code(Promises, &[Well, NotHere]), 0);
-        assert_eq!(code(Promises, &[NotHere, NotHere]), 2);
-        assert_eq!(code(Promises, &[]), 2);
-        assert_eq!(code(Promises, &[Well, Interrupted]), 2);
-        assert_eq!(code(Promises, &[Broken, Interrupted]), 1);
-        assert_eq!(code(Promises, &[Well, Unclear]), 1);
+    fn success_requires_a_completed_run() {
+        assert_eq!(code(Guarantees, &[Passed, Passed]), 0);
+        assert_eq!(code(Guarantees, &[Passed, Skipped]), 0);
+        assert_eq!(code(Guarantees, &[Skipped, Skipped]), 2);
+        assert_eq!(code(Guarantees, &[]), 2);
+        assert_eq!(code(Guarantees, &[Passed, Interrupted]), 2);
+        assert_eq!(code(Guarantees, &[Violation, Interrupted]), 1);
+        assert_eq!(code(Guarantees, &[Passed, Inconclusive]), 1);
     }
 
     #[test]
-    fn a_fault_is_found_by_a_broken_promise_alone() {
-        assert_eq!(code(Fault, &[Broken]), 1);
-        assert_eq!(code(Fault, &[Well]), 0);
-        assert_eq!(code(Fault, &[Unclear]), 2);
-        assert_eq!(code(Fault, &[NotHere, Well]), 2);
-        assert_eq!(code(AllFaults, &[Broken, Broken]), 0);
-        assert_eq!(code(AllFaults, &[Broken, Unclear]), 1);
-        assert_eq!(code(AllFaults, &[Broken, Well]), 1);
-        assert_eq!(code(AllFaults, &[Broken, NotHere]), 2);
-        assert_eq!(code(AllFaults, &[Broken, Interrupted]), 2);
+    fn only_a_violation_detects_a_fault() {
+        assert_eq!(code(Fault, &[Violation]), 1);
+        assert_eq!(code(Fault, &[Passed]), 0);
+        assert_eq!(code(Fault, &[Inconclusive]), 2);
+        assert_eq!(code(Fault, &[Skipped, Passed]), 2);
+        assert_eq!(code(AllFaults, &[Violation, Violation]), 0);
+        assert_eq!(code(AllFaults, &[Violation, Inconclusive]), 1);
+        assert_eq!(code(AllFaults, &[Violation, Passed]), 1);
+        assert_eq!(code(AllFaults, &[Violation, Skipped]), 2);
+        assert_eq!(code(AllFaults, &[Violation, Interrupted]), 2);
         assert_eq!(code(AllFaults, &[]), 2);
     }
 }

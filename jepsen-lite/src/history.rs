@@ -1,4 +1,4 @@
-//! What clients did and when: one record a call, kept as JSON lines.
+//! The history of client operations: one record per call, stored as JSON lines.
 
 use serde::{Deserialize, Serialize};
 use std::{
@@ -10,44 +10,44 @@ use std::{
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
-    /// It happened, and the record has the answer.
+    /// The call took effect, and the record has its result.
     Ok,
-    /// It certainly did not happen.
+    /// The call definitely had no effect.
     Fail,
-    /// It may have happened, may happen later, or never: the answer did not come.
+    /// No response arrived. The call may have taken effect, or may do so later or never.
     Info,
 }
 
-/// One call: what was asked, what was answered.
+/// One call, with its request and result.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Call<O> {
-    /// Who called; a client makes one call at a time.
+    /// The calling client. A client makes one call at a time.
     pub client: usize,
-    /// What the call is about: histories of different keys do not touch each other.
+    /// The key that the call operates on. Histories of different keys are independent.
     pub key: String,
-    /// The operation with its answer, if it has one.
+    /// The operation, with its result if there is one.
     pub op: O,
-    /// How it ended.
+    /// How the call ended.
     pub outcome: Outcome,
     /// When the client began to send, µs since the start of the run.
     pub start: u64,
-    /// When it had the answer, or gave up.
+    /// When the client received the response or gave up.
     pub end: u64,
-    /// The server that was asked, from 0.
+    /// The zero-based index of the server that was called.
     pub server: usize,
-    /// Why there was no answer; empty if there was.
+    /// The error text, or empty if the call got a response.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub note: String,
 }
 
 impl<O> Call<O> {
-    /// When it can have happened at the latest; `None` if that has no end.
+    /// The latest time at which the call can have taken effect; `None` if unbounded.
     pub fn deadline(&self) -> Option<u64> {
         (self.outcome == Outcome::Ok).then_some(self.end)
     }
 }
 
-/// Calls by key, each list in order of start; what certainly did not happen is left out.
+/// Groups calls by key, sorted by start time. Definite failures are omitted.
 pub fn by_key<O: Clone>(calls: &[Call<O>]) -> BTreeMap<String, Vec<Call<O>>> {
     let mut out = BTreeMap::<String, Vec<Call<O>>>::new();
     for call in calls.iter().filter(|c| c.outcome != Outcome::Fail) {
@@ -59,10 +59,10 @@ pub fn by_key<O: Clone>(calls: &[Call<O>]) -> BTreeMap<String, Vec<Call<O>>> {
     out
 }
 
-/// Writes one JSON object a line.
+/// Writes one JSON object per line.
 ///
 /// # Errors
-/// Those of the writer.
+/// The writer fails.
 pub fn write<O: Serialize>(calls: &[Call<O>], mut to: impl Write) -> io::Result<()> {
     for call in calls {
         serde_json::to_writer(&mut to, call)?;
@@ -71,10 +71,10 @@ pub fn write<O: Serialize>(calls: &[Call<O>], mut to: impl Write) -> io::Result<
     to.flush()
 }
 
-/// Reads what [`write()`] wrote.
+/// Parses the output of [`write()`].
 ///
 /// # Errors
-/// With the number of the line that is not a call.
+/// A line is not a valid call. The error has its line number.
 pub fn read<O: for<'de> Deserialize<'de>>(from: impl BufRead) -> io::Result<Vec<Call<O>>> {
     let parse = |(n, line): (usize, io::Result<String>)| {
         serde_json::from_str(&line?)
@@ -83,7 +83,7 @@ pub fn read<O: for<'de> Deserialize<'de>>(from: impl BufRead) -> io::Result<Vec<
     from.lines().enumerate().map(parse).collect()
 }
 
-/// The longest time in which no call that `counts` was answered, µs, between the start and the end of the run.
+/// Returns the longest interval of the run, in µs, without a successful call that matches `counts`.
 pub fn longest_gap<O>(calls: &[Call<O>], end: u64, counts: impl Fn(&O) -> bool) -> u64 {
     let mut ends: Vec<u64> =
         calls.iter().filter(|c| c.outcome == Outcome::Ok && counts(&c.op)).map(|c| c.end).collect();

@@ -1,10 +1,10 @@
-//! Attacks real servers, keeps what their clients saw, and checks it.
+//! Injects faults into real servers, records the clients' history and checks it.
 //!
-//! Pure: `history`, `check` (linearizability), `ops` (objects), `rules` (promises that are not linearizability), `exit` (codes). The
-//! rest acts: `net` makes namespaces and a switch between them, `cluster` runs servers, `nemesis` does harm to them and takes it
-//! back, `workload` has the clients, `upgrade` replaces programs, `peering` runs two peered clusters, `soak` looks for growth, and `scenario`
-//! has scripted situations with client agents and a second cluster.
-//! It ends only processes that it started, by their id, and leaves no namespace or mount behind.
+//! The pure modules are `history`, `check` (linearizability), `ops` (models), `rules` (other guarantees) and `exit` (exit codes). The
+//! rest do I/O: `net` creates namespaces and a switch, `cluster` runs servers, `nemesis` injects and heals faults, `workload` has the
+//! clients, `upgrade` replaces binaries, `peering` runs two peered clusters, `soak` looks for resource growth, and `scenario` has
+//! scripted tests with client agents and a second cluster.
+//! The harness kills only processes that it started, by PID, and leaves no namespace or mount behind.
 #![allow(clippy::disallowed_methods, reason = "real processes run in real time")]
 
 pub mod attack;

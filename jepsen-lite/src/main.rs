@@ -5,10 +5,10 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, Parser, Subcommand};
 use faults::Fault;
 use jepsen_lite::{
-    attack::{Here, Tried, attack},
+    attack::{Capabilities, Attempt, attack},
     catches,
     cluster::Setup,
-    exit::{self, Asked, Came},
+    exit::{self, Goal, Conclusion},
     nemesis::{Mix, Nemesis},
     peering, report,
     run::Plan,
@@ -30,16 +30,16 @@ static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 /// How long a scenario observes each state that must persist, when it looks for a fault.
 const OBSERVE: Duration = Duration::from_secs(10);
 
-/// Attacks real servers and checks what their clients saw.
+/// Injects faults into real servers and checks the clients' history.
 ///
-/// Starts servers on a network of its own (or on 127.0.0.1 where there are no namespaces), has clients work on them while a
-/// nemesis does harm, takes the harm back, and checks the history. Exits with 1 when a promise was broken, after printing the
-/// smallest part of the history that shows it, or when something else went wrong, and with 2 when it could not be tried.
+/// Starts servers on a private network (or on 127.0.0.1 without namespaces), runs a workload while a nemesis injects faults, heals
+/// them, and checks the history. Exits with 1 on a violation, after printing a minimal history that shows it, or on another failure,
+/// and with 2 if it could not run.
 #[derive(Parser, Debug)]
 #[command(name = "jepsen-lite", after_help = catalogue(), args_conflicts_with_subcommands = true)]
 struct Flags {
     #[command(subcommand)]
-    other: Option<Other>,
+    other: Option<Action>,
     /// Workloads, separated by commas, or `all`.
     #[arg(long, default_value = "kv")]
     workload: String,
@@ -55,47 +55,47 @@ struct Flags {
     /// Servers per datacenter.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
     servers: u8,
-    /// The program to attack; by default `PRAETOR_BINARY`, or this workspace's, which is built first.
+    /// The binary to test; by default `PRAETOR_BINARY`, or this workspace's, which is built first.
     #[arg(long)]
     binary: Option<PathBuf>,
-    /// Seed of the random choices; printed, so that a run can be repeated as far as real processes can.
+    /// Random seed. It is printed, so that a run can be repeated, apart from the timing of real processes.
     #[arg(long)]
     seed: Option<u64>,
-    /// Parameter of reads that should be linearizable.
+    /// Query parameter for reads that must be linearizable.
     #[arg(long, default_value = "default", value_parser = ["default", "consistent"])]
     reads: String,
     /// Keep logs, data and histories.
     #[arg(long)]
     keep: bool,
-    /// Say what happens while it happens.
+    /// Log events as they happen.
     #[arg(long, short)]
     verbose: bool,
-    /// Build the servers with a mistake, to see that it is found (exit code 1; 2 when something else went wrong). With one
-    /// name and no workload what is known to find it is chosen; `all` tries each so, and exits with 0 when each was found.
+    /// Build the servers with a deliberate bug, to check that it is detected (exit code 1; 2 on another failure). Without a workload,
+    /// the attack known to detect the bug is chosen. `all` tries every bug that way, and exits with 0 if each is detected.
     #[arg(long)]
     fault: Option<String>,
 }
 
 #[derive(Subcommand, Debug)]
-enum Other {
-    /// Replaces the program of three servers and a client agent, one after the other and in all orders, while clients work; then back.
+enum Action {
+    /// Runs a rolling upgrade and rollback of three servers and a client agent under load, in every order.
     ///
-    /// Exits with 0 if nothing was lost, mesh calls followed their intentions and no pause was longer than elections are, with 1 on a
+    /// Exits with 0 if nothing was lost, mesh calls followed their intentions and no outage was longer than an election, with 1 on a
     /// violation or another failure, and with 2 if it could not run.
     Upgrade {
-        /// The program that is there.
+        /// The old binary.
         #[arg(long)]
         from: PathBuf,
-        /// The program that comes; by default `PRAETOR_BINARY`, or this workspace's, which is built first.
+        /// The new binary; by default `PRAETOR_BINARY`, or this workspace's, which is built first.
         #[arg(long)]
         to: Option<PathBuf>,
-        /// Try only the first so many of the six orders.
+        /// Try only the first N of the six orders.
         #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u8).range(1..=6))]
         orders: u8,
         /// Keep logs and data.
         #[arg(long)]
         keep: bool,
-        /// Say what happens while it happens.
+        /// Log events as they happen.
         #[arg(long, short)]
         verbose: bool,
     },
@@ -137,9 +137,9 @@ enum Other {
     ///
     /// Exits with 0 if every guarantee holds and nothing keeps growing, with 1 otherwise, and with 2 if it could not run.
     Soak(SoakFlags),
-    /// Has a program store some of everything, and keeps its data directories, an archive and its answers, for tests of later ones.
+    /// Stores every kind of data with a binary, and saves its data directories, a snapshot and its responses to test later releases.
     Record {
-        /// The program.
+        /// The binary to record.
         #[arg(long)]
         from: PathBuf,
         /// A directory for the recording, such as tests/fixtures/format-1.
@@ -188,7 +188,7 @@ fn catalogue() -> String {
     for n in Nemesis::ALL {
         out.push_str(&format!("  {:<12} {}\n", n.name(), n.about()));
     }
-    out.push_str("\nFaults, and what finds them:\n");
+    out.push_str("\nDeliberate bugs (--fault), and the attacks that detect them:\n");
     for c in catches::ALL {
         out.push_str(&format!(
             "  {:<30} --workload {} --nemesis {}\n",
@@ -205,7 +205,7 @@ fn catalogue() -> String {
 
 fn duration(text: &str) -> Result<Duration, String> {
     let split = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let bad = || format!("{text:?} is no time; 30s, 2m and 1h are");
+    let bad = || format!("invalid duration {text:?}; examples: 30s, 2m, 1h");
     let n: u64 = text[..split].parse().map_err(|_e| bad())?;
     match &text[split..] {
         "s" | "" => Ok(Duration::from_secs(n)),
@@ -220,11 +220,11 @@ fn main() -> ExitCode {
     watch_signals();
     let done = match &flags.other {
         None => sweep(&flags),
-        Some(Other::Peering { time, binary, seed, keep }) => peered(binary.clone(), *time, *seed, *keep),
-        Some(Other::Scenario { names, time, binary, keep }) => scenarios(names, binary.clone(), *time, *keep),
-        Some(Other::Soak(flags)) => soak(flags),
-        Some(Other::Record { from, into }) => harness::stored::record(from, into).map(|()| 0),
-        Some(Other::Upgrade { from, to, orders, keep, verbose }) => {
+        Some(Action::Peering { time, binary, seed, keep }) => peered(binary.clone(), *time, *seed, *keep),
+        Some(Action::Scenario { names, time, binary, keep }) => scenarios(names, binary.clone(), *time, *keep),
+        Some(Action::Soak(flags)) => soak(flags),
+        Some(Action::Record { from, into }) => harness::stored::record(from, into).map(|()| 0),
+        Some(Action::Upgrade { from, to, orders, keep, verbose }) => {
             upgrades(from, to.as_deref(), usize::from(*orders), *keep, *verbose)
         }
     };
@@ -237,7 +237,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Ctrl-C ends a run as the end of its time does: what was done is undone.
+/// Makes Ctrl-C end a run gracefully, as if its time were up, so that cleanup happens.
 fn watch_signals() {
     std::thread::spawn(|| {
         let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else { return };
@@ -252,7 +252,7 @@ fn watch_signals() {
                 _ = int.recv() => {}
                 _ = term.recv() => {}
             }
-            eprintln!("jepsen-lite: undoing and ending");
+            eprintln!("jepsen-lite: cleaning up and exiting");
             INTERRUPTED.store(true, Ordering::SeqCst);
         });
     });
@@ -262,26 +262,26 @@ fn interrupted() -> bool {
     INTERRUPTED.load(Ordering::SeqCst)
 }
 
-/// Builds the workspace's program, plain or with faults.
+/// Builds the workspace's binary, with or without the deliberate bugs.
 fn build(faulty: bool) -> Result<PathBuf> {
     let (name, features): (_, &[&str]) =
         if faulty { ("praetor-faults", &["--features", "praetor/faults"]) } else { ("praetor", &[]) };
-    harness::process::build(name, features).context("--binary names a program instead")
+    harness::process::build(name, features).context("use --binary to test an existing binary")
 }
 
-/// Whether a program is ours.
+/// Whether a binary is Praetor.
 fn is_ours(binary: &Path) -> Result<bool> {
     let out = Command::new(binary).arg("version").output().with_context(|| binary.display().to_string())?;
     Ok(String::from_utf8_lossy(&out.stdout).contains("Praetor"))
 }
 
-/// Whether a program was built with faults: only such a one minds a name that is none.
+/// Whether a binary was built with the deliberate bugs. Only such a build rejects an unknown fault name.
 fn has_faults(binary: &Path) -> Result<bool> {
     let out = Command::new(binary).arg("version").env("PRAETOR_FAULT", "?").output();
     Ok(!out.with_context(|| binary.display().to_string())?.status.success())
 }
 
-/// One line of what is to be done.
+/// One run of a sweep.
 struct Task {
     work: Work,
     fault: Option<Fault>,
@@ -308,12 +308,12 @@ fn tasks(flags: &Flags) -> Result<Vec<Task>> {
             let names = Fault::ALL.map(Fault::name).join(", ");
             Some(
                 Fault::of(name)
-                    .with_context(|| format!("there is no fault {name:?}; there are {names}, all"))?,
+                    .with_context(|| format!("unknown fault {name:?}; valid names: {names}, all"))?,
             )
         }
     };
-    let said = std::env::args().any(|a| a.starts_with("--workload") || a.starts_with("--nemesis"));
-    if let Some(fault) = fault.filter(|_| !said) {
+    let is_explicit = std::env::args().any(|a| a.starts_with("--workload") || a.starts_with("--nemesis"));
+    if let Some(fault) = fault.filter(|_| !is_explicit) {
         catching.retain(|task| task.fault == Some(fault));
         return Ok(catching);
     }
@@ -336,9 +336,9 @@ fn upgrades(from: &Path, to: Option<&Path>, orders: usize, keep: bool, verbose: 
     }
     let (from, to) = (Release::of(from)?, Release::of(&to)?);
     let dir = tempfile::Builder::new().prefix("upgrade-").tempdir()?;
-    let here = Here::look(dir.path());
-    if let Some(why) = &here.net {
-        println!("no network of our own, agents are on 127.0.0.1: {why}");
+    let capabilities = Capabilities::probe(dir.path());
+    if let Some(why) = &capabilities.net {
+        println!("network namespaces are unavailable, agents are on 127.0.0.1: {why}");
     }
     println!("{} to {}, and back", from.binary.display(), to.binary.display());
     println!("the old release stores the data of format {}", from.format);
@@ -348,14 +348,14 @@ fn upgrades(from: &Path, to: Option<&Path>, orders: usize, keep: bool, verbose: 
             release.binary.display()
         );
     }
-    println!("an election takes {:.2} s at most by the timers in force", upgrade::election().as_secs_f64());
+    println!("an election takes {:.2} s at most with the configured timeouts", upgrade::election().as_secs_f64());
     println!("{}", upgrade::HEAD);
-    let mut came = Vec::new();
+    let mut conclusions = Vec::new();
     for (n, order) in upgrade::ORDERS.into_iter().take(orders).enumerate() {
         if interrupted() {
             break;
         }
-        let (spaces, seed) = (here.net.is_none(), rand::random());
+        let (spaces, seed) = (capabilities.net.is_none(), rand::random());
         let dir = dir.path().join(n.to_string());
         let (from, to) = (from.clone(), to.clone());
         let write_format_4 = to.has_format_4 && n + 1 == orders;
@@ -363,20 +363,20 @@ fn upgrades(from: &Path, to: Option<&Path>, orders: usize, keep: bool, verbose: 
         match upgrade(&plan, order, &interrupted) {
             Ok(rows) => {
                 rows.iter().for_each(|row| println!("{}", upgrade::text(row)));
-                came.extend(rows.iter().map(upgrade::Row::came));
+                conclusions.extend(rows.iter().map(upgrade::Row::conclusion));
             }
-            // Agents that nobody waited for.
+            // The interruption cut short the wait for the agents, so this is not a failure.
             Err(_) if interrupted() => break,
             Err(e) => return Err(e),
         }
     }
     if interrupted() {
-        came.push(Came::Interrupted);
+        conclusions.push(Conclusion::Interrupted);
     }
     if keep {
         println!("logs and data: {}", dir.keep().display());
     }
-    Ok(exit::code(Asked::Promises, &came))
+    Ok(exit::code(Goal::Guarantees, &conclusions))
 }
 
 fn peered(binary: Option<PathBuf>, time: Duration, seed: Option<u64>, keep: bool) -> Result<u8> {
@@ -394,18 +394,18 @@ fn peered(binary: Option<PathBuf>, time: Duration, seed: Option<u64>, keep: bool
     if keep {
         println!("logs and data: {}", dir.keep().display());
     }
-    let came = match verdict? {
-        _ if interrupted() => Came::Interrupted,
+    let conclusion = match verdict? {
+        _ if interrupted() => Conclusion::Interrupted,
         Ok(()) => {
             println!("ok");
-            Came::Well
+            Conclusion::Passed
         }
         Err(e) => {
             println!("FAILED: {e:#}");
-            Came::Broken
+            Conclusion::Violation
         }
     };
-    Ok(exit::code(Asked::Promises, &[came]))
+    Ok(exit::code(Goal::Guarantees, &[conclusion]))
 }
 
 fn soak(flags: &SoakFlags) -> Result<u8> {
@@ -415,10 +415,10 @@ fn soak(flags: &SoakFlags) -> Result<u8> {
     let binary = flags.binary.clone().map_or_else(own_binary, Ok)?.canonicalize()?;
     let seed = flags.seed.unwrap_or_else(rand::random);
     let dir = tempfile::Builder::new().prefix("soak-").disable_cleanup(flags.keep).tempdir()?;
-    let (here, ours) = (Here::look(dir.path()), is_ours(&binary)?);
-    let setup = Setup { ours, spaces: here.net.is_none(), seed, ..Setup::new(binary, dir.path().to_owned()) };
+    let (capabilities, ours) = (Capabilities::probe(dir.path()), is_ours(&binary)?);
+    let setup = Setup { ours, spaces: capabilities.net.is_none(), seed, ..Setup::new(binary, dir.path().to_owned()) };
     let setup = if flags.single_datacenter { setup } else { setup.with_secondary() };
-    let setup = here.equip(&setup, &mix).map_err(|unsupported| anyhow::Error::msg(unsupported.0))?;
+    let setup = capabilities.equip(&setup, &mix).map_err(|unsupported| anyhow::Error::msg(unsupported.0))?;
     println!("{} | {} servers | --seed {seed}", setup.binary.display(), setup.servers);
     if flags.keep {
         println!("logs, measurements and histories: {}", dir.path().display());
@@ -432,41 +432,41 @@ fn soak(flags: &SoakFlags) -> Result<u8> {
         interrupted: &interrupted,
         print: &|line| println!("{line}"),
     };
-    Ok(exit::code(Asked::Promises, &soak.run(&setup)?))
+    Ok(exit::code(Goal::Guarantees, &soak.run(&setup)?))
 }
 
 /// Runs a scenario and prints its verdict.
 #[allow(clippy::disallowed_methods, reason = "real processes run in real time")]
-fn scenario(scenario: Scenario, setup: &Setup, observe: Duration, here: &Here) -> Came {
+fn scenario(scenario: Scenario, setup: &Setup, observe: Duration, capabilities: &Capabilities) -> Conclusion {
     let begin = Instant::now();
-    let (came, verdict) =
-        match here.net.as_ref().map_or_else(|| Ok(scenario.run(setup, observe, &interrupted)), Err) {
-            Err(why) => (Came::NotHere, format!("not here: {why}")),
-            _ if interrupted() => (Came::Interrupted, "interrupted".to_owned()),
-            Ok(Ok(None)) => (Came::Well, "ok".to_owned()),
-            Ok(Ok(Some(violation))) => (Came::Broken, format!("FAILED\n  {violation}")),
-            Ok(Err(e)) => (Came::Unclear, format!("FAILED\n  the scenario did not finish: {e:#}")),
+    let (conclusion, verdict) =
+        match capabilities.net.as_ref().map_or_else(|| Ok(scenario.run(setup, observe, &interrupted)), Err) {
+            Err(why) => (Conclusion::Skipped, format!("unsupported: {why}")),
+            _ if interrupted() => (Conclusion::Interrupted, "interrupted".to_owned()),
+            Ok(Ok(None)) => (Conclusion::Passed, "ok".to_owned()),
+            Ok(Ok(Some(violation))) => (Conclusion::Violation, format!("FAILED\n  {violation}")),
+            Ok(Err(e)) => (Conclusion::Inconclusive, format!("FAILED\n  the scenario did not finish: {e:#}")),
         };
     let fault = setup.fault.map(|fault| format!(" (fault {fault})")).unwrap_or_default();
     println!("scenario  {:<13} {:>5.1} s{fault}  {verdict}", scenario.name(), begin.elapsed().as_secs_f64());
-    came
+    conclusion
 }
 
 fn scenarios(names: &[Scenario], binary: Option<PathBuf>, time: Duration, keep: bool) -> Result<u8> {
     let binary = binary.map_or_else(own_binary, Ok)?.canonicalize()?;
     let dir = tempfile::Builder::new().prefix("scenario-").tempdir()?;
-    let (here, ours) = (Here::look(dir.path()), is_ours(&binary)?);
+    let (capabilities, ours) = (Capabilities::probe(dir.path()), is_ours(&binary)?);
     let names = if names.is_empty() { &Scenario::ALL[..] } else { names };
     let one = |(n, name): (usize, &Scenario)| {
         let setup =
             Setup { ours, ..Setup::new(binary.clone(), dir.path().join(format!("{n}-{}", name.name()))) };
-        if interrupted() { Came::Interrupted } else { scenario(*name, &setup, time, &here) }
+        if interrupted() { Conclusion::Interrupted } else { scenario(*name, &setup, time, &capabilities) }
     };
-    let came: Vec<Came> = names.iter().enumerate().map(one).collect();
+    let conclusions: Vec<Conclusion> = names.iter().enumerate().map(one).collect();
     if keep {
         println!("logs and data: {}", dir.keep().display());
     }
-    Ok(exit::code(Asked::Promises, &came))
+    Ok(exit::code(Goal::Guarantees, &conclusions))
 }
 
 fn sweep(flags: &Flags) -> Result<u8> {
@@ -476,16 +476,16 @@ fn sweep(flags: &Flags) -> Result<u8> {
     let binary = flags.binary.clone().or_else(other).map_or_else(|| build(faulty), Ok)?;
     if faulty && !has_faults(&binary)? {
         bail!(
-            "{} makes no mistakes on demand; without --binary the build that does is made",
+            "{} was built without the deliberate bugs; omit --binary to build one with them",
             binary.display()
         );
     }
     let ours = is_ours(&binary)?;
     let seed = flags.seed.unwrap_or_else(rand::random);
     let dir = tempfile::Builder::new().prefix("jepsen-").tempdir()?;
-    let here = Here::look(dir.path());
-    if let Some(why) = &here.net {
-        println!("no network of our own, servers are on 127.0.0.1: {why}");
+    let capabilities = Capabilities::probe(dir.path());
+    if let Some(why) = &capabilities.net {
+        println!("network namespaces are unavailable, servers are on 127.0.0.1: {why}");
     }
     let linear = if flags.reads == "consistent" { "consistent" } else { "" };
     let plan = Plan { linear, verbose: flags.verbose, ..Plan::new(flags.time, seed) };
@@ -496,13 +496,13 @@ fn sweep(flags: &Flags) -> Result<u8> {
         flags.time.as_secs()
     );
     println!("{}", report::HEAD);
-    // What is asked with `all` is whether all are found.
-    let asked = match flags.fault.as_deref() {
-        None => Asked::Promises,
-        Some("all") => Asked::AllFaults,
-        Some(_) => Asked::Fault,
+    // With `all`, success means that every deliberate bug is detected.
+    let goal = match flags.fault.as_deref() {
+        None => Goal::Guarantees,
+        Some("all") => Goal::AllFaults,
+        Some(_) => Goal::Fault,
     };
-    let mut came = Vec::new();
+    let mut conclusions = Vec::new();
     for (n, task) in tasks.iter().enumerate() {
         if interrupted() {
             break;
@@ -511,47 +511,47 @@ fn sweep(flags: &Flags) -> Result<u8> {
             ours,
             servers: usize::from(flags.servers),
             fault: task.fault,
-            spaces: here.net.is_none(),
+            spaces: capabilities.net.is_none(),
             seed,
             ..Setup::new(binary.clone(), dir.path().join(format!("{n}-{name}")))
         };
         match &task.work {
-            Work::Scenario(name) => came.push(scenario(*name, &setup(name.name()), OBSERVE, &here)),
+            Work::Scenario(name) => conclusions.push(scenario(*name, &setup(name.name()), OBSERVE, &capabilities)),
             Work::Attack(workload, nemesis) => {
                 let mut setup = setup(&format!("{}-{nemesis}", workload.name()));
                 if flags.federated || workload.is_global() {
                     setup = setup.with_secondary();
                 }
-                match attack(&setup, *workload, nemesis, &plan, &here, flags.keep, &interrupted) {
-                    Ok(Tried::Done(outcomes)) => {
+                match attack(&setup, *workload, nemesis, &plan, &capabilities, flags.keep, &interrupted) {
+                    Ok(Attempt::Done(outcomes)) => {
                         println!("{}", report::text(&outcomes, task.fault));
-                        came.push(outcomes.came());
+                        conclusions.push(outcomes.conclusion());
                     }
-                    Ok(Tried::NotHere(why)) => {
-                        println!("{:<9} {nemesis:<11} not here: {why}", workload.name());
-                        came.push(Came::NotHere);
+                    Ok(Attempt::Skipped(why)) => {
+                        println!("{:<9} {nemesis:<11} unsupported: {why}", workload.name());
+                        conclusions.push(Conclusion::Skipped);
                     }
-                    // Servers that nobody waited for.
+                    // The interruption cut short the wait for the servers, so this is not a failure.
                     Err(_) if interrupted() => break,
                     Err(e) => return Err(e),
                 }
             }
         }
-        if let (Asked::AllFaults, Some(fault)) = (asked, task.fault)
-            && came.last() != Some(&Came::Broken)
+        if let (Goal::AllFaults, Some(fault)) = (goal, task.fault)
+            && conclusions.last() != Some(&Conclusion::Violation)
         {
             println!("  {fault} was not found");
         }
     }
-    if came.len() < tasks.len() {
-        println!("interrupted; {} of {} were tried", came.len(), tasks.len());
-        came.push(Came::Interrupted);
+    if conclusions.len() < tasks.len() {
+        println!("interrupted; {} of {} were tried", conclusions.len(), tasks.len());
+        conclusions.push(Conclusion::Interrupted);
     }
     if flags.keep {
         println!("logs and histories: {}", dir.keep().display());
     }
-    if came.iter().all(|c| *c == Came::NotHere) {
-        println!("nothing was tried");
+    if conclusions.iter().all(|c| *c == Conclusion::Skipped) {
+        println!("nothing was run");
     }
-    Ok(exit::code(asked, &came))
+    Ok(exit::code(goal, &conclusions))
 }

@@ -1,34 +1,34 @@
-//! The operations of all workloads, and the objects that they should look like.
+//! The operations of all workloads, and the sequential models that they are checked against.
 
 use crate::check::Model;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt};
 
-/// What a read demands.
+/// The consistency mode of a read.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
-    /// Nothing said, or `consistent`: linearizable.
+    /// The default mode or `consistent`: linearizable.
     Linear,
     /// `stale`: any server's own state.
     Stale,
 }
 
-/// One operation with its answer. Values are unique in a run.
+/// One operation with its result. Values are unique within a run.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", tag = "f")]
 pub enum Op {
     /// Read a value.
     Read {
-        /// The value; `None` if there is nothing.
+        /// The value; `None` if the key is absent.
         value: Option<u64>,
-        /// Index of the version (`ModifyIndex`); 0 if there is nothing.
+        /// The `ModifyIndex`; 0 if the key is absent.
         version: u64,
-        /// Index of the answer (`X-Consul-Index`).
+        /// The response's `X-Consul-Index`.
         index: u64,
-        /// What it demanded.
+        /// The consistency mode.
         mode: Mode,
-        /// Which run of the server answered; `None` if the server ended or began meanwhile.
+        /// The process epoch of the responding server; `None` if it stopped or started during the call.
         epoch: Option<u32>,
     },
     /// Read a value and its copy in one transaction.
@@ -45,77 +45,77 @@ pub enum Op {
     },
     /// Write if the value is still the one that was read.
     Cas {
-        /// What was read.
+        /// The expected value.
         old: Option<u64>,
-        /// What is to be written.
+        /// The new value.
         new: u64,
-        /// Whether it was.
+        /// Whether the write succeeded.
         done: bool,
     },
     /// Remove the value.
     Delete,
-    /// Take a lock.
+    /// Acquire a lock.
     Acquire {
-        /// For whom.
+        /// The acquiring session.
         session: u64,
-        /// Whether it was given.
+        /// Whether the lock was acquired.
         done: bool,
     },
-    /// Give a lock back.
+    /// Release a lock.
     Release {
-        /// Whose.
+        /// The releasing session.
         session: u64,
-        /// Whether it was held.
+        /// Whether the session held the lock.
         done: bool,
     },
-    /// End a session.
+    /// Destroy a session.
     Destroy {
-        /// Which.
+        /// The session.
         session: u64,
     },
-    /// A session may run out from now on.
+    /// Marks the point from which a session may expire.
     Expire {
-        /// Which.
+        /// The session.
         session: u64,
     },
-    /// Write something that only the holder of the lock may write.
+    /// A write that requires holding the lock.
     Guarded {
-        /// On whose behalf.
+        /// The writing session.
         session: u64,
-        /// Whether it was let.
+        /// Whether the write was accepted.
         done: bool,
     },
-    /// Read who holds a lock.
+    /// Read the holder of a lock.
     Holder {
-        /// Who.
+        /// The holding session, if any.
         session: Option<u64>,
-        /// How often the lock has been given (`LockIndex`).
+        /// The fencing token: how often the lock has been acquired (`LockIndex`).
         token: u64,
     },
-    /// Put an element into a set.
+    /// Add an element to a set.
     Add {
         /// The element.
         element: u64,
     },
-    /// Take an element out of a set.
+    /// Remove an element from a set.
     Remove {
         /// The element.
         element: u64,
     },
     /// Read a whole set.
     All {
-        /// Its elements.
+        /// The elements.
         elements: BTreeSet<u64>,
     },
     /// Read everything under a prefix.
     List {
         /// Key and version of each entry.
         entries: Vec<(u64, u64)>,
-        /// Index of the answer.
+        /// The response's `X-Consul-Index`.
         index: u64,
-        /// The index that the answer should differ from; 0 for an answer at once.
+        /// The index of the blocking query; 0 for a non-blocking read.
         after: u64,
-        /// Which run of the server answered.
+        /// The process epoch of the responding server.
         epoch: Option<u32>,
     },
 }
@@ -126,7 +126,7 @@ fn shown(value: &Option<u64>) -> String {
 
 impl fmt::Display for Op {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let said = |done: &bool| if *done { "yes" } else { "no" };
+        let yes_no = |done: &bool| if *done { "yes" } else { "no" };
         match self {
             Self::Read { value, version, mode, .. } => {
                 let how = if *mode == Mode::Stale { "stale read" } else { "read" };
@@ -138,15 +138,15 @@ impl fmt::Display for Op {
             }
             Self::Write { value } => write!(f, "write {value}"),
             Self::Cas { old, new, done } => {
-                write!(f, "replace {} by {new} -> {}", shown(old), said(done))
+                write!(f, "replace {} by {new} -> {}", shown(old), yes_no(done))
             }
             Self::Delete => f.write_str("delete"),
-            Self::Acquire { session, done } => write!(f, "acquire for session {session} -> {}", said(done)),
-            Self::Release { session, done } => write!(f, "release by session {session} -> {}", said(done)),
+            Self::Acquire { session, done } => write!(f, "acquire for session {session} -> {}", yes_no(done)),
+            Self::Release { session, done } => write!(f, "release by session {session} -> {}", yes_no(done)),
             Self::Destroy { session } => write!(f, "destroy session {session}"),
-            Self::Expire { session } => write!(f, "session {session} may run out"),
+            Self::Expire { session } => write!(f, "session {session} may expire"),
             Self::Guarded { session, done } => {
-                write!(f, "guarded write of session {session} -> {}", said(done))
+                write!(f, "guarded write of session {session} -> {}", yes_no(done))
             }
             Self::Holder { session, token } => write!(f, "holder -> {}, token {token}", shown(session)),
             Self::Add { element } => write!(f, "add {element}"),
@@ -159,7 +159,7 @@ impl fmt::Display for Op {
     }
 }
 
-/// A value that is read, written, replaced and removed.
+/// A register with read, write, compare-and-set and delete.
 #[derive(Clone, Copy, Debug)]
 pub struct Register;
 
@@ -198,9 +198,8 @@ impl Model for Register {
         }
     }
 
-    /// Values are written once each, so a read of a kept value still follows its write with no other in between; what was
-    /// replaced may be gone, and then a replacement is a write. Nothing is a value as others, but that more than one call
-    /// writes it.
+    /// Each value is written once, so a read of a kept value still directly follows its write. A CAS whose old value is dropped
+    /// becomes a plain write. Absence is treated as a value, except that several calls may write it.
     fn about(&self, op: &Op, kept: &BTreeSet<u64>) -> Option<Op> {
         let keeps = |value: Option<u64>| kept.contains(&subject(value));
         match op {
@@ -211,7 +210,7 @@ impl Model for Register {
             Op::Cas { old, new, .. } if keeps(Some(*new)) => {
                 Some(if keeps(*old) { op.clone() } else { Op::Write { value: *new } })
             }
-            // It has removed a value that is kept; what came instead is not.
+            // Drop a CAS whose new value is not kept, even if its old value is.
             Op::Cas { .. } => None,
             Op::Delete => keeps(None).then_some(Op::Delete),
             _ => None,
@@ -226,7 +225,7 @@ fn subject(value: Option<u64>) -> u64 {
     value.unwrap_or(NOTHING)
 }
 
-/// A lock with fencing tokens, and the sessions that ask for it.
+/// A lock with fencing tokens, and the sessions that contend for it.
 #[derive(Clone, Copy, Debug)]
 pub struct Lock;
 
@@ -262,7 +261,7 @@ impl Model for Lock {
                     }),
                 }
             }
-            // Refused because somebody holds it, or because the session has ended.
+            // An acquire fails if another session holds the lock, or if the session has ended.
             Op::Acquire { session, done: false } => {
                 same(state.holder.is_some_and(|h| h != *session) || state.ended.contains(session))
             }

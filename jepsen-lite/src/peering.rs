@@ -2,7 +2,7 @@
 
 use crate::{
     client::{Client, Done},
-    cluster::{Cluster, PATIENCE, Setup, eventually},
+    cluster::{Cluster, TIMEOUT, Setup, eventually},
     net::Net,
 };
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -16,7 +16,7 @@ use std::{
 
 /// Servers per cluster.
 pub const SERVERS: usize = 3;
-/// Services whose export comes and goes.
+/// Services that are exported and unexported during the run.
 const SERVICES: [&str; 4] = ["api", "cache", "db", "web"];
 /// A service that is registered but never exported.
 const PRIVATE: &str = "private";
@@ -45,7 +45,7 @@ const FAULTS: [Fault; 6] = [
     Fault::IsolateDialerLeader,
 ];
 
-/// One of the two clusters. Each calls the other `other`.
+/// One of the two clusters. Each uses the peer name `other` for its peer.
 struct Side<'a> {
     cluster: &'a Cluster,
     servers: Range<usize>,
@@ -130,7 +130,7 @@ impl Side<'_> {
         self.instances(self.servers.start, names, "consistent")
     }
 
-    /// Checks that each server has imported exactly these instances, and no node without one.
+    /// Checks that each server has imported exactly these instances, and no node without an instance.
     fn check_imports(&self, expected: &BTreeSet<String>) -> Result<()> {
         for server in self.servers.clone() {
             let names = self.get(server, "/v1/catalog/services?peer=other&stale")?;
@@ -229,7 +229,7 @@ fn rounds(
     let [acceptor, dialer] = &sides;
     let mut rng = StdRng::seed_from_u64(cluster.setup().seed);
     // This needs the CA and the server certificates, which follow the first election.
-    eventually(PATIENCE, stop, || {
+    eventually(TIMEOUT, stop, || {
         let token = acceptor.send("POST", "/v1/peering/token", &json!({ "PeerName": "other" }))?;
         let token = &serde_json::from_str::<Value>(&token)?["PeeringToken"];
         dialer.send("POST", "/v1/peering/establish", &json!({ "PeerName": "other", "PeeringToken": token }))
@@ -256,7 +256,7 @@ fn rounds(
         report(format!(
             "{fault:<22} {writes:>5} writes {instances:>3} instances  converged in {seconds:.1} s"
         ));
-        cluster.wait_well(stop)?;
+        cluster.wait_ready(stop)?;
     }
     ensure!(compared > 0, "nothing was ever exported");
     dialer.send("DELETE", "/v1/peering/other", &Value::Null)?;
@@ -282,11 +282,11 @@ pub fn run(
 ) -> Result<Result<()>> {
     let cluster = Cluster::datacenters(setup, SERVERS, "connect { enabled = true }\n")?;
     let net = cluster.net.as_ref().context("peered clusters need network namespaces")?;
-    // The thread enters the clients' namespace for good.
+    // Use a separate thread, since it stays in the clients' namespace.
     let work = || {
         net.enter()?;
         cluster.start_all()?;
-        cluster.wait_well(stop)?;
+        cluster.wait_ready(stop)?;
         let verdict = rounds(&cluster, net, time, stop, report);
         let panics = cluster.panics();
         Ok(if panics.is_empty() { verdict } else { Err(anyhow!(panics.join("\n"))) })

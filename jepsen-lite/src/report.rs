@@ -1,21 +1,21 @@
-//! Results as text: a line a run, and what was broken.
+//! Formats results: one line per run, followed by any violations.
 
 use crate::{
     history::Outcome,
     ops::{Mode, Op},
     run::Outcomes,
-    workload::Broken,
+    workload::Violation,
 };
 use faults::Fault;
 use std::collections::BTreeSet;
 
-/// Head of the table.
+/// The table header.
 pub const HEAD: &str =
-    "workload  nemesis         ops      ok unknown  failed  without writes  well after  verdict";
-/// Harm that is listed after a failure.
-const HARM_MAX: usize = 12;
+    "workload  nemesis         ops      ok unknown  failed  without writes    recovery  verdict";
+/// Maximum number of fault events listed after a failure.
+const EVENTS_MAX: usize = 12;
 
-/// One line, and after a failure what it was.
+/// Formats a run as one table row, followed by the details of any failure.
 pub fn text(o: &Outcomes, fault: Option<Fault>) -> String {
     let mut out = format!(
         "{:<9} {:<11} {:>7} {:>7} {:>7} {:>7}  {:>12.2} s  {:>8.2} s  {}{}",
@@ -30,36 +30,36 @@ pub fn text(o: &Outcomes, fault: Option<Fault>) -> String {
         o.verdict(),
         fault.map(|f| format!(" (fault {f})")).unwrap_or_default()
     );
-    let mut more = |text: &str| out.push_str(&format!("\n  {}", text.trim_end().replace('\n', "\n  ")));
-    o.findings.iter().chain(&o.troubles).for_each(|text| more(text));
-    broken(&o.broken).iter().for_each(|text| more(text));
+    let mut append = |text: &str| out.push_str(&format!("\n  {}", text.trim_end().replace('\n', "\n  ")));
+    o.findings.iter().chain(&o.failures).for_each(|text| append(text));
+    broken(&o.broken).iter().for_each(|text| append(text));
     if !o.passed() {
         let n = o.broken.len();
-        more(&format!("{n} broken promises, {} undecided keys; harm: {}", o.undecided, told(&o.harm)));
+        append(&format!("{n} violations, {} undecided keys; faults: {}", o.undecided, format_events(&o.events)));
     }
     out
 }
 
-/// Broken promises as text: the smallest of each kind says what there is to say.
-pub fn broken(all: &[Broken]) -> Vec<String> {
+/// Formats the smallest violation of each kind.
+pub fn broken(all: &[Violation]) -> Vec<String> {
     let mut small: Vec<_> = all.iter().collect();
     small.sort_by_key(|b| b.calls.len());
-    let mut said = BTreeSet::new();
-    small.retain(|b| said.insert(b.what.split(char::is_numeric).next().unwrap_or_default()));
-    small.into_iter().map(show).collect()
+    let mut seen_kinds = BTreeSet::new();
+    small.retain(|b| seen_kinds.insert(b.what.split(char::is_numeric).next().unwrap_or_default()));
+    small.into_iter().map(format_violation).collect()
 }
 
-fn told(harm: &[(u64, String)]) -> String {
+fn format_events(events: &[(u64, String)]) -> String {
     let one = |(at, what): &(u64, String)| format!("{:.1} s {what}", *at as f64 / 1e6);
-    let mut out: Vec<_> = harm.iter().take(HARM_MAX).map(one).collect();
-    if harm.len() > out.len() {
-        out.push(format!("and {} more", harm.len() - out.len()));
+    let mut out: Vec<_> = events.iter().take(EVENTS_MAX).map(one).collect();
+    if events.len() > out.len() {
+        out.push(format!("and {} more", events.len() - out.len()));
     }
     if out.is_empty() { "none".into() } else { out.join(", ") }
 }
 
-/// Calls as lines for a reader.
-fn show(broken: &Broken) -> String {
+/// Formats a violation, with one line per call.
+fn format_violation(broken: &Violation) -> String {
     let mut out = format!("key {}: {}\n", broken.key, broken.what);
     let shown = broken.calls.len();
     out.push_str(&format!("  {shown} of {} calls show it", broken.of));
@@ -78,7 +78,7 @@ fn show(broken: &Broken) -> String {
         ));
     }
     if broken.calls.iter().any(|c| matches!(c.op, Op::Read { mode: Mode::Stale, .. })) {
-        out.push_str("  (stale reads may be old, but not this)\n");
+        out.push_str("  (staleness does not explain this result)\n");
     }
     out
 }

@@ -1,4 +1,4 @@
-//! Promises that are not linearizability of one object: versions, indexes, stale reads, sets.
+//! Checks of guarantees other than single-object linearizability: versions, indexes, stale reads and sets.
 
 use crate::{
     history::{Call, Outcome},
@@ -6,12 +6,12 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// A broken promise and the calls that show it.
+/// A violation and the calls that demonstrate it.
 #[derive(Clone, Debug)]
 pub struct Finding {
-    /// Which promise.
+    /// A description of the violation.
     pub what: String,
-    /// The calls, in order of start.
+    /// The calls, sorted by start time.
     pub calls: Vec<Call<Op>>,
 }
 
@@ -25,8 +25,7 @@ fn ok(calls: &[Call<Op>]) -> impl Iterator<Item = &Call<Op>> {
     calls.iter().filter(|c| c.outcome == Outcome::Ok)
 }
 
-/// Stale reads and lists show values that somebody had begun to write, never one from the future or from nowhere. `calls` are
-/// those of one key.
+/// Checks that stale reads and lists return only values whose write had already started. `calls` must belong to one key.
 pub fn values_begun(calls: &[Call<Op>]) -> Option<Finding> {
     let mut begun = HashMap::new();
     for call in calls {
@@ -41,10 +40,10 @@ pub fn values_begun(calls: &[Call<Op>]) -> Option<Finding> {
         Op::List { entries, .. } => entries.iter().any(|(_, v)| wrong(v, c.end)),
         _ => false,
     };
-    ok(calls).find(shows).map(|c| finding("a read shows a value that nobody had written yet", &[c]))
+    ok(calls).find(shows).map(|c| finding("a read returned a value that had not been written yet", &[c]))
 }
 
-/// A version has one value and a value one version, whoever reads it and how.
+/// Checks that versions and values map one-to-one across all reads.
 pub fn versions(calls: &[Call<Op>]) -> Option<Finding> {
     let (mut value_of, mut version_of) = (HashMap::new(), HashMap::new());
     for call in ok(calls) {
@@ -61,19 +60,20 @@ pub fn versions(calls: &[Call<Op>]) -> Option<Finding> {
     None
 }
 
-/// Whose answer it is: that of one run of a server, or of all servers for what is linearizable. `None` if that is not known.
-fn answered_by(call: &Call<Op>) -> Option<(Option<usize>, u32)> {
+/// Returns the scope within which a read must be monotonic: one process epoch of a server, or the whole cluster for a linearizable
+/// read. `None` if unknown.
+fn monotonic_scope(call: &Call<Op>) -> Option<(Option<usize>, u32)> {
     let (linear, epoch) = match &call.op {
         Op::Read { mode, epoch, .. } => (*mode == Mode::Linear, *epoch),
-        // A blocked query is answered when its own server knows something new; nobody else is asked then.
+        // A blocking query returns when its own server sees a change, without consulting the others.
         Op::List { after, epoch, .. } => (*after == 0, *epoch),
         _ => return None,
     };
     if linear { Some((None, 0)) } else { epoch.map(|e| (Some(call.server), e)) }
 }
 
-/// The index of a key or prefix never goes back: not in what one server answers by itself, and not on any of them between
-/// linearizable reads. `calls` are those of one key.
+/// Checks that the index of a key or prefix never decreases, either in one server's local reads or across linearizable reads. `calls`
+/// must belong to one key.
 pub fn indexes_grow(calls: &[Call<Op>]) -> Option<Finding> {
     grows(calls, "index", |op| match op {
         Op::Read { index, .. } | Op::List { index, .. } => Some(*index),
@@ -81,8 +81,7 @@ pub fn indexes_grow(calls: &[Call<Op>]) -> Option<Finding> {
     })
 }
 
-/// So does the version (`ModifyIndex`) of a key, as often as it is there: what is made again after a delete has a higher one.
-/// `calls` are those of one key.
+/// Checks that a key's `ModifyIndex` never decreases, even if the key is deleted and recreated. `calls` must belong to one key.
 pub fn versions_grow(calls: &[Call<Op>]) -> Option<Finding> {
     grows(calls, "version (ModifyIndex)", |op| match op {
         Op::Read { value: Some(_), version, .. } => Some(*version),
@@ -90,11 +89,11 @@ pub fn versions_grow(calls: &[Call<Op>]) -> Option<Finding> {
     })
 }
 
-/// A number in answers that never goes back.
+/// Checks that `number` never decreases within the scope of each read.
 fn grows(calls: &[Call<Op>], name: &str, number: fn(&Op) -> Option<u64>) -> Option<Finding> {
     let mut groups = BTreeMap::<_, Vec<(u64, &Call<Op>)>>::new();
     for call in ok(calls) {
-        if let (Some(by), Some(n)) = (answered_by(call), number(&call.op)) {
+        if let (Some(by), Some(n)) = (monotonic_scope(call), number(&call.op)) {
             groups.entry(by).or_default().push((n, call));
         }
     }
@@ -103,20 +102,20 @@ fn grows(calls: &[Call<Op>], name: &str, number: fn(&Op) -> Option<u64>) -> Opti
         let mut ended = group.clone();
         ended.sort_by_key(|(_, c)| c.end);
         let (mut at, mut highest): (usize, Option<(u64, &Call<Op>)>) = (0, None);
-        for (is, call) in group {
+        for (current, call) in group {
             while at < ended.len() && ended[at].1.end < call.start {
                 if highest.is_none_or(|(n, _)| ended[at].0 > n) {
                     highest = Some(ended[at]);
                 }
                 at += 1;
             }
-            if let Some((was, before)) = highest.filter(|(was, _)| is < *was) {
-                let whose = match server {
+            if let Some((previous, before)) = highest.filter(|(previous, _)| current < *previous) {
+                let scope = match server {
                     Some(n) => format!("on server {}", n + 1),
                     None => "between linearizable reads".into(),
                 };
                 return Some(finding(
-                    format!("the {name} went back from {was} to {is} {whose}"),
+                    format!("the {name} went back from {previous} to {current} {scope}"),
                     &[before, call],
                 ));
             }
@@ -125,7 +124,7 @@ fn grows(calls: &[Call<Op>], name: &str, number: fn(&Op) -> Option<u64>) -> Opti
     None
 }
 
-/// Answers of the same index have the same content, so that whoever waits for another index misses nothing.
+/// Checks that responses with the same index have the same content, so that a blocking query misses no change.
 pub fn contents(calls: &[Call<Op>]) -> Option<Finding> {
     let mut of = HashMap::new();
     for call in ok(calls) {
@@ -139,8 +138,7 @@ pub fn contents(calls: &[Call<Op>]) -> Option<Finding> {
     None
 }
 
-/// Elements of a set: what was acknowledged is in every read that began later, what was read once stays, and nothing is there
-/// that nobody added.
+/// Checks a grow-only set: an element that was acknowledged or read appears in every later read, and only added elements appear.
 pub fn set(calls: &[Call<Op>]) -> Option<Finding> {
     let mut added = HashMap::new();
     for call in calls.iter() {
@@ -155,7 +153,7 @@ pub fn set(calls: &[Call<Op>]) -> Option<Finding> {
         })
         .collect();
     reads.sort_by_key(|(c, _)| c.start);
-    // Since when each element has to be there, and by which call.
+    // For each element, the earliest call after which it must be present.
     let mut since: BTreeMap<u64, &Call<Op>> = BTreeMap::new();
     for call in ok(calls) {
         if let Op::Add { element } = &call.op {
@@ -186,19 +184,19 @@ pub fn set(calls: &[Call<Op>]) -> Option<Finding> {
     None
 }
 
-/// A lock whose holder's session was destroyed is given to nobody for `delay` µs. Sessions here never release. `calls` are those of
-/// one key.
+/// Checks that a lock is not acquired for `delay` µs after its holder's session is destroyed. Assumes that sessions never release.
+/// `calls` must belong to one key.
 pub fn lock_delay(calls: &[Call<Op>], delay: u64) -> Option<Finding> {
-    let given = |c: &&Call<Op>| matches!(c.op, Op::Acquire { done: true, .. });
+    let acquired = |c: &&Call<Op>| matches!(c.op, Op::Acquire { done: true, .. });
     for destroyed in ok(calls) {
         let Op::Destroy { session } = destroyed.op else { continue };
         let of = |c: &&Call<Op>| matches!(c.op, Op::Acquire { session: s, .. } if s == session);
-        let Some(held) = ok(calls).filter(given).find(of) else { continue };
+        let Some(held) = ok(calls).filter(acquired).find(of) else { continue };
         let early = |c: &&Call<Op>| !of(c) && c.start > destroyed.end && c.end < destroyed.start + delay;
-        if let Some(early) = ok(calls).filter(given).find(early) {
+        if let Some(early) = ok(calls).filter(acquired).find(early) {
             let (ms, all) = ((early.end - destroyed.start) / 1000, delay / 1000);
             let what = format!(
-                "the lock was given {ms} ms after its holder's session was destroyed, the lock-delay is {all} ms"
+                "the lock was acquired {ms} ms after its holder's session was destroyed, the lock-delay is {all} ms"
             );
             return Some(finding(what, &[held, destroyed, early]));
         }
@@ -263,13 +261,13 @@ mod tests {
         assert!(pair(at(9, Mode::Linear, 0, 0), at(8, Mode::Linear, 5, 1)));
         assert!(pair(at(9, Mode::Stale, 0, 1), at(8, Mode::Stale, 5, 1)));
         assert!(!pair(at(9, Mode::Linear, 0, 0), at(8, Mode::Stale, 5, 1)));
-        // At the same time, in the other order.
+        // Concurrent reads may be ordered either way.
         assert!(!pair(at(9, Mode::Linear, 0, 0), at(8, Mode::Linear, 1, 1)));
         assert!(!pair(at(8, Mode::Linear, 0, 0), at(9, Mode::Linear, 5, 1)));
     }
 
     #[test]
-    fn a_version_goes_back_in_no_run_of_a_server() {
+    fn versions_are_monotonic_within_a_process_epoch() {
         let stale = |value: Option<u64>, version, start, server, epoch| {
             let op = Op::Read { value, version, index: 9, mode: Mode::Stale, epoch: Some(epoch) };
             call(op, start, start + 1, server)
@@ -277,7 +275,7 @@ mod tests {
         let first = stale(Some(1), 8, 0, 0, 1);
         let after = |next| versions_grow(&[first.clone(), next]).is_some();
         assert!(after(stale(Some(2), 7, 5, 0, 1)));
-        // Gone and made again, the other order of two at the same time, another server, another run.
+        // Allowed: a deleted and recreated key, reordered concurrent reads, another server, and another process epoch.
         assert!(!after(stale(None, 0, 5, 0, 1)) && !after(stale(Some(2), 9, 5, 0, 1)));
         assert!(!after(stale(Some(2), 7, 1, 0, 1)));
         assert!(!after(stale(Some(2), 7, 5, 1, 1)) && !after(stale(Some(2), 7, 5, 0, 3)));
@@ -299,12 +297,12 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_rests_after_its_session() {
+    fn lock_delay_follows_a_destroyed_session() {
         let acquire = |session, start| call(Op::Acquire { session, done: true }, start, start + 1, 0);
         let destroy = call(Op::Destroy { session: 1 }, 10, 11, 0);
         let early = |start| lock_delay(&[acquire(1, 0), destroy.clone(), acquire(2, start)], 100).is_some();
         assert!(early(12) && early(50));
-        // At the same time as the end, or late enough.
+        // Allowed: an acquire concurrent with the destroy, or after the lock-delay.
         assert!(!early(11) && !early(109));
         assert!(lock_delay(&[destroy.clone(), acquire(2, 12)], 100).is_none(), "it held nothing");
     }

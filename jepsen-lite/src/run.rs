@@ -1,13 +1,13 @@
-//! One workload under one nemesis, from the first server to the verdict.
+//! Runs one workload under one nemesis, and produces the verdict.
 
 use crate::{
     cluster::{Cluster, MANAGEMENT},
-    exit::Came,
+    exit::Conclusion,
     history::{self, Call, Outcome},
     nemesis::{Attack, Mix},
     ops::Op,
     state,
-    workload::{Broken, Checked, Shared, Worker, Workload},
+    workload::{Violation, Checked, Shared, Worker, Workload},
 };
 use anyhow::Result;
 use std::{
@@ -20,98 +20,98 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Clients of each server. A federation has the same total as one datacenter.
+/// Clients per server. A federation has the same total as one datacenter.
 const CLIENTS: usize = 2;
-/// Time for the last reads of all keys: in any case, and for each of them.
+/// The timeout of the final reads: a base, plus an allowance per key.
 const LAST_READS: Duration = Duration::from_secs(30);
 const LAST_READ: Duration = Duration::from_millis(50);
 
-/// What is common to all runs.
+/// Settings shared by all runs.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// Length of the attack.
     pub time: Duration,
-    /// Seed of all random choices; with the same one the same harm is done in the same order.
+    /// The random seed. The same seed injects the same faults in the same order.
     pub seed: u64,
     /// Query parameter of linearizable reads.
     pub linear: &'static str,
-    /// Say what happens while it happens.
+    /// Log events as they happen.
     pub verbose: bool,
     /// The number of earlier runs on the same cluster.
     pub round: usize,
-    /// Servers whose process no nemesis ends.
+    /// Servers whose process no nemesis terminates.
     pub spared: Vec<usize>,
 }
 
 impl Plan {
-    /// A quiet first run with default reads.
+    /// A plan for a first run, with default reads and no verbose output.
     pub fn new(time: Duration, seed: u64) -> Self {
         Self { time, seed, linear: "", verbose: false, round: 0, spared: Vec::new() }
     }
 }
 
-/// What came of a run.
+/// The results of a run.
 #[derive(Debug)]
 pub struct Outcomes {
     /// Name of the workload.
     pub workload: &'static str,
     /// The nemeses.
     pub nemesis: Mix,
-    /// The number of faults that they injected.
+    /// The number of faults injected.
     pub faults: usize,
-    /// Calls that were answered.
+    /// Calls that got a response.
     pub ok: usize,
     /// Calls of unknown outcome.
     pub unknown: usize,
-    /// Calls that certainly had no effect, or reads without an answer.
+    /// Calls that definitely had no effect, and reads without a response.
     pub failed: usize,
     /// The longest time without an acknowledged write.
     pub gap: Duration,
-    /// From the end of the attack until all servers were well.
+    /// The time from the end of the attack until all servers were healthy.
     pub recovery: Duration,
-    /// Broken promises.
-    pub broken: Vec<Broken>,
-    /// Keys that could not be decided.
+    /// Violations found in the history.
+    pub broken: Vec<Violation>,
+    /// Number of keys on which the checker exceeded its search limit.
     pub undecided: usize,
-    /// What shows without a history that a promise was broken: logs that contradict each other, repeated packets that were taken.
+    /// Violations found outside the history, such as conflicting logs or accepted replays.
     pub findings: Vec<String>,
-    /// What went wrong otherwise: servers that ended, panicked or did not recover, clients that could not work.
-    pub troubles: Vec<String>,
-    /// Whether it was ended early.
+    /// Other failures: servers that exited, panicked or did not recover, and clients that failed.
+    pub failures: Vec<String>,
+    /// Whether the run was interrupted.
     pub interrupted: bool,
-    /// Harm that was done, and when.
-    pub harm: Vec<(u64, String)>,
+    /// The fault events, with their times in µs.
+    pub events: Vec<(u64, String)>,
 }
 
 impl Outcomes {
-    /// Whether nothing is wrong.
+    /// Whether the run passed.
     pub fn passed(&self) -> bool {
-        self.came() == Came::Well
+        self.conclusion() == Conclusion::Passed
     }
 
-    /// What it says about promises.
-    pub fn came(&self) -> Came {
+    /// Classifies the run for the exit code.
+    pub fn conclusion(&self) -> Conclusion {
         match self {
-            o if !o.broken.is_empty() || !o.findings.is_empty() => Came::Broken,
-            o if !o.troubles.is_empty() => Came::Unclear,
-            o if o.interrupted => Came::Interrupted,
-            o if o.undecided > 0 => Came::Unclear,
-            _ => Came::Well,
+            o if !o.broken.is_empty() || !o.findings.is_empty() => Conclusion::Violation,
+            o if !o.failures.is_empty() => Conclusion::Inconclusive,
+            o if o.interrupted => Conclusion::Interrupted,
+            o if o.undecided > 0 => Conclusion::Inconclusive,
+            _ => Conclusion::Passed,
         }
     }
 
-    /// In one word.
+    /// The verdict as one word.
     pub fn verdict(&self) -> &'static str {
-        match self.came() {
-            Came::Well => "ok",
-            Came::Interrupted => "interrupted",
-            Came::Unclear if self.troubles.is_empty() => "undecided",
-            Came::Broken | Came::Unclear | Came::NotHere => "FAILED",
+        match self.conclusion() {
+            Conclusion::Passed => "ok",
+            Conclusion::Interrupted => "interrupted",
+            Conclusion::Inconclusive if self.failures.is_empty() => "undecided",
+            Conclusion::Violation | Conclusion::Inconclusive | Conclusion::Skipped => "FAILED",
         }
     }
 }
 
-/// Stops the clients when it goes, also by a panic: their threads are waited for.
+/// Stops the clients on drop, so that joining their threads does not hang after a panic.
 pub(crate) struct StopOnDrop<'a>(pub(crate) &'a AtomicBool);
 
 impl Drop for StopOnDrop<'_> {
@@ -135,10 +135,10 @@ pub(crate) fn is_write(op: &Op) -> bool {
     )
 }
 
-/// Runs servers that are up under attack.
+/// Runs a workload and an attack against a running cluster.
 ///
 /// # Errors
-/// When the attack or the workload cannot be made; not when something is found.
+/// The attack or the workload cannot be run. Violations are returned in the result.
 pub fn run(
     cluster: &Cluster,
     workload: &dyn Workload,
@@ -156,9 +156,9 @@ pub fn run(
     let clients = CLIENTS * cluster.setup().datacenter_size();
     let end = Instant::now() + plan.time;
     let over = || Instant::now() >= end || interrupted();
-    let harm = parking_lot::Mutex::new(Vec::new());
-    let tell = |what: &str| {
-        harm.lock().push((shared.now(), what.to_owned()));
+    let events = parking_lot::Mutex::new(Vec::new());
+    let log_event = |what: &str| {
+        events.lock().push((shared.now(), what.to_owned()));
         if plan.verbose {
             #[expect(clippy::print_stderr, reason = "asked for on the command line")]
             {
@@ -167,10 +167,10 @@ pub fn run(
         }
     };
     let mut calls: Vec<Call<Op>> = Vec::new();
-    let (mut troubles, mut whole) = (Vec::new(), true);
+    let (mut failures, mut whole) = (Vec::new(), true);
     match progress {
-        Ok(progress) => progress.iter().for_each(|progress| tell(progress)),
-        Err(e) => troubles.push(format!("the progress check failed: {e:#}")),
+        Ok(progress) => progress.iter().for_each(|progress| log_event(progress)),
+        Err(e) => failures.push(format!("the progress check failed: {e:#}")),
     }
     let (attacked, recovery) = thread::scope(|scope| {
         let shared = &shared;
@@ -178,7 +178,7 @@ pub fn run(
         let workers: Vec<_> = (0..clients)
             .map(|id| {
                 scope.spawn(move || {
-                    // In the namespace of the clients.
+                    // Enter the clients' namespace.
                     cluster.net.as_ref().map_or(Ok(()), crate::net::Net::enter)?;
                     let mut worker = Worker::new(shared, id, id % cluster.servers.len(), plan.seed);
                     while !worker.stopped() {
@@ -189,9 +189,9 @@ pub fn run(
                 })
             })
             .collect();
-        let attacked = attack.run(&over, &tell);
-        let recovery = cluster.wait_well(interrupted);
-        // Some calls while all is well.
+        let attacked = attack.run(&over, &log_event);
+        let recovery = cluster.wait_ready(interrupted);
+        // Let the clients make some calls against the healed cluster.
         if attacked.is_ok() && recovery.is_ok() {
             thread::sleep(Duration::from_millis(500));
         }
@@ -199,11 +199,11 @@ pub fn run(
         for (id, worker) in workers.into_iter().enumerate() {
             match worker.join() {
                 Ok(Ok(done)) => calls.extend(done),
-                Ok(Err(e)) => troubles.push(format!("client {id} could not begin: {e:#}")),
+                Ok(Err(e)) => failures.push(format!("client {id} could not begin: {e:#}")),
                 Err(_panic) => {
                     whole = false;
-                    troubles.push(format!(
-                        "client {id} panicked; nothing is checked, what it wrote is not known"
+                    failures.push(format!(
+                        "client {id} panicked; its history is lost, so nothing is checked"
                     ));
                 }
             }
@@ -211,12 +211,12 @@ pub fn run(
         (attacked, recovery)
     });
     if let Err(e) = attacked {
-        troubles.push(format!("the attack failed: {e:#}"));
+        failures.push(format!("the attack failed: {e:#}"));
     }
     let recovery = recovery.unwrap_or_else(|e| {
-        // Nobody waited for it.
+        // An interrupted wait for recovery is not a failure.
         if !interrupted() {
-            troubles.push(format!("{e:#}"));
+            failures.push(format!("{e:#}"));
         }
         Duration::ZERO
     });
@@ -224,34 +224,34 @@ pub fn run(
     let ended = shared.now();
     if !interrupted() {
         if !written {
-            troubles.push("no write was acknowledged".into());
+            failures.push("no write was acknowledged".into());
         }
         if attack.injected() == 0 && mix.kinds().len() > 0 {
-            troubles.push("no harm was done, or there was no time for it".into());
+            failures.push("no fault was injected; the run may be too short".into());
         }
-        // Also when not all servers are well: what the others have may tell why.
+        // Do the final reads even if some servers are unhealthy: the others' data may show why.
         let limit = time_of_last_reads(&calls, cluster.servers.len());
         let until = Instant::now() + limit;
         let over = || Instant::now() > until || interrupted();
         let mut last = Worker::new(&shared, clients, 0, plan.seed);
         last.over = Some(&over);
         workload.finish(&mut last);
-        troubles.extend(unanswered(&last.calls).filter(|_| !interrupted()));
+        failures.extend(unanswered(&last.calls).filter(|_| !interrupted()));
         calls.extend(last.calls);
     }
     let mut findings: Vec<_> =
         attack.finding(&|| interrupted()).into_iter().chain(cluster.contradictions()).collect();
-    if cluster.setup().ours && troubles.is_empty() && !interrupted() {
+    if cluster.setup().ours && failures.is_empty() && !interrupted() {
         for servers in cluster.datacenter_ranges() {
             // An agent without ACLs ignores the token.
             match state::conflict(&Vec::from_iter(&cluster.servers[servers]), MANAGEMENT, interrupted) {
                 Ok(conflict) => findings.extend(conflict),
-                Err(e) => troubles.push(format!("{e:#}")),
+                Err(e) => failures.push(format!("{e:#}")),
             }
         }
     }
-    troubles.extend(attack.troubles());
-    troubles.extend(cluster.panics());
+    failures.extend(attack.failures());
+    failures.extend(cluster.panics());
     if let Some(dir) = keep {
         let file = File::create(dir.join("history.jsonl"))?;
         history::write(&calls, BufWriter::new(file))?;
@@ -273,26 +273,26 @@ pub fn run(
         broken: checked.broken,
         undecided: checked.undecided.len(),
         findings,
-        troubles,
-        // Looked at last: what was ended early is not well, whatever else it is.
+        failures,
+        // Evaluated last, so that an interrupted run never counts as passed.
         interrupted: interrupted(),
-        harm: harm.into_inner(),
+        events: events.into_inner(),
     })
 }
 
-/// Longer when there are more keys to be read from each server.
+/// Returns the timeout of the final reads, which grows with the number of keys and servers.
 pub(crate) fn time_of_last_reads(calls: &[Call<Op>], servers: usize) -> Duration {
     let keys = calls.iter().map(|c| &c.key).collect::<BTreeSet<_>>().len();
     LAST_READS + LAST_READ * u32::try_from(keys * servers).unwrap_or(u32::MAX)
 }
 
-/// Last reads that nobody answered: what they would have shown is not known.
+/// Describes the final reads that got no response, which leave the result inconclusive.
 pub(crate) fn unanswered(last: &[Call<Op>]) -> Option<String> {
     let lost: Vec<_> = last.iter().filter(|c| c.outcome != Outcome::Ok).collect();
     let first = lost.first()?;
     let (n, all) = (lost.len(), last.len());
     Some(format!(
-        "{n} of {all} last reads have no answer; {} on server {}: {}",
+        "{n} of {all} final reads got no response; {} on server {}: {}",
         first.key,
         first.server + 1,
         first.note
@@ -316,25 +316,25 @@ mod tests {
             broken: Vec::new(),
             undecided: 0,
             findings: Vec::new(),
-            troubles: Vec::new(),
+            failures: Vec::new(),
             interrupted: false,
-            harm: Vec::new(),
+            events: Vec::new(),
         }
     }
 
     #[test]
-    fn a_promise_is_broken_by_the_history_or_by_a_finding_alone() {
+    fn only_the_history_or_a_finding_makes_a_violation() {
         let text = || vec!["why".to_owned()];
-        let broken = || vec![Broken { key: "k".into(), what: "why".into(), calls: Vec::new(), of: 0 }];
-        let says = |o: Outcomes| (o.came(), o.verdict());
-        assert_eq!(says(outcomes()), (Came::Well, "ok"));
-        assert_eq!(says(Outcomes { broken: broken(), ..outcomes() }), (Came::Broken, "FAILED"));
-        assert_eq!(says(Outcomes { findings: text(), ..outcomes() }), (Came::Broken, "FAILED"));
-        assert_eq!(says(Outcomes { troubles: text(), ..outcomes() }), (Came::Unclear, "FAILED"));
-        assert_eq!(says(Outcomes { undecided: 1, ..outcomes() }), (Came::Unclear, "undecided"));
+        let broken = || vec![Violation { key: "k".into(), what: "why".into(), calls: Vec::new(), of: 0 }];
+        let classify = |o: Outcomes| (o.conclusion(), o.verdict());
+        assert_eq!(classify(outcomes()), (Conclusion::Passed, "ok"));
+        assert_eq!(classify(Outcomes { broken: broken(), ..outcomes() }), (Conclusion::Violation, "FAILED"));
+        assert_eq!(classify(Outcomes { findings: text(), ..outcomes() }), (Conclusion::Violation, "FAILED"));
+        assert_eq!(classify(Outcomes { failures: text(), ..outcomes() }), (Conclusion::Inconclusive, "FAILED"));
+        assert_eq!(classify(Outcomes { undecided: 1, ..outcomes() }), (Conclusion::Inconclusive, "undecided"));
         let interrupted = || Outcomes { interrupted: true, ..outcomes() };
-        assert_eq!(says(interrupted()), (Came::Interrupted, "interrupted"));
-        assert_eq!(says(Outcomes { broken: broken(), ..interrupted() }), (Came::Broken, "FAILED"));
+        assert_eq!(classify(interrupted()), (Conclusion::Interrupted, "interrupted"));
+        assert_eq!(classify(Outcomes { broken: broken(), ..interrupted() }), (Conclusion::Violation, "FAILED"));
     }
 
     #[test]
@@ -362,15 +362,15 @@ mod tests {
     }
 
     #[test]
-    fn last_reads_without_an_answer_are_told() {
+    fn failed_final_reads_are_reported() {
         let read = |key: &str, outcome| {
             let op = Op::Pair { value: None, copy: None };
             let (key, note) = (key.to_owned(), "out of time".to_owned());
             Call { client: 0, key, op, outcome, start: 0, end: 1, server: 1, note }
         };
         assert_eq!(unanswered(&[read("a", Outcome::Ok)]), None);
-        let told = unanswered(&[read("a", Outcome::Ok), read("b", Outcome::Fail), read("c", Outcome::Fail)]);
-        assert_eq!(told.as_deref(), Some("2 of 3 last reads have no answer; b on server 2: out of time"));
+        let message = unanswered(&[read("a", Outcome::Ok), read("b", Outcome::Fail), read("c", Outcome::Fail)]);
+        assert_eq!(message.as_deref(), Some("2 of 3 final reads got no response; b on server 2: out of time"));
         let keys = |n: usize| (0..n).map(|k| read(&k.to_string(), Outcome::Ok)).collect::<Vec<_>>();
         assert!(time_of_last_reads(&keys(1000), 3) > time_of_last_reads(&keys(10), 3));
     }

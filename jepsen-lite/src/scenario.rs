@@ -6,7 +6,7 @@ mod silent_host;
 
 use crate::{
     client::{Client, Done},
-    cluster::{Cluster, PATIENCE, Server, Setup, eventually},
+    cluster::{Cluster, TIMEOUT, Server, Setup, eventually},
     net::Net,
     state,
 };
@@ -18,14 +18,14 @@ use std::time::Duration;
 const SERVERS: usize = 3;
 const REQUEST: Duration = Duration::from_secs(3);
 const STEP: Duration = Duration::from_millis(100);
-/// Requests without a leader fail soon, and a server that is away for a while stays a voter.
+/// Settings that make requests fail fast without a leader, and keep an absent server as a voter.
 const SETTINGS: &str =
     "performance { rpc_hold_timeout = \"1s\" }\nautopilot { cleanup_dead_servers = false }\n";
 
 /// The violation that a scenario found, if any.
 pub type Verdict = Option<String>;
 
-/// A situation and its checks.
+/// A scripted test and its checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum Scenario {
     /// A second cluster has the same datacenter name and gossip key, takes over addresses, and is joined explicitly.
@@ -36,7 +36,7 @@ pub enum Scenario {
     SilentHost,
 }
 
-/// What the steps of a scenario work with.
+/// The context shared by the steps of a scenario.
 struct Stage<'a> {
     cluster: &'a Cluster,
     net: &'a Net,
@@ -46,10 +46,10 @@ struct Stage<'a> {
 }
 
 impl Scenario {
-    /// All of them.
+    /// All scenarios.
     pub const ALL: [Self; 3] = [Self::Neighbor, Self::EmptyRestart, Self::SilentHost];
 
-    /// Its name on the command line.
+    /// The name on the command line.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Neighbor => "neighbor",
@@ -58,10 +58,10 @@ impl Scenario {
         }
     }
 
-    /// Runs it in network namespaces. It chooses the numbers of agents itself, and observes each state that must persist for `observe`.
+    /// Runs the scenario in network namespaces, with its own agent counts. Each state that must persist is observed for `observe`.
     ///
     /// # Errors
-    /// The situation could not be created, which says nothing about the guarantees.
+    /// The scenario could not be set up. This is not a violation.
     pub fn run(self, setup: &Setup, observe: Duration, stop: &(dyn Fn() -> bool + Sync)) -> Result<Verdict> {
         let (servers, clients) = match self {
             Self::Neighbor => (2 * SERVERS, 1),
@@ -71,11 +71,11 @@ impl Scenario {
         let setup = Setup { servers, clients, spaces: true, raft_multiplier: 2, ..setup.clone() };
         let cluster = Cluster::neighbors(&setup, SERVERS, SETTINGS)?;
         let net = cluster.net.as_ref().context("scenarios need network namespaces")?;
-        // The thread enters the clients' namespace for good.
+        // Use a separate thread, since it stays in the clients' namespace.
         let work = || {
             net.enter()?;
             cluster.start_all()?;
-            cluster.wait_well(stop)?;
+            cluster.wait_ready(stop)?;
             let stage = Stage { cluster: &cluster, net, observe, stop };
             (0..servers).step_by(SERVERS).try_for_each(|first| stage.wait_voters(first))?;
             let verdict = match self {
@@ -110,7 +110,7 @@ impl Stage<'_> {
     }
 
     fn wait<T>(&self, step: impl FnMut() -> Result<T>) -> Result<T> {
-        eventually(PATIENCE, self.stop, step)
+        eventually(TIMEOUT, self.stop, step)
     }
 
     /// Waits until the cluster of server `n` has all its voters.

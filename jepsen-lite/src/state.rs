@@ -2,7 +2,7 @@
 
 use crate::{
     client::{Client, Reply},
-    cluster::{Cluster, PATIENCE, Server},
+    cluster::{Cluster, TIMEOUT, Server},
 };
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use flate2::read::GzDecoder;
@@ -14,7 +14,7 @@ use std::{
 
 const LIMIT: Duration = Duration::from_secs(30);
 const STEP: Duration = Duration::from_millis(50);
-/// Hexadecimal digits of a checksum.
+/// The length of a checksum in hex digits.
 const SUM: usize = 64;
 
 /// The checksums that the servers of one cluster had, by index.
@@ -30,11 +30,11 @@ impl Checksums {
     }
 }
 
-/// Samples the servers until all are at one index, and returns a conflict if two had different states at the same index. Servers write
-/// a little by themselves, so not every moment will do.
+/// Samples the servers until all are at one index, and returns a conflict if two had different states at the same index. Background
+/// writes can make several samples necessary.
 ///
 /// # Errors
-/// They do not reach the same index.
+/// The servers do not reach the same index.
 pub(crate) fn conflict(servers: &[&Server], token: &str, stop: &dyn Fn() -> bool) -> Result<Option<String>> {
     let (begin, mut seen) = (Instant::now(), Checksums::default());
     loop {
@@ -53,7 +53,7 @@ pub(crate) fn conflict(servers: &[&Server], token: &str, stop: &dyn Fn() -> bool
         if indexes.as_ref().is_ok_and(|all| all.len() == 1) {
             return Ok(None);
         }
-        if begin.elapsed() > PATIENCE || stop() {
+        if begin.elapsed() > TIMEOUT || stop() {
             bail!("the servers do not reach the same index: {:?}", indexes?);
         }
         std::thread::sleep(STEP);
@@ -69,11 +69,11 @@ pub(crate) fn wait_same(cluster: &Cluster) -> Result<()> {
     conflict(&servers, "", &|| false)?.map_or(Ok(()), |conflict| Err(anyhow!(conflict)))
 }
 
-/// The index and checksum of the state that a server holds itself.
+/// Returns the index and checksum of a server's local state.
 fn sum(client: &mut Client, token: &str) -> Result<(u64, String)> {
     let path = format!("/v1/snapshot?stale{}{token}", if token.is_empty() { "" } else { "&token=" });
     match client.send("GET", &path, "") {
-        Reply::Answer { status: 200, index, body, .. } if index > 0 => Ok((index, sum_in(&body)?)),
+        Reply::Response { status: 200, index, body, .. } if index > 0 => Ok((index, sum_in(&body)?)),
         other => bail!("no snapshot: {:.200}", format!("{:?}", other.read())),
     }
 }
@@ -81,7 +81,7 @@ fn sum(client: &mut Client, token: &str) -> Result<(u64, String)> {
 /// The checksum that an archive lists for its state.
 fn sum_in(archive: &[u8]) -> Result<String> {
     let mut bytes = Vec::new();
-    GzDecoder::new(archive).read_to_end(&mut bytes).context("the archive is not whole")?;
+    GzDecoder::new(archive).read_to_end(&mut bytes).context("the archive is incomplete")?;
     let line = b"  state.bin\n";
     let at = bytes.windows(line.len()).rposition(|w| w == line).context("the archive lists no state")?;
     ensure!(at >= SUM, "the archive lists no checksum");

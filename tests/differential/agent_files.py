@@ -38,7 +38,7 @@ LEFT_OUT = re.compile(
     r"|(.*\.)?(destination_)?(namespace|partition)$|service\.ports|.*local_service_ports|.*destination_port|service\.proxy\.expose\.port"
     r"|enable_syslog|enable_(local_)?script_checks|check\.(docker_container_id|os_service)"
 )
-# With these, an agent does not answer at the usual address, or only after it has reached a server or been admitted to its own pool.
+# With these keys, an agent does not respond at the usual address, or only after reaching a server or joining its own pool.
 NOT_STARTED = re.compile(
     r"client_addr|addresses\.http$|ports\.http$|auto_config\.enabled|auto_encrypt\.tls|acl\.tokens\.agent_recovery|serf_.an_allowed_cidrs"
 )
@@ -87,7 +87,7 @@ VALUES: dict[str, list[Json]] = {
     ],
 }
 WRONG_TYPES: list[Json] = ["true", "1", 1, 1.5, True, [1]]
-# What a file needs beside a key with this prefix.
+# Extra settings that a key with the given prefix requires.
 CONTEXT: dict[str, Json] = {
     "service.proxy.upstreams.": {
         "service.proxy.upstreams.destination_name": "db",
@@ -107,7 +107,7 @@ CONTEXT: dict[str, Json] = {
 }
 LISTS_OF_BLOCKS = ("upstreams", "paths", "add_headers")
 SIDECAR = "service.connect.sidecar_service."
-# The secrets in `DebugConfig`, with the keys that set them. The first key that a file has decides. `BASE` sets the recovery token.
+# The secrets in `DebugConfig`, with the keys that set them. The first key present wins. `BASE` sets the recovery token.
 SECRETS = {
     ".ACLInitialManagementToken": ["acl.tokens.initial_management"],
     ".ACLTokens.ACLAgentToken": ["acl.tokens.agent"],
@@ -129,7 +129,7 @@ SECRETS = {
         "ui_config.metrics_proxy.add_headers.value"
     ],
 }
-# Settings that have shown a difference. They are not kept as seeds, because a new key changes the file of every seed.
+# Settings that once exposed a difference. They are stored literally, because a new key changes what every seed generates.
 REGRESSIONS: list[dict[str, Json]] = [
     dict.fromkeys(chain(*SECRETS.values()), "AAECAwQFBgcICQoLDA0ODw==")
     | {"service.name": "web", "service.port": 80, "check.name": "c", "check.ttl": "1h"},
@@ -165,14 +165,14 @@ REGRESSIONS: list[dict[str, Json]] = [
 
 
 class File(NamedTuple):
-    """`settings` has the values of the text by dotted key."""
+    """A generated configuration file. `settings` holds its values by dotted key."""
 
     name: str
     text: str
     settings: dict[str, Json]
 
     def remark(self, place: str) -> str:
-        """What a rule in `known.txt` must know of this file to accept a difference at `place`."""
+        """Describes this file for the rules in `known.txt` that may accept a difference at `place`."""
         if place in SECRETS and not next(
             (self.settings[key] for key in SECRETS[place] if key in self.settings), ""
         ):
@@ -278,7 +278,7 @@ def registered(agent: Connection) -> Json:
 def values_of(
     binary: Path, directory: Path, arguments: list[str], file: File
 ) -> Answer:
-    """Starts an agent. The status is `exits` if it ends instead of answering."""
+    """Starts an agent. The status is `exits` if the agent exits instead of responding."""
     agent, answer = Connection("n1", "127.0.0.1"), Answer("exits", None)
 
     def has_answered_or_ended() -> bool:
@@ -362,7 +362,7 @@ def compare(file: File, praetor: Answer, consul: Answer) -> Iterator[Finding]:
         for place, ours, theirs in differences(
             praetor.body.get(part, ABSENT), expected
         ):
-            # Praetor has settings of its own.
+            # Ignore `DebugConfig` settings that only Praetor has.
             if theirs != ABSENT or part != "DebugConfig":
                 yield Finding(
                     f"{part}: {file.remark(place)}{place}",

@@ -18,7 +18,7 @@ from steps import AGENTS, Json
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-# Times, hashes, indexes and the text of errors.
+# Fields that vary between runs: times, hashes, indexes and error texts.
 VOLATILE = {"CreateTime", "ExpirationTime", "CreatedAt", "UpdatedAt", "LegacyCreateTime", "LegacyUpdateTime", "LastContact"}
 VOLATILE |= {"Hash", "ContentHash", "CustomizationHash", "CreateIndex", "ModifyIndex", "Index", "What"}
 # Consul writes the status of these kinds in the background.
@@ -29,7 +29,7 @@ NOT_STORED = "(not stored)"
 
 
 class Answer(NamedTuple):
-    """The status is that of HTTP, or the response code of DNS. `text` explains an error, and is not compared."""
+    """A response. The status is the HTTP status or DNS response code. `text` explains an error, and is not compared."""
 
     status: int | str
     body: Json
@@ -39,7 +39,7 @@ class Answer(NamedTuple):
 
 
 def comparable(value: Json) -> Json:
-    """Drops what depends on the run, and sorts what Consul takes from a map. Of a record's indexes, it keeps whether they are equal."""
+    """Drops run-dependent values, sorts lists that Consul builds from maps, and reduces a record's indexes to whether they are equal."""
     if isinstance(value, list):
         return [comparable(item) for item in value]
     if not isinstance(value, dict):
@@ -102,7 +102,7 @@ def of_dns(response: dns.message.Message, rename: Callable[[str], str]) -> Answe
 
     def records(section: Json) -> list[str]:
         lines = [f"{rrset.name} SOA" if rrset.rdtype == dns.rdatatype.SOA else rrset.to_text() for rrset in section]
-        # By the last fields first, so that the weight of an SRV record does not move it.
+        # Sort by the last fields first, so that an SRV record's weight does not affect the order.
         return sorted(rename("\n".join(lines)).splitlines(), key=lambda line: line.split()[::-1])
 
     sections = {"Answer": response.answer, "Authority": response.authority, "Additional": response.additional}
@@ -117,7 +117,7 @@ class Difference(NamedTuple):
 
 
 def identity(row: Json) -> str | None:
-    """What tells a check, an instance or a gateway's service from the others in its list."""
+    """The key that identifies a check, an instance or a gateway's service within its list."""
     for paths in IDENTITIES:
         with contextlib.suppress(KeyError, TypeError):
             return json.dumps([reduce(getitem, path.split("."), row) for path in paths])
@@ -130,7 +130,7 @@ def by_identity(rows: list[Json]) -> dict[str | None, Json] | None:
 
 
 def list_differences(praetor: list[Json], consul: list[Json], place: str) -> Iterator[Difference]:
-    """Rows are paired by their identity if they have one, so that a rule for a missing row or for the order hides nothing about the others."""
+    """Pairs rows by identity where possible, so that accepting a missing row or another order hides no difference in other rows."""
     ours, theirs = by_identity(praetor), by_identity(consul)
     pairs = []
     if len(praetor) != len(consul):
@@ -152,7 +152,7 @@ def list_differences(praetor: list[Json], consul: list[Json], place: str) -> Ite
 
 
 def differences(praetor: Json, consul: Json, place: str = "") -> Iterator[Difference]:
-    """Every place where two bodies differ. The keys of a map of names are compared as a set, and are `*` in a place."""
+    """Yields each path at which two bodies differ. The keys of a map of names are compared as a set, and appear as `*` in paths."""
     if praetor == consul:
         return
     if isinstance(praetor, dict) and isinstance(consul, dict):

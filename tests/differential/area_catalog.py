@@ -128,7 +128,7 @@ def session_create(r: Dice) -> Step:
         | r.some(0.05, Checks=r.few(CHECKS))
     )
     if r.chance(0.1):
-        # Only the node of an agent has the default check.
+        # Only an agent's node has the default session check, `serfHealth`.
         body = {"Node": r.one(SERVER, *NODES), "LockDelay": "0s"} | r.some(0.7, Checks=r.few([*CHECKS, "serfHealth"]))
     return write("session create", "PUT", "session/create", body)
 

@@ -166,7 +166,7 @@ def entry_step(r: Dice, entry: Json) -> Step:
     """Writes, deletes or reads the entry."""
     kind = entry["Kind"]
     path = f"config/{kind}/{entry.get('Name', 'mesh')}"
-    # Consul writes the status of these in the background, which changes their index at any time.
+    # Consul writes the status of these kinds in the background, which can change their index at any time.
     stable = kind not in ("api-gateway", "http-route", "tcp-route")
     return r.weighted(
         (10, write("write " + kind, "PUT", "config", entry)),

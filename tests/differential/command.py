@@ -1,4 +1,4 @@
-"""What the scripts share: their flags, their isolation and their recordings."""
+"""Code shared by the scripts: flags, isolation and recordings."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def parser(description: str | None, default_seeds: range, *, with_consul: bool) 
 
 
 def parse(flags: argparse.ArgumentParser) -> argparse.Namespace:
-    """Also runs the script again in namespaces of its own: it has no route out, and no process outlives it."""
+    """Parses the flags, and re-executes the script in new namespaces, so it has no external route and no process outlives it."""
     parsed = flags.parse_args()
     if getattr(parsed, "record", False) and not parsed.consul:
         flags.error("--record needs Consul")

@@ -82,7 +82,7 @@ class Connection:
 
 
 def configuration(name: str, address: str, server: str) -> Json:
-    # Without ACL caches, a change takes effect on the client agent at once.
+    # Disable the ACL caches, so that a change takes effect on the client agent immediately.
     caches = dict.fromkeys(("token_ttl", "role_ttl", "policy_ttl"), "1ns")
     tokens = {"agent": MANAGEMENT_TOKEN} | ({"initial_management": MANAGEMENT_TOKEN} if name == SERVER else {})
     return {
@@ -150,7 +150,7 @@ class Datacenter:
                     agent.require("PUT", f"/v1/agent/{kind}/deregister/{min(left)}{query}")
 
     def reset(self) -> None:
-        """Returns to the state of the first call."""
+        """Restores the state that the datacenter had at the first call of this method."""
         self.empty_agents()
         server = self.agents[SERVER]
         self.empty = self.empty or server.require("GET", "/v1/snapshot").encode("latin-1")

@@ -78,7 +78,7 @@ def the_service_may_have_left_the_mesh(steps: list[Step]) -> bool:
 
 
 def a_mesh_instance_was_registered_again_after_a_deregistration(steps: list[Step]) -> bool:
-    """Consul may have released its virtual IP in between."""
+    """Consul may have released the service's virtual IP between the two registrations."""
 
     def in_mesh(part: list[Step]) -> set[str]:
         return {json.dumps([node, service], sort_keys=True) for node, service, _ in registered(part) if service and {"Proxy", "Connect"} & service.keys()}
@@ -198,7 +198,7 @@ def the_splits_have_headers(steps: list[Step]) -> bool:
     return "RequestHeaders" in (steps[-1].body or "")
 
 
-# What `# Only after:` can name in `known.txt`. A condition gets the steps, and the named groups of its rule.
+# The conditions for `# Only after:` in `known.txt`. Each receives the steps and the named groups of its rule.
 CONDITIONS: dict[str, Callable[..., bool]] = {
     "a service with checks changed": a_service_with_checks_changed,
     "a gateway had a wildcard": a_gateway_had_a_wildcard,
@@ -266,7 +266,7 @@ def writes_beside_an_intention_with_an_id(step: Step, earlier: list[Step]) -> bo
     return pair is not None and not step.is_read and any(body["DestinationName"] == pair[1] for body in bodies(earlier, "intention create"))
 
 
-# Requests after which the two states would differ in too many ways for a rule, by their row in the compatibility page.
+# Skipped requests, by their row in the compatibility page. They would make the states diverge too much for a rule.
 LEFT_OUT: dict[str, Callable[[Step, list[Step]], bool]] = {
     "`Checks` of a session": has_checks_but_no_node_checks,
     "`${name.suffix}` in a query template": takes_a_suffix_in_another_case,

@@ -1,4 +1,4 @@
-"""Episodes: the steps that a seed gives in an area. Each starts from an empty state, and ends by reading the state back."""
+"""Episodes: the steps generated from a seed for one area. Each starts from an empty state, and ends by reading the state back."""
 
 from __future__ import annotations
 
@@ -44,9 +44,9 @@ AREAS = {
     "intentions": Area(area_entries.intentions, area_entries.STATE),
     "acl-objects": Area(area_acl.objects, area_acl.STATE),
 }
-# This area runs any of the others with tokens.
+# The area that runs the steps of any other area with restricted tokens.
 RULES = "acl-rules"
-# This one has fixed episodes, whatever the seeds.
+# The area with fixed episodes, which ignores the seeds.
 REGRESSIONS = "regressions"
 NAMES = [*AREAS, RULES, REGRESSIONS]
 
@@ -62,7 +62,7 @@ def generate(name: str, seed: int) -> Episode:
     area = AREAS[r.choice(list(AREAS)) if name == RULES else name]
     steps = [area.step(r) for _ in range(LENGTH)]
     if name == RULES:
-        # The first steps keep the management token, so that there is something to deny.
+        # The first steps use the management token, to create data to which access can be denied.
         first = LENGTH // 4
         # Only one token is used: see "Tokens with several policies" in the compatibility page.
         steps[first:] = [step._replace(token=r.weighted((4, area_acl.SECRETS[0]), (1, ""))) for step in steps[first:]]

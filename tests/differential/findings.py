@@ -21,7 +21,7 @@ COMPATIBILITY = Path(__file__).parents[2] / "docs/reference/compatibility.md"
 
 
 class Finding(NamedTuple):
-    """`heading` is the same for findings of one kind. `steps` repeat it, and the last one shows it."""
+    """A difference. Findings of one kind share a `heading`. `steps` reproduce it, and the last step shows it."""
 
     heading: str
     praetor: str
@@ -30,7 +30,7 @@ class Finding(NamedTuple):
 
     @property
     def kind(self) -> str:
-        """Errors are of one kind if they begin with the same words."""
+        """The key that groups findings: the heading, plus the first words of any error."""
         error = re.sub(r'rpc error making call: |"[^"]*"|\'[^\']*\'|[\W\d]', "", self.praetor + self.consul) if ": status " in self.heading else ""
         return re.sub(r"^txn [^:]*", "txn", self.heading).replace(" with a token", "") + error[:30]
 
@@ -52,7 +52,7 @@ def is_submitted_object(answer: Answer) -> bool:
 
 
 def blame(step: Step, praetor: Answer, consul: Answer) -> Step:
-    """Labels a transaction with only the first operation whose error differs, so that no rule for another one accepts it."""
+    """Labels a transaction with only the first operation whose error differs, so that rules for other operations do not match."""
     if not (step.label.startswith("txn ") and isinstance(praetor.body, dict) and isinstance(consul.body, dict)):
         return step
     # A denial ends the transaction before any operation can fail otherwise.
@@ -62,7 +62,7 @@ def blame(step: Step, praetor: Answer, consul: Answer) -> Step:
 
 
 def compare(steps: list[Step], praetor: Answer, consul: Answer) -> Iterator[Finding]:
-    """The differences between the answers to the last step."""
+    """The differences between the responses to the last step."""
     request = label(blame(steps[-1], praetor, consul))
     if praetor.status != consul.status:
         yield Finding(f"{request}: status {praetor.status}, Consul {consul.status}", praetor.text, consul.text, steps)

@@ -28,7 +28,7 @@ WRITING_AREAS = ["kv", "catalog", "queries", "agent", "chains", "gateways", "int
 
 
 class Right(NamedTuple):
-    """Write access to one name. What belongs to no namespace or partition is in `default`."""
+    """Write access to one name. Resources without a namespace or partition use `default`."""
 
     resource: str
     name: str = ""
@@ -48,7 +48,7 @@ def generate_rights(r: Dice) -> set[Right]:
 
 
 def policy(rights: set[Right]) -> str:
-    """Rules that grant these rights, and reading."""
+    """ACL rules that grant these rights, plus read access."""
 
     def rules(resources: list[str], partition: str = "default", namespace: str = "default") -> Iterator[str]:
         for resource in resources:
@@ -114,7 +114,7 @@ def rows(agent: Connection) -> Iterator[tuple[Row, Json]]:
 
 
 def state_of(agent: Connection) -> State:
-    """Without indexes, and without what follows from config entries: statuses and virtual IPs."""
+    """Strips indexes and the values derived from config entries: statuses and virtual IPs."""
 
     def stored(row: Row, record: Json) -> Json:
         fields = {name: value for name, value in record.items() if name != "ModifyIndex" and (name != "Status" or row.table == "check")}
@@ -127,7 +127,7 @@ def state_of(agent: Connection) -> State:
 
 
 def needs(row: Row, record: Json) -> set[Right]:
-    """The rights to write one version of a record. No token has the right `acl`, or that to the intentions of `*`."""
+    """The rights needed to write one version of a record. No token has the `acl` right, or the right to intentions of `*`."""
 
     def right(resource: str, name: str) -> Right:
         return Right(resource, name, row.partition, row.namespace)
@@ -150,7 +150,7 @@ def needs(row: Row, record: Json) -> set[Right]:
 
 
 def is_allowed(row: Row, before: State, after: State, rights: set[Right]) -> bool:
-    """Whether the token may make this change, or it follows from another change, which is checked on its own."""
+    """Whether the token may make this change, or it is a side effect of another change that is checked separately."""
     old, new = before.get(row), after.get(row)
     if all(needs(row, record) <= rights for record in (old, new) if record):
         return True
@@ -162,14 +162,14 @@ def is_allowed(row: Row, before: State, after: State, rights: set[Right]) -> boo
         return False
     if row.table == "session":
         return any(other.table in ("node", "check") and (other.partition, other.node) == (row.partition, row.node) for other in changed)
-    # Removing a proxy needs no right to its destination, and the right to a node allows removing what is on it.
+    # Removing a proxy needs no right to its destination, and the right to a node allows removing its services and checks.
     if old and row.table == "service" and Right("service", old["Service"], row.partition, row.namespace) in rights:
         return True
     return row.table in ("service", "check") and Right("node", row.node, row.partition) in rights
 
 
 def in_tenancy(r: Dice, step: Step) -> Step:
-    """Names a namespace and a partition in the query, and sometimes others in any object of the body."""
+    """Sets a namespace and a partition in the query string, and sometimes different ones in objects of the body."""
 
     def scatter(value: Json) -> Json:
         if isinstance(value, list):
@@ -197,14 +197,14 @@ def prepare(server: Connection, rights: set[Right]) -> None:
 
 
 def episode(datacenter: Datacenter, area: str, seed: int, changes: Counter[str]) -> bool:
-    """Prints the first change that the token may not make. Counts those that it may, by table."""
+    """Prints the first unauthorized change, and counts the authorized changes by table."""
     r = Dice(f"permissions {area} {seed}")
-    # The player's reset empties only the default namespace of the agents, which is all that Consul has.
+    # The player's reset empties only the agents' default namespace, since Consul has no others.
     datacenter.empty_agents("?ns=shop")
     rights, player = generate_rights(r), Player(datacenter, CLIENT if seed % 2 else SERVER)
     prepare(datacenter.agents[SERVER], rights)
     writes = [in_tenancy(r, step) for step in (AREAS[area].step(r) for _ in range(2 * LENGTH)) if not step.is_read]
-    # The management token writes first, so that there is something to damage. It must not change the token itself.
+    # The management token first creates data for the tested token to modify. These writes must not change that token.
     setup = [step for step in writes[: len(writes) // 2] if area != "acl-objects" or "token" not in step.label]
     for step in setup:
         player.play(step)

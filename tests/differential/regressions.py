@@ -1,4 +1,4 @@
-"""Shrunk episodes that showed a fault, and that a few seeds are unlikely to repeat."""
+"""Minimized episodes that exposed a bug, and that a few seeds are unlikely to reproduce."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sends generated requests to Praetor and compares its answers with Consul's. See README.md."""
+"""Sends generated requests to Praetor and compares its responses with Consul's. See README.md."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ if TYPE_CHECKING:
     from argparse import Namespace
     from collections.abc import Iterable, Iterator
 
-# A seed, its episode, and Consul's answers.
+# A seed, its episode, and Consul's responses.
 Case = tuple[int, Episode, "Iterable[Answer]"]
 
 
 def answers_of(consul: Datacenter, episode: Episode) -> Iterator[Answer]:
-    """Ends early if the server has panicked, because its client agent would hold each further request."""
+    """Stops early if the server has panicked, because each further request would block on the client agent."""
     player = Player(consul, episode.agent)
     return (player.play(step) for step in takewhile(lambda _: not consul.has_panicked(), episode.steps))
 
@@ -48,7 +48,7 @@ def findings_of(praetor: Datacenter, episode: Episode, expected: Iterable[Answer
 
 
 def shrink(praetor: Datacenter, consul: Datacenter, agent: str, finding: Finding) -> Finding:
-    """Drops ever smaller runs of steps while the last one gives the same finding."""
+    """Shrinks an episode by dropping ever smaller ranges of steps, as long as the last step gives the same finding."""
 
     def attempt(steps: list[Step]) -> Finding | None:
         episode = Episode(agent, [*steps, finding.steps[-1]])

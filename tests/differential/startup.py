@@ -28,7 +28,7 @@ SECONDARY: Json = FEDERATION | TLS | {"primary_datacenter": "dc0"}
 SOCKET: Json = {"addresses.http": "unix://data/http.sock"}
 SERVICE: Json = {"service.name": "web", "service.port": 80}
 CHECK: Json = {"check.name": "c", "check.ttl": "1h"}
-# Each way in which startup fails, and similar files with which it does not, by the verdict that `validate` must give.
+# Files for each kind of startup failure, and similar files that start, keyed by the expected verdict of `validate`.
 CHOSEN: dict[str, list[Json]] = {
     "invalid": [
         {"log_level": "verbose"},
@@ -80,7 +80,7 @@ CHOSEN: dict[str, list[Json]] = {
         SECONDARY | SERVICE | CHECK | {"check.service_id": "web"},
     ],
 }
-# With these, an agent waits for a server or a daemon, looks up names, or does not log that it runs.
+# With these keys, an agent waits for a server or a daemon, looks up names, or does not log its startup.
 # For a wrong CA provider, `validate` fails although an agent starts.
 LEFT_OUT = re.compile(
     r"auto_config|enable_syslog|log_level|recursors|(retry|start)_join|primary_gateways$|telemetry\..*_addr"
@@ -111,7 +111,7 @@ def prepare(praetor: Path, directory: Path) -> None:
 
 
 def mutate(seed: int) -> Json:
-    """Chosen settings, of which one is dropped or changed, or to which one is added."""
+    """Mutates a file from `CHOSEN` by dropping, changing or adding one setting."""
     r = Dice(f"startup {seed}")
     settings = r.choice(CHOSEN["valid"]) | r.choice(CHOSEN[r.choice(list(CHOSEN))])
     key = r.choice(list(r.one(settings, keys())))
@@ -170,7 +170,7 @@ def main() -> bool:
                 verdict, messages = validate(flags.praetor, directory, ["base.json", file.name])
                 failure = startup_failure(flags.praetor, directory, ["base.json", file.name])
             counts[verdict] += 1
-            # An agent may do without something that it misses on the host.
+            # An agent may start even though a resource is missing on the host.
             agrees = (verdict == "valid") == (failure is None) or (verdict, expected) == ("host", None)
             if not agrees or expected not in {None, verdict}:
                 counts["wrong"] += 1

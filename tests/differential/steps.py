@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 Json = Any
 T = TypeVar("T")
 
-# The letter that stands for the IDs which a step with this label creates.
+# The placeholder letter for the IDs that a step creates, by the step's label.
 CREATES = {
     "session create": "S",
     "query create": "Q",
@@ -39,7 +39,7 @@ TAGS = ["x", "y", "X"]
 
 
 def fixed_id(n: int) -> str:
-    """A UUID that comparisons can tell from a generated one."""
+    """A fixed UUID that comparisons can distinguish from a generated one."""
     return f"{n:08x}-0000-4000-8000-000000000000"
 
 
@@ -91,11 +91,11 @@ class Dice(Random):
         return self.choices([option for _, option in options], [weight for weight, _ in options])[0]
 
     def few(self, pool: Sequence[T], most: int = 2) -> list[T]:
-        """At least one element, in random order."""
+        """Returns a non-empty random subset, in random order."""
         return self.sample(pool, self.randint(1, min(most, len(pool))))
 
     def some(self, probability: float, /, **fields: Json) -> dict[str, Json]:
-        """Each field with this probability."""
+        """Includes each field with the given probability."""
         return {name: value for name, value in fields.items() if self.chance(probability)}
 
     def options(self, path: str, /, **options: str) -> str:

@@ -32,7 +32,7 @@ class Watcher:
         self.path, self.index, self.body = "", 0, None
 
     def check(self) -> str | None:
-        """Reads again after a write. Returns what is wrong."""
+        """Reads again after a write, and returns any violation."""
         response = self.player.send(self.step)
         path, answer = self.player.fill(self.step.path), self.player.read(self.step, response)
         index, problem = response.change_index, None

@@ -65,7 +65,7 @@ def controller_pods(release: Release) -> list[Json]:
 
 
 def admission_latencies(release: Release, owners: list[Json]) -> list[float]:
-    """The sorted milliseconds of reviews sent one after another to the webhook, on one TLS connection."""
+    """Sorted latencies in ms of sequential admission reviews on one TLS connection to the webhook."""
     name = f"{release.full_name}-connect-injector"
     bundle = release.cluster.get("default", "mutatingwebhookconfiguration", name)["webhooks"][0]["clientConfig"]["caBundle"]
     tls = ssl.create_default_context(cadata=base64.b64decode(bundle).decode())
@@ -92,7 +92,7 @@ def admission_latencies(release: Release, owners: list[Json]) -> list[float]:
 
 
 def lookup_latencies(api: Kubernetes) -> list[float]:
-    """The sorted milliseconds that the API server takes for the two uncached reads of an admission, one after the other."""
+    """Sorted latencies in ms of the two sequential, uncached API server reads that an admission needs."""
     latencies = []
     for _ in range(ADMISSIONS):
         began = time.perf_counter()
@@ -103,7 +103,7 @@ def lookup_latencies(api: Kubernetes) -> list[float]:
 
 
 def plain_pod() -> Json:
-    """A pod that the webhook leaves alone."""
+    """A pod that the webhook does not inject."""
     plain = pod("plain", "app-0", "none")
     plain["metadata"]["annotations"] = {}
     return plain
@@ -146,7 +146,7 @@ def measure(release: Release, pods: int) -> dict[str, str]:
         def start(number: int) -> None:
             api.send("PATCH", f"pods/pod-{number}/status", status(number))
 
-        # The API server updates pods more slowly than the controller registers them, so they become ready while it is down.
+        # Pods become ready while the controller is down, since the API server's update rate would otherwise limit the measurement.
         for_each(range(1000), create)
         scale(0)
         for_each(range(1000), start)
@@ -166,7 +166,7 @@ def measure(release: Release, pods: int) -> dict[str, str]:
         wait_for_pods(release, pods)
         figures[f"{pods:,} pods registered, after the last one is ready"] = f"{time.monotonic() - began:.1f} s"
 
-        # Only a full comparison restores a deleted row, so the peak includes one.
+        # Only a full resync restores a deleted row, so this makes the peak memory include a resync.
         row = {"Node": f"{node}-virtual", "ServiceID": "pod-0-app-0", "Namespace": release.consul_namespace(NAMESPACE)}
         release.api.put("/v1/catalog/deregister", row)
         wait_for_pods(release, pods)
@@ -185,7 +185,7 @@ def main() -> None:
     args = parser.parse_args()
     programs = Programs(args.binaries.resolve() / "praetor", args.binaries.resolve() / "praetor-k8s", None)
     with tempfile.TemporaryDirectory(prefix="praetor-k8s-") as scratch:
-        # Before the lab isolates this process, because cargo may need the network.
+        # Build before the lab isolates this process, because cargo may need the network.
         image = build_image(programs, Path(scratch))
         with own_lab() as lab:
             cluster = Cluster(lab, programs, Path(scratch))

@@ -179,7 +179,7 @@ def a_restart_repairs_only_what_sync_owns(release: Release) -> None:
             )
 
         def create(name: str) -> None:
-            # Without the annotation, the release's own sync leaves it alone.
+            # The release's own catalog sync ignores this Service, which lacks the opt-in annotation.
             cluster.apply(
                 ns, service(name, type="LoadBalancer") | {"metadata": {"name": name}}
             )

@@ -104,7 +104,7 @@ def notes(*values: Path | Json) -> str:
 
 
 def nested(flat: dict[str, Json]) -> Json:
-    """Values from dotted paths."""
+    """Builds nested chart values from dotted paths."""
     values: Json = {}
     for path, value in flat.items():
         *parents, key = path.split(".")
@@ -159,7 +159,7 @@ def every_tool_is_told_to_keep_the_crds() -> None:
 @test
 def rendered_hooks_are_those_that_argo_cd_runs_with_each_sync() -> None:
     annotated = [(o["kind"], o["metadata"].get("annotations", {})) for o in everything().objects]
-    # One hook of Argo CD's own would make it ignore all of Helm's.
+    # A single Argo CD hook would make Argo CD ignore all Helm hooks.
     equal([kind for kind, annotations in annotated if "argocd.argoproj.io/hook" in annotations], [])
     hooks = [(kind, annotations) for kind, annotations in annotated if "helm.sh/hook" in annotations]
     equal({annotations["helm.sh/hook"] for _, annotations in hooks}, {"pre-install,pre-upgrade", "post-install,post-upgrade"})

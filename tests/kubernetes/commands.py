@@ -47,7 +47,7 @@ def pod(
 
 
 def deployment(template: Json) -> Json:
-    """A Deployment of a pod."""
+    """A Deployment with the given pod template."""
     metadata = template["metadata"]
     spec = {
         "selector": {"matchLabels": metadata["labels"]},
@@ -68,7 +68,7 @@ def service(name: str, app: str, kind: str, port: int = 8080) -> Json:
 
 
 def problems(release: Release, namespace: str) -> list[str]:
-    """What `status` finds in a namespace, as `OBJECT: PROBLEM`."""
+    """The findings of `status` for a namespace, as `OBJECT: PROBLEM`."""
     done = release.cli("status", "-n", namespace, "-output=json", check=False)
     expect(done.stdout, done.stderr)
     return [f"{finding['object']}: {finding['problem']}" for finding in json.loads(done.stdout)["findings"]]
@@ -257,7 +257,7 @@ def check_warns_about_a_service_of_another_port(release: Release) -> None:
 
 @slow_scenario
 def status_compares_pods_with_their_services(release: Release) -> None:
-    """The ports that bypass the proxy are fixed when a pod starts, so `status` names the pods that a later change misses."""
+    """The ports that bypass the proxy are fixed at pod start, so `status` reports pods that predate a change to them."""
     cluster = release.cluster
     with cluster.namespace("commands-services") as ns:
         cluster.apply(ns, account("pay"), account("web"), service("pay", "pay", "NodePort"), service("web", "web", "ClusterIP"))

@@ -1,4 +1,4 @@
-"""Faults around the controller, for the scenarios of several modules."""
+"""Fault injection for the controller, shared by the scenarios of several modules."""
 
 from __future__ import annotations
 

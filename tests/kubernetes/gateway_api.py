@@ -1,4 +1,4 @@
-"""Gateway API: requests from outside the mesh reach a pod through a Gateway, and what is not permitted does not."""
+"""Gateway API: permitted requests from outside the mesh reach a pod through a Gateway, and others do not."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from harness import (
 from steady_load import steady_load
 
 GATEWAY = "api-gateway"
-# A range that no client has, and a header that claims an address in it.
+# A CIDR range that contains no client, and a header that spoofs an address in it.
 ELSEWHERE = "192.0.2.0/24"
 FORWARDED = {"X-Forwarded-For": "192.0.2.1"}
 
@@ -55,7 +55,7 @@ class Edge:
         self.address = until("the Service exists", lambda: self.cluster.get(namespace, "service", GATEWAY))["spec"]["clusterIP"]
 
     def at_pod(self) -> Edge:
-        """The same Gateway at the address of its pod. On the way through the Service, kube-proxy replaces the client's address."""
+        """The Gateway at its pod's address, which preserves the client's address. Through the Service, kube-proxy replaces it."""
         selector = f"kubernetes.io/service-name={GATEWAY}"
         path = "jsonpath={.items[*].endpoints[*].addresses[0]}"
         direct = copy.copy(self)
@@ -128,7 +128,7 @@ def check_example(edge: Edge) -> None:
 
 
 def check_unusable_filter(edge: Edge) -> None:
-    """A route whose auth filter is missing takes its requests away from a broader route."""
+    """Requests for a route whose auth filter is missing do not fall through to a broader route."""
     edge.answers("/api/index.html", 200)
     auth = extension("RouteAuthFilter", "missing")
     edge.cluster.apply(edge.namespace, route(edge, "guarded", "/api/index.html", [auth]))
@@ -188,7 +188,7 @@ def check_own_kinds(edge: Edge) -> None:
 
 
 def check_misnamed_backend(edge: Edge) -> None:
-    """A route to a Service whose pods have another name in the mesh says so, whether or not the Service's name has a protocol."""
+    """A route's status reports a Service whose pods have another mesh name, whether or not the Service's name has a protocol."""
     cluster, namespace = edge.cluster, edge.namespace
     spec = {"selector": cluster.get(namespace, "service", "api-v1")["spec"]["selector"], "ports": [{"port": 9091}]}
     service = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": "renamed"}, "spec": spec}
@@ -292,7 +292,7 @@ def check_listener_access(edge: Edge) -> None:
 
 
 def check_route_access(edge: Edge) -> None:
-    """The access rules of a RoutePolicyFilter decide only for its rule, and a broader route does not get the denied requests."""
+    """A RoutePolicyFilter's access rules apply only to its rule, and denied requests do not fall through to a broader route."""
 
     def restrict(*access: Json) -> None:
         edge.cluster.apply(edge.namespace, resource("RoutePolicyFilter", "access", {"access": access}))
@@ -329,7 +329,7 @@ def check_backend_grant(edge: Edge, other: str) -> None:
 
 
 def check_added_certificate(edge: Edge, other: str, context: ssl.SSLContext) -> None:
-    """The first host of a port is served throughout the rollout that mounts the certificate of the second, and its own renaming."""
+    """A port's first host stays available during the rollout that mounts a second host's certificate, and while it is renamed."""
     cluster, deployment = edge.cluster, f"deployment/{GATEWAY}"
 
     def call() -> None:
@@ -390,7 +390,7 @@ def check_https(edge: Edge, other: str) -> None:
 
 
 def check_tcp(edge: Edge) -> None:
-    """A TCPRoute says that its backend has the wrong protocol, and forwards connections once that is changed."""
+    """A TCPRoute reports that its backend has the wrong protocol, and forwards connections once that is fixed."""
     edge.listen({"name": "raw", "protocol": "TCP", "port": 9000})
     spec = {"parentRefs": [{"name": GATEWAY}], "rules": [{"backendRefs": [{"name": "api-v1", "port": 9091}]}]}
     edge.cluster.apply(edge.namespace, resource("TCPRoute", "raw", spec))
@@ -444,7 +444,7 @@ def check_ownership(edge: Edge) -> None:
 
 @slow_scenario
 def traffic_passes_a_gateway(release: Release) -> None:
-    """The CRDs appear while the controller runs, the optional ones later than the others."""
+    """The CRDs are installed while the controller is running, the optional ones last."""
     cluster = release.cluster
     install_crds(cluster, "GatewayClass", "Gateway", "HTTPRoute")
     with cluster.namespace("gateway-edge") as namespace, cluster.namespace("gateway-other") as other:

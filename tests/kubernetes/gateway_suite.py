@@ -1,6 +1,6 @@
 """The Gateway API's CRDs and conformance suite, from the Go modules that `conformance/go.mod` pins.
 
-Both are downloaded on first use, which must come before a lab of its own takes the network away.
+Both are downloaded on first use, which must happen before a lab isolates this process from the network.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def source(module: str = API, pinned_in: Path = MODULE) -> Path:
 def install_crds(cluster: Cluster, *kinds: str) -> None:
     """Installs CRDs of the experimental channel, which has `retry`."""
     files = [f"--filename={source()}/config/crd/experimental/{GROUP}_{PLURALS[kind]}.yaml" for kind in kinds]
-    # They are too large for the annotation of a client-side apply.
+    # The CRDs are too large for the annotation of a client-side apply.
     cluster.kubectl("apply", "--server-side", "--force-conflicts", *files)
     for kind in kinds:
         cluster.wait("default", f"crd/{PLURALS[kind]}.{GROUP}", "condition=Established")
@@ -56,6 +56,6 @@ def build(mesh: bool) -> None:
         (MODULE, ("test", "-c", "-vet=off", *flags, "-o", f"{OUT}/suite", ".")),
         (module, ("build", *flags, "-o", f"{OUT}/{output}", packages)),
     ):
-        # The first build takes longer than `execute` waits.
+        # The first build exceeds the timeout of `execute`.
         done = subprocess.run(["go", *command], cwd=directory, env=os.environ | {"CGO_ENABLED": "0"}, check=False)
         expect(done.returncode == 0, f"go {command[0]} exited with {done.returncode}")

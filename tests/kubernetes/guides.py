@@ -29,7 +29,7 @@ from harness import (
 FILES = EXAMPLES / "bookshop"
 NAMESPACE = "bookshop"
 DEPLOYMENTS = ("frontpage-v1", "details-v1", "reviews-v1", "reviews-v2", "reviews-v3", "ratings-v1")
-# The app's image, which the lab makes of Debian's Python.
+# The app's image, which the lab builds from Debian's Python.
 IMAGE = "python:3.11-slim"
 PYTHON = ("/usr/bin/python3=/usr/bin/python3", "/usr/lib/python3.11=/usr/lib/python3.11")
 # Consecutive requests that must agree before a routing rule counts as applied.
@@ -50,7 +50,7 @@ class Shop:
         self.applied: set[str] = set()
 
     def run_import(self, source: str, names: tuple[str, ...], *flags: str) -> str:
-        """Imports the app and these files of a source. Nothing may be lost."""
+        """Imports the app and the given files of a source. The conversion must be lossless."""
         ca = self.cluster.scratch / "bookshop-ca.pem"
         ca.write_text(self.cluster.secret(self.release.namespace, f"{self.release.full_name}-ca-cert", "tls.crt"))
         api = self.release.api
@@ -66,7 +66,7 @@ class Shop:
         return done.stdout
 
     def istio(self, *names: str) -> None:
-        """Makes the cluster's resources those of these Istio files."""
+        """Replaces the cluster's resources with those converted from these Istio files."""
         manifests = self.run_import("istio", ("gateway", *names), "-format", "crd")
         applied = set(self.cluster.kubectl("apply", "-n", NAMESPACE, "-o", "name", "-f", "-", stdin=manifests).split())
         if stale := self.applied - applied:
@@ -106,7 +106,7 @@ class Shop:
         return collections.Counter(v for _ in range(requests) for v in re.findall(r"reviews (v\d)", self.get().text) or ["none"])
 
     def call(self, caller: str, url: str) -> str:
-        """What a pod gets for a URL: the body or the error."""
+        """Requests a URL from a pod, and returns the body or the error."""
         return self.cluster.exec(NAMESPACE, caller, "app", f"timeout 10 wget -qO- http://{url} 2>&1 || true")
 
     def gets(self, caller: str, url: str, pattern: str) -> None:
@@ -200,7 +200,7 @@ def the_istio_guide(release: Release) -> None:
         with step("one port in plaintext"):
             shop.istio(*allowed, "plaintext-port")
             shop.gets("outsider", "details:9090/health", "details is healthy")
-            # Only the named port is open to ratings, so this call has not reached the default port.
+            # ratings may call only the named port, so success shows that the call did not go to the default port.
             shop.gets("deployment/ratings-v1", "details:9090/health", "details is healthy")
             shop.gets("outsider", "details:9080/health", "reset by peer|error getting response")
             shop.shows(BOOK, STARS)
@@ -223,7 +223,7 @@ def the_app_mesh_guide(release: Release) -> None:
         with step("weights"):
             shop.run_import("appmesh", ("mesh", "router-weights", "gateway"), "-apply")
             shop.shows(STARS, times=SAMPLES)
-            # With 3 to 1, these bounds are more than six standard deviations from the mean.
+            # For a 3:1 split, these bounds are more than six standard deviations from the mean.
             served = shop.versions(200)
             expect(set(served) == {"v2", "v3"} and 110 < served["v2"] < 190, f"the versions served {served}")
     delete_entries(release)

@@ -1,4 +1,4 @@
-"""What scenarios use: a cluster, a Helm release in it, the release's HTTP API, and waiting for conditions."""
+"""Support for scenarios: a cluster, a Helm release in it, the release's HTTP API, and polling."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def until(what: str, probe: Callable[[], T | None], timeout: float = TIMEOUT) ->
 def execute(
     command: Sequence[str | Path], env: Mapping[str, str], stdin: str = "", check: bool = True, directory: Path | None = None
 ) -> subprocess.CompletedProcess[str]:
-    """Runs a command to its end and captures its output."""
+    """Runs a command to completion and captures its output."""
     done = subprocess.run(
         command, env=env, cwd=directory, input=stdin, capture_output=True, text=True, check=False, timeout=4 * TIMEOUT
     )
@@ -286,7 +286,7 @@ class Release:
         self.reconnect()
 
     def uninstall(self) -> None:
-        """Uninstalls the release and deletes its CRDs, which a finalizer that is left would block."""
+        """Uninstalls the release and deletes its CRDs. A leftover finalizer would block the deletion."""
         self.helm("uninstall")
         self.cluster.kubectl("delete", "customresourcedefinitions", "-l", f"release={self.name}", f"--timeout={TIMEOUT}s")
 

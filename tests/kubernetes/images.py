@@ -34,7 +34,7 @@ def build_image(programs: Programs, scratch: Path, *flags: str) -> Path:
 
 def build_release_image(programs: Programs, scratch: Path) -> Path:
     """Builds the image as users do, and copies its binaries to the paths in `programs`, so that the host runs the same ones."""
-    # A release build takes longer than `execute` waits, and its progress should be visible.
+    # A release build exceeds the timeout of `execute`, and its progress should be visible.
     done = subprocess.run(xtask_image(programs.envoy, scratch), cwd=ROOT, stdin=subprocess.DEVNULL, check=False)
     expect(done.returncode == 0, f"cargo xtask image exited with {done.returncode}")
     extract(scratch / ARCHIVE, {"usr/bin/praetor": programs.praetor, "usr/bin/praetor-k8s": programs.praetor_k8s})

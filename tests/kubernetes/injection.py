@@ -101,7 +101,7 @@ def admission_explains_mistakes(release: Release) -> None:
 
 @scenario
 def namespace_labels_apply_at_once(release: Release) -> None:
-    """A pod that follows a change of its namespace's labels gets the new setting."""
+    """A pod created right after a change of its namespace's labels gets the new setting."""
     cluster = release.cluster
     with cluster.namespace("injection-labels") as namespace, api_proxy(cluster) as api:
         cluster.apply(namespace, ACCOUNT)
@@ -131,7 +131,7 @@ def quota_admits_injected_containers(release: Release) -> None:
 
 @scenario
 def pods_keep_their_qos_class_within_a_limit_range(release: Release) -> None:
-    """The API server admits the injected pod, in the class that it has without the mesh."""
+    """The API server admits the injected pod, and its QoS class is unchanged."""
     cluster = release.cluster
     with cluster.namespace("injection-range") as namespace:
 
@@ -178,7 +178,7 @@ def changed_fields_are_reported_everywhere(release: Release) -> None:
 
 @slow_scenario
 def a_container_added_after_injection_becomes_ready(release: Release) -> None:
-    """The webhook sees an injected pod with another container, as it does after a later webhook."""
+    """The webhook is reinvoked on an injected pod with an extra container, as happens after a later webhook."""
     cluster = release.cluster
     with cluster.namespace("injection-later") as namespace:
         cluster.apply(namespace, ACCOUNT)
@@ -200,7 +200,7 @@ def probe_reaches_loopback(release: Release) -> None:
 
 @slow_scenario
 def ca_bundle_is_restored(release: Release) -> None:
-    """The injector puts back a caBundle that something has removed."""
+    """The injector restores a removed caBundle."""
     cluster, target = release.cluster, f"mutatingwebhookconfiguration/{release.full_name}-connect-injector"
 
     def bundle() -> str:
@@ -254,7 +254,7 @@ def probes_follow_the_application(release: Release) -> None:
 
 @slow_scenario
 def debug_copies_start_or_get_a_remedy(release: Release) -> None:
-    """A copy with its annotations runs without taking traffic, and one without them is refused."""
+    """A copy of an injected pod runs without receiving traffic if it keeps the annotations, and is rejected otherwise."""
     cluster = release.cluster
     with cluster.namespace("injection-debug") as namespace:
         cluster.apply(namespace, ACCOUNT, pod({}))

@@ -1,4 +1,4 @@
-"""Starts labs, and takes them down however this process ends."""
+"""Starts labs (test clusters), and tears them down no matter how this process exits."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def running_lab(cache: str, name: str, **variables: str) -> Iterator[Path]:
     # In the cache directory, the lab can hard-link its software instead of copying it.
     directory = tempfile.mkdtemp(prefix="test-", dir=cache)
     env = os.environ | variables | {"K8S_LAB": directory}
-    # The reaper's input closes even if this process is killed.
+    # The reaper tears the lab down when its stdin closes, which happens even if this process is killed.
     reaper = ["sh", "-c", 'read -r _; "$0" down && rm -rf "$K8S_LAB"', str(LAB)]
     with subprocess.Popen(reaper, env=env, stdin=subprocess.PIPE, start_new_session=True):
         with step(f"start {name}"):

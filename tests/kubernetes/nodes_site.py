@@ -1,4 +1,4 @@
-"""A release on three workers, with an application, a gateway and callers, and the measurement of an operation on it."""
+"""A release on three workers with an application, a gateway and callers, for measuring disruption during an operation."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def workloads() -> list[Json]:
     return [
         *workload("api-v1", serve, len(WORKERS), {}, {"topologySpreadConstraints": [spread]}),
         *workload("web", f"{relay} api-v1 {PORT}", 1, is_open, first),
-        # With an explicit upstream, only the destination's sidecar can deny it.
+        # This caller has an explicit upstream, so only the destination's sidecar can deny it.
         *workload("stranger", f"{relay} 127.0.0.1 9001", 1, is_open | {"connect-service-upstreams": "api-v1:9001"}, first),
     ]
 
@@ -83,7 +83,7 @@ def call(host: str, port: int, path: str = "/") -> bool:
 
 
 def last_failure(results: list[Result]) -> float:
-    """When the last failed request was sent."""
+    """The send time of the last failed request."""
     return max((result.sent for result in results if result.error), default=0.0)
 
 
@@ -103,7 +103,7 @@ class Site:
         cluster.wait("default", "deployment/api-gateway", "create")
         services = cluster.items("default", "services") + cluster.items(release.namespace, "services")
         self.addresses: dict[str, str] = {one["metadata"]["name"]: one["spec"]["clusterIP"] for one in services}
-        # The CA changes during the walk.
+        # Skip certificate verification, because the CA changes during the test.
         tls = ssl.create_default_context()
         tls.check_hostname = False
         tls.verify_mode = ssl.CERT_NONE
@@ -159,9 +159,9 @@ class Site:
 
     @contextlib.contextmanager
     def measure(self, name: str, calls: float = 0, writes: float = 0, gateway: str = "") -> Iterator[None]:
-        """Runs an operation under load. `calls` and `writes` are the seconds for which those may fail."""
+        """Runs an operation under load. `calls` and `writes` are the tolerated outages of each, in seconds."""
         admitted: list[str] = []
-        # A service without an intention, and plaintext from outside the mesh.
+        # Callers that must be denied: a service without an intention, and plaintext from outside the mesh.
         intruders = itertools.cycle(self.addresses[service] for service in ("stranger", "api-v1"))
         senders = {
             "mesh": lambda: call(self.addresses["web"], PORT),

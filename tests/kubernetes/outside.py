@@ -32,7 +32,7 @@ class Outside:
         self.api = Api(self.address, 8500, token)
 
     def praetor(self, *args: str | Path) -> str:
-        """Runs a command to its end."""
+        """Runs a command to completion."""
         return execute([self.cluster.programs.praetor, *args], self.env, directory=self.directory).stdout.strip()
 
     def start(self, name: str, *args: str | Path) -> None:
@@ -47,12 +47,12 @@ class Outside:
         self.processes[name] = process
 
     def kill(self, name: str) -> None:
-        """Kills a command that `start` started, and waits for its end."""
+        """Kills a command that `start` started, and waits for it to exit."""
         self.processes[name].kill()
         self.processes[name].wait()
 
     def agent(self, config: Path, *args: str | Path) -> None:
-        """Starts a server and waits until it leads."""
+        """Starts a server and waits until it is the leader."""
         self.start("agent", "agent", "-config-file", config, "-bind", self.address, "-client", self.address, *args)
         until("the outside server leads", lambda: self.api.get("/v1/status/leader"))
 

@@ -77,7 +77,7 @@ def instances(release: Release, namespace: str) -> dict[str, str]:
 
 @scenario
 def health_and_token_follow_the_pod(release: Release) -> None:
-    """A pod without a Service is registered. It turns critical when it terminates, and its rows and token end with it."""
+    """A pod without a Service is registered. It turns critical when it terminates, and its rows and token are deleted with it."""
     cluster = release.cluster
     with idle_node(cluster, "idle-health") as node, cluster.namespace("registration-health") as ns:
         cluster.apply(ns, account("web"), pod("web-1", "web", node))
@@ -105,7 +105,7 @@ def health_and_token_follow_the_pod(release: Release) -> None:
 
 @scenario
 def an_event_explains_a_failed_registration(release: Release) -> None:
-    """An annotation that was broken after admission is named in an event."""
+    """An annotation that becomes invalid after admission is reported in an event."""
     cluster = release.cluster
     with idle_node(cluster, "idle-event") as node, cluster.namespace("registration-event") as ns:
         cluster.apply(ns, account("web"), pod("web-1", "web", node))
@@ -125,7 +125,7 @@ def has_event(cluster: Cluster, namespace: str, name: str, reason: str, text: st
 
 @scenario
 def a_pod_cannot_claim_another_service(release: Release) -> None:
-    """Neither the controller's label on a pod without a sidecar, nor an annotation edited after admission, gives a pod another name."""
+    """A pod cannot change its service name by setting the controller's label without a sidecar, or by editing an annotation later."""
     cluster = release.cluster
     with idle_node(cluster, "idle-claim") as node, cluster.namespace("registration-claim") as ns:
         stranger = pod("stranger", "default", node)
@@ -171,7 +171,7 @@ def health_is_reported_despite_faults(release: Release) -> None:
 
 @slow_scenario
 def several_services_select_a_pod(release: Release) -> None:
-    """Equal Services lead into the mesh, up to the servers' limit. Events name those that do not, or that miss the mesh port."""
+    """Equivalent Services route into the mesh, up to the servers' limit. Events report those that do not, or that miss the mesh port."""
     cluster = release.cluster
 
     def service(name: str, app: str, port: int = 8080, **labels: str) -> Json:

@@ -1,4 +1,4 @@
-"""Custom resources: config entries follow them, and their status says why when they cannot."""
+"""Custom resources are synced to config entries, and their status explains any failure."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import controller
 from harness import Json, Release, expect, scenario, slow_scenario, until
 
-# The names of all services here begin with this, in case the release has no Consul namespaces.
+# The prefix of all service names in this module, in case the release has no Consul namespaces.
 PREFIX = "resources-"
 
 
@@ -203,7 +203,7 @@ def only_a_deleted_resource_deletes_an_entry(release: Release) -> None:
 
 @slow_scenario
 def an_invalid_namespace_affects_no_other_entry(release: Release) -> None:
-    """A named destination in the namespace `*`, or in one that cannot exist, only gets a status."""
+    """A named destination in the namespace `*`, or in an invalid namespace, gets a status but no entry."""
     name = PREFIX + "bystander"
     with space(release, "invalid") as here:
         here.apply(resource("ServiceDefaults", name, {"protocol": "http"}))
@@ -223,7 +223,7 @@ def an_invalid_namespace_affects_no_other_entry(release: Release) -> None:
 
 @slow_scenario
 def intentions_cover_all_namespaces(release: Release) -> None:
-    """The destination `*/*` applies in every namespace, and touches no entry of those."""
+    """The destination `*/*` applies in every namespace, without changing any namespace's entries."""
     name = PREFIX + "auditor"
     with space(release, "wildcard") as here:
 

@@ -54,7 +54,7 @@ from labs import load_images, own_lab
 # Modules with scenarios for an installed release.
 MODULES = ("injection", "registration", "resources", "gateway_api", "catalog_sync", "commands", "workloads", "guides")
 
-# What `cargo test` runs, together with the quick scenarios.
+# The tests that `cargo test` runs, together with the quick scenarios.
 QUICK = ("chart", "mesh", "tutorial")
 
 WALKS: dict[str, Callable[[Release], None]] = {
@@ -104,7 +104,7 @@ def build_images(args: argparse.Namespace, programs: Programs, scratch: Path) ->
 
 
 def passes(name: str, test: Callable[[], object]) -> bool:
-    """Runs one test and reports how it went."""
+    """Runs one test and reports its result."""
     try:
         with step(name):
             test()
@@ -125,7 +125,7 @@ def run_together(tests: Sequence[Sequence[Test]]) -> list[str]:
 
 
 def run_scenarios(release: Release, scenarios: Sequence[Scenario], *beside: Test) -> None:
-    """Runs the quick scenarios with one thread per module, together with `beside`; then the slow ones one by one."""
+    """Runs the quick scenarios with one thread per module, concurrently with `beside`; then the slow ones one by one."""
 
     def tests(slow: bool, prefix: str = "") -> list[Test]:
         chosen = (one for one in scenarios if one.slow == slow and one.name.startswith(prefix))
@@ -220,7 +220,7 @@ def run_tests(args: argparse.Namespace, cluster: Cluster) -> bool:
         walks.append((NODES, lambda release: walk_nodes.run(release, args.old_chart and args.old_chart.resolve())))
     if scenarios or "mesh" in args.names:
         walks.insert(0, ("mesh", lambda release: mesh(release, scenarios)))
-    # It is first because it leaves nothing behind, not even its namespace.
+    # The tutorial runs first because it leaves nothing behind, not even its namespace.
     if "tutorial" in args.names and not on_cluster(cluster, "tutorial", walk_tutorial.run):
         return False
     for number, (name, walk) in enumerate(walks):
@@ -249,10 +249,10 @@ def main() -> int:
         binaries = args.binaries.resolve() if args.binaries else scratch / "release"
         programs = Programs(binaries / "praetor", binaries / "praetor-k8s", args.envoy and args.envoy.resolve())
         pool = stack.enter_context(concurrent.futures.ThreadPoolExecutor(1))
-        # This thread starts first, so cargo keeps the host's network.
+        # Start this thread before the network is isolated, so that cargo keeps the host's network.
         image = None if args.installed else pool.submit(build_images, args, programs, scratch)
         if image and not args.binaries:
-            # An idle cluster would slow the compiler down.
+            # Finish the build first: even an idle cluster would slow the compiler down.
             with step("cargo xtask image"):
                 image.result()
         given = os.environ.get("PRAETOR_TEST_LAB")

@@ -38,7 +38,7 @@ tls {{ defaults {{
 
 
 class ClusterDns(threading.Thread):
-    """Answers every A query with one address: that of the server's pod."""
+    """Answers every A query with the address of the server's pod."""
 
     address = "10.1.0.2"
 
@@ -220,7 +220,7 @@ def start_server(d: Deployment) -> None:
 
 def set_up(d: Deployment) -> None:
     os.umask(0o022)
-    # The pods' users may not be able to reach the programs where they are.
+    # The pods' users may lack access to the programs' original directories.
     for link in list((d.dir / "bin").iterdir()):
         target = link.resolve()
         link.unlink()
@@ -231,7 +231,7 @@ def set_up(d: Deployment) -> None:
     (d.dir / "www/private").mkdir(parents=True)
     (d.dir / "www/index.html").write_text("hello")
     (d.dir / "www/metrics").write_text("app_requests 7\n")
-    # A request for this file lasts until somebody opens it for writing.
+    # A request for this FIFO blocks until the test opens it for writing.
     os.mkfifo(d.dir / "www/slow")
     for command in [
         "mount --bind resolv.conf /etc/resolv.conf",
@@ -253,7 +253,7 @@ def set_up(d: Deployment) -> None:
 
 
 def check_init(d: Deployment, web: Pod, api: Pod) -> None:
-    """It waits for a node that does not exist yet, leaves no token behind, and can run twice."""
+    """`connect-init` waits for a node that does not exist yet, leaves no token behind, and can run twice."""
     d.start("init", web.inside("praetor-k8s connect-init", 0), web.env())
     wait_for("connect-init has logged in", web.tokens)
     web.register(Mode="transparent")
@@ -289,7 +289,7 @@ def wrap(d: Deployment, program: str, script: str) -> str:
 
 
 def check_interrupted_init(d: Deployment, pod: Pod, uid: int, launcher: str = "") -> None:
-    """The first run fails with the rules in place. The second reports their ports, not those of the new registration."""
+    """The first run fails after installing its rules. The second reports those rules' ports, not the new registration's."""
     pod.register(exposed="8080", Mode="transparent")
     assert "interrupted" in pod.run(f"{launcher} praetor-k8s connect-init", uid, fails=True)
     pod.register(Mode="transparent")
@@ -302,7 +302,7 @@ def check_interrupted_init(d: Deployment, pod: Pod, uid: int, launcher: str = ""
 
 
 def check_redirection_after_failures(d: Deployment) -> None:
-    """The CNI agent repeats a failed copy of its plugin, and both ways of redirecting survive an interruption."""
+    """The CNI agent retries a failed copy of its plugin, and both redirection methods survive an interruption."""
     interrupted = wrap(d, "iptables-restore", 'iptables-restore "$@"; echo interrupted >&2; exit 1')
     check_interrupted_init(d, Pod(d, "own", 60, redirect={}), 0, interrupted)
 
@@ -369,7 +369,7 @@ def check_traffic(d: Deployment, web: Pod, api: Pod) -> None:
 
 
 def check_ipv6(d: Deployment, web: Pod, api: Pod) -> None:
-    """The built-in proxy treats IPv6 like IPv4. With Envoy, it is refused."""
+    """The built-in proxy treats IPv6 like IPv4. With Envoy, IPv6 is refused."""
     is_refused = web.settings["meshProxy"] != "built-in"
     assert ("(7)" in d.run("curl -sS -m 5 [fd00::12]:8080", fails=True)) == is_refused, "inbound, without mTLS"
     if is_refused:
@@ -415,7 +415,7 @@ def check_metrics(d: Deployment, web: Pod, api: Pod) -> None:
 
 
 def check_new_token(d: Deployment, web: Pod, api: Pod) -> None:
-    """The xDS stream fails at the next change, and goes on with a new token."""
+    """The xDS stream fails at the next change, and resumes with a new token."""
     (old,) = api.tokens()
     d.run(f"praetor acl token delete -accessor-id {old}", ADMIN)
     allow(d, "/other")
@@ -473,7 +473,7 @@ def check_gateways(d: Deployment) -> None:
 
 
 def check_replaced_ca(d: Deployment) -> None:
-    """A gateway that mounts the CA certificate follows the file."""
+    """A gateway that mounts the CA certificate reloads the file when it changes."""
     pod = Pod(d, "edge", 35, caPem=None, lifecycle={"native": True})
     d.run("praetor tls ca create -domain old")
     pod.settings["servers"]["caFile"] = "old-agent-ca.pem"
@@ -543,7 +543,7 @@ def start_built_in_proxies(d: Deployment) -> tuple[Pod, Pod]:
 
 
 def check_built_in_proxy(d: Deployment, db: Pod, client: Pod) -> None:
-    """It keeps running while the CA rotates. The other pods lose the server."""
+    """The built-in proxy keeps running while the CA rotates. The other pods lose their connection to the server."""
     rotate_ca(d, "db-ca.pem")
     d.run(f"curl -fsS -H 'X-Consul-Token: {MANAGEMENT}' -X DELETE 127.0.0.1:8500/v1/config/service-intentions/db")
     wait_for("db's proxy follows the server with the new CA", lambda: client.run("curl -sS -m 5 127.0.0.1:5432", fails=True))
@@ -633,7 +633,7 @@ def main(d: Deployment) -> None:
     check_metrics(d, web, api)
     check_new_token(d, web, api)
     replace_server(d, web)
-    # These run while web and api find out that their server is gone.
+    # Run these checks while web and api are detecting that their server is gone.
     check_redirection_after_failures(d)
     check_gateways(d)
     check_replaced_ca(d)

@@ -13,11 +13,11 @@ from dataclasses import dataclass
 from harness import Failure, until
 
 INTERVAL = 0.2
-# A request that takes longer counts as failed. It is below the proxies' connect timeout, so a retry after that does not hide a dead pod.
+# Slower requests count as failed. This is below the proxies' connect timeout, so that their retries do not hide a dead pod.
 DEADLINE = 4.5
 # Successes in a row that count as recovery.
 STREAK = 15
-# Enough for requests that all wait for their timeout.
+# Enough threads even if every request runs until its timeout.
 THREADS = 1000
 
 

@@ -52,7 +52,7 @@ class Call(abc.ABC):
 
 
 class PodCall(Call):
-    """From the Deployment `source`, whose upstream is at localhost:9001."""
+    """Calls from the Deployment `source`, whose upstream is at localhost:9001."""
 
     def __init__(self, cluster: Cluster, source: str, destination: str) -> None:
         super().__init__(source, destination)
@@ -76,7 +76,7 @@ class PodCall(Call):
 
 
 class HostCall(Call):
-    """From a service outside Kubernetes, whose upstream is on a loopback port."""
+    """Calls from a service outside Kubernetes, whose upstream is on a loopback port."""
 
     def __init__(self, port: int, source: str, destination: str) -> None:
         super().__init__(source, destination)
@@ -127,11 +127,11 @@ def load(*calls: Call) -> Iterator[None]:
 
 
 def needs_intention(cluster: Cluster, call: Call, other: Call) -> None:
-    """Without the ServiceIntentions of its destination in `cluster`, `call` is denied while `other` goes on."""
+    """Without the ServiceIntentions of its destination in `cluster`, `call` is denied while `other` still succeeds."""
     resource = cluster.get("default", "serviceintentions", call.destination)
     cluster.kubectl("delete", "-n", "default", "serviceintentions", call.destination)
     until(f"{call.source} is denied", lambda: call.send() != call.greeting)
-    # An outage would also stop the other direction, which passes the same gateways.
+    # Rule out an outage, which would also stop the opposite direction through the same gateways.
     for _ in range(3):
         other.succeeds()
         expect(call.send() != call.greeting, f"{call} is allowed without an intention")

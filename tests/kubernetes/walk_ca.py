@@ -105,7 +105,7 @@ def metrics(release: Release) -> set[tuple[str, str]]:
 
 
 def report_problems(release: Release) -> None:
-    """Makes four kinds of problem at once, because each check is a minute apart."""
+    """Creates four kinds of problem together, because the checks run only once a minute."""
     cluster = release.cluster
     [web] = (pod["metadata"]["name"] for pod in cluster.items("default", "pods", "app=web"))
     container = {"name": "app", "image": APP_IMAGE, "command": ["sleep", "3600"]}
@@ -132,7 +132,7 @@ def report_problems(release: Release) -> None:
 
 
 def run(release: Release) -> None:
-    """The walk."""
+    """Runs the CA rotation test."""
     cluster = release.cluster
     with step("helm install with three servers"):
         gateway_suite.install_crds(cluster, "GatewayClass", "Gateway", "HTTPRoute")
@@ -152,7 +152,7 @@ def run(release: Release) -> None:
     with step("events and metrics name the pods with problems"):
         report_problems(release)
 
-    # The servers are new, so every connection to them is too.
+    # The servers were replaced, so every connection to them is new.
     with step("sidecars reconnect with the new CA"):
         walk_restart.restart_api(cluster)
         web = walk_restart.Caller(cluster, "web", "http://localhost:9091")

@@ -119,7 +119,7 @@ def netns(cluster: Cluster, name: str) -> str:
 
 
 def check(cluster: Cluster, name: str) -> str:
-    """What the plugin prints for CHECK, which containerd does not call."""
+    """The plugin's output for CHECK, which containerd does not call."""
     variables = ("CNI_COMMAND=CHECK", "CNI_CONTAINERID=1", "CNI_IFNAME=eth0", f"CNI_NETNS={netns(cluster, name)}")
     configuration = json.dumps({"cniVersion": "1.0.0", "name": "lab", "prevResult": {}})
     done = cluster.run(LAB, "node", "env", *variables, "/opt/cni/bin/praetor-cni", stdin=configuration, check=False)
@@ -142,7 +142,7 @@ def without_agent(release: Release) -> Iterator[None]:
 
 
 def run(release: Release) -> None:
-    """The walk."""
+    """Runs the CNI test."""
     cluster = release.cluster
     original = network(cluster)
     with step("helm install chains the plugin"):

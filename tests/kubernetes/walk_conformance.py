@@ -20,7 +20,7 @@ LOG = OUT / "suite.log"
 # The host reaches cluster IPs, so no load balancer is needed. A dozen gateways must fit on two cores, also as debug builds.
 GATEWAYS = {"serviceType": "ClusterIP", "resources": {"requests": {"cpu": "10m"}, "limits": {"memory": "300Mi"}}}
 
-# The suite's waits, of up to three minutes, that are shortened when tests are named.
+# The suite's timeouts of up to three minutes, which are shortened when individual tests are selected.
 WAITS = (
     "gatewayMustHaveAddress",
     "gatewayMustHaveCondition",

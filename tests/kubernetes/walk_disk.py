@@ -1,4 +1,4 @@
-"""A server's volume fills up. `status` says so, and a restarted controller still applies a deny intention."""
+"""A server's volume fills up. `status` reports it, and a restarted controller still applies a deny intention."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ DENY = {
 
 
 def run(release: Release) -> None:
-    """The walk."""
+    """Runs the full-disk test."""
     cluster = release.cluster
     controller = "deployment/consul-connect-injector"
     with step("helm install on a small volume"):

@@ -12,7 +12,7 @@ GREETING = "hello from counting"
 
 
 def run(release: Release) -> None:
-    """The example as it is."""
+    """Runs the unmodified example."""
     cluster = release.cluster
     with outside(cluster) as vm:
         key = install(release, vm)
@@ -31,7 +31,7 @@ def run(release: Release) -> None:
 
 
 def run_with_acls(release: Release) -> None:
-    """The same with ACLs, which the outside server replicates."""
+    """Runs the example with ACLs, which the outside server replicates."""
     cluster = release.cluster
     with outside(cluster) as vm:
         key = install(release, vm, {"global": {"acls": {"manageSystemACLs": True, "createReplicationToken": True}}})

@@ -1,4 +1,4 @@
-"""The life of a release, under Helm and as rendered manifests: no step loses a config entry, a custom resource or a Secret."""
+"""A release's lifecycle, under Helm and as rendered manifests: no step loses a config entry, a custom resource or a Secret."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def create_resources(release: Release) -> None:
 
 
 def state(release: Release) -> dict[str, Json]:
-    """What no step may change. An entry's indexes show whether it was deleted and written again."""
+    """The state that no step may change. An entry's indexes show whether it was deleted and recreated."""
     cluster = release.cluster
     entries = {kind: release.api.get(f"/v1/config/{kind}/ledger") for kind in ("service-intentions", "service-defaults")}
     resources = {kind: cluster.get("default", kind, "ledger")["metadata"]["uid"] for kind in KINDS}
@@ -49,7 +49,7 @@ def unchanged(release: Release, before: dict[str, Json]) -> None:
 
 
 def controller_works(release: Release) -> None:
-    """Waits until a new resource has become an entry, and is gone again with it."""
+    """Checks that creating and deleting a resource creates and deletes its config entry."""
     resource = {"apiVersion": "consul.hashicorp.com/v1alpha1", "kind": "ServiceDefaults", "metadata": {"name": "probe"}}
     release.cluster.apply("default", resource | {"spec": {"protocol": "tcp"}})
     until("the controller writes an entry", lambda: release.api.get("/v1/config/service-defaults/probe"))

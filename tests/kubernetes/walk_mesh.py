@@ -28,7 +28,7 @@ OVERRIDES = {"syncCatalog": {"enabled": True, "default": False, "toK8S": False}}
 
 
 def call(cluster: Cluster) -> str:
-    """What `web` gets from its upstream: the body or the error."""
+    """Calls the upstream of `web`, and returns the body or the error."""
     return cluster.exec("default", "deployment/web", "web", "timeout 10 wget -qO- http://localhost:9091 2>&1 || true").strip()
 
 
@@ -44,7 +44,7 @@ def allowed(cluster: Cluster) -> None:
 
 
 def denials(cluster: Cluster) -> int:
-    """How many connections the sidecar of `api-v1` has denied. This tells a denial from a broken path."""
+    """How many connections the sidecar of `api-v1` has denied. This distinguishes a denial from a broken path."""
     stats = cluster.exec("default", "deployment/api-v1", "api", "wget -qO- 'http://127.0.0.1:19000/stats?filter=rbac.denied'")
     return sum(int(count) for count in re.findall(r": (\d+)$", stats, re.MULTILINE))
 
@@ -70,7 +70,7 @@ def install(release: Release) -> None:
 
 
 def intentions(release: Release) -> None:
-    """Denied by default, then allowed from the UI and by a resource."""
+    """Calls are denied by default, then allowed from the UI and by a resource."""
     cluster = release.cluster
     with step("pods join the mesh"):
         cluster.apply("default", FILES / "api.yaml", FILES / "web.yaml")
@@ -97,7 +97,7 @@ def intentions(release: Release) -> None:
 
 
 def expect_denied(cluster: Cluster) -> bool:
-    """Whether a call was denied by the sidecar. A call that succeeds ends the test."""
+    """Whether a call was denied by the sidecar. A successful call fails the test."""
     before = denials(cluster)
     if call(cluster) == GREETING:
         raise AssertionError("web reached api-v1 without an intention")
@@ -171,7 +171,7 @@ def bad_annotation(release: Release) -> None:
 
 
 def use(release: Release) -> None:
-    """Everything that leaves the release as it is."""
+    """Runs all steps that do not modify the release."""
     intentions(release)
     redirection(release)
     job(release)

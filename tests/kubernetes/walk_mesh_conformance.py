@@ -13,7 +13,7 @@ from harness import EXAMPLES, LAB, Cluster, Json, Release, expect, step
 REPORT = MODULE / "mesh-report.yaml"
 NAMESPACE = "gateway-conformance-mesh"
 
-# A mesh has no stable object that lists its features.
+# The features are listed here, because the Gateway API has no stable object in which a mesh declares them.
 FEATURES = (
     "HTTPRoute",
     "HTTPRoute303RedirectStatusCode",

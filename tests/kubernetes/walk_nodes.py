@@ -13,7 +13,7 @@ from nodes_site import CALLERS, WORKERS, Site
 from walk_upgrade import OLD_IMAGE, images
 
 VALUES = Path(__file__).resolve().with_name("values") / "nodes.yaml"
-# Seconds within which the mesh's traffic leaves a dead node.
+# Seconds within which mesh traffic must fail over from a dead node.
 FAILOVER = 10
 
 
@@ -29,7 +29,7 @@ def restart(site: Site, *names: str) -> None:
 
 
 def upgrade_and_roll_back(site: Site) -> None:
-    """Ends with the current release in all pods."""
+    """Upgrades and rolls back the release, and ends with the current version in all pods."""
     release = site.release
 
     def replaces_the_gateway(is_old: bool) -> None:
@@ -56,7 +56,7 @@ def upgrade_and_roll_back(site: Site) -> None:
 
 
 def drain_each_node(site: Site) -> None:
-    """As a node upgrade does, it relies on the disruption budgets, and does not wait between nodes."""
+    """Drains the nodes as a node upgrade does: relying on the disruption budgets, without waiting between nodes."""
     with site.measure("Each node is drained"):
         for node in WORKERS:
             site.cluster.kubectl("drain", node, "--ignore-daemonsets", "--delete-emptydir-data", f"--timeout={TIMEOUT}s")
@@ -80,11 +80,11 @@ def controller_node(site: Site) -> str:
 
 
 def lose(site: Site, name: str, node: str) -> None:
-    """Cuts a node's power until the catalog knows."""
+    """Powers a node off until the catalog reflects its loss."""
     cluster = site.cluster
     lost = {pod["status"]["podIP"] for pod in site.pods("app=api-v1") if pod["spec"]["nodeName"] == node}
     expect(lost, f"{node} has no instance")
-    # As behind a load balancer with health checks. The cluster IP leads to a dead pod until Kubernetes notices.
+    # Use a live pod, as a health-checking load balancer would. The cluster IP routes to a dead pod until Kubernetes notices.
     gateway = next(pod["status"]["podIP"] for pod in site.pods("component=api-gateway") if pod["spec"]["nodeName"] != node)
 
     def catalog_knows() -> bool:
@@ -142,13 +142,13 @@ def install(release: Release, old_chart: Path | None) -> Site:
 
 
 def run(release: Release, old_chart: Path | None) -> None:
-    """The walk. It leaves the lab unfit for other tests."""
+    """Runs the multi-node test. Other tests cannot use the lab afterwards."""
     site = install(release, old_chart)
     if old_chart:
         upgrade_and_roll_back(site)
     drain_each_node(site)
     rotate_ca(site)
-    # These come last: for two minutes, conntrack sends a connection that reuses the port of an unanswered one to the same dead pod.
+    # Node losses run last: for two minutes, conntrack routes a connection that reuses an unanswered one's port to the dead pod.
     lose(site, "The leader's node loses power", leader_node(site))
     lose(site, "The controller's node loses power", controller_node(site))
     reboot(site)

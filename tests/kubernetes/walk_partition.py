@@ -14,13 +14,13 @@ INGRESS_PORT = 30500
 
 
 def run(release: Release) -> None:
-    """The example as it is."""
+    """Runs the unmodified example."""
     with outside(release.cluster) as vm:
         walk(release, vm, {}, {})
 
 
 def run_with_acls(release: Release) -> None:
-    """The same with ACLs: the outside server verifies logins with the Kubernetes API."""
+    """Runs the example with ACLs: the outside server verifies logins with the Kubernetes API."""
     token = str(uuid.uuid4())
     tokens = dict.fromkeys(("initial_management", "agent", "config_file_service_registration"), token)
     values = {"global": {"acls": {"manageSystemACLs": True, "bootstrapToken": {"secretName": "bootstrap", "secretKey": "token"}}}}
@@ -61,7 +61,7 @@ def walk(release: Release, vm: Outside, server_config: Json, values: Json) -> No
         answers(cluster.node, INGRESS_PORT, "v1")
         answers(cluster.node, INGRESS_PORT, "v2")
         counts = collections.Counter(request(cluster.node, INGRESS_PORT).text for _ in range(400))
-        # A quarter of 400, within more than five standard deviations.
+        # Expect a quarter of 400 requests, with a tolerance of more than five standard deviations.
         expect(set(counts) == {"v1", "v2"} and 50 <= counts["v2"] <= 150, f"not split 75 to 25: {counts}")
 
     with step("without its intention, api denies web"):

@@ -11,7 +11,7 @@ GREETING = "hello from counting"
 
 
 def run(release: Release) -> None:
-    """The example as it is, then the other role."""
+    """Runs the unmodified example, then swaps the acceptor and dialer roles."""
     cluster = release.cluster
     here = Space(release, "default")
     with outside(cluster) as vm:

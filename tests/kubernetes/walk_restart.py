@@ -49,7 +49,7 @@ class Caller:
         until(f"{self.name} sends requests", lambda: self.run("head -n 1 /tmp/load"))
 
     def stop(self) -> None:
-        """Ends the load once it has reached every current pod, and fails if any request did."""
+        """Stops the load once it has reached every current pod, and fails if any request failed."""
         until(f"every pod answers {self.name}", lambda: greetings(self.cluster) <= set(self.run("tail -n 50 /tmp/load").splitlines()))
         self.run("touch /tmp/stop")
         until(f"the last request of {self.name} ends", lambda: self.run("ls /tmp/stopped"))
@@ -94,7 +94,7 @@ def three_voters(api: Api, addresses: set[str]) -> bool:
 
 
 def replace_server(release: Release, servers: list[Api], number: int, acknowledged: list[int]) -> None:
-    """Deletes a server's pod and waits until its successor votes and writes go on."""
+    """Deletes a server's pod, and waits until its replacement is a voter and writes resume."""
     pod, old = f"pod/consul-server-{number}", servers[number].host
     release.cluster.kubectl("delete", "-n", release.namespace, pod)
     release.cluster.wait(release.namespace, pod, "create")

@@ -62,7 +62,7 @@ def restart(cluster: Cluster, namespace: str, *workloads: str) -> None:
 
 
 def servers_answer(release: Release, vm: Outside) -> None:
-    """Waits until the primary reaches three voters in Kubernetes, and each of those the primary."""
+    """Waits until the primary reaches three voters in Kubernetes, and each of them reaches the primary."""
 
     def probe() -> bool:
         servers = [release.server(number, vm.api.token) for number in range(3)]

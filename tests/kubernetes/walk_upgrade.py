@@ -53,7 +53,7 @@ def writes(release: Release) -> Iterator[None]:
 
 
 def state(release: Release) -> dict[str, Json]:
-    """What an upgrade must not change, by name."""
+    """The state that an upgrade must not change, keyed by name."""
     paths = ("/v1/config/service-intentions/api-v1", "/v1/config/service-resolver/ledger")
     entries = {path: release.api.get(path) for path in paths}
     expect(all(entries.values()), f"an entry is missing: {entries}")
@@ -68,7 +68,7 @@ def images(release: Release, namespace: str) -> set[str]:
 
 
 def pinned_sidecar(release: Release) -> None:
-    """The HTTP probe of a pod with the earlier sidecar follows its application, and its TCP probe passes."""
+    """In a pod with the old sidecar, the HTTP probe reflects the application's state, and the TCP probe passes."""
     cluster = release.cluster
     release.install(FILES / "values.yaml", {"global": {"imageConsulDataplane": OLD_IMAGE}})
     until("one controller is left", lambda: not any(pod["metadata"].get("deletionTimestamp") for pod in cluster.items(release.namespace, "pods")))

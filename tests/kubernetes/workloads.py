@@ -50,7 +50,7 @@ def pod(name: str, of: Json) -> Json:
 
 
 def service(name: str, *ports: int, **spec: Json) -> Json:
-    """A Service that selects the pods with its name as the label `app`."""
+    """A Service that selects the pods whose `app` label equals its name."""
     listed = [{"name": f"port-{port}", "port": port} for port in ports]
     return {"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": {"selector": {"app": name}, "ports": listed, **spec}}
 
@@ -100,7 +100,7 @@ def reaches(here: Space, caller: str, address: str, text: str) -> None:
 
 
 def stored(here: Space, name: str) -> Json:
-    """A pod as the API server has it."""
+    """Reads a pod from the API server."""
     return here.release.cluster.get(here.name, "pod", name)
 
 
@@ -223,10 +223,10 @@ def a_job_needs_no_retry(release: Release) -> None:
 
 @slow_scenario
 def a_terminating_pod_calls_its_upstreams(release: Release) -> None:
-    """An application that has closed its port still opens connections, for longer than an idle sidecar would stay."""
+    """An application that has closed its port can still open connections, even after an idle sidecar would have exited."""
     with space(release, "shutdown", "api", "worker") as here:
         start_api(here, "worker")
-        # The pause is the application's work, during which the proxy sees no traffic.
+        # The sleep simulates work during which the proxy sees no traffic.
         flush = "killall httpd; sleep 8; wget -qO- api:8080/cgi-bin/flush; exit"
         cgi = "#!/bin/sh\ntouch /tmp/flushed; printf '\\r\\n'"
         run(here, "api", f'mkdir /tmp/cgi-bin; echo "{cgi}" >/tmp/cgi-bin/flush; chmod +x /tmp/cgi-bin/flush')
@@ -250,7 +250,7 @@ def a_pod_without_an_automounted_token_joins(release: Release) -> None:
 
 @slow_scenario
 def a_restored_pod_rejoins_the_mesh(release: Release) -> None:
-    """A backup tool creates a pod as it was stored, with its sidecar, in a namespace that it has created again."""
+    """A pod restored from a backup, with its sidecar already injected, works in a recreated namespace."""
     with space(release, "restore", "api", "web") as here:
         here.apply(pod("web", template("web", server())))
         ready(here, "web")
@@ -387,7 +387,7 @@ def a_pod_calls_its_own_service(release: Release) -> None:
 
 @slow_scenario
 def a_server_on_the_pod_address_is_reached_or_reported(release: Release) -> None:
-    """A ready pod whose application does not listen on loopback gets its calls, or `status` names it."""
+    """A ready pod whose application does not listen on loopback either receives calls or is reported by `status`."""
     with space(release, "bind", "api", "web") as here:
         script = f'hostname >/tmp/index.html; httpd -p "$(hostname -i):8080" -h /tmp; {IDLE}'
         app = container(script, ports=[{"containerPort": 8080}], readinessProbe={"tcpSocket": {"port": 8080}, "periodSeconds": 1})
@@ -402,7 +402,7 @@ def a_server_on_the_pod_address_is_reached_or_reported(release: Release) -> None
 
 @slow_scenario
 def a_service_that_reaches_other_pods_is_reported(release: Release) -> None:
-    """In a blue-green release, the active Service sends nothing to the pods of the preview, or `status` says that it does."""
+    """In a blue-green release, the active Service sends nothing to the preview pods, or `status` warns that it does."""
     with space(release, "preview", "api", "web") as here:
         here.apply(allow("api", "web"), pod("web", template("web", server())))
         for name, colour in (("api", "blue"), ("api-preview", "green")):

@@ -1,4 +1,4 @@
-"""The commands of a page of the manual, and the output that the page promises."""
+"""Parses a page of the manual into commands and their expected output."""
 
 from __future__ import annotations
 

@@ -51,7 +51,7 @@ class Shell:
 
 
 def follow(shell: Shell, page: Path, timeout: float) -> bool:
-    """Whether the page is right. It continues after wrong output, to report all of it."""
+    """Returns whether all output matches the page. Continues after a mismatch, to report every one."""
     right = True
     try:
         for step in steps(page.read_text()):
@@ -69,9 +69,9 @@ def follow(shell: Shell, page: Path, timeout: float) -> bool:
 
 
 def prepare(root: Path, praetor: Path, page: Path, resolved: Path | None) -> Shell:
-    """Sets up the machine that the page's reader has."""
+    """Sets up the environment that the page assumes."""
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    # A mount, because the unprivileged user may be unable to enter the binary's directory.
+    # Mount the binary, because the unprivileged user may be unable to enter its directory.
     (root / "bin").mkdir()
     (root / "bin/praetor").touch()
     subprocess.run(["mount", "--bind", "-o", "ro", praetor, root / "bin/praetor"], check=True)

@@ -11,7 +11,7 @@ def block(kind: str, body: str) -> str:
 
 
 def check(markdown: str, complaint: str | None, *options: str) -> None:
-    """Follows a page, which must fail with the complaint if there is one, and pass otherwise."""
+    """Runs a page, which must fail with the given complaint, or pass if none is given."""
     with tempfile.NamedTemporaryFile("w", suffix=".md") as page:
         print(markdown, file=page, flush=True)
         command = [sys.executable, "-B", str(Path(__file__).with_name("run.py")), sys.argv[1], page.name, *options]

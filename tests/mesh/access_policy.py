@@ -18,7 +18,7 @@ DENY = 'default_intention_policy = "deny"'
 
 
 def encoded(data: bytes) -> str:
-    """As a part of a JWT."""
+    """Encodes a JWT segment as base64url."""
     return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
 
 
@@ -46,12 +46,12 @@ def rule(action: str, path: str = "", **conditions: Json) -> Json:
 
 
 def web(*permissions: Json) -> list[Json]:
-    """The source `web` alone."""
+    """Intention sources that consist only of `web`."""
     return [{"Name": "web", "Permissions": list(permissions)}]
 
 
 def explain(dc: Datacenter, *args: str) -> str:
-    """What `connect explain` prints."""
+    """The output of `connect explain`."""
     command = [str(dc.programs.praetor), "connect", "explain", f"-http-addr=127.0.0.1:{dc.http}", *args]
     done = subprocess.run(command, capture_output=True, text=True, check=False, env={})
     return done.stdout + done.stderr
@@ -250,7 +250,7 @@ def access_policy_of_connections(dc: Datacenter) -> None:
     entry = {"Kind": "service-intentions", "Name": "db", "DryRunSources": web(rule("allow", Hosts=["a"]))}
     assert "incompatible with L7" in dc.call("PUT", "/v1/config", entry).text
 
-    # A condition on the host makes both decide for each request.
+    # A host condition makes both proxies authorize each request.
     dc.entry("service-defaults", "db", Protocol="http")
     for host, status in (("x", 403), ("admin", 200)):
         dc.entry("service-intentions", "db", Sources=web(rule("deny", Hosts=[host])))

@@ -31,7 +31,7 @@ from grpc_client import (
 
 MANAGEMENT, UNKNOWN, NODE_ID = (str(uuid.uuid4()) for _ in range(3))
 ADMIN = {"CONSUL_HTTP_ADDR": "127.0.1.1:8500", "CONSUL_HTTP_TOKEN": MANAGEMENT}
-# The default token is powerful, to show that gRPC callers do not inherit it.
+# The default token is privileged, to show that gRPC callers do not inherit it.
 ACL = f"""acl {{ enabled = true default_policy = "deny"
   tokens {{ initial_management = "{MANAGEMENT}" default = "{MANAGEMENT}" dns = "anonymous" }} }}"""
 PROXY_CONFIG = {"envoy_stats_tags": ["a=b"], "nested": {"number": 1.5, "flag": True}}
@@ -155,7 +155,7 @@ def check_ca(d: Deployment, client: Client) -> None:
 
 
 def check_server_discovery(d: Deployment, client: Client) -> None:
-    """The list follows joins and failures, and ignores a catalog entry that poses as a server."""
+    """The server list tracks joins and failures, and ignores a catalog entry that poses as a server."""
     http(d, "catalog/register", {"Node": "fake", "Address": "10.6.6.6", "Service": {"Service": "consul"}})
     lan, wan = (client.stream(SERVERS, {1: flag}, token=MANAGEMENT) for flag in [0, 1])
 
@@ -185,7 +185,7 @@ def check_without_acls_and_mesh(d: Deployment, _: Client) -> None:
 
 
 def check_differences_from_consul(d: Deployment, client: Client) -> None:
-    """Requests are small, a leaf cannot carry a server's name, and a CA that is not ready invites a retry."""
+    """Request sizes are limited, a leaf cannot carry a server's name, and a CA that is not ready returns a retryable error."""
     client.refuses("RESOURCE_EXHAUSTED", LOGIN, {1: "pods", 2: "x" * 200_000})
     web = f"URI:spiffe://{http(d, 'connect/ca/roots')['TrustDomain']}/ns/default/dc/dc1/svc/web"
     client.refuses("INVALID_ARGUMENT", SIGN, {1: csr(d, f"{web},DNS:server.dc1.consul")}, token=MANAGEMENT)

@@ -1,4 +1,4 @@
-"""API gateways: listeners, routes and certificates, each an entry of its own."""
+"""API gateways, whose listeners, routes and certificates come from separate config entries."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ def listener(name: str, port: int, protocol: str = "http", hostname: str = "", c
 
 
 def parents(section: str) -> Json:
-    """The gateway `api`, and its listener that a route is for."""
+    """A route's `Parents`, which refer to a listener of the gateway `api`."""
     return [{"Kind": "api-gateway", "Name": "api", "SectionName": section}]
 
 
 def http_route(dc: Datacenter, name: str, section: str, *services: str, hostnames: tuple[str, ...] = ()) -> None:
-    """A route for all requests of some hosts."""
+    """A route that matches all requests for the given hosts."""
     rules = [{"Services": [{"Name": service} for service in services]}]
     dc.entry("http-route", name, Parents=parents(section), Rules=rules, Hostnames=list(hostnames))
 
 
 def condition(dc: Datacenter, kind: str, name: str, of: str, section: str = "") -> str:
-    """What the status of an entry says of one thing."""
+    """Reads one condition of an entry's status."""
     entry = dc.get(f"/v1/config/{kind}/{name}") or {}
     for row in (entry.get("Status") or {}).get("Conditions") or []:
         if row["Type"] == of and (not section or (row.get("Resource") or {}).get("SectionName") == section):
@@ -42,7 +42,7 @@ def condition(dc: Datacenter, kind: str, name: str, of: str, section: str = "") 
 
 
 def has(dc: Datacenter, kind: str, name: str, of: str, status: str, section: str = "") -> None:
-    """Waits for what the status of an entry says."""
+    """Waits until an entry's status has the given condition."""
     what = f"{kind} {name}: {of} is {status}"
     dc.until(what, lambda: condition(dc, kind, name, of, section), lambda seen: seen == status)
 
@@ -59,7 +59,7 @@ def certificate(directory: Path, name: str, *hosts: str, san: bool = True) -> tu
 
 
 def proves(answer: Answer, pem: str) -> bool:
-    """Whether the server showed this certificate."""
+    """Whether the server presented this certificate."""
     return bool(answer.certificate == ssl.PEM_cert_to_DER_cert(pem))
 
 
@@ -112,7 +112,7 @@ def api_gateway_http_splitter_targets(dc: Datacenter) -> None:
     for service in ("s1", "s2", "s3"):
         dc.entry("service-defaults", service, Protocol="http")
         dc.service(service)
-    # These have no protocol of their own.
+    # These services do not set a protocol themselves.
     for name, first, second in (("inner", "s2", "s3"), ("outer", "s1", "inner")):
         shares = [{"Weight": 50, "Service": first}, {"Weight": 50, "Service": second}]
         dc.entry("service-splitter", name, Splits=shares)
@@ -239,7 +239,7 @@ def gateways_route_on_the_normalized_path(dc: Datacenter) -> None:
             dc.ends(port, 404, path)
         for path in ("/public/..%2fadmin", "/public/%2e%2e%5Cadmin"):
             dc.ends(port, 403, path)
-        # A recent Envoy resolves this segment itself.
+        # Recent Envoy versions normalize the `..;` segment themselves.
         assert ask(port, "/public/..;/admin").status in {403, 404}
         dc.ends(port, 400, "/files../admin")
 
@@ -260,7 +260,7 @@ def api_gateway_header_filters_and_flattened_routes(dc: Datacenter) -> None:
             "Services": [{"Name": service}],
         }
 
-    # Two routes for one host become one table, whose longer path counts first.
+    # Two routes for one host are merged into one table, in which the longer path takes precedence.
     dc.entry("http-route", "a", Parents=parents("one"), Hostnames=["www.example"], Rules=[rule("/", "s1")])
     dc.entry("http-route", "b", Parents=parents("one"), Hostnames=["www.example"], Rules=[rule("/deep", "s2")])
     dc.gateway("api", "api")

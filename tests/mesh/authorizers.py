@@ -1,4 +1,4 @@
-"""`builtin/ext-authz` gives the client, the authorizer and the application the same with Envoy and with the built-in proxy."""
+"""`builtin/ext-authz` behaves the same in Envoy and the built-in proxy, as seen by the client, authorizer and application."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ KINDS = ("envoy", "built-in")
 COMPARED = ("x-user", "x-list", "x-secret", "x-other", "x-added", "x-envoy-auth-partial-body", "authorization", "location", "content-type")
 SENT = {"X-User": "forged", "X-List": "a", "X-Secret": "1", "Authorization": "Bearer t", "X-Other": "1"}
 VERDICTS = {"allow": 200, "anonymous": 200, "empty": 200, "deny": 401, "error": 502}
-"""The client's status, by the word in its path."""
+"""The status that the client must get, by the keyword in its request path."""
 HTTP_ANSWERS = {
     "allow": "200 OK\r\nX-User: ada\r\nX-List: b\r\nX-Other: 2\r\nX-Envoy-Auth-Headers-To-Remove: x-secret, host",
     "anonymous": "200 OK",
@@ -55,7 +55,7 @@ def shown(request: Request) -> Json:
 
 
 class Authorizer(Recorder):
-    """Speaks both protocols, and keeps what it was asked last."""
+    """An authorizer that speaks HTTP and gRPC, and records the last request."""
 
     def __init__(self, stack: contextlib.ExitStack) -> None:
         super().__init__("authorizer")
@@ -79,7 +79,7 @@ class Authorizer(Recorder):
         source, http = fields(attributes[1][0]), fields(b"".join(fields(b"".join(attributes[4]))[2]))
         headers = {pair[1][0].decode(): pair[2] for pair in map(fields, http[3])}
         metadata = [sorted(fields(entry[2][0])[1]) for entry in map(fields, fields(b"".join(attributes[11]))[1])]
-        # Envoy's `size`, field 9, is what has arrived so far.
+        # Skip field 9, `size`, which Envoy sets to the number of bytes received so far.
         self.asked = {f"field {number}": http[number] for number in (2, 4, 5, 6, 10, 11, 12)}
         self.asked |= {name: headers.get(name) for name in (*COMPARED, ":authority", ":method", ":path", ":scheme")}
         self.asked |= {"source": (source[4], source[5]), "metadata": metadata, "x-added": dict(context.invocation_metadata()).get("x-added")}
@@ -89,7 +89,7 @@ class Authorizer(Recorder):
         return GRPC_ANSWERS[verdict]
 
     def config(self, protocol: str, mark: str) -> Json:
-        """The authorizer gets `mark` as `x-added`."""
+        """Configures the extension to send `mark` to the authorizer in the header `x-added`."""
         added = [{"Key": "x-added", "Value": mark}]
         if protocol == "grpc":
             service = {"Target": {"URI": f"127.0.0.1:{self.grpc_port}", "Timeout": "8s"}, "InitialMetadata": added}
@@ -106,7 +106,7 @@ class Authorizer(Recorder):
 
 
 class Site:
-    """For each kind of proxy, a service and an API gateway of that name."""
+    """A service and an API gateway for each kind of proxy, named after that kind."""
 
     def __init__(self, dc: Datacenter, authorizer: Authorizer) -> None:
         self.dc, self.authorizer, self.app = dc, authorizer, Recorder("app")
@@ -155,7 +155,7 @@ def requests_agree(site: Site, protocol: str, body_settings: Json) -> list[str]:
         is_too_large = len(body_settings) == 1 and len(body or b"") > body_settings["MaxRequestBytes"]
         assert built_in["status"] == (413 if is_too_large else VERDICTS[verdict]), built_in
         if (protocol, verdict) == ("http", "anonymous") and envoy["application"]:
-            # Envoy forwards the client's.
+            # Known difference: Envoy forwards the client's `x-user` header.
             envoy["application"]["x-user"] = ""
         if envoy != built_in:
             differences.append(f"{mark}{suffix} {verdict} {body!r}: {difference(envoy, built_in)}")
@@ -163,7 +163,7 @@ def requests_agree(site: Site, protocol: str, body_settings: Json) -> list[str]:
 
 
 def failures_deny(site: Site) -> None:
-    """Envoy would allow these, because the extension is not required."""
+    """The built-in proxy denies requests if the authorizer fails. Envoy would allow them, since the extension is not `Required`."""
     targets = [{"URI": f"127.0.0.1:{site.authorizer.port}", "Timeout": "50ms"}, {"URI": f"127.0.0.1:{free_port()}"}, {"Service": {"Name": "missing"}}]
     for status, target in enumerate(targets, 505):
         site.protect("built-in", {"HttpService": {"Target": target}, "StatusOnError": status}, required=False)

@@ -41,7 +41,7 @@ ALL = f"{AGENT} -config-file destinations.json -retain 2"
 
 
 def start_server(d: Deployment, name: str) -> None:
-    """Starts a cluster of one with an empty data directory."""
+    """Starts a single-server cluster with an empty data directory."""
     d.start(name, f"praetor agent -config-file server.hcl -data-dir {name}")
     wait_for(f"{name} leads", lambda: d.run("praetor acl token read -self", ADMIN))
 
@@ -58,7 +58,7 @@ def prepare(d: Deployment) -> None:
     }
     for name, text in files.items():
         (d.dir / name).write_text(text)
-    # It creates sockets at fixed paths in /tmp. Its second write waits for a fixed warm-up of 15 s.
+    # SeaweedFS needs a private /tmp, where it creates sockets at fixed paths. Its second write waits for a 15 s warm-up.
     private = "exec 3<bin/weed && mount -t tmpfs tmpfs /tmp && exec /proc/self/fd/3"
     server = "server -dir=/tmp -ip=127.0.0.1 -master.peers=none -master.telemetry=false -master.volumeSizeLimitMB=64"
     growth = {"WEED_MASTER_VOLUME_GROWTH_COPY_1": "1"}
@@ -73,7 +73,7 @@ def prepare(d: Deployment) -> None:
 
 
 def in_s3() -> list[str]:
-    """The backups in the S3 server, by its own API."""
+    """Lists the backups through the S3 server's own API."""
     listing = ask(FILER, "/buckets/backups/consul-snapshot/", headers={"Accept": "application/json"})
     return sorted(entry["FullPath"] for entry in json.loads(listing.text)["Entries"])
 
@@ -91,7 +91,7 @@ def checks() -> list[tuple[str, str]]:
 
 
 def retention(d: Deployment, storage: Storage) -> None:
-    """Single backups go to every kind of destination, and old ones are deleted."""
+    """One-shot backups reach every kind of destination, and old ones are deleted."""
     log = "".join(d.run(f"{ALL} -interval 0 -log-level trace", CLOUDS) for _ in range(3))
     assert not [s for s in (TOKEN, AZURE_KEY, ROLE_KEYS[1], "user-secret", "gce-token") if s in log], log
     newest = [f"consul-{id_}-praetor.snap" for id_ in sorted(set(re.findall(r"\bid=(\d{19})", log)))[-2:]]
@@ -134,7 +134,7 @@ def election(d: Deployment) -> None:
 
 
 def failures(d: Deployment, storage: Storage) -> None:
-    """Failures are reported, and only a backup that differs is deleted."""
+    """Failures are reported, and a backup is deleted only if it reads back differently."""
     google = f"{AGENT} -gcs-endpoint http://{ADDRESS}"
     storage.objects[f"corrupt/consul-{1:019}-praetor.snap"] = b"old"
     assert "differs" in d.run(f"{google} -gcs-bucket corrupt -interval 0 -retain 1", CLOUDS, fails=True)
@@ -154,7 +154,7 @@ def failures(d: Deployment, storage: Storage) -> None:
 
 
 def restore(d: Deployment, storage: Storage) -> None:
-    """A backup of several parts restores into a new cluster."""
+    """A multipart backup restores into a new cluster."""
     for number in range(18):
         value = os.urandom(500_000)
         assert ask(8500, f"/v1/kv/{number}", method="PUT", headers={"X-Consul-Token": MANAGEMENT}, body=value).text

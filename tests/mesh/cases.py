@@ -1,4 +1,4 @@
-"""The table of cases: each is a function that is given its datacenters, and fails by an exception."""
+"""The registry of test cases. Each case is a function that receives its datacenters and raises on failure."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from typing import TypeVar
 from datacenter import SYSTEM_PATH, Datacenter, Programs
 
 Body = Callable[..., None]
-"""What a case does with its datacenters."""
+"""The test function of a case."""
 
 DNS_PORT = 8600
-"""Where the first server of an isolated case answers DNS queries."""
+"""The DNS port of an isolated case's first server."""
 CLONE_NEWNET = 0x40000000
 
 
@@ -33,7 +33,7 @@ class Case:
     envoy: tuple[str, ...]
 
     def run(self, programs: Programs, *, client: bool) -> None:
-        """Runs it in datacenters of its own, whose proxies are configured by clients or servers."""
+        """Runs the case in fresh datacenters, whose proxies are configured by clients or servers."""
         programs = replace(programs, proxies=self.proxies or programs.proxies, always_envoy=self.envoy)
         if not self.isolated:
             return self._run(programs, client, -1)
@@ -68,7 +68,7 @@ CASES: dict[str, Case] = {}
 def case(
     datacenters: int = 1, more: str = "", *, isolated: bool = False, proxies: str | None = None, envoy: tuple[str, ...] = ()
 ) -> Callable[[Written], Written]:
-    """Enters a function in the table; `more` goes into the files of its agents. An `isolated` one gets a network of its own.
+    """Registers a case. `more` is extra agent configuration. An `isolated` case gets its own network namespace.
 
     `proxies` overrides the run's choice of proxies, and those named in `envoy` are always Envoy.
     """

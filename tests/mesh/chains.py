@@ -1,4 +1,4 @@
-"""Resolvers, routers and splitters: who answers for a service."""
+"""Discovery chains: resolvers, routers and splitters."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ VERSIONS = {"v1": {"Filter": "Service.Meta.version == v1"}, "v2": {"Filter": "Se
 
 
 def versions(dc: Datacenter, name: str, *wanted: str) -> None:
-    """An instance of a service for each version, which says `NAME-VERSION`."""
+    """Starts one instance of a service per version, which responds with `NAME-VERSION`."""
     for version in wanted:
         dc.service(name, ident=f"{name}-{version}", Meta={"version": version})
 
 
 def http(dc: Datacenter) -> None:
-    """Every service speaks HTTP."""
+    """Sets the protocol of all services to HTTP."""
     dc.entry("proxy-defaults", "global", Config={"protocol": "http"})
 
 
@@ -52,7 +52,7 @@ def resolver_only_passing(dc: Datacenter) -> None:
 
 
 def redirected(dc: Datacenter) -> None:
-    """`s2` is another service, first the whole of it and then a subset."""
+    """Redirects `s2` to another service, and then to a subset of it."""
     port = free_port()
     dc.service("s2")
     versions(dc, "s3", "v1", "v2")
@@ -92,7 +92,7 @@ def resolver_failover_to_another_service(dc: Datacenter) -> None:
 
 
 def fails_over(one: Datacenter, two: Datacenter, mode: str) -> None:
-    """The instances of another datacenter take over."""
+    """Traffic fails over to the instances of another datacenter."""
     port = free_port()
     two.service("s2", ident="s2-far")
     two.gateway("mesh", "gateway-two", "-wan-address", f"127.0.0.1:{free_port()}") if mode == "none" else far_gateway(two)
@@ -111,7 +111,7 @@ def fails_over(one: Datacenter, two: Datacenter, mode: str) -> None:
 
 
 def far_gateway(dc: Datacenter) -> None:
-    """A mesh gateway that other datacenters reach at the same address."""
+    """Starts a mesh gateway whose WAN address equals its LAN address."""
     port = free_port()
     at = f"127.0.0.1:{port}"
     name = f"gateway-{'one' if dc.name == 'dc1' else 'two'}"
@@ -129,17 +129,17 @@ def resolver_failover_to_a_datacenter_by_its_gateway(one: Datacenter, two: Datac
 
 
 def told(word: str) -> Json:
-    """A destination that tells the application by which route a request came."""
+    """A route destination that tells the application which route matched."""
     return {"Service": "s2", "RequestHeaders": {"Set": {"x-route": word}}}
 
 
 def headers(**how: Json) -> Json:
-    """A rule on the header `x-test`."""
+    """A match on the header `x-test`."""
     return {"Header": [{"Name": "x-test", **how}]}
 
 
 def parameter(**how: Json) -> Json:
-    """A rule on the parameter `test`."""
+    """A match on the query parameter `test`."""
     return {"QueryParam": [{"Name": "test", **how}]}
 
 
@@ -160,7 +160,7 @@ ROUTES: list[tuple[str, Json, str, dict[str, Any]]] = [
     ("query-present", {"PathPrefix": "/q3/", **parameter(Present=True)}, "/q3/?test=", {}),
     ("methods", {"PathPrefix": "/m/", "Methods": ["PUT", "DELETE"]}, "/m/", {"method": "DELETE"}),
 ]
-"""Name, rule, and a request that it is for."""
+"""Each route's name, its match, and a matching request."""
 
 MISSES: list[tuple[str, dict[str, Any]]] = [
     ("/exact/more", {}),
@@ -177,7 +177,7 @@ MISSES: list[tuple[str, dict[str, Any]]] = [
     ("/q3/?other=1", {}),
     ("/m/", {"method": "POST"}),
 ]
-"""Requests that no rule is for."""
+"""Requests that match no route."""
 
 
 @case()
@@ -221,7 +221,7 @@ def router_features(dc: Datacenter) -> None:
 
 
 def shares(port: int, count: int, **how: Any) -> dict[str, int]:
-    """Who answered how often."""
+    """Counts the responses of each instance."""
     seen: dict[str, int] = {}
     for _ in range(count):
         name = ask(port, **how).text.partition("\n")[0].removeprefix("i am ")
@@ -250,7 +250,7 @@ def splitter_features(dc: Datacenter) -> None:
     for version in ("v1", "v2"):
         answer = dc.reaches(port, f"s2-{version}", has=f"x-split: {version}\n")
         assert answer.headers["x-split"] == version
-    # Six standard deviations.
+    # The bounds allow six standard deviations.
     seen = shares(port, 400)
     assert between(seen.values(), 140, 260), seen
 

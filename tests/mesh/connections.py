@@ -1,4 +1,4 @@
-"""Generated connections end as they do without proxies: through sidecars, a transparent proxy and every kind of gateway.
+"""Generated connections must end as direct ones do, through sidecars, a transparent proxy and every kind of gateway.
 
 `PRAETOR_SEED` replays a run, and `PRAETOR_ROUNDS` makes it longer.
 """
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 ROUNDS = 2
 PROTOCOLS = ("tcp", "http", "http2")
-"""Each is also the name of a service."""
+"""Each protocol is also the name of a service."""
 PATHS = ("sidecars", "ingress gateway", "API gateway", "terminating gateway", "mesh gateway")
 TRANSPARENT_PORT = 15001
 Address = tuple[str, int]
@@ -41,7 +41,7 @@ def system(*command: str) -> None:
 
 
 def build(near: Datacenter, far: Datacenter, applications: dict[str, int]) -> dict[tuple[str, str], Address]:
-    """Returns the entrance for each path and protocol."""
+    """Returns the listener to connect to for each path and protocol."""
     ports = {(path, protocol): free_port() for path in PATHS for protocol in PROTOCOLS}
     upstreams, ingress, api = [], [], []
     for name in PROTOCOLS:
@@ -81,7 +81,7 @@ def build(near: Datacenter, far: Datacenter, applications: dict[str, int]) -> di
 def tcp_differences(rng: random.Random, address: Address, listener: socket.socket, *, has_envoy: bool) -> Iterator[str]:
     for ending in ENDINGS:
         life = Life.generate(rng, ending)
-        # Envoy loses the data before a reset.
+        # Envoy drops data that is followed by a reset.
         if has_envoy and ending in ("reset behind data", "early answer"):
             continue
         direct, proxied = (life.play(connect(to, listener)) for to in (listener.getsockname(), address))
@@ -90,7 +90,7 @@ def tcp_differences(rng: random.Random, address: Address, listener: socket.socke
 
 
 def misleads_envoy(exchange: Exchange) -> bool:
-    """Envoy takes a reset for the end of a body that has no framing."""
+    """Whether Envoy would mistake a reset for the end of a close-delimited body."""
     return (exchange.fault, exchange.download_framing) == ("response", "close")
 
 
@@ -119,7 +119,7 @@ def stream_differences(rng: random.Random, address: Address, application: Applic
 
 
 def idle_close_differences(rng: random.Random, address: Address, application: Application, protocol: str) -> Iterator[str]:
-    """Sends POSTs until one meets a reused connection. Each must arrive once, and that one must fail."""
+    """Sends POSTs until one goes over a reused connection. That request must fail, and none may arrive twice."""
     model = replace(Exchange.generate(rng, "idle close", QUERIES), upload=rng.choice((0, 900)), download_framing="length", is_last=False)
     # In HTTP/2, a reset would end only the stream.
     model.is_reset &= protocol == "http"

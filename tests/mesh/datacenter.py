@@ -1,4 +1,4 @@
-"""A datacenter of one server with real proxies, judged by what reaches whom."""
+"""A single-server datacenter with real proxies, and assertions about its traffic."""
 
 from __future__ import annotations
 
@@ -23,22 +23,22 @@ if TYPE_CHECKING:
     from typing import Self
 
 Json = Any
-"""What JSON can say."""
+"""Any JSON value."""
 Seen = TypeVar("Seen")
 
 PATIENCE = 30.0
-"""Seconds that a change may take on its way to a proxy: far more than it needs."""
+"""A generous timeout, in seconds, for a change to reach a proxy."""
 
 SYSTEM_PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 
 ANY_TTL = {"Name": "none", "TTL": "1h", "Status": "passing"}
 
 PROXIES = {"envoy": (False,), "built-in": (True,), "mixed": (False, True), "mixed-reverse": (True, False)}
-"""For each choice of proxies, whether they are built in. The pattern repeats in the order in which they start."""
+"""For each choice of proxies, a repeating pattern in start order of whether a proxy is the built-in one."""
 
 
 def is_built_in(proxies: str, number: int) -> bool:
-    """Whether the proxy that starts as `number` is the built-in one."""
+    """Whether the proxy at position `number` in start order is the built-in one."""
     return PROXIES[proxies][number % len(PROXIES[proxies])]
 
 
@@ -48,7 +48,7 @@ def rotation(number: int, seed: int) -> str:
 
 
 def duration(name: str, milliseconds: int) -> str:
-    """A duration in the plan dump of a built-in proxy."""
+    """Formats a duration as in the plan dump of a built-in proxy."""
     return f'"{name}":{{"nanos":{milliseconds % 1000 * 1_000_000},"secs":{milliseconds // 1000}}}'
 
 
@@ -61,18 +61,18 @@ class Programs:
     proxies: str = "envoy"
     """A key of `PROXIES`."""
     always_envoy: tuple[str, ...] = ()
-    """The proxies that use a feature of Envoy alone."""
+    """The proxies that need an Envoy-only feature."""
 
 
 @dataclass
 class Answer:
-    """An answer to an HTTP request; status 0 when the connection ended without one."""
+    """An HTTP response. The status is 0 if the connection closed without one."""
 
     status: int = 0
     text: str = ""
     headers: dict[str, str] = field(default_factory=dict)
     certificate: Json = None
-    """What the server proved to be, if the connection was encrypted."""
+    """The server's certificate, if the connection used TLS."""
 
 
 _held: dict[int, socket.socket] = {}
@@ -80,9 +80,9 @@ _holding = threading.Lock()
 
 
 def free_port() -> int:
-    """A port of 127.0.0.1 that nobody but a server which names it is given.
+    """Reserves a port on 127.0.0.1, so that only a server that binds it explicitly gets it.
 
-    It is kept by a socket that is bound and never listens. The socket has the wildcard address, because a proxy that listens
+    It is held by a socket that is bound and never listens. The socket has the wildcard address, because a proxy that listens
     there conflicts with any socket that has the port on another loopback address.
     """
     with _holding:
@@ -102,7 +102,7 @@ def free_port() -> int:
 
 
 class _Http(http.client.HTTPConnection):
-    """Reaches this machine, whatever host is asked for, and tells TLS another name than that of the request."""
+    """An HTTP connection to this machine for any `Host`, whose SNI can differ from that host."""
 
     def __init__(self, port: int, sni: str | None, timeout: float, address: str, source: str | None) -> None:
         super().__init__(address, port, timeout=timeout, source_address=None if source is None else (source, 0))
@@ -133,7 +133,7 @@ def ask(
     address: str = "127.0.0.1",
     source: str | None = None,
 ) -> Answer:
-    """One HTTP request; with `sni` over TLS, whoever answers."""
+    """Sends one HTTP request. With `sni`, uses TLS without verifying the server."""
     connection = _Http(port, sni, timeout, address, source)
     try:
         connection.putrequest(method, path, skip_host=True)
@@ -155,7 +155,7 @@ def ask(
 
 
 class _Application(BaseHTTPRequestHandler):
-    """Says its name and what it was asked; `/status/503` answers with that status, and `/never` not at all."""
+    """Responds with its name and the request. `/status/503` returns that status, and `/never` never responds."""
 
     protocol_version = "HTTP/1.1"
     name = ""
@@ -178,7 +178,7 @@ class _Application(BaseHTTPRequestHandler):
     do_GET = do_POST = do_PUT = do_DELETE = do_PATCH = answer
 
     def log_message(self, format: str, *args: Any) -> None:
-        """What was asked is in the answer."""
+        """Logs nothing, since the response echoes the request."""
 
 
 class _Server(ThreadingHTTPServer):
@@ -186,11 +186,11 @@ class _Server(ThreadingHTTPServer):
     request_queue_size = 64
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        """A caller that goes away early shows in the case."""
+        """Ignores clients that disconnect early. The test case reports any resulting failure."""
 
 
 def application(name: str, address: str = "127.0.0.1", port: int = 0) -> int:
-    """Starts an application that says its name to everybody, and gives its port."""
+    """Starts an application that responds with its name, and returns its port."""
     server = _Server((address, port), type("Named", (_Application,), {"name": name}))
     threading.Thread(target=server.serve_forever, daemon=True).start()
     return server.server_port
@@ -202,7 +202,7 @@ def upstream(name: str, port: int, **more: Json) -> Json:
 
 
 class Datacenter:
-    """An agent, and proxies that it configures. Ends with the `with` that it is used in.
+    """A context manager that runs an agent and the proxies that it configures.
 
     The agent is a server, or a client beside one.
     """
@@ -216,7 +216,7 @@ class Datacenter:
         self.running: dict[str, subprocess.Popen[bytes]] = {}
         self.admins: dict[str, int] = {}
         self.built_in: dict[str, bool] = {}
-        """Whether each proxy is the built-in one. An entry that a case makes beforehand decides it."""
+        """Whether each proxy is the built-in one. A case can force the choice by setting an entry beforehand."""
         self.arguments: dict[str, tuple[str, ...]] = {}
         (self.dir / "server.hcl").write_text(
             f"""data_dir = "{self.dir}/server"
@@ -253,7 +253,7 @@ ports {{ http = {self.http} dns = -1 serf_lan = {lan} grpc = {self.grpc} grpc_tl
         self.agent("client", "-two")
 
     def agent(self, name: str, node: str) -> None:
-        """Runs an agent with the file of its name, until it is in the catalog."""
+        """Starts an agent with the configuration file named after it, and waits until it is in the catalog."""
         self.run(name, [str(self.programs.praetor), "agent", "-config-file", str(self.dir / f"{name}.hcl")])
         self.until(
             f"the {name} is up",
@@ -272,40 +272,40 @@ ports {{ http = {self.http} dns = -1 serf_lan = {lan} grpc = {self.grpc} grpc_tl
                 program.wait()
         shutil.rmtree(self.dir, ignore_errors=True)
 
-    # The agent
+    # The agent's API
 
     def call(self, method: str, path: str, body: Json = None) -> Answer:
-        """Asks the agent."""
+        """Sends a request to the agent."""
         return ask(self.http, path, method=method, body=None if body is None else json.dumps(body).encode())
 
     def get(self, path: str) -> Json:
-        """What the agent answers; `None` when that is no JSON."""
+        """Returns the agent's JSON response, or `None` if it is not JSON."""
         with contextlib.suppress(json.JSONDecodeError):
             return json.loads(self.call("GET", path).text)
         return None
 
     def put(self, path: str, body: Json = None) -> None:
-        """Changes something, or fails."""
+        """Sends a PUT request that must succeed."""
         answer = self.call("PUT", path, body)
         assert answer.status == 200, f"{path}: {answer.status} {answer.text}"
 
     def entry(self, kind: str, name: str, **more: Json) -> None:
         """Writes a configuration entry."""
-        # There is one mesh, without a name.
+        # The `mesh` entry is a singleton and takes no name.
         self.put("/v1/config", {"Kind": kind, **({} if kind == "mesh" else {"Name": name}), **more})
 
     def intention(self, source: str, destination: str, action: str) -> None:
-        """Allows or denies."""
+        """Writes an allow or deny intention."""
         self.put(f"/v1/connect/intentions/exact?source={source}&destination={destination}", {"Action": action})
 
     def without_intention(self, source: str, destination: str) -> None:
-        """Takes an intention back."""
+        """Deletes an intention."""
         self.call("DELETE", f"/v1/connect/intentions/exact?source={source}&destination={destination}")
 
-    # What runs
+    # Processes
 
     def run(self, name: str, command: list[str], env: dict[str, str] | None = None) -> None:
-        """Starts a program, whose output goes to a file of its name."""
+        """Starts a program, and logs its output to a file named after it."""
         log: IO[bytes]
         with (self.dir / f"{name}.log").open("ab") as log:
             clean = {"PATH": SYSTEM_PATH, "HOME": str(self.dir), "TMPDIR": str(self.dir)}
@@ -314,7 +314,7 @@ ports {{ http = {self.http} dns = -1 serf_lan = {lan} grpc = {self.grpc} grpc_tl
             )
 
     def stop(self, name: str) -> None:
-        """Ends a program at once, as a machine that fails does."""
+        """Kills a program, simulating a machine failure."""
         program = self.running.pop(name)
         program.kill()
         program.wait()
@@ -330,9 +330,9 @@ ports {{ http = {self.http} dns = -1 serf_lan = {lan} grpc = {self.grpc} grpc_tl
         watched: bool = False,
         **more: Json,
     ) -> None:
-        """Registers a service with an application that says its id, and runs its sidecar.
+        """Registers a service with an application that responds with its ID, and runs its sidecar.
 
-        One that is watched is healthy for as long as its sidecar listens, others always.
+        A watched service is healthy only while its sidecar listens. Others are always healthy.
         """
         ident = ident or name
         body: Json = {"ID": ident, "Name": name, "Address": "127.0.0.1", "Port": port or application(ident), **more}
@@ -347,13 +347,13 @@ ports {{ http = {self.http} dns = -1 serf_lan = {lan} grpc = {self.grpc} grpc_tl
             self.proxy(ident, "-sidecar-for", ident)
 
     def gateway(self, kind: str, name: str, *args: str) -> int:
-        """Runs a gateway that registers itself, and gives its port."""
+        """Starts a self-registering gateway, and returns its port."""
         port = free_port()
         self.proxy(name, "-gateway", kind, "-register", "-service", name, "-address", f"127.0.0.1:{port}", *args)
         return port
 
     def proxy(self, name: str, *args: str) -> None:
-        """Runs `connect envoy` until the proxy is ready."""
+        """Starts `connect envoy`, and waits until the proxy is ready."""
         programs = self.programs
         chosen = is_built_in(programs.proxies, len(self.admins)) and name not in programs.always_envoy
         kind = ["-built-in"] if self.built_in.setdefault(name, chosen) else ["-envoy-binary", str(programs.envoy)]
@@ -361,7 +361,7 @@ ports {{ http = {self.http} dns = -1 serf_lan = {lan} grpc = {self.grpc} grpc_tl
         self.arguments[name] = args
         command = [str(programs.praetor), "connect", "envoy", "-admin-bind", f"127.0.0.1:{admin}"]
         command += [*kind, *args, "--", "--concurrency", "1", "--log-level", "warning"]
-        # What is replaced is gone soon, with the connections that went through it.
+        # Drain replaced listeners and their connections quickly.
         command += ["--drain-time-s", "1"]
         self.run(name, command, {"CONSUL_HTTP_ADDR": f"127.0.0.1:{self.http}"})
         self.until(f"{name} is ready", lambda: ask(admin, "/ready").status, lambda status: status == 200)
@@ -372,15 +372,15 @@ ports {{ http = {self.http} dns = -1 serf_lan = {lan} grpc = {self.grpc} grpc_tl
         self.running[name].wait(PATIENCE)
         self.proxy(name, *self.arguments[name])
 
-    # What is seen
+    # Observations and assertions
 
     def logs(self) -> str:
-        """The end of what each program said."""
+        """The tail of each program's log."""
         files = sorted(self.dir.glob("*.log"))
         return "\n".join(f"== {file.stem}\n{file.read_text(errors='replace')[-4000:]}" for file in files)
 
     def until(self, what: str, look: Callable[[], Seen], holds: Callable[[Seen], bool]) -> Seen:
-        """Waits until something holds, and says what there was instead."""
+        """Polls until a condition holds, or fails with the last observation."""
         end = time.monotonic() + PATIENCE
         while True:
             seen = look()
@@ -391,7 +391,7 @@ ports {{ http = {self.http} dns = -1 serf_lan = {lan} grpc = {self.grpc} grpc_tl
             time.sleep(0.03)
 
     def reaches(self, port: int, who: str, path: str = "/", *, has: str = "", **how: Any) -> Answer:
-        """Waits for the answer of an application, which shows what it was asked."""
+        """Waits for a response from an application, and returns it. The response echoes the request."""
         return self.until(
             f"{path} is to reach {who} {has}",
             lambda: ask(port, path, **how),
@@ -399,16 +399,16 @@ ports {{ http = {self.http} dns = -1 serf_lan = {lan} grpc = {self.grpc} grpc_tl
         )
 
     def ends(self, port: int, status: int, path: str = "/", **how: Any) -> Answer:
-        """Waits until a request ends with this status; 0 is a closed connection."""
+        """Waits until a request gets this status; 0 means a closed connection."""
         what = f"{path} is to end with {status}"
         return self.until(what, lambda: ask(port, path, **how), lambda answer: answer.status == status)
 
     def says(self, port: int, path: str, has: str) -> None:
-        """Waits until an answer has a text."""
+        """Waits until a response contains a text."""
         self.until(f"{path} says {has}", lambda: ask(port, path).text, lambda text: has in text)
 
     def stats(self, proxy: str, begin: str) -> dict[str, int]:
-        """Counters of a proxy whose names begin so."""
+        """A proxy's counters with the given name prefix."""
         text = ask(self.admins[proxy], f"/stats?filter=^{begin}&usedonly").text
         pairs = (line.rsplit(": ", 1) for line in text.splitlines() if ": " in line)
         return {name: int(value) for name, value in pairs if value.isdigit()}
@@ -422,7 +422,7 @@ ports {{ http = {self.http} dns = -1 serf_lan = {lan} grpc = {self.grpc} grpc_tl
             assert not any(used.values()), f"{proxy}: {used}\n{self.logs()}"
 
     def counts(self, proxy: str, begin: str, end: str) -> int:
-        """Waits until a counter is more than nothing."""
+        """Waits until a counter is nonzero."""
         found = self.until(
             f"{proxy} counts {begin}…{end}",
             lambda: self.stats(proxy, begin),
@@ -431,11 +431,11 @@ ports {{ http = {self.http} dns = -1 serf_lan = {lan} grpc = {self.grpc} grpc_tl
         return sum(value for name, value in found.items() if name.endswith(end))
 
     def dump(self, proxy: str) -> str:
-        """The configuration that a proxy has from the agent. That of a built-in proxy has sorted keys and no spaces."""
+        """The configuration that a proxy received from the agent. A built-in proxy's dump has sorted keys and no spaces."""
         sections = json.loads(ask(self.admins[proxy], "/config_dump?include_eds").text or "{}").get("configs", [])
         if self.built_in[proxy]:
             return json.dumps(sections, separators=(",", ":"), sort_keys=True)
-        # The bootstrap lists every extension that Envoy has.
+        # Omit the bootstrap, which lists every extension that Envoy has.
         return json.dumps([part for part in sections if not part["@type"].endswith("BootstrapConfigDump")], indent=1)
 
     def shows(self, proxy: str, *texts: str, plan: Sequence[str] = ()) -> None:

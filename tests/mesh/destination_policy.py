@@ -13,17 +13,17 @@ from gateways import external
 from inbound_policy import OUTSIDE, redirect, resolve, to
 
 PLACES = {"near": "eu/a", "region": "eu/b", "us": "us/a", "ap": "ap/a"}
-"""The instances of `api`. Callers are in `eu/a`."""
+"""The localities of the instances of `api`. Callers are in `eu/a`."""
 
 
 def locality(place: str) -> Json:
-    """`REGION/ZONE` in a registration."""
+    """Converts `REGION/ZONE` to a registration's locality."""
     region, zone = place.split("/")
     return {"Region": region, "Zone": zone}
 
 
 def answers(port: int, count: int = 12, **how: Any) -> Counter[str]:
-    """Who answers several requests."""
+    """The instances that respond to several requests."""
     return Counter(ask(port, **how).headers.get("x-application", "") for _ in range(count))
 
 
@@ -44,7 +44,7 @@ def subsets(**members: str) -> Json:
 
 
 def by_locality(dc: Datacenter, port: int) -> None:
-    """The nearest healthy instances answer, or those that have a share."""
+    """Traffic goes to the nearest healthy instances, or follows the configured shares."""
     nearest = {"Mode": "failover", "RegionFailover": [{"From": "eu", "To": "ap"}]}
     dc.entry("proxy-defaults", "global", Config={"protocol": "http"}, PrioritizeByLocality=nearest)
     for instance in ("near", "region", "ap", "us"):
@@ -64,7 +64,7 @@ def by_locality(dc: Datacenter, port: int) -> None:
 
 
 def by_failover_policy(dc: Datacenter, port: int) -> None:
-    """Failover targets are tried as written, by distance, or by region."""
+    """Failover targets are tried in the listed order, by distance, or by region."""
 
     def failover(**policy: Json) -> None:
         targets = [{"ServiceSubset": name} for name in ("us", "ap", "region")]
@@ -84,7 +84,7 @@ def by_failover_policy(dc: Datacenter, port: int) -> None:
 
 
 def by_subset(dc: Datacenter, port: int, gateway: int) -> None:
-    """A subset's blocks replace the resolver's, at sidecars and gateways."""
+    """A subset's policy blocks override the resolver's, at sidecars and gateways."""
     each = subsets(eu="near|region", far="us|ap")
     sticky = {"Policy": "maglev", "HashPolicies": [{"Field": "header", "FieldValue": "x-user"}]}
     each["far"]["Policy"] = {"LoadBalancer": sticky, "OutlierDetection": {"Disabled": True}}
@@ -131,7 +131,7 @@ def hold(dc: Datacenter, port: int, silent: socket.socket) -> list[socket.socket
 
 
 def by_limits(dc: Datacenter, port: int, tcp: int, silent: socket.socket) -> None:
-    """Limits hold at the caller, whose own settings win, and at a terminating gateway."""
+    """Limits apply at the caller, whose own settings take precedence, and at a terminating gateway."""
     dc.entry("proxy-defaults", "global", Config={"protocol": "http"}, DestinationDefaults={"Limits": {"MaxConcurrentRequests": 1}})
     for proxy in ("web", "out"):
         dc.shows(proxy, '"max_requests": 1', plan=['"requests":1'])
@@ -154,7 +154,7 @@ def by_limits(dc: Datacenter, port: int, tcp: int, silent: socket.socket) -> Non
     dc.reaches(tcp, "db")
     with socket.create_connection(("127.0.0.1", tcp), 10) as idle:
         assert idle.recv(1) == b""
-    # The sidecar and the gateway have the same timeout, and only the first to reach it counts.
+    # The sidecar and the gateway have the same idle timeout, and only the one that fires first increments its counter.
     dc.until("an idle timeout is counted", lambda: sum(sum(dc.stats(proxy, "tcp.*idle_timeout").values()) for proxy in ("web", "out")), bool)
 
 
@@ -211,7 +211,7 @@ def direct_destinations(dc: Datacenter) -> None:
     for port in (named, plain, 443):
         dc.reaches(port, "db", **to(resolve("db.virtual.consul")))
 
-    # Intentions decide although other addresses are open. Nothing could enforce permissions, so they deny.
+    # Intentions apply even though other addresses are open. L7 permissions cannot be enforced here, so they deny.
     permissions = [{"Action": "allow", "HTTP": {"PathPrefix": "/"}}]
     dc.entry("service-intentions", "named", Sources=[{"Name": "web", "Permissions": permissions}])
     dc.ends(named, 403, host="localhost", **to(OUTSIDE))

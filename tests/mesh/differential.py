@@ -30,30 +30,30 @@ from traffic_generator import (
 
 ROUNDS = 2
 REQUESTS = 120
-"""In each round."""
+"""Requests per round."""
 UPSTREAM, PUBLIC, INGRESS, API = ENTRANCES = ("upstream", "public listener", "ingress gateway", "API gateway")
 
 # The intended differences.
 ENVOY_ONLY = "x-envoy-"
-"""The prefix of headers in which Envoy describes its own work."""
+"""The prefix of the headers that only Envoy adds."""
 UNIQUE = {"x-request-id", "x-forwarded-client-cert"}
-"""Headers whose values differ between any two pairs. Only their presence is compared."""
+"""Headers whose values always differ between the two meshes. Only their presence is compared."""
 FRAMING = {"connection", "content-length", "transfer-encoding"}
-"""Each proxy frames a message as it likes. The bodies are compared."""
+"""Framing headers, which each proxy chooses freely. The bodies are compared instead."""
 
 
 def probe(generation: int, value: object) -> Json:
-    """Matches the requests that show whether the entries of a generation apply."""
+    """A match for the probe requests that detect whether a generation of entries has been applied."""
     return {"Header": [{"Name": "x-probe", "Exact": f"{generation}-{value}"}]}
 
 
 def credentials(owner: Json) -> Fields:
-    """The header that meets the `JWT` of an entry or policy, if it has one."""
+    """A header that satisfies the `JWT` requirement of an entry or policy, if it has one."""
     return [presented(wanted["Name"], signed(wanted["Name"])) for wanted in owner.get("JWT", {}).get("Providers", [])[:1]]
 
 
 class Mesh:
-    """A caller, an ingress and an API gateway, and two callees, with one kind of proxy. The second is behind a terminating gateway."""
+    """A caller, an ingress gateway, an API gateway and two callees, on one kind of proxy. The second callee is behind a terminating gateway."""
 
     def __init__(self, dc: Datacenter, kind: str) -> None:
         self.dc = dc
@@ -142,7 +142,7 @@ class Mesh:
         dc.until("the gateways have their entries", observe, [200, "seen", str(generation), 204, 403].__eq__)
 
     def send(self, at: str, sample: Sample) -> dict[str, Json]:
-        """The status, and what which application received."""
+        """Sends a request. Returns the status, the application that received it, and the request as received."""
         for application in self.applications:
             application.requests.clear()
         entrance = replace(self.entrances[at], source=sample.source)
@@ -158,7 +158,7 @@ class Mesh:
         outcome: dict[str, Json] = {"status": status or (400 if sample.is_http2 else 0)}
         for application in self.applications:
             for request in application.requests:
-                # Repeated fields and a list in one field mean the same.
+                # Repeated header fields are equivalent to one comma-separated field.
                 headers = {
                     name: "" if name in UNIQUE else ("; " if name == "cookie" else ",").join(filter(None, request.values(name)))
                     for name, value in request.headers
@@ -202,5 +202,5 @@ def both_proxies_agree(dc: Datacenter) -> None:
                     differences.append(f"{at}: {sample}\n  {difference(envoy, built_in)}")
             where = f"seed {seed}, round {generation}: {len(differences)} requests differ as (Envoy, built-in)"
             assert not differences, "\n".join(map(str, [where, *differences[:20], entries]))
-    # The rules of a few rounds may deny everything.
+    # In a short run, the generated rules may deny everything.
     assert rounds < 10 or all(outcomes[at, 200] > rounds for at in ENTRANCES), f"too few requests reach an application: {outcomes}"

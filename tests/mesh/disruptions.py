@@ -138,7 +138,7 @@ def disrupt(dc: Datacenter, load: Load) -> None:
         load.reaches(instance)
         load.survives(f"{instance} restarts in maintenance")
 
-    # Without notice, only new connections may fail.
+    # When a sidecar stops without being deregistered, only new connections may fail.
     route(dc, "retrying", RetryOnConnectFailure=True, NumRetries=10)
     for instance in ("app-2", "rpc-2"):
         dc.restart(instance)

@@ -58,7 +58,7 @@ class Generator:
 
     def template(self) -> Json:
         kind = self.pick(*sorted({kind for _, kind in OPERATORS}))
-        # The syntax of CEL expressions is known to Envoy alone.
+        # Only Envoy can validate the syntax of CEL expressions.
         name = self.pick(*(name for name, its in OPERATORS if its == kind and not name.endswith("CEL")))
         argument = self.pick("", "", "(a)", "(a)", "()", "(:path?a)", "(a:b)", "(a:PLAIN)", "(a b)", "(%n)", "(NQ)", "(ROUTE:a)")
         return self.text(self.pick("plain", f"%{name}{argument}{self.mostly('', ':5')}%"))

@@ -1,4 +1,4 @@
-"""A setting that the built-in proxy cannot honour closes what it might protect, and `connect status` names it."""
+"""The built-in proxy fails closed on a setting that it cannot honour, and `connect status` reports the setting."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ class Mesh:
             self.dc.reaches(port, name)
 
     def closes_api(self, setting: str, service: str, defaults: Json, *, every_upstream: bool = False) -> None:
-        """With these defaults of a service, `web` cannot call `api`, and the other calls work."""
+        """Checks that these service defaults block calls from `web` to `api`, and no other calls."""
         self.dc.entry("service-defaults", service, Protocol="http", **defaults)
         is_closed(self.dc, setting, self.web_to_api)
         self.dc.reaches(self.api_to_db, "db")
@@ -77,7 +77,7 @@ class Mesh:
 
 
 def inbound(mesh: Mesh) -> None:
-    """None of the extensions is `Required`."""
+    """Unsupported inbound settings fail closed, even for extensions that are not `Required`."""
     dc = mesh.dc
     authz = {"HttpService": {"Target": {"URI": f"127.0.0.1:{mesh.helper}"}}, "MetadataContextNamespaces": ["envoy.filters.http.jwt_authn"]}
     plugin = {"VmConfig": {"Code": {"Local": {"Filename": str(dc.dir / "plugin.wasm")}}}}
@@ -149,7 +149,7 @@ def ignored(mesh: Mesh) -> None:
     mesh.works()
 
 
-# The network namespace has no route, so a fault cannot make a proxy call AWS.
+# The network namespace has no route, so a bug cannot make a proxy call AWS.
 @case(proxies="built-in", isolated=True)
 def unsupported_settings_fail_closed(dc: Datacenter) -> None:
     mesh = Mesh(dc)

@@ -41,7 +41,7 @@ def forwarded(value: str) -> Json:
 
 
 def access(dc: Datacenter, port: int) -> None:
-    """A request must pass the lists of its listener and of its rule."""
+    """A request must pass the access lists of both its listener and its rule."""
 
     def gateway(*items: Json, **more: Json) -> None:
         dc.entry("api-gateway", "api", Listeners=[{**listener("one", port), "Access": list(items), **more}])
@@ -71,7 +71,7 @@ def access(dc: Datacenter, port: int) -> None:
     allowed = ["198.51.100.1", "2001:db8::7", "::1", "2001:db8:0:0:0:0:0:7", "203.0.113.7:5, 198.51.100.1"]
     statuses(dc, port, {200: [{}, *map(forwarded, allowed)], 403: list(map(forwarded, denied))})
 
-    # A denial applies to everybody while its provider cannot verify tokens.
+    # A deny rule applies to all requests while its JWT provider cannot verify tokens.
     gateway({"Action": "deny", "HTTP": {"PathPrefix": "/a"}, "JWT": token("lost")}, ALLOW)
     statuses(dc, port, {200: [{}], 403: [{"path": "/a"}]})
     has(dc, "api-gateway", "api", "ResolvedRefs", "False")
@@ -147,7 +147,7 @@ def backends(dc: Datacenter, port: int, pems: dict[str, str]) -> None:
 
 
 def untrusted_clients(dc: Datacenter, pems: dict[str, str]) -> None:
-    """A client certificate of another CA is accepted only on request."""
+    """A client certificate from another CA is accepted only if the configuration opts in."""
     port = free_port()
     secure = listener("one", port, certificates=("a",))
     secure["TLS"] |= {"ClientCA": pems["a"], "ClientCertificateOptional": True, "AcceptUntrusted": True}

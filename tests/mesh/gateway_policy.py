@@ -25,7 +25,7 @@ def claim(name: str, value: str) -> Json:
 
 
 def tokens(dc: Datacenter, port: int) -> None:
-    """An override beats the route, which beats the default. What cannot be verified is denied."""
+    """JWT precedence is override, then route, then default. Requests that cannot be verified are denied."""
 
     def gateway(**policies: Json) -> None:
         dc.entry("api-gateway", "api", Listeners=[{**listener("one", port), **policies}])
@@ -197,7 +197,7 @@ def mixed_termination(dc: Datacenter, pems: dict[str, str]) -> None:
 
 
 def misdirected_requests(dc: Datacenter, pems: dict[str, str]) -> None:
-    """The SNI selects among the HTTPS listeners of a port, each of which refuses the hosts of the others and keeps its guards."""
+    """The SNI selects among a port's HTTPS listeners. Each rejects the others' hosts and enforces its own access checks."""
     port = free_port()
     listeners = [listener("a", port, "http", "a.example", ("a",)), listener("b", port, "http", "*.example", ("b",))]
     access = [{"Action": "deny", "HTTP": {"PathPrefix": "/private"}}, {"Action": "allow"}]

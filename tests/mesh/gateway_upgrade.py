@@ -38,7 +38,7 @@ class Example:
     def replace(self, program: str, names: list[str]) -> None:
         for name in names:
             os.kill(self.pids[name], signal.SIGTERM)
-            # This script is the first process of its PID namespace, so it has adopted those of `run.sh`.
+            # This script is PID 1 of its namespace, so it has adopted the processes that `run.sh` started.
             os.waitpid(self.pids[name], 0)
             self.d.start(name, shlex.join(["env", "-C", f"federation/{name}", program, *self.arguments[name]]))
             self.pids[name] = self.d.processes[name].pid
@@ -47,7 +47,7 @@ class Example:
         self.check_routes()
 
     def check_routes(self) -> None:
-        """Each gateway still follows the catalog."""
+        """Each gateway still picks up catalog changes."""
         service = {"Name": self.keys[-1], "Port": 1, "Connect": {"Native": True}}
         for dc in (1, 2, 3):
             assert ask(8500, "/v1/agent/service/register", method="PUT", body=json.dumps(service).encode(), address=f"127.0.{dc}.8").status == 200

@@ -77,7 +77,7 @@ def ingress_to_many_services(dc: Datacenter) -> None:
     dc.reaches(some, "s2", host="s2.ingress.consul")
     dc.ends(some, 404, host="s1.ingress.consul")
     dc.shows("in", '"consecutive_5xx": 10', plan=['"failures":10'])
-    # A service that comes later is there by itself.
+    # A service that is registered later is exposed automatically.
     dc.service("s3")
     dc.reaches(every, "s3", host="s3.ingress.consul")
 
@@ -102,10 +102,10 @@ def ingress_tls(dc: Datacenter) -> None:
 def gateways_without_services(dc: Datacenter) -> None:
     dc.gateway("mesh", "between")
     dc.gateway("terminating", "out")
-    # Another service may be registered at a number that is no port.
+    # Another service's registration may have an out-of-range port.
     dc.put("/v1/agent/service/register", {"Name": "odd", "Port": 70000})
     port = dc.gateway("ingress", "in")
-    # The check that is registered with it looks here.
+    # The gateway's registered health check probes this listener.
     dc.ends(port, 200, "/ready")
     dc.ends(port, 404)
     for name in ("between", "out", "in"):
@@ -145,7 +145,7 @@ def terminating_subsets(dc: Datacenter) -> None:
 
 
 def between(one: Datacenter, two: Datacenter, mode: str) -> None:
-    """A call to the other datacenter, and the gateways that it passes."""
+    """Checks a call to the other datacenter, and which gateways it passes through."""
     port = free_port()
     for dc in (one, two):
         far_gateway(dc)
@@ -188,7 +188,7 @@ def ingress_through_mesh_gateways(one: Datacenter, two: Datacenter) -> None:
 
 
 def rsa() -> dict[str, Any]:
-    """An authority with a key of the other kind."""
+    """Case options for a CA with an RSA key."""
     return {"more": 'connect { enabled = true ca_config { private_key_type = "rsa" private_key_bits = 2048 } }'}
 
 
@@ -204,7 +204,7 @@ def authority_with_rsa_keys(one: Datacenter, two: Datacenter) -> None:
 
 @case()
 def subsets_behind_a_gateway(dc: Datacenter) -> None:
-    """A router behind an ingress gateway, as guides have it: by path and parameter to two versions."""
+    """A router behind an ingress gateway selects between two versions by path and query parameter, as in the guides."""
     port = free_port()
     http(dc)
     versions(dc, "api", "v1", "v2")

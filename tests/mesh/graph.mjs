@@ -22,7 +22,7 @@ const entry = (Kind, Name, fields) => put('config', { Kind, Name, ...fields });
 const route = (name, Destination) => entry('service-router', name, { Routes: [{ Destination }] });
 const open = (path) => page.goto(`http://127.0.0.1:${agent}/ui/${path}`, { waitUntil: 'domcontentloaded' });
 
-/** Reads the picture by its geometry: an edge is named after the boxes and versions that its two ends touch. */
+/** Reads the graph from its geometry: an edge is named after the boxes and versions that its two ends touch. */
 const look = () => page.evaluate(() => {
   const rect = (element) => element.getBoundingClientRect();
   const boxes = [...document.querySelectorAll('.node')];
@@ -89,7 +89,7 @@ const clients = Array.from({ length: picture ? 8 : 3 }, async () => {
 const sent = () => completed.filter((time) => time > Date.now() - SECONDS * 1000).length / SECONDS;
 
 if (picture) {
-  // Fills the window.
+  // Wait until the traffic fills the metrics window.
   await sleep((SECONDS + 5) * 1000);
   await open(`dc1/mesh?window=${SECONDS}s`);
 }
@@ -116,7 +116,7 @@ if (picture) {
     assert.deepEqual(violations.map((v) => `${value}: ${v.id}: ${v.nodes[0].html}`), []);
   }
 
-  // The keyboard's focus survives redrawing. Edges to versions without traffic leave.
+  // Keyboard focus survives a redraw. Edges to versions without traffic disappear.
   await page.focus('.graph');
   for (const key of ['Tab', 'Tab']) await page.keyboard.press(key);
   await entry('service-splitter', 'reviews', { Splits: [{ Weight: 100, ServiceSubset: 'v1' }] });

@@ -42,7 +42,7 @@ def encode(message: Json) -> bytes:
 
 
 def decode(data: bytes) -> Json:
-    """The list of values of each field."""
+    """Decodes a message into a list of values per field number."""
     fields = defaultdict(list)
     for field in UnknownFieldSet(Empty.FromString(data)):
         fields[field.field_number].append(field.data)
@@ -65,7 +65,7 @@ class Client:
         return call(request, metadata=pairs, timeout=TIMEOUT, wait_for_ready=True)
 
     def call(self, method: str, request: Json, **metadata: str) -> Json:
-        """The first response."""
+        """Calls a method, and returns its first response."""
         return next(self.stream(method, request, **metadata))
 
     def refuses(self, expected: str, method: str, request: Json, **metadata: str) -> None:
@@ -74,7 +74,7 @@ class Client:
         assert actual.startswith(expected), f"{method}: expected {expected}, got {actual}"
 
     def login(self, request: Json) -> str:
-        """The secret of a new token."""
+        """Logs in, and returns the new token's secret."""
         return decode(self.call(LOGIN, request)[1][0])[2][0].decode()
 
     def resolves(self, name: str, address: str, protocol: int = UDP, **metadata: str) -> bool:
@@ -87,7 +87,7 @@ class Client:
 
 
 def failure(stream: Iterator[Json]) -> str:
-    """The status with which the stream ends instead of its next message."""
+    """Expects the stream to end before its next message, and returns its status."""
     try:
         return f"a response: {next(stream)}"
     except grpc.RpcError as error:

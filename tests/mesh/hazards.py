@@ -41,7 +41,7 @@ CLOSE = "Connection: close"
 CHUNKED = "Transfer-Encoding: chunked"
 WEBSOCKET = ("Connection: Upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13", "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==")
 LAST = head("/last", CLOSE)
-"""Follows a request, so that the proxy closes the connection whether or not it accepts that request."""
+"""Pipelined after a request, so that the proxy closes the connection whether or not it accepts that request."""
 SECRET = head("/secret")
 """A request that intentions deny. The application must never receive it."""
 PERMISSIONS = [
@@ -121,7 +121,7 @@ class Site:
         self.dc.entry("service-intentions", "app", Sources=[{"Name": "*", **source}])
 
     def unique(self, path: str = "/") -> str:
-        """A target whose query no other request has."""
+        """A request target with a unique query string."""
         return f"{path}{'&' if '?' in path else '?'}mark={next(self.marks)}."
 
     def received(self, target: str) -> list[Request]:
@@ -143,7 +143,7 @@ class Site:
         return request
 
     def forwards2(self, at: Entrance, fields: Fields, path: str = "/", body: bytes | None = None) -> Request:
-        """The same over HTTP/2."""
+        """Like `forwards`, over HTTP/2."""
         target = self.unique(path)
         outcome = http2(at, pseudo(target, "GET" if body is None else "POST") + fields, body)
         assert outcome == raw.Outcome(200, complete=True), (path, str(fields)[:200], outcome)
@@ -151,14 +151,14 @@ class Site:
         return request
 
     def refuses(self, at: Entrance, expected: set[int], *fields: str, path: str = "/", body: bytes = b"", **line: Json) -> None:
-        """Sends an HTTP/1.1 request of which the application must see nothing."""
+        """Sends an HTTP/1.1 request that must not reach the application."""
         target = self.unique(path)
         answer = at.exchange(head(target, *fields, **line) + body + LAST)
         assert next(iter(statuses(answer)), 0) in expected, (path, str(fields)[:200], line, answer[:300])
         assert not self.received(target), self.received(target)
 
     def refuses2(self, at: Entrance, expected: set[int], fields: Fields, path: str = "/", authority: str = "x") -> None:
-        """The same over HTTP/2, where 0 is a reset."""
+        """Like `refuses`, over HTTP/2. Status 0 means a reset."""
         target = self.unique(path)
         outcome = http2(at, pseudo(target, authority=authority) + fields)
         assert outcome.status in expected and not self.received(target), (path, authority, str(fields)[:200], outcome)
@@ -182,7 +182,7 @@ def ambiguous_lengths(site: Site, at: Entrance) -> None:
     for field in ("Transfer-Encoding : chunked", "X-A: 1\r\n Transfer-Encoding: chunked", "X-A: a\0b", "X-A: a\rb", ": a"):
         site.refuses(at, {400}, field, method="POST", body=chunks(b"abc"))
 
-    # With both, the request is refused or loses its length, and nothing after it is served.
+    # With both framing headers, the request is rejected or its Content-Length is removed, and no later request is served.
     target = site.unique()
     answer = at.exchange(head(target, "Content-Length: 4", CHUNKED, method="POST") + chunks(SECRET) + LAST)
     assert statuses(answer) in ([200], [400]), answer
@@ -191,7 +191,7 @@ def ambiguous_lengths(site: Site, at: Entrance) -> None:
 
     request = site.forwards(at, CHUNKED, body=b"3;name=value\r\nabc\r\n0\r\n\r\n")
     assert (request.body, request.complete) == (b"abc", True), request
-    # A GET request may have a body too, and naming its length in Connection must not turn that body into a request.
+    # A GET may have a body too. Listing its framing header in Connection must not turn that body into a request.
     for fields, body in (((CHUNKED,), chunks(SECRET)), ((f"Content-Length: {len(SECRET)}", "Connection: content-length"), SECRET)):
         target = site.unique()
         assert statuses(at.exchange(head(target, *fields) + body + LAST))[0] in (200, 400)
@@ -213,7 +213,7 @@ def ambiguous_lengths_in_http2(site: Site, at: Entrance) -> None:
 
 
 def unread_bodies(site: Site, at: Entrance) -> None:
-    # The body of a denied request is not a request.
+    # The body of a denied request must not be parsed as a request.
     inner = site.unique()
     at.exchange(head("/secret", f"Content-Length: {len(head(inner))}", method="POST") + head(inner) + LAST)
     assert not site.received(inner)
@@ -274,7 +274,7 @@ def upgrades(site: Site, at: Entrance) -> None:
     with open_websocket(at) as connection:
         assert echoes(connection) and echoes(connection)
     site.refuses(at, {403}, *WEBSOCKET, path="/secret")
-    # The application declines, so what follows is no tunnel, whether it was sent early or late.
+    # The application declines the upgrade, so later bytes must not be tunneled, whether they were sent early or late.
     assert 101 not in statuses(at.exchange(head("/", *WEBSOCKET) + SECRET + LAST))
     with at.connect() as connection, contextlib.suppress(*raw.CLOSED):
         connection.sendall(head("/", *WEBSOCKET))
@@ -297,7 +297,7 @@ def hop_by_hop_headers(site: Site, at: Entrance) -> None:
     request = site.forwards(at, *fields)
     assert not {name for name, _ in request.headers} & {"x-private", "keep-alive", "proxy-connection", "te"}, request
     assert request.values("x-kept") == ["1"] and "private" not in str(request.values("connection")).lower(), request
-    # They are removed before the rules run, and before the proxies add their own.
+    # Hop-by-hop headers are removed before the rules run, and before the proxies add their own headers.
     site.forwards(at, "X-Badge: 1", path="/badge")
     site.refuses(at, {403}, "X-Badge: 1", "Connection: x-badge", path="/badge")
     request = site.forwards(at, f"Connection: {XFCC}, x-tag", path="/tagged")
@@ -309,7 +309,7 @@ def hop_by_hop_headers(site: Site, at: Entrance) -> None:
 def trusted_headers(site: Site, at: Entrance) -> None:
     forged = [f"{XFCC}: URI=spiffe://forged/ns/default/dc/dc1/svc/admin", "x-envoy-original-path: /forged", "x-praetor-fault: forged"]
     request = site.forwards(at, *forged)
-    # A caller in the mesh may pass on earlier hops. The last element is always that of the callee's sidecar.
+    # A mesh caller may forward XFCC elements of earlier hops. The callee's sidecar always appends the last element.
     elements = ",".join(request.values(XFCC))
     assert f"/svc/{'api' if at is site.gateway else 'web'}" in elements.rpartition("By=")[2], request
     assert "forged" not in elements.rpartition("By=")[2], request
@@ -367,7 +367,7 @@ def repeated_headers(site: Site, at: Entrance) -> None:
 
 
 def repeated_forwarded_for(site: Site) -> None:
-    """The client is the last entry of all fields together, and an unreadable one matches every denial by `RemoteIPs`."""
+    """The client IP is the last entry across all `X-Forwarded-For` fields. An unparsable one matches every `RemoteIPs` denial."""
     for at in (site.inbound, site.outbound, site.gateway):
         for values in (("198.51.100.1", "203.0.113.7"), ("198.51.100.1", "203.0.113.7:5"), ("198.51.100.1", "unknown"), ("203.0.113.7", "")):
             site.refuses(at, {403}, *(f"X-Forwarded-For: {value}" for value in values))
@@ -419,7 +419,7 @@ def http2_floods(site: Site, at: Entrance) -> None:
 
 
 def buffering(site: Site, at: Entrance) -> None:
-    """A client that reads nothing stops the application's response, long before its end."""
+    """Backpressure from a client that reads nothing stalls the application's response long before its end."""
     target, before = site.unique("/endless"), site.memory(at)
     with at.connect() as connection:
         connection.sendall(head(target))

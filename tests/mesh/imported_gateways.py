@@ -22,7 +22,7 @@ URIS = [{"prefix": path} for path in ("/", "/in", "/in/", "/in/deep")] + [{"exac
 
 @dataclass(frozen=True)
 class Request:
-    """What the generated objects can tell apart."""
+    """The request attributes that the generated objects can match on."""
 
     host: str
     path: str
@@ -44,7 +44,7 @@ REQUESTS = [
 
 
 def some(rng: random.Random, choices: dict[str, list[Json]]) -> Json:
-    """One or two of the fields, each with one of its values."""
+    """Picks one or two of the fields, with a random value for each."""
     return {key: rng.choice(choices[key]) for key in rng.sample(sorted(choices), rng.randint(1, 2))}
 
 
@@ -128,7 +128,7 @@ def reached(port: int, request: Request) -> str:
 
 
 def manifests(port: int, services: list[Json], policies: list[Json]) -> str:
-    """The objects. Names sort against ages, so that neither can stand in for the other."""
+    """The Istio objects. Name order is the reverse of age order, so that confusing the two fails the test."""
 
     def made(group: str, kind: str, spec: Json, **metadata: str) -> str:
         return json.dumps({"apiVersion": f"{group}.istio.io/v1", "kind": kind, "metadata": metadata, "spec": spec})

@@ -30,11 +30,11 @@ FORGED = {XFCC: "URI=spiffe://x.consul/ns/default/dc/dc1/svc/forged"}
 ALL_BUT_SECRET = [{"Action": "deny", "HTTP": {"PathPrefix": "/secret"}}, {"Action": "allow", "HTTP": {"PathPrefix": "/"}}]
 
 CLIENT, POD, CLUSTER_IP, OUTSIDE = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
-"""Addresses in an isolated case. Connections from the first are redirected."""
+"""Addresses in an isolated case. Connections from `CLIENT` are redirected."""
 
 
 def drain(port: int, path: str, **how: Any) -> None:
-    """Empties a full bucket of `SLOW`, which must admit its burst and then no more than its rate."""
+    """Drains a full token bucket of the limit `SLOW`, which must admit its burst and then no more than its rate."""
     began, admitted = time.monotonic(), 0
     while (status := ask(port, path, **how).status) == 200:
         admitted += 1
@@ -44,12 +44,12 @@ def drain(port: int, path: str, **how: Any) -> None:
 
 
 def defaults(dc: Datacenter, name: str, **fields: Json) -> None:
-    """Writes the service-defaults of a service, which speaks HTTP unless they say otherwise."""
+    """Writes the service-defaults of a service. The protocol defaults to HTTP."""
     dc.entry("service-defaults", name, **{"Protocol": "http", **fields})
 
 
 def ports(name: str, *others: str) -> list[Json]:
-    """Named ports, each with an application that says `NAME:PORT`. The default is `http`."""
+    """Named ports, each with an application that responds with `NAME:PORT`. The default port is `http`."""
     return [{"Name": port, "Port": application(f"{name}:{port}"), "Default": port == "http"} for port in ("http", *others)]
 
 
@@ -102,7 +102,7 @@ def named_ports(one: Datacenter, two: Datacenter) -> None:
     one.entry("proxy-defaults", "global", Config={"protocol": "http"})
     own = ports("api", "Admin")
     one.service("api", port=own[0]["Port"], Ports=own)
-    # An instance without the port never gets its requests.
+    # An instance that lacks a named port gets no requests for it.
     one.service("api", ident="old")
     remote = ports("far", "admin")
     two.service("api", port=remote[0]["Port"], Ports=remote)
@@ -179,7 +179,7 @@ def redirect(public_port: int) -> None:
 
 
 def to(address: str | None) -> dict[str, Any]:
-    """How `CLIENT` calls an address."""
+    """The request options with which `CLIENT` calls an address."""
     assert address
     return {"address": address, "source": CLIENT}
 
@@ -207,7 +207,7 @@ def transparent_callers(dc: Datacenter, admin: int) -> None:
 
 
 def plaintext_callers(dc: Datacenter, http: int, admin: int) -> None:
-    """Each port has its own mode, and intentions apply where they should."""
+    """Each port has its own mTLS mode, and intentions apply accordingly."""
     pod, metrics = to(POD), application("metrics")
     permissive = [{"Port": metrics, "MutualTLSMode": "permissive"}]
     refused = dc.call("PUT", "/v1/config", {"Kind": "service-defaults", "Name": "api", "Ports": permissive})
@@ -223,7 +223,7 @@ def plaintext_callers(dc: Datacenter, http: int, admin: int) -> None:
     drain(metrics, "/limited", **pod)
     assert [ask(port, **pod).status for port in (http, admin)] == [0, 0]
 
-    # The service's own mode opens only its default port, without intentions unless it asks for them.
+    # A service-level permissive mode opens only the default port, and intentions apply there only if the service opts in.
     defaults(dc, "api", MutualTLSMode="permissive")
     dc.reaches(http, "api:http", "/secret", **pod)
     dc.ends(metrics, 0, **pod)
@@ -242,7 +242,7 @@ def plaintext_callers(dc: Datacenter, http: int, admin: int) -> None:
     dc.ends(admin, 403, headers={"X-Forwarded-For": "198.51.100.1, 203.0.113.1"}, **pod)
     dc.reaches(admin, "api:admin", headers={"X-Forwarded-For": "203.0.113.1, 198.51.100.1"}, **pod)
 
-    # TCP, and the mesh's consent withdrawn.
+    # Repeat over TCP, and with permissive mode disallowed in the `mesh` entry.
     dc.entry("service-intentions", "api", Sources=[{"Name": "*", "Action": "deny"}])
     defaults(dc, "api", Protocol="tcp", Ports=permissive)
     dc.ends(metrics, 0, **pod)

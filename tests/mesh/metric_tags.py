@@ -17,12 +17,12 @@ DOMAIN = "11111111-2222-3333-4444-555555555555.consul"
 
 
 def cluster_names() -> list[str]:
-    """Targets of every length, also with a label that the expressions look for."""
+    """Cluster names with every number of labels, including labels that the tag expressions match on."""
     names = []
     for length in range(1, 7):
         labels = list("abcdef"[:length])
         names += [prefix + ".".join([*labels, routing, DOMAIN]) for prefix, routing in itertools.product(PREFIXES, ROUTINGS)]
-        # Beyond five labels, a name has dots of its own, and `consul` in it is ambiguous.
+        # With more than five labels, a name component itself contains dots, and a `consul` label in it is ambiguous.
         for at, word in itertools.product(range(length if length <= 5 else 0), ("consul", "internal", "external")):
             names.append(".".join([*labels[:at], word, *labels[at + 1 :], "internal", DOMAIN]))
     return [*names, "local_app", "server.dc2.consul", "one.server.dc1.consul"]

@@ -134,7 +134,7 @@ def check_queries(dc: Datacenter, port: int) -> None:
         queries.append(query)
     dc.until("queries without data", lambda: [query for query in queries if not returns_data(query)], lambda empty: not empty)
     dc.until("rules evaluate", rules, lambda found: all(rule["health"] == "ok" for rule in found.values()))
-    # The browser's last step made details fail.
+    # The browser's last step made the service `details` fail.
     dc.until("an alert is raised", lambda: str(rules()["PraetorServiceErrors"]["alerts"]), lambda found: "details answers" in found)
 
 

@@ -46,7 +46,7 @@ def start(d: Deployment) -> None:
 
 
 def logins(d: Deployment) -> list[str]:
-    """The service identities and roles of all tokens that workloads logged in for."""
+    """The service identities and roles of all tokens created by workload logins."""
     tokens = [token for token in d.json("praetor acl token list -format json", ADMIN) if token.get("AuthMethod")]
     grants = [grant for token in tokens for kind in ["ServiceIdentities", "Roles"] for grant in token.get(kind) or []]
     return sorted(grant.get("ServiceName") or grant["Name"] for grant in grants)

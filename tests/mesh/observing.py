@@ -1,4 +1,4 @@
-"""What proxies tell, whom they ask, and code that they run."""
+"""Proxy metrics, traces, access logs, external services and extensions."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ except ImportError:
 
 
 class Datagrams:
-    """Keeps what is sent to a port of UDP."""
+    """Records the datagrams sent to a UDP port."""
 
     def __init__(self) -> None:
         self.socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -35,13 +35,13 @@ class Datagrams:
         threading.Thread(target=self.listen, daemon=True).start()
 
     def listen(self) -> None:
-        """Reads for as long as the case runs."""
+        """Receives datagrams until the case ends."""
         while True:
             self.text += self.socket.recv(65536).decode() + "\n"
 
 
 def collector() -> tuple[int, list[str]]:
-    """Takes what is posted to it."""
+    """Starts an HTTP server that records POST requests."""
     bodies: list[str] = []
 
     class Taker(BaseHTTPRequestHandler):
@@ -57,7 +57,7 @@ def collector() -> tuple[int, list[str]]:
             self.end_headers()
 
         def log_message(self, format: str, *args: Any) -> None:
-            """What came is kept."""
+            """Logs nothing, since the requests are recorded."""
 
     server = ThreadingHTTPServer(("127.0.0.1", 0), Taker)
     threading.Thread(target=server.serve_forever, daemon=True).start()
@@ -65,7 +65,7 @@ def collector() -> tuple[int, list[str]]:
 
 
 def cluster(name: str, port: int, *, http2: bool = False) -> str:
-    """A cluster of Envoy's own file, as users write it into `envoy_extra_static_clusters_json`."""
+    """A static Envoy cluster, as users write it in `envoy_extra_static_clusters_json`."""
     address = {"socket_address": {"address": "127.0.0.1", "port_value": port}}
     endpoints = [{"lb_endpoints": [{"endpoint": {"address": address}}]}]
     made: Json = {"name": name, "type": "STATIC", "connect_timeout": "5s"}
@@ -200,7 +200,7 @@ def wasm(dc: Datacenter) -> None:
 
 
 def greeter() -> int:
-    """A gRPC service that says again what it hears."""
+    """Starts a gRPC echo service."""
     from concurrent.futures import ThreadPoolExecutor
 
     server = grpc.server(ThreadPoolExecutor(4))
@@ -213,11 +213,11 @@ def greeter() -> int:
 
 
 _servers: list[Any] = []
-"""Servers end with their last name."""
+"""Keeps the gRPC servers alive, since they stop when garbage-collected."""
 
 
 def greets(port: int, authority: str = "x") -> str:
-    """One call, or how it failed."""
+    """Makes one call, and returns the reply or the error."""
     options = [("grpc.default_authority", authority), ("grpc.enable_http_proxy", 0)]
     with grpc.insecure_channel(f"127.0.0.1:{port}", options) as channel:
         try:
@@ -257,7 +257,7 @@ if grpc:
         dc.until("it is refused", lambda: greets(port), lambda said: "PERMISSION_DENIED" in said)
 
     def secrets(made: dict[str, tuple[str, str]]) -> int:
-        """Gives Envoy certificates by name, as a program for secrets does (SDS)."""
+        """Starts an SDS server that serves certificates to Envoy by name."""
         from concurrent.futures import ThreadPoolExecutor
 
         kind = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret"

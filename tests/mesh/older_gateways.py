@@ -31,7 +31,7 @@ ADMIN_FOR_STAFF = [*ONLY_STAFF, {"Action": "deny", "HTTP": {"PathPrefix": "/admi
 REQUESTS = 20
 """How often `/admin` is requested once a change has been applied."""
 REFUSED = {0, 403, 404}
-"""How an old gateway may answer `/admin`, beside the proper status."""
+"""The statuses that an old gateway may return for `/admin`, besides the correct one."""
 
 
 @dataclass
@@ -43,11 +43,11 @@ class Change:
     listener: Json = field(default_factory=dict)
     namespace: str = "default"
     status: int = 403
-    """The proper answer to `/admin`."""
+    """The correct status for `/admin`."""
     format: int = 4
-    """The storage format that it needs."""
+    """The storage format that the change needs."""
     admits: dict[str, str] | None = None
-    """Headers with which `/admin` properly reaches the backend."""
+    """Headers with which `/admin` should reach the backend."""
 
 
 CHANGES = [
@@ -90,7 +90,7 @@ class Site:
         self.primary.entry("api-gateway", "api", Listeners=[listener("one", self.one) | settings, listener("two", self.two)])
 
     def wait_plain(self) -> None:
-        """Changes the route of the listener `two` and waits for the effect, which shows that the gateway still follows its entries."""
+        """Changes the route of the listener `two` and waits for the effect, which shows that the gateway still gets updates."""
         mark = str(next(self.marks))
         self.primary.entry("http-route", "plain", Parents=parents("two"), Rules=[rule("/", "s1", Headers=[{"Set": {"x-mark": mark}}])])
         self.old.reaches(self.two, "s1", has=f"x-mark: {mark}\n")
@@ -120,7 +120,7 @@ class Site:
         self.wait_open()
 
     def check_closed(self, statuses: set[int], *, plain: bool) -> int:
-        """Waits until `/admin` gets one of the statuses, and checks that it stays so. The listener `two` serves if `plain`, or else closes."""
+        """Waits until `/admin` consistently gets one of the statuses. The listener `two` must serve if `plain`, and be closed otherwise."""
         self.old.until(f"{ADMIN} gets one of {statuses}", lambda: ask(self.one, ADMIN), lambda answer: answer.status in statuses)
         if plain:
             self.wait_plain()
@@ -149,7 +149,7 @@ class Site:
 def old_client(new: Programs, old: Programs) -> Iterator[Site]:
     """A gateway on an old client agent."""
     with Datacenter(new) as primary, contextlib.ExitStack() as stack:
-        # Only its client agent is started.
+        # Only this datacenter's client agent is started.
         node = Datacenter(old)
         stack.push(node)
         node.start_client(primary.lan)
@@ -181,7 +181,7 @@ def check(site: Site, old_format: int) -> None:
                 site.check_proper(change)
                 print(f"  {change.name}: served properly", flush=True)
             else:
-                # A listener's setting closes the whole gateway.
+                # An unsupported listener setting closes the whole gateway.
                 status = site.check_closed(REFUSED | {change.status}, plain=not change.listener)
                 print(f"  {change.name}: {ADMIN} gets {status}, / gets {ask(site.one).status}", flush=True)
     with site.applied(CHANGES[0]):

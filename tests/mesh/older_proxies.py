@@ -28,7 +28,7 @@ def start(dc: Datacenter, new: Path, old: Path) -> Ports:
         proxy = {"Upstreams": [upstream(to, ports[name, to]) for to in commands]}
         sidecar = {"Port": free_port(), "Address": "127.0.0.1", "Checks": [ANY_TTL], "Proxy": proxy}
         dc.service(name, sidecar=False, Connect={"SidecarService": sidecar})
-        # Only a status that was reported survives a restart of the agent.
+        # Unlike an initial status, a status update survives an agent restart.
         dc.put(f"/v1/agent/check/pass/service:{name}-sidecar-proxy")
         dc.run(name, [*command, "-sidecar-for", name], {"CONSUL_HTTP_ADDR": f"127.0.0.1:{dc.http}"})
     return ports
@@ -42,12 +42,12 @@ def intend(dc: Datacenter, ports: Ports, **rule: object) -> None:
 
 
 def wait_refused(dc: Datacenter, port: int) -> None:
-    """Waits until requests fail. The caller's sidecar decides whether with a status or by closing."""
+    """Waits until requests fail, with an error status or a closed connection depending on the caller's sidecar."""
     dc.until(f"port {port} is refused", lambda: ask(port).status, lambda status: status != 200)
 
 
 def check_connections(dc: Datacenter, ports: Ports, *actions: str) -> None:
-    """Every sidecar follows each change of its intentions."""
+    """Every sidecar applies each change of its intentions."""
     for action in actions:
         intend(dc, ports, Action=action)
         for (_, to), port in ports.items():
@@ -58,7 +58,7 @@ def check_connections(dc: Datacenter, ports: Ports, *actions: str) -> None:
 
 
 def check_permissions(dc: Datacenter, ports: Ports, enforcing: set[str]) -> None:
-    """The sidecars in `enforcing` apply HTTP permissions, and the others close."""
+    """The sidecars in `enforcing` apply HTTP permissions, and the others fail closed."""
     dc.entry("proxy-defaults", "global", Config={"protocol": "http"})
     intend(dc, ports, Permissions=ADMIN_DENIED)
     for (caller, to), port in ports.items():
@@ -86,7 +86,7 @@ def main() -> None:
         dc.programs = dataclasses.replace(dc.programs, praetor=new)
         dc.agent("server", "-one")
         check_permissions(dc, ports, enforcing={"http", "xds"})
-        # The old sidecar checks only new connections, so a denial would not reach those that its callers pool.
+        # The old sidecar checks only new connections, so a denial would not affect its callers' pooled connections.
         check_connections(dc, ports, "deny", "allow")
         assert all(program.poll() is None for program in dc.running.values()), dc.logs()
         print("ok under the new agent")

@@ -122,7 +122,7 @@ class Peers:
                 cluster.wait_for_proxy(proxy)
 
     def start_services(self, here: Cluster, there: Cluster) -> None:
-        """Starts what `east` and `west` have in common. gRPC uses Unix sockets, because its threads stay in no namespace."""
+        """Starts the services common to `east` and `west`. gRPC uses Unix sockets, since its threads are not tied to a namespace."""
         upstreams = [upstream(name, port, DestinationPeer=there.name) for name, port in [("db", DB), ("api", API)]]
         upstreams += [upstream("db", LOCAL_DB), upstream("db", EDGE_DB, DestinationPeer="edge")]
         socket = {"LocalBindSocketPath": f"{self.d.dir}/{here.name}-web.sock", "MeshGateway": {"Mode": "remote"}}
@@ -251,7 +251,7 @@ class Peers:
 
     def intentions_name_the_peer(self) -> None:
         east, west = self.east, self.west
-        # Neither a local service nor another peer's of the same name stands for it.
+        # An intention for a local service, or for another peer's service of the same name, does not match this caller.
         for service, port, path, denied in [("vault", ALIAS, "/", "0"), ("admin", API, "/admin/", "403")]:
             east.allow(service, source("web"), source("web", self.edge))
             west.reaches(port, denied, path)

@@ -162,7 +162,7 @@ def check_security(d: Deployment) -> None:
 
 
 def check_intentions(d: Deployment) -> None:
-    """Mesh traffic is denied until an intention allows it, wherever that was written."""
+    """Mesh traffic is denied until an intention allows it, in whichever datacenter the intention was written."""
     wait_for("both directions are denied", lambda: ask(WEB_TO_API).status == ask(API_TO_WEB).status == 403)
     d.run("praetor intention create default/web shop/api", at("dc2-client"))
     wait_for("web reaches api", lambda: answers(WEB_TO_API, "api"))
@@ -214,7 +214,7 @@ def check_grpc_services(d: Deployment) -> None:
 
 
 def check_default_gateway(d: Deployment) -> None:
-    """Without Envoy, the same command routes servers and a namespace, and has Envoy's admin pages besides its own."""
+    """Without Envoy, the same command runs a gateway that routes server and namespaced traffic, and serves Envoy's admin pages too."""
     d.kill("dc1-gateway")
     (d.dir / "bin/envoy").unlink()
     start_gateway(d, "dc1-client")

@@ -33,7 +33,7 @@ def h2spec(tools: Path, port: int) -> tuple[int, list[str]]:
 
 
 def interop(tools: Path, port: int, name: str) -> str:
-    """Why a case failed, or nothing."""
+    """Runs an interop case, and returns its error if it fails."""
     command = [str(tools / "client"), "-server_host=127.0.0.1", f"-server_port={port}", f"-test_case={name}", *SOAK]
     done = subprocess.run(command, env={}, capture_output=True, text=True, check=False, timeout=180)
     return f"{name}: {done.stderr[-500:]}" if done.returncode else ""

@@ -67,7 +67,7 @@ def set_up(d: Deployment) -> None:
     (d.dir / "agent.hcl").write_text(AGENT)
     (d.dir / "www").mkdir()
     (d.dir / "www/index.html").write_text("i am api\n")
-    # A request for this file lasts until somebody opens it for writing.
+    # A request for this FIFO blocks until the test opens it for writing.
     os.mkfifo(d.dir / "www/slow")
     for command in ["ca create", "cert create -server", "ca create -domain other"]:
         d.run(f"praetor tls {command}")
@@ -130,7 +130,7 @@ def check_untrusted_agent(d: Deployment) -> None:
 
 
 def check_busy_port(d: Deployment) -> None:
-    """`connect proxy` exits. In place of Envoy, the proxy reports the listener and retries."""
+    """If a port is busy, `connect proxy` exits. When run in place of Envoy, the proxy reports the listener and retries."""
     register("late", 21004)
     with socket.create_server(("0.0.0.0", 21004)):
         assert "21004" in d.run("praetor connect proxy -sidecar-for late", fails=True)
@@ -161,7 +161,7 @@ def check_fallback(d: Deployment) -> None:
 
 
 class OlderAgent(http.server.BaseHTTPRequestHandler):
-    """Passes on requests without the parameter that an agent of release 0.1 does not know."""
+    """Simulates a 0.1 agent by forwarding requests without the parameter that it does not know."""
 
     def do_GET(self) -> None:
         url = f"http://127.0.0.1:8500{self.path.replace('plan=', 'unknown=')}"
@@ -192,7 +192,7 @@ def check_older_agent(d: Deployment) -> None:
 
 
 def check_ipv6(d: Deployment, tool: str) -> None:
-    """Redirects this namespace with one tool. `far` is another host."""
+    """Checks IPv6 redirection of this namespace with one firewall tool. `far` is another host."""
     directory = d.dir / tool
     directory.mkdir()
     for program in Path("/usr/sbin").glob(f"{tool}*"):
@@ -243,7 +243,7 @@ def check_signals(d: Deployment) -> None:
 
 
 def check_hot_restart(d: Deployment) -> None:
-    """No connection is refused while processes replace each other, or fail to."""
+    """No connection is refused during a hot restart, even one that fails."""
     command = "praetor connect proxy -hot-restart-socket hot.sock -admin-bind 127.0.0.1:19006 -register -listen 127.0.0.1:21020"
     command += " -service-addr 127.0.0.1:8080 -upstream api:9500"
     d.start("hot-0", f"{command} -service hot -upstream db:9501")

@@ -18,7 +18,7 @@ from observing import cluster
 
 ROUNDS = 8
 ATTEMPTS = 500
-"""Entries of one kind that may be refused in a row."""
+"""Maximum number of consecutive rejected entries of one kind."""
 
 
 def certificates(dc: Datacenter) -> list[Json]:
@@ -43,12 +43,12 @@ def certificates(dc: Datacenter) -> list[Json]:
 
 
 def rejections(dc: Datacenter, proxy: str) -> dict[str, int]:
-    """The counters of rejected updates that are not zero."""
+    """The nonzero counters of rejected xDS updates."""
     return {name: count for name, count in dc.stats(proxy, ".*update_rejected").items() if count}
 
 
 def has_answered(dc: Datacenter, proxy: str, marker: int) -> bool:
-    """Whether a proxy has the marker's new port and all that the agent sent with it, or has rejected something."""
+    """Whether a proxy has applied the whole update with the marker's new port, or has rejected a resource."""
     if rejections(dc, proxy):
         return True
     arrived = f"127.0.0.1:{marker}::" in ask(dc.admins[proxy], "/clusters").text
@@ -82,7 +82,7 @@ def random_entries_are_accepted_by_envoy(dc: Datacenter) -> None:
     dc.service("web", upstream("a", ports[0]), upstream("plain", free_port()), upstream("marker", free_port()), proxy=transparent)
     for kind, name in (("ingress", "in"), ("terminating", "out"), ("api", "api"), ("mesh", "mesh")):
         dc.gateway(kind, name)
-    # Every proxy leads to the service `marker`, whose port changes after each round.
+    # Every proxy routes to the service `marker`, whose port changes after each round.
     markers: dict[str, tuple[str, Json]] = {
         "ingress-gateway": ("Listeners", {"Port": free_port(), "Services": [{"Name": "marker"}]}),
         "api-gateway": ("Listeners", {"Name": "marker", "Port": free_port(), "Protocol": "tcp"}),

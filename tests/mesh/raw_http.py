@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from recorder import Fields
 
 TIMEOUT = 10.0
-"""Seconds for an answer that should come at once. It is less than a route's default timeout."""
+"""Timeout in seconds for a response that should be immediate. It is less than a route's default timeout."""
 
 DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = 0, 1, 3, 4, 6, 7, 8, 9
 END_STREAM, ACK, END_HEADERS = 1, 1, 4
@@ -140,7 +140,7 @@ class Outcome:
 
     status: int = 0
     complete: bool = False
-    """It ended with END_STREAM, and not by a reset or with the connection."""
+    """Whether the stream ended with END_STREAM, rather than a reset or a closed connection."""
 
 
 class Http2:

@@ -48,9 +48,9 @@ class Request:
     body: bytes = b""
     trailers: Fields = field(default_factory=list)
     complete: bool = False
-    """Its body ended as its framing promised."""
+    """Whether the body was complete according to its framing."""
     ended: bool = False
-    """The application is done with it."""
+    """Whether the application has finished handling the request."""
     sent: int = 0
     """Bytes of `/endless` that were written."""
 
@@ -90,7 +90,7 @@ class Recorder:
     """Answers 200 with its name, except on the paths of `CANNED` and these:
 
     `/websocket` accepts an upgrade and echoes, `/early` answers before it reads the body, `/never` waits until the connection closes,
-    `/endless` sends a huge body, and `/slow` takes 50 ms. A query tells requests apart.
+    `/endless` sends a huge body, and `/slow` takes 50 ms. Query strings identify requests.
     """
 
     def __init__(self, name: str, tls: ssl.SSLContext | None = None) -> None:

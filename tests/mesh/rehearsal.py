@@ -28,9 +28,9 @@ STORED = [
     *(f"config/{kind}" for kind in ("proxy-defaults", "service-defaults", "service-intentions")),
     *("connect/ca/roots", "health/service/mail"),
 ]
-"""Answers that a cut over must not change at all."""
+"""API paths whose responses a cutover must not change at all."""
 LIVE = [f"health/{kind}/{name}?merge-central-config" for kind in ("service", "connect") for name in SERVICES]
-"""Answers that agents write again, with new indexes and check output."""
+"""API paths for data that agents rewrite, with new indexes and check output."""
 ALLOWED = {"web": "api", "api": "db"}
 DENIED = {"web": [("db", "/"), ("api", "/admin")], "api": [], "db": [("api", "/")]}
 WRITES, READS, DNS, MESH = "KV writes", "HTTP reads", "DNS queries", "Mesh requests"
@@ -44,7 +44,7 @@ def stage(name: str) -> Iterator[None]:
 
 
 def answers(host: Host) -> list[str]:
-    """What the API says about the data, as lines. Rows have no defined order, `Hash` is internal, and a restore rounds times."""
+    """The normalized API responses, as lines. Rows have no defined order, `Hash` is internal, and a restore rounds times."""
 
     def read(path: str, *ignored: str) -> Json:
         text = re.sub(r"(T\d\d:\d\d:\d\d)\.\d+", r"\1", json.dumps(host.api("GET", path)))
@@ -100,7 +100,7 @@ class Traffic:
         settle([*self.probes[WRITES], *self.probes[READS], *self.probes[DNS], *self.allowed.values(), *self.denied.values()])
 
     def finish(self, *lossless: str) -> None:
-        """Stops once all requests succeed again. Those of the kinds in `lossless` must never have failed."""
+        """Stops once all requests succeed again. The kinds of request in `lossless` must never have failed."""
         self.settles()
         for host in {*self.allowed, *self.denied}:
             self.stop_from(host)

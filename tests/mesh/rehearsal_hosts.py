@@ -37,7 +37,7 @@ systemctl() {
 
 
 def on_all(hosts: Iterable[Host], action: Callable[[Host], object]) -> None:
-    """Does something on several hosts at once."""
+    """Runs an action on several hosts concurrently."""
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(action, hosts))
 

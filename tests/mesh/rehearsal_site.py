@@ -105,7 +105,7 @@ class Site:
         )
 
     def configure_client(self, host: Host) -> None:
-        """Also creates the agent's token in Consul."""
+        """Configures a client agent, and creates its token in Consul."""
         self.token(host.name, NodeIdentities=[{"NodeName": host.name, "Datacenter": "dc1"}])
         self.configure(host, self.secrets[host.name])
         host.configure("client", "auto_encrypt { tls = true }\n")

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 ROUNDS = 1
 LOCAL_FAILURES = {"reset": 503, "close": 503, "timeout": 504}
-"""The client's status for each try without a response."""
+"""The status that the client gets for each way in which a try fails without a response."""
 OUTCOMES = ("200", "404", "409", "429", "500", "502", "503", "504", "reset", "close")
 GATEWAY_ERRORS = ("502", "503", "504", *LOCAL_FAILURES)
 SERVER_ERRORS = ("500", *GATEWAY_ERRORS)
@@ -33,7 +33,7 @@ CONDITIONS = {"5xx": SERVER_ERRORS, "gateway-error": GATEWAY_ERRORS, "reset": tu
 NO_EJECTION = {"OutlierDetection": {"Disabled": True}}
 HASH_FIELDS = ("header", "cookie", "query_parameter")
 KEYS = 48
-"""So many keys miss one of three instances once in 10^8 runs."""
+"""With this many hash keys, one of three instances gets none only once in 10^8 runs."""
 
 
 def status(outcome: str) -> int:
@@ -90,13 +90,13 @@ class Ejection:
     def generate(cls, rng: random.Random, rule: str) -> Ejection:
         threshold = rng.randint(1, 4)
         thresholds = {rng.choice(cls.RULES): threshold + 1} | {rule: threshold}
-        # Envoy ends this streak whenever a request gets a connection, so resets add up only in the built-in proxy.
+        # Envoy clears the local failure count whenever a request gets a connection, so resets add up only in the built-in proxy.
         if "ConsecutiveLocalFailures" in thresholds:
             thresholds["ConsecutiveLocalFailures"] = 1 if rule == "ConsecutiveLocalFailures" else 1000
         return cls(thresholds, rng.choice(INSTANCES))
 
     def is_ejected(self, script: Sequence[str]) -> bool:
-        """Whether the last outcome completes a streak."""
+        """Whether the last outcome reaches a consecutive-failure threshold."""
         counts_apart = "ConsecutiveLocalFailures" in self.thresholds
         responses = [outcome for outcome in script if not (counts_apart and outcome in LOCAL_FAILURES)]
         streaks = {
@@ -114,7 +114,7 @@ class Ejection:
         mesh.each(f"{self}, {script}", partial(self.play, mesh.dc, script))
 
     def play(self, dc: Datacenter, script: Sequence[str], caller: Caller) -> None:
-        # A proxy may restart its rotation.
+        # Allow two full turns, since a proxy may restart its round-robin rotation.
         turns = range(2 * len(INSTANCES))
         others = set(INSTANCES) - {self.failing}
         for number, outcome in enumerate(script):
@@ -131,7 +131,7 @@ class Hashing:
     algorithm: str
     field: str
     has_fallback: bool
-    """A second hash policy follows, which `Terminal` must skip."""
+    """Whether a second hash policy follows, which `Terminal` must skip."""
     leaving: str
 
     @classmethod

@@ -36,7 +36,7 @@ INSTANCES = ("a", "b", "c")
 
 @dataclass
 class Caller:
-    """A proxy, and what the instances do with its requests."""
+    """A calling proxy, and the instances' scripted responses to it."""
 
     name: str
     port: int = field(default_factory=free_port)
@@ -61,7 +61,7 @@ class Caller:
 
 
 class Instance(Recorder):
-    """Follows each caller's script. The body of a response is its name."""
+    """An instance that follows each caller's script, and responds with its own name."""
 
     def __init__(self, name: str, callers: Sequence[Caller]) -> None:
         self.callers = {caller.name: caller for caller in callers}
@@ -117,7 +117,7 @@ class Mesh:
         self.dc.gateway(role, caller.name)
 
     def deploy(self, policy: Json, instances: Sequence[str] = INSTANCES, retry: Json = None, **route: Json) -> None:
-        """Switches to a new service, so a proxy that reaches it has its policy, and no state from earlier requests."""
+        """Switches to a new service, so that a proxy that reaches it has the new policy and no state from earlier requests."""
         self.generation += 1
         self.service = f"service-{self.generation}"
         context = self.server_context()
@@ -156,5 +156,5 @@ class Mesh:
         self.dc.put("/v1/catalog/deregister", {"Node": "outside", "ServiceID": f"{self.service}-{instance}"})
 
     def pending(self, caller: Caller) -> int:
-        """Requests that wait for a connection, which neither end can see."""
+        """Counts the requests queued in the proxy for a connection, which neither client nor instance can observe."""
         return sum(self.dc.stats(caller.name, f"cluster.{self.service}.default.*upstream_rq_pending_active").values())

@@ -37,7 +37,7 @@ class Backend:
             def answer(self) -> None:
                 seen.append((self.path, self.headers["Host"]))
                 if self.path.endswith("/hang"):
-                    # Until the proxy gives up.
+                    # Block until the proxy closes the connection.
                     self.rfile.read(1)
                     return
                 body = f"i am {name}\n{self.command} {self.path}\n{str(self.headers).lower()}".encode()
@@ -49,7 +49,7 @@ class Backend:
             do_GET = do_OPTIONS = answer
 
             def log_message(self, format: str, *args: Any) -> None:
-                """Requests are in `seen`."""
+                """Logs nothing, since `seen` records the requests."""
 
         server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         threading.Thread(target=server.serve_forever, daemon=True).start()
@@ -131,7 +131,7 @@ def faults(dc: Datacenter, port: int, v1: Backend) -> None:
     assert ask(port, "/callee/abort").status == 429
     assert (injected() - before, len(v1.seen)) == (3, reached), "the caller retries, and the application sees nothing"
     assert ask(port, "/callee/delay").status == 504
-    # The header selects among the router's faults only, and ends at the sidecar.
+    # The header can select only faults that the router defines, and the sidecar strips it.
     answer = ask(port, "/plain", headers={"x-praetor-fault": "http=500/1000000ppm", "x-envoy-fault-abort-request": "500"})
     assert (answer.status, "x-praetor-fault" in answer.text) == (200, False)
 
@@ -168,7 +168,7 @@ def forwarding(dc: Datacenter, port: int, v1: Backend, v2: Backend) -> None:
     dc.reaches(port, "v1", "/mirror")
     dc.until("the copy arrives", lambda: v2.seen, lambda seen: ("/mirror", "x-shadow") in seen)
     assert v1.count("/mirror") == 1
-    # Envoy draws up to six times for another instance, so 1 in 128 requests fails, instead of 1 in 4.
+    # Envoy reselects up to six times to find another instance, so 1 in 128 requests fails, instead of 1 in 4.
     assert sum(ask(port, "/other/flaky").status != 200 for _ in range(80)) <= 7
     assert ask(port, "/try/hang").status == 504
     assert dc.counts("web", r"cluster\.v2\.", "upstream_rq_per_try_timeout") == 3
@@ -198,7 +198,7 @@ def changes_keep_connections(dc: Datacenter, port: int) -> None:
 
 
 def delete_router(dc: Datacenter) -> None:
-    """Deletes the router, and waits until the callees have drained the filter chains with its faults, which ends requests in flight."""
+    """Deletes the router, and waits until the callees have drained the filter chains with its faults. Draining ends in-flight requests."""
 
     def listeners(proxy: str) -> dict[str, int]:
         return {name.removeprefix("listener_manager."): value for name, value in dc.stats(proxy, "listener_manager").items()}

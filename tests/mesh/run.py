@@ -44,7 +44,7 @@ from datacenter import PROXIES, Programs, rotation
 
 
 def tried(name: str, case: Case, programs: Programs, client: bool) -> bool:
-    """Runs one case and says how it went."""
+    """Runs one case and reports its result."""
     began = time.monotonic()
     label = f"{name} by a {'client' if client else 'server'}, {case.proxies or programs.proxies}"
     try:
@@ -57,7 +57,7 @@ def tried(name: str, case: Case, programs: Programs, client: bool) -> bool:
 
 
 def main() -> int:
-    """Runs what was asked for."""
+    """Runs the selected cases."""
     parser = argparse.ArgumentParser()
     who = parser.add_mutually_exclusive_group()
     who.add_argument("--clients", action="store_true")
@@ -78,7 +78,7 @@ def main() -> int:
         for number, (name, case) in enumerate(CASES.items())
         if not args.names or any(part in name for part in args.names)
     ]
-    # Most of them wait for something.
+    # Use more threads than cores, since the cases mostly wait.
     with concurrent.futures.ThreadPoolExecutor(2 * (os.cpu_count() or 1)) as pool:
         went = list(pool.map(lambda one: tried(*one), chosen))
     if observing.grpc is None:

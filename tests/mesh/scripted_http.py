@@ -1,4 +1,4 @@
-"""Generated HTTP exchanges in which either end may break off. A whole message must arrive whole, and a broken one never."""
+"""Generated HTTP exchanges that either end may abort. A complete message must arrive intact, and a truncated one never as complete."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def data_frames(stream: int, body: bytes, *, end: bool) -> bytes:
 
 @dataclass
 class Exchange:
-    """What the client and the application do."""
+    """The scripted behavior of the client and the application."""
 
     query: str
     upload: int
@@ -48,17 +48,17 @@ class Exchange:
     download_framing: str
     fault: str
     is_reset: bool
-    """The fault is a reset of the connection or stream, and not an orderly close."""
+    """Whether the fault is a reset of the connection or stream, rather than an orderly close."""
     is_last: bool
-    """The application closes its connection afterwards, with notice."""
+    """Whether the application announces that it closes its connection after this exchange."""
     first_piece: int
-    """Bytes of the request that are sent by themselves."""
+    """Number of leading request bytes that are sent in a separate write."""
     begun: threading.Event = field(default_factory=threading.Event, repr=False)
     uploads: queue.Queue[bytes] = field(default_factory=queue.Queue, repr=False)
     target: str | None = None
-    """As an HTTP/1 application got it."""
+    """The request target, as an HTTP/1 application received it."""
     arrivals: list[bool] = field(default_factory=list)
-    """For each time that the application got the request, whether its connection was reused."""
+    """For each delivery of the request to the application, whether the connection was reused."""
 
     @classmethod
     def generate(cls, rng: random.Random, fault: str, queries: Sequence[str]) -> Exchange:
@@ -88,7 +88,7 @@ class Exchange:
         return b"HTTP/1.1 200 OK\r\n" + fields + b"\r\n" + (body[: len(body) // 2] if self.fault == "response" else body)
 
     def play(self, client: socket.socket) -> str | None:
-        """Returns what differs from a direct exchange. After a fault, the connection is closed."""
+        """Runs the exchange, and returns any difference from a direct one. After a fault, the connection is closed."""
         request = self.request()
         client.sendall(request[: self.first_piece])
         client.sendall(request[self.first_piece :])
@@ -104,7 +104,7 @@ class Exchange:
         return self.difference(status, download)
 
     def difference(self, status: int, download: bytes) -> str | None:
-        """Judges what the client got, once the application has seen the upload end."""
+        """Checks the client's response, once the application has seen the upload end."""
         upload = b"missing"
         with contextlib.suppress(queue.Empty):
             upload = self.uploads.get(timeout=PATIENCE)
@@ -117,14 +117,14 @@ class Exchange:
         return f"the client got {status} {download[:120]!r}, and the application {upload[:20]!r}"
 
     def arrive(self, *, is_reused: bool) -> Exchange:
-        """Returns what the application is to do. An `idle close` crosses the request on a reused connection, and spares a new one."""
+        """Returns the application's action. An `idle close` races with the request on a reused connection, and is skipped on a new one."""
         self.arrivals.append(is_reused)
         self.begun.set()
         return replace(self, fault="no response" if is_reused else "") if self.fault == "idle close" else self
 
 
 class Application:
-    """Plays its part of `exchange` in either HTTP version. Without one, it answers 200."""
+    """The server side of `exchange`, in either HTTP version. Without an exchange, it returns 200."""
 
     def __init__(self) -> None:
         self.exchange: Exchange | None = None

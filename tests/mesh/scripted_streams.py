@@ -38,7 +38,7 @@ class Stream:
 
 
 class Client(raw.Http2):
-    """Extends a stream's window only when it is used up, and only in `download`."""
+    """An HTTP/2 client that extends a stream's window only when it is exhausted, and only in `download`."""
 
     def __init__(self, address: tuple[str, int], window: int) -> None:
         super().__init__(raw.Entrance("", address[1], address=address[0]), window)
@@ -92,7 +92,7 @@ class Client(raw.Http2):
 
 @dataclass
 class Streams:
-    """`outer` has no fault, and pauses while `inner` runs."""
+    """Two streams on one connection. `outer` has no fault, and pauses while `inner` runs."""
 
     outer: Exchange
     inner: Exchange
@@ -111,7 +111,7 @@ class Streams:
         return cls(outer, inner, rng.choice(("upload", "download")), rng.choice((500, 16_385, 65_535)), rng.random() < 0.3, rng.choice(raw.RESET_CODES))
 
     def play(self, address: tuple[str, int], application: Application) -> str | None:
-        """Returns what differs from direct exchanges."""
+        """Runs both streams, and returns any difference from direct exchanges."""
         try:
             with Client(address, self.window) as client:
                 return self.interleave(client, application)

@@ -1,4 +1,4 @@
-"""Generated lives of a TCP connection. Each end must see what it would see without proxies."""
+"""Generated TCP connection lifecycles. Each end must see what it would see without proxies."""
 
 from __future__ import annotations
 
@@ -53,12 +53,12 @@ def connect(address: tuple[str, int], listener: socket.socket) -> tuple[socket.s
 
 @dataclass
 class Life:
-    """Sides are 0 for the client and 1 for the application."""
+    """The script of one connection. Side 0 is the client, and side 1 the application."""
 
     transfers: list[tuple[int, int]]
-    """The sender and the size of each."""
+    """The sender and the size of each transfer."""
     piece: int
-    """Bytes that are read at a time."""
+    """The size of each read."""
     closer: int
     ending: str
     last: int

@@ -1,4 +1,4 @@
-"""Sidecars: who may call, what is asked for on the way, and extensions."""
+"""Sidecars: intentions, request handling and extensions."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from datacenter import (
 
 
 def pair(dc: Datacenter, protocol: str = "tcp", upstreams: Json = None, proxy: Json = None) -> int:
-    """`s1` that may call `s2`, and the port by which it does."""
+    """Starts `s2`, and `s1` with `s2` as its upstream. Returns the upstream's port."""
     port = free_port()
     if protocol != "tcp":
         dc.entry("proxy-defaults", "global", Config={"protocol": protocol})
@@ -64,7 +64,7 @@ def denied_connections(dc: Datacenter) -> None:
     dc.reaches(port, "s2")
     dc.intention("s1", "s2", "deny")
     dc.ends(port, 0)
-    # That connection may have been open when the intention arrived. Only a new one is counted.
+    # The previous connection may predate the intention, and only the denial of a new connection is counted.
     assert ask(port).status == 0
     dc.counts("s2", "connect_authz.rbac.denied", "denied")
     dc.without_intention("s1", "s2")
@@ -91,7 +91,7 @@ def central_configuration(dc: Datacenter) -> None:
     dc.reaches(port, "s2")
     for at, name in ((metrics, "s1"), (own, "s2")):
         dc.says(at, "/metrics", f'local_cluster="{name}"')
-    # The upstream speaks HTTP because its own service says so.
+    # The upstream uses HTTP because of the destination's service-defaults.
     dc.shows("s1", "upstream.s2.default.default.dc1", "http_connection_manager", plan=["upstream.s2.default.default.dc1", '"Http":'])
     dc.counts("s1", "http.upstream.s2", "downstream_rq_total")
 
@@ -120,7 +120,7 @@ MATCHERS: list[tuple[Json, str, dict[str, str], str]] = [
     ),
     ({"PathExact": "/m", "Methods": ["PUT"]}, "/m", {}, "PUT"),
 ]
-"""What a permission matches, and a request that it is for."""
+"""Each permission's match, with a matching request."""
 
 
 @case(more='default_intention_policy = "deny"')
@@ -130,7 +130,7 @@ def permissions_by_request(dc: Datacenter) -> None:
     dc.entry("service-intentions", "s2", Sources=[{"Name": "s1", "Permissions": rules}])
     for match, path, headers, method in MATCHERS:
         dc.reaches(port, "s2", path, headers=headers, method=method)
-        # The same without what else the rule asks for, or with more behind the path.
+        # The request must not match without the rule's other conditions, or with a longer path.
         if headers:
             status = ask(port, path, headers={"x-test": "no"} if "Present" not in str(match) else {}).status
         else:
@@ -139,11 +139,11 @@ def permissions_by_request(dc: Datacenter) -> None:
 
 
 DISGUISED = ["/allowed/../secret", "//secret", "/%73ecret", "/secret%2f", "/x/%2e%2e/secret"]
-"""Ways to write `/secret`, which a rule has to see through."""
+"""Obfuscated spellings of `/secret` that a rule must still match."""
 
 
 def secretive(dc: Datacenter) -> int:
-    """`s2` has a secret that nobody may ask for."""
+    """Sets up `s2` with a secret path that intentions deny."""
     port = pair(dc, "http")
     rules = [{"Action": "deny", "HTTP": {"PathPrefix": "/secret"}}, {"Action": "allow", "HTTP": {"PathPrefix": "/"}}]
     dc.entry("service-intentions", "s2", Sources=[{"Name": "s1", "Permissions": rules}])
@@ -184,7 +184,7 @@ def scripts_know_who_calls(dc: Datacenter) -> None:
         end"""
     script = {"Name": "builtin/lua", "Arguments": {"ProxyType": "connect-proxy", "Listener": "inbound", "Script": text}}
     dc.entry("service-defaults", "s2", Protocol="http", EnvoyExtensions=[script])
-    # A proxy of TCP has nothing to run it in, and works as before.
+    # A TCP proxy cannot run the script, and is unaffected by it.
     dc.entry("service-defaults", "s3", Protocol="tcp", EnvoyExtensions=[script])
     two, three = free_port(), free_port()
     for service in ("s2", "s3"):

@@ -35,7 +35,7 @@ for _ in range(count):
 print(flush=True)
 sys.stdin.read()
 """
-"""A process of its own has enough descriptors."""
+"""This script runs in a separate process, so that it has enough descriptors."""
 
 
 def lose(dc: Datacenter, *instances: str) -> None:
@@ -85,7 +85,7 @@ def lost_hosts_are_noticed(dc: Datacenter) -> None:
     dc.until("both lost instances are ejected", ejected, (2).__eq__)
     for end in (*idle, *busy):
         with end:
-            # The kernel alone would take a quarter of an hour, or forever.
+            # The kernel's own timeouts would take 15 minutes, or never fire.
             end.settimeout(120)
             assert receive(end) == (b"", "reset")
     with paused:
@@ -95,7 +95,7 @@ def lost_hosts_are_noticed(dc: Datacenter) -> None:
 
 @case(isolated=True, proxies="built-in")
 def a_silent_instance_is_ejected_until_it_answers(dc: Datacenter) -> None:
-    """One request reveals it: over TCP on a new connection, and over HTTP on a pooled one."""
+    """One request detects the silent instance: over TCP on a new connection, and over HTTP on a pooled one."""
     ports = {protocol: free_port() for protocol in ("tcp", "http")}
     for name in ports:
         dc.entry("service-defaults", name, Protocol=name)
@@ -121,7 +121,7 @@ def a_silent_instance_is_ejected_until_it_answers(dc: Datacenter) -> None:
 
 @contextlib.contextmanager
 def stalled(port: int, count: int, size: int) -> Iterator[None]:
-    """Clients that have each sent a part of a head."""
+    """Clients that have each sent a partial request head."""
     with subprocess.Popen([sys.executable, "-c", HOLDER, str(port), str(count), str(size)], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
         assert holder.stdout and holder.stdout.readline()
         yield

@@ -68,7 +68,7 @@ class Collector:
                 self.end_headers()
 
             def log_message(self, format: str, *args: Any) -> None:
-                """The spans are kept instead."""
+                """Logs nothing, since the spans are recorded."""
 
         server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         threading.Thread(target=server.serve_forever, daemon=True).start()
@@ -115,7 +115,7 @@ def tracing_starts_without_a_restart(dc: Datacenter) -> None:
     assert "traceparent" not in dc.reaches(entrance, "s1").text
 
     def two_hops(env: str) -> list[list[str]]:
-        # As the application of s1 would, pass on the header that it received.
+        # Propagate the `traceparent` header, as the application of s1 would.
         ask(to_s2, headers=dict(re.findall(r"(traceparent): (.*)", ask(entrance).text)))
         return collector.traces(env)
 

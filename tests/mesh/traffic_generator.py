@@ -30,7 +30,7 @@ FORGED = "forged"
 PROXY_HEADERS = ("x-user", "x-payload", "x-envoy-original-path", "x-envoy-original-host", "x-envoy-external-address", "x-praetor-fault")
 
 SOURCES = ("127.0.2.1", "127.0.1.1", "127.0.1.2")
-"""For a client at 127.0.0.1, Envoy appends its host's address to `X-Forwarded-For` instead."""
+"""The clients' addresses. 127.0.0.1 is avoided, since Envoy would append its host's address to `X-Forwarded-For` instead."""
 ADDRESSES = ("203.0.113.7", "203.0.113.8", "198.51.100.1", "10.0.0.1", "127.0.1.1", "2001:db8::7", "2001:DB8:0:0:0:0:0:8", "::1", "::ffff:203.0.113.7")
 ODD_ADDRESSES = (
     *("", "unknown", "203.0.113.7:5", "203.0.113.07", "203.0.113", "203.0.113.7 10.0.0.1", "203.0.113.0/24", '"203.0.113.7"', "3405803783"),
@@ -72,7 +72,7 @@ class Sample:
     source: str = SOURCES[0]
 
     def may_be_only_slashes(self) -> bool:
-        """With `MergeSlashes`, Envoy turns such a path into `//`, and the built-in proxy into `/`."""
+        """Whether the path may reduce to slashes only. With `MergeSlashes`, Envoy then yields `//`, and the built-in proxy `/`."""
         path = re.sub(";[^/]*", "", unquote(self.target.partition("?")[0]).replace("\\", "/"))
         return not posixpath.normpath(path).strip("/")
 
@@ -135,7 +135,7 @@ class Traffic(Generator):
 
     def permission(self) -> Json:
         conditions = self.condition() | self.pick({}, self.condition())
-        # In intentions, a token does not narrow a denial, so one without another condition would deny everything.
+        # In intentions, a JWT does not narrow a deny rule, so a deny rule without another condition would deny everything.
         action = "allow" if conditions.keys() == {"JWT"} else self.pick("deny", "deny", "allow")
         return {"Action": action} | conditions | self.mostly({}, {"Not": [self.condition()]})
 
@@ -193,7 +193,8 @@ class Traffic(Generator):
         usual = presented(issuer, token)
         spellings = (f"bearer {token}", token, f"Bearer  {token}", f"Bearer {token} x", f"Bearer {token},Bearer a.b.c")
         odd = self.pick(("cookie", f"session={token}"), ("authorization", self.pick(*spellings)))
-        # No provider gets tokens in several locations: only the built-in proxy needs all to be valid, and Envoy forwards the claims of each.
+        # Send a provider's token in one location only. With several, the built-in proxy requires all to be valid, while Envoy does
+        # not, and forwards the claims of each.
         second = ("authorization", f"Bearer {self.token(self.pick(*PROVIDERS))}")
         fields = self.pick([], [usual], [usual], [usual], [usual], [odd], [odd], [usual, second])
         return ([], [f"access_token={token}"]) if self.random.random() < 0.1 else (fields, [])
@@ -201,7 +202,7 @@ class Traffic(Generator):
     def request(self) -> Sample:
         path = "/" + "/".join(self.mostly(self.pick(*WORDS), *ODD_SEGMENTS) for _ in range(self.random.randint(1, 4)))
         credentials, parameters = self.credentials()
-        # When Envoy removes a token from the query, it sorts the other parameters and encodes them anew.
+        # When Envoy removes a token from the query, it sorts and re-encodes the other parameters.
         parameters = self.pick([], ["q=a" if parameters else self.pick(*QUERIES)]) + parameters
         fields = [(self.mostly(self.pick("x-a", "x-b"), "x_a", "accept"), self.pick(*VALUES)) for _ in range(self.random.randint(0, 3))]
         fields += self.mostly([], [("cookie", "a=1"), ("cookie", "b=2")], [("x-forwarded-proto", "https")], [("te", "trailers")])

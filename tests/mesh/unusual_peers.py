@@ -1,4 +1,4 @@
-"""Clients and servers that the proxy's libraries would refuse, and the record of those that the proxy refuses."""
+"""Clients and servers that the proxy's libraries would reject by default, and how the proxy reports those that it rejects."""
 
 from __future__ import annotations
 
@@ -131,5 +131,5 @@ if grpc:
             dc.service("web", {"DestinationName": "rpc", "LocalBindSocketPath": f"{dc.dir}/rpc.sock"})
             dc.counts("web", "cluster.rpc", "membership_healthy")
             greet = stack.enter_context(grpc.insecure_channel(f"unix://{dc.dir}/rpc.sock")).unary_unary("/test.Greeter/Greet")
-            # The second call has its authority in the HPACK table.
+            # The second call takes its `:authority` from the HPACK dynamic table.
             assert [greet(b"", timeout=PATIENCE) for _ in range(2)] == [b"i am rpc"] * 2

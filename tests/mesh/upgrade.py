@@ -1,7 +1,7 @@
 """A rolling upgrade and rollback of the datacenters of `production.py`, with three servers each: `upgrade.py NEW ENVOY OLD`, as root.
 
-Throughout, each client agent is asked over HTTP and DNS for the services of both datacenters. No answer may be wrong, and no
-question may fail for longer than `GAP_MAX` seconds. It needs the Python packages of `production.py`.
+Throughout, each client agent is queried over HTTP and DNS for the services of both datacenters. No response may be wrong, and no
+query may fail for longer than `GAP_MAX` seconds. It needs the Python packages of `production.py`.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def wait_healthy(d: Deployment, dc: str) -> None:
 
 
 class Prober(threading.Thread):
-    """Repeats one question, and records wrong answers and the longest time without a right one."""
+    """Repeats one query, and records wrong responses and the longest time without a correct one."""
 
     def __init__(self, name: str, question: Callable[[], list[str]], expected: str) -> None:
         super().__init__(name=name, daemon=True)
@@ -83,7 +83,7 @@ class Prober(threading.Thread):
 
 
 def probers(d: Deployment, client: str, name: str, namespace: str, dc: str) -> list[Prober]:
-    """The HTTP and the DNS question for one service."""
+    """The HTTP and DNS probers for one service."""
 
     def http() -> list[str]:
         return [row["Address"] for row in get(d, client, f"catalog/service/{name}?dc={dc}&ns={namespace}")]
@@ -97,7 +97,7 @@ def probers(d: Deployment, client: str, name: str, namespace: str, dc: str) -> l
 
 
 def install(d: Deployment, program: str) -> None:
-    """Makes `praetor` that program."""
+    """Points the `praetor` link at the given program."""
     (d.dir / "bin/praetor").unlink(missing_ok=True)
     shutil.copy(d.dir / "bin" / program, d.dir / "bin/praetor", follow_symlinks=False)
 

@@ -1,4 +1,4 @@
-"""Bytes of formats that the standard library does not write."""
+"""Minimal protobuf and WebAssembly encoding, which the standard library lacks."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 
 def number(value: int) -> bytes:
-    """An unsigned number in groups of seven bits (protobuf, WebAssembly)."""
+    """Encodes an unsigned varint (LEB128), as in protobuf and WebAssembly."""
     out = bytearray()
     while value > 0x7F:
         out.append(value & 0x7F | 0x80)
@@ -18,12 +18,12 @@ def number(value: int) -> bytes:
 
 
 def sized(value: bytes) -> bytes:
-    """Bytes with their length before them."""
+    """Prefixes bytes with their length."""
     return number(len(value)) + value
 
 
 def message(*values: tuple[int, bytes | str | int]) -> bytes:
-    """A protobuf message of numbers, texts, bytes and other messages."""
+    """Encodes a protobuf message of integers, strings, bytes and nested messages."""
     out = b""
     for field, value in values:
         if isinstance(value, int):
@@ -34,7 +34,7 @@ def message(*values: tuple[int, bytes | str | int]) -> bytes:
 
 
 def fields(data: bytes) -> defaultdict[int, list[Any]]:
-    """The values of such a message, by field number."""
+    """Decodes a protobuf message into its values by field number."""
     stream, found = io.BytesIO(data), defaultdict(list)
 
     def read_number() -> int:
@@ -64,13 +64,13 @@ def _name(text: str) -> bytes:
 
 
 def header_adding_module(key: str, value: str) -> bytes:
-    """A WebAssembly module by the Proxy-Wasm ABI 0.2.1 that adds a header to each request."""
+    """A Proxy-Wasm (ABI 0.2.1) module that adds a header to each request."""
 
     def constant(of: int) -> bytes:
         return b"\x41" + number(of)
 
     signatures = [(5, 1), (0, 0), (1, 1), (2, 1), (2, 0), (3, 1)]
-    # Its host asks for memory to write what it was configured with; nobody reads that.
+    # The host needs an allocator to pass in the configuration, which the module never reads.
     functions = {
         "proxy_abi_version_0_2_1": (1, b""),
         "proxy_on_memory_allocate": (2, constant(32)),

@@ -1,4 +1,4 @@
-"""Sends requests to an agent, and judges each response by the description."""
+"""Sends requests to an agent, and validates each response against the OpenAPI document."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from schemathesis import Case, Response
 
 INTERNAL_ERRORS = ("unexpected answer", "malformed message", "panicked")
-"""Texts of a 500 that no input excuses. Other 500s are how Consul's API reports invalid requests."""
+"""Error texts of a 500 that always indicate a bug. Other 500s are how Consul's API reports invalid requests."""
 ON_EVERY_RESPONSE = {"x-consul-default-acl-policy"}
 
 

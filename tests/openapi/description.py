@@ -27,14 +27,14 @@ def closed(value: Json) -> Json:
 def strict_document() -> Json:
     """The document with closed schemas."""
     document = closed(json.loads(DOCUMENT.read_text()))
-    # These are returned as a client wrote them, with any unknown fields.
+    # These objects are returned as the client wrote them, including unknown fields.
     for name in ("NamespaceACLs", "NamespaceDefault"):
         del document["components"]["schemas"][name]["additionalProperties"]
     return document
 
 
 def start_agent(deployment: Deployment, name: str, address: str, settings: Json) -> str:
-    """Starts a development agent, and returns its URL once it leads."""
+    """Starts a development agent, and returns its URL once it is the leader."""
     own = {"node_name": name, "bind_addr": address, "client_addr": address, "log_level": "warn", "ports": {"http": 18500}}
     no_scripts = {"enable_script_checks": False, "enable_local_script_checks": False}
     (deployment.dir / f"{name}.json").write_text(json.dumps(own | settings | no_scripts))

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from schemathesis import Case
 
 EXAMPLES = int(os.environ.get("PRAETOR_OPENAPI_EXAMPLES", "3"))
-"""Valid requests for each operation, and as many invalid ones."""
+"""The number of valid requests per operation, and also of invalid ones."""
 SEED = int(os.environ.get("PRAETOR_OPENAPI_SEED", "1"))
 
 EXCLUDED = {
@@ -84,7 +84,8 @@ def fuzz(api: Api, name: str, mode: GenerationMode) -> None:
         try:
             api.send(case)
         except (AssertionError, FailureGroup) as failure:
-            # Hypothesis would replay the request, and call it flaky if the first one has changed the state.
+            # Record instead of raising: Hypothesis would replay the request, and call it flaky if the first attempt changed the
+            # state.
             failures.append(f"{name}: {case.as_curl_command()[:1500]}\n{''.join(traceback.format_exception(failure, limit=0))[:2500]}")
 
     failures: list[str] = []
@@ -122,7 +123,7 @@ def main() -> None:
                 except AssertionError as failure:
                     failures.append(str(failure))
 
-        # The token must have worked to the end, or the later operations were only refused.
+        # Check that the token still works. Otherwise the later operations were merely denied.
         api("kv_put", b"", key="still-alive")
         read_back(api)
         log = (deployment.dir / f"{scenario.NODE}.log").read_text(errors="replace")

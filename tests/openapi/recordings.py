@@ -19,11 +19,11 @@ if TYPE_CHECKING:
 UNKNOWN = object()
 """Stands for a value that the recording masks."""
 AT_LEAST = {"catalog": 50, "health": 30, "kv": 30, "session": 10}
-"""JSON bodies by tag, so that a mistake in matching paths cannot pass for a success."""
+"""The minimum number of JSON bodies checked per tag, so that a bug in path matching cannot pass unnoticed."""
 
 
 def sample(recorded: Json) -> Json:
-    """A value that a recording with placeholders stands for. tests/golden/http/README.md lists them."""
+    """Replaces a recording's placeholders with sample values. tests/golden/http/README.md lists them."""
     if isinstance(recorded, list):
         return [sample(item) for item in recorded]
     if isinstance(recorded, dict):
@@ -60,7 +60,7 @@ Validator = validators.extend(
 
 
 def operation_of(document: Json, method: str, target: str) -> Json:
-    """The operation that answers a request: as in the agent, that of the most specific path."""
+    """Finds the operation for a request. As in the agent, the most specific path wins."""
     path = urlsplit(target).path
     matching = [
         template for template in document["paths"] if re.fullmatch(re.sub(r"\\\{\w+\\\}", ".*", re.escape(template)), path)

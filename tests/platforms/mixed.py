@@ -43,7 +43,7 @@ def swap_data_directories(native: Node, other: Node, third: Node) -> None:
 
 
 def name_lookups(node: Node) -> None:
-    """The C library's resolver asks the first server, on port 53."""
+    """The C library's resolver queries the first server, on port 53."""
     (node.deployment.dir / "resolv.conf").write_text("nameserver 127.0.0.1\nsearch node.consul\n")
     node.deployment.run("mount --bind resolv.conf /etc/resolv.conf")
     node.checks("qualified", "passing", TCP="s1.node.consul:8301")

@@ -119,7 +119,7 @@ def main() -> None:
         deployment.env |= {name: value for name, value in os.environ.items() if name.startswith(("WINE", "LANG"))}
         (deployment.dir / "events.log").symlink_to(Path(os.environ["WINEPREFIX"], "events.log"))
         servers = [Node(deployment, f"s{n}", f"127.0.0.{n}", "praetor") for n in (2, 3, 4)]
-        # For any other loopback address, Wine binds UDP to all of them.
+        # Use 127.0.0.1: given any other loopback address, Wine binds UDP to all of them.
         win = Node(deployment, "win", "127.0.0.1", f"wine {deployment.dir}/bin/praetor.exe")
         slow_link.run(deployment, win.program)
         secured.generate(deployment, win.program, servers, [win])

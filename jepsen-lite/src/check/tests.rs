@@ -1,5 +1,4 @@
-//! The checker on histories whose verdict is known, against a checker that tries everything, and on broken copies of good
-//! histories.
+//! Tests the checker on histories with known verdicts, against a brute-force checker, and on corrupted valid histories.
 
 use super::*;
 use crate::ops::{Lock, Mode, Op, Register};
@@ -21,28 +20,28 @@ fn write(value: u64) -> Op {
 const NEVER: u64 = u64::MAX;
 
 #[test]
-fn registers_of_the_textbook() {
+fn textbook_register_histories() {
     let ok = |calls: &[Call<Op>]| assert_eq!(check(&Register, calls), Verdict::Linearizable, "{calls:?}");
     let bad = |calls: &[Call<Op>]| assert_eq!(check(&Register, calls), Verdict::Not, "{calls:?}");
     ok(&[]);
-    // A read beside a write may see either, two beside it may change over once.
+    // A read concurrent with a write may see either value, and successive reads may switch once.
     ok(&[call(0, write(1), 0, 10), call(1, read(None), 1, 2), call(1, read(1), 3, 4)]);
     bad(&[call(0, write(1), 0, 10), call(1, read(1), 1, 2), call(1, read(None), 3, 4)]);
-    // After the answer to a write the old value is gone.
+    // Once a write is acknowledged, the old value must not be read.
     bad(&[call(0, write(1), 0, 1), call(1, read(None), 2, 3)]);
     ok(&[call(0, write(1), 0, 2), call(1, read(None), 2, 3)]);
-    // A write without an answer may happen late, or never, but not before it began.
+    // An unacknowledged write may take effect late or never, but not before it started.
     ok(&[call(0, write(1), 0, NEVER), call(1, read(None), 5, 6), call(1, read(1), 7, 8)]);
     ok(&[call(0, write(1), 0, NEVER), call(1, read(None), 5, 6)]);
     bad(&[call(1, read(1), 0, 1), call(0, write(1), 2, NEVER)]);
     bad(&[call(0, write(1), 0, NEVER), call(1, read(1), 5, 6), call(1, read(None), 7, 8)]);
-    // Two that replace the same value cannot both have done it.
+    // Two CAS operations on the same old value cannot both succeed.
     let cas = |new, done| Op::Cas { old: Some(1), new, done };
     let first = call(0, write(1), 0, 1);
     bad(&[first.clone(), call(0, cas(2, true), 2, 9), call(1, cas(3, true), 3, 8)]);
     ok(&[first.clone(), call(0, cas(2, true), 2, 9), call(1, cas(3, false), 3, 8)]);
     bad(&[first, call(1, cas(3, false), 3, 8)]);
-    // A pair is never torn.
+    // A transactional read of a value and its copy is never torn.
     let pair = |value, copy| Op::Pair { value, copy };
     bad(&[call(0, write(1), 0, 9), call(1, pair(Some(1), None), 1, 8)]);
     ok(&[call(0, write(1), 0, 9), call(1, pair(Some(1), Some(1)), 1, 8)]);
@@ -58,7 +57,7 @@ fn locks_have_one_holder_and_growing_tokens() {
     ok(&[first.clone(), call(1, acquire(2, false), 2, 3)]);
     let release = call(0, Op::Release { session: 1, done: true }, 4, 5);
     ok(&[first.clone(), release.clone(), call(1, acquire(2, true), 4, 6)]);
-    // The token of the second holder is 2, and what the first one guards is refused by then.
+    // The second holder's fencing token is 2, and the first holder's guarded writes are then rejected.
     let holder = |session, token| Op::Holder { session, token };
     let second = call(1, acquire(2, true), 6, 7);
     let begin = [first.clone(), release, second];
@@ -66,7 +65,7 @@ fn locks_have_one_holder_and_growing_tokens() {
     bad(&[&begin[..], &[call(2, holder(Some(2), 1), 8, 9)]].concat());
     bad(&[&begin[..], &[call(0, Op::Guarded { session: 1, done: true }, 8, 9)]].concat());
     ok(&[&begin[..], &[call(0, Op::Guarded { session: 1, done: false }, 8, 9)]].concat());
-    // A session that has ended holds nothing and gets nothing; one that may run out may do so late.
+    // A destroyed session cannot hold or acquire a lock. An expiring session may expire late.
     let destroy = call(0, Op::Destroy { session: 1 }, 2, 3);
     bad(&[first.clone(), destroy.clone(), call(2, holder(Some(1), 1), 4, 5)]);
     bad(&[first.clone(), destroy, call(0, acquire(1, true), 4, 5)]);
@@ -75,7 +74,7 @@ fn locks_have_one_holder_and_growing_tokens() {
     bad(&[first, call(1, acquire(2, true), 5, 6), expire(10)]);
 }
 
-/// Tries every order, without memory.
+/// Tries every order, without memoization.
 fn brute(calls: &[Call<Op>], done: &mut Vec<bool>, state: Option<u64>) -> bool {
     let waits = |d: &[bool]| calls.iter().zip(d).any(|(c, d)| !d && c.outcome == Outcome::Ok);
     if !waits(done) {
@@ -94,7 +93,7 @@ fn brute(calls: &[Call<Op>], done: &mut Vec<bool>, state: Option<u64>) -> bool {
     })
 }
 
-/// Any operation over few values, right or wrong.
+/// Generates an operation over a few values, with an arbitrary result.
 fn any_op() -> impl Strategy<Value = Op> {
     let value = prop_oneof![Just(None), (1..4_u64).prop_map(Some)];
     prop_oneof![
@@ -119,7 +118,7 @@ fn tiny() -> impl Strategy<Value = Vec<Call<Op>>> {
     })
 }
 
-/// A history that has an order: calls take effect one after the other at known moments, begin before and end after.
+/// Generates a linearizable history: calls take effect sequentially, each at an instant between its start and end.
 fn good() -> impl Strategy<Value = Vec<Call<Op>>> {
     prop::collection::vec((0..5_u8, 0..40_u64, 0..40_u64, 0..12_u8, any::<prop::sample::Index>()), 1..60)
         .prop_map(|steps| {
@@ -149,13 +148,13 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn agrees_with_trying_everything(calls in tiny()) {
+    fn agrees_with_brute_force(calls in tiny()) {
         let possible = brute(&calls, &mut vec![false; calls.len()], None);
         prop_assert_eq!(check(&Register, &calls) == Verdict::Linearizable, possible);
     }
 
     #[test]
-    fn shrinking_leaves_something_wrong(calls in tiny()) {
+    fn shrinking_preserves_the_violation(calls in tiny()) {
         if check(&Register, &calls) == Verdict::Not {
             let small = shrink(&Register, &calls);
             prop_assert!(!small.calls.is_empty() && small.calls.len() <= calls.len());
@@ -168,15 +167,15 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
     #[test]
-    fn histories_with_an_order_pass(calls in good()) {
+    fn linearizable_histories_pass(calls in good()) {
         prop_assert_eq!(check(&Register, &calls), Verdict::Linearizable);
     }
 
     #[test]
-    fn a_lost_write_and_a_read_from_nowhere_are_found(calls in good(), pick in any::<prop::sample::Index>()) {
+    fn lost_writes_and_phantom_reads_are_detected(calls in good(), pick in any::<prop::sample::Index>()) {
         let mut broken = calls;
         let end = broken.iter().filter_map(Call::deadline).max().unwrap_or(0) + 1;
-        // A value that nobody wrote, somewhere.
+        // Insert a read of a value that was never written, at a random position.
         let at = pick.index(broken.len());
         let mut nowhere = broken.clone();
         nowhere.push(call(99, read(777_777), broken[at].start, end));

@@ -1,7 +1,7 @@
-//! Wall clocks that can be set for one process: a small library that its loader puts before the system's.
+//! Per-process wall clock offsets, through a small preloaded library.
 //!
-//! The kernel has one wall clock for all (time namespaces cover the others alone), and setting it would hit whatever else runs
-//! here. Programs that are linked statically, or read the clock without the system's library, keep the true time.
+//! The kernel has a single wall clock (time namespaces cover only the other clocks), and setting it would affect the whole machine.
+//! Programs that are statically linked or bypass libc keep the true time.
 
 use super::preload::Library;
 use anyhow::Result;
@@ -12,7 +12,7 @@ use std::path::Path;
 pub struct Clock(Library);
 
 impl Clock {
-    /// A clock that is right for now.
+    /// Creates a clock with no offset.
     pub(super) fn new(dir: &Path, server: &str) -> Result<Self> {
         Library::build("clock", include_str!("clock.c"), dir, server).map(Self)
     }
@@ -21,10 +21,10 @@ impl Clock {
         &self.0
     }
 
-    /// Sets it to the true time and this many seconds more.
+    /// Sets the offset from the true time, in seconds.
     ///
     /// # Errors
-    /// When the file cannot be written.
+    /// The control file cannot be written.
     pub fn set(&self, seconds: i64) -> Result<()> {
         self.0.set(seconds * 1_000_000_000)
     }

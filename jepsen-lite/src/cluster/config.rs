@@ -1,18 +1,18 @@
 //! The configuration files of the agents.
 
-use super::{Cluster, Server, server::Place};
+use super::{Cluster, Server, server::Endpoints};
 use anyhow::Result;
 use std::{fmt::Write as _, net::SocketAddr};
 
-/// Made for this program; it protects nothing.
+/// A test key that protects nothing.
 const GOSSIP_KEY: &str = "J/4mE4cVZUVsQFF5KsXKLNhsZYIvGTUmLzpGUxKvZnI=";
-/// The management token wherever ACLs are enabled. It is as public as the gossip key.
+/// The management token of clusters with ACLs. It is a test value, not a secret.
 pub const MANAGEMENT: &str = "e0000000-0000-4000-8000-00000000000e";
 const WAN_PORT: i32 = 8302;
 
 impl Cluster {
     pub(super) fn write_config(&self, server: &Server, name: &str, home: usize) -> Result<()> {
-        let Place { http, rpc, lan } = &server.place;
+        let Endpoints { http, rpc, lan } = &server.endpoints;
         let ip = http.ip();
         let (size, first) = (self.layout.size, home * self.layout.size);
         let datacenter = if self.layout.same_name { 1 } else { home + 1 };
@@ -20,7 +20,7 @@ impl Cluster {
         let wan = if self.setup.federated { WAN_PORT } else { -1 };
         let join = self.servers[first..first + size]
             .iter()
-            .map(|s| format!("{:?}", SocketAddr::from((s.place.http.ip(), s.place.lan)).to_string()));
+            .map(|s| format!("{:?}", SocketAddr::from((s.endpoints.http.ip(), s.endpoints.lan)).to_string()));
         let mut text = String::new();
         write!(
             text,
@@ -47,7 +47,7 @@ impl Cluster {
         if self.setup.federated {
             text.push_str(&self.federation_settings(home));
         }
-        // A file of their own, because a block cannot be repeated within one.
+        // The extra settings need a separate file, because a block cannot be repeated within one file.
         std::fs::write(server.dir.join("settings.hcl"), &self.layout.settings)?;
         std::fs::write(server.dir.join("config.hcl"), text)?;
         Ok(())

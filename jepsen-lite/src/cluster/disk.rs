@@ -12,23 +12,23 @@ use std::{
 const SIZE: &str = "size=320m";
 const BALLAST: &str = "ballast";
 
-/// A file system in memory, mounted. Dropping it takes it away.
+/// A mounted tmpfs, which is unmounted on drop.
 #[derive(Debug)]
 pub struct Disk(PathBuf);
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // Lazily, if something still looks into it; `mount` shows what is left.
+        // Unmount lazily in case it is still in use. `mount` lists any leftovers.
         let path = self.0.display().to_string();
         let _ = run("umount", &[&path]).or_else(|_| run("umount", &["-l", &path]));
     }
 }
 
 impl Disk {
-    /// Mounts one.
+    /// Mounts a tmpfs at `at`.
     ///
     /// # Errors
-    /// When this process may not mount.
+    /// This process is not allowed to mount.
     pub fn mount(at: &Path) -> Result<Self> {
         std::fs::create_dir_all(at)?;
         run("mount", &["-t", "tmpfs", "-o", SIZE, "jepsen-lite", &at.display().to_string()])
@@ -36,10 +36,10 @@ impl Disk {
         Ok(Self(at.to_owned()))
     }
 
-    /// Writes until nothing more fits.
+    /// Writes a ballast file until the disk is full.
     ///
     /// # Errors
-    /// When writing fails otherwise.
+    /// A write fails for another reason.
     pub fn fill(&self) -> Result<()> {
         let mut file = File::create(self.0.join(BALLAST))?;
         for size in [1 << 20, 4096] {
@@ -55,14 +55,14 @@ impl Disk {
         Ok(())
     }
 
-    /// Whether it has been filled. The space returns some time after the ballast's name is gone.
+    /// Whether the disk has been filled. Space is reclaimed only some time after the ballast file is unlinked.
     pub fn is_full(&self) -> bool {
         self.0.join(BALLAST).exists() || rustix::fs::statvfs(&self.0).is_ok_and(|stats| stats.f_bavail == 0)
     }
 
-    /// Makes room again.
+    /// Deletes the ballast file.
     pub fn free(&self) {
-        // It is not there when nothing was filled.
+        // The file does not exist unless the disk was filled.
         let _ = std::fs::remove_file(self.0.join(BALLAST));
     }
 }

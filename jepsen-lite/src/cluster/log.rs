@@ -1,21 +1,21 @@
-//! What the logs of servers tell of their end.
+//! Finds panics in server logs.
 
-/// Lines that are shown of each log.
-const SHOWN: usize = 3;
-/// Parts of openraft that compare logs and votes; they end a server whose log contradicts what others have decided.
-const LOGS: [&str; 4] = ["/engine/", "/progress/", "/proposer/", "/raft_state/"];
+/// Maximum number of lines reported per log.
+const LINES_MAX: usize = 3;
+/// The openraft modules that compare logs and votes. They panic when a server's log conflicts with what the others have decided.
+const CONSENSUS_MODULES: [&str; 4] = ["/engine/", "/progress/", "/proposer/", "/raft_state/"];
 
-/// Lines that tell of a panic.
+/// Returns the lines that report a panic.
 pub fn panics(log: &str) -> impl Iterator<Item = &str> {
-    log.lines().filter(|l| l.contains("panicked")).take(SHOWN)
+    log.lines().filter(|l| l.contains("panicked")).take(LINES_MAX)
 }
 
-/// What consensus said before it ended because logs contradict each other.
+/// Returns the message of an openraft panic caused by conflicting logs.
 pub fn contradiction(log: &str) -> Option<&str> {
     let mut lines = log.lines();
-    let compares = |place: &str| place.contains("/openraft-") && LOGS.iter().any(|part| place.contains(part));
-    lines.find(|l| l.split_once(" panicked at ").is_some_and(|(_, place)| compares(place)))?;
-    // The message is on the line behind the place.
+    let compares = |location: &str| location.contains("/openraft-") && CONSENSUS_MODULES.iter().any(|part| location.contains(part));
+    lines.find(|l| l.split_once(" panicked at ").is_some_and(|(_, location)| compares(location)))?;
+    // The panic message is on the line after the location.
     lines.next()
 }
 
@@ -24,10 +24,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn contradictions_are_told_from_other_panics() {
-        let log = |place: &str| {
+    fn log_conflicts_are_distinguished_from_other_panics() {
+        let log = |location: &str| {
             format!(
-                "[INFO] x\n\nthread 'tokio-rt-worker' (7) panicked at {place}:104:13:\nlogs differ\nmore\n"
+                "[INFO] x\n\nthread 'tokio-rt-worker' (7) panicked at {location}:104:13:\nlogs differ\nmore\n"
             )
         };
         let openraft = "/any/registry/openraft-0.10.0/src/";

@@ -1,4 +1,4 @@
-//! Servers under attack: real processes with directories, addresses and disks of their own.
+//! The servers under test: real processes, each with its own directory, address and disk.
 
 mod clock;
 mod config;
@@ -24,7 +24,7 @@ use disk::Disk;
 use faults::Fault;
 use harness::process::{clean_command, free_ports};
 use parking_lot::Mutex;
-use server::{Place, Process};
+use server::{Endpoints, Process};
 use std::{
     fs::OpenOptions,
     net::{Ipv4Addr, SocketAddr},
@@ -36,43 +36,43 @@ use std::{
 };
 use syncs::Syncs;
 
-/// Patience with servers that should be well.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+/// How long to wait for servers to become healthy.
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 const STEP: Duration = Duration::from_millis(50);
 
-/// What to run.
+/// The parameters of a cluster.
 #[derive(Clone, Debug)]
 pub struct Setup {
-    /// The program.
+    /// The agent binary.
     pub binary: PathBuf,
-    /// Whether it is ours; otherwise its own promises are not looked at.
+    /// Whether the binary is Praetor. If not, Praetor-specific guarantees are not checked.
     pub ours: bool,
-    /// How many servers.
+    /// Number of servers.
     pub servers: usize,
-    /// How many client agents beside them.
+    /// Number of client agents.
     pub clients: usize,
     /// `performance.raft_multiplier`.
     pub raft_multiplier: u32,
-    /// A mistake that all of them make.
+    /// A deliberate bug to enable in all agents.
     pub fault: Option<Fault>,
-    /// Where they work.
+    /// The working directory.
     pub dir: PathBuf,
-    /// Namespaces instead of ports of 127.0.0.1.
+    /// Whether to use network namespaces instead of ports on 127.0.0.1.
     pub spaces: bool,
-    /// Each data directory is a small file system of its own.
+    /// Whether each data directory is a separate, size-limited file system.
     pub small_disks: bool,
-    /// Clocks can be set.
+    /// Whether the agents' wall clocks can be set.
     pub clocks: bool,
-    /// Syncs can be delayed.
+    /// Whether disk syncs can be delayed.
     pub slow_disks: bool,
     /// The first half of the servers is a primary datacenter with ACLs, and the second half its secondary.
     pub federated: bool,
-    /// Where random choices come from.
+    /// The random seed.
     pub seed: u64,
 }
 
 impl Setup {
-    /// Three servers of ours in network namespaces, without a fault.
+    /// Three Praetor servers in network namespaces, without a deliberate bug.
     pub fn new(binary: PathBuf, dir: PathBuf) -> Self {
         Self {
             binary,
@@ -103,13 +103,13 @@ impl Setup {
     }
 }
 
-/// All servers. Dropping it ends them and takes away what was made for them.
+/// The agents of a run. Dropping the cluster kills them and releases their disks and namespaces.
 pub struct Cluster {
     /// Servers.
     pub servers: Vec<Server>,
     /// Client agents.
     pub clients: Vec<Server>,
-    /// The network between them; `None` on 127.0.0.1.
+    /// The network between the agents; `None` on 127.0.0.1.
     pub net: Option<Net>,
     setup: Setup,
     layout: Layout,
@@ -126,22 +126,22 @@ struct Layout {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // Before their disks and namespaces go.
+        // Kill the agents before their disks and namespaces are dropped.
         self.agents().for_each(Server::kill);
     }
 }
 
 impl Cluster {
-    /// Prepares servers and starts none. `settings` are added to the configuration of each.
+    /// Prepares the servers without starting them. `settings` are added to each configuration.
     ///
     /// # Errors
-    /// When this machine does not give what the setup needs; says what.
+    /// This machine lacks a capability that the setup needs.
     pub fn new(setup: &Setup, settings: &str) -> Result<Self> {
         ensure!(setup.spaces || !setup.federated, "federated datacenters need network namespaces");
         Self::datacenters(setup, setup.datacenter_size(), settings)
     }
 
-    /// As [`Self::new`], with every `size` servers forming a datacenter of their own. Client agents join the first.
+    /// Like [`Self::new`], but every `size` servers form a separate datacenter. Client agents join the first.
     ///
     /// # Errors
     /// As [`Self::new`].
@@ -149,7 +149,7 @@ impl Cluster {
         Self::with_layout(setup, Layout { size, same_name: false, settings: settings.to_owned() })
     }
 
-    /// As [`Self::datacenters`], but all clusters have the same datacenter name, as they have the same gossip key.
+    /// Like [`Self::datacenters`], but all clusters share the datacenter name as well as the gossip key.
     ///
     /// # Errors
     /// As [`Self::new`].
@@ -161,9 +161,9 @@ impl Cluster {
         let all = setup.servers + setup.clients;
         let net = setup.spaces.then(|| Net::new(all, setup.seed)).transpose()?;
         let ports = if setup.spaces { Vec::new() } else { free_ports(3 * all)? };
-        let place = |n: usize| match &net {
-            Some(net) => Place { http: (net.address(n), 8500).into(), rpc: 8300, lan: 8301 },
-            None => Place {
+        let endpoints = |n: usize| match &net {
+            Some(net) => Endpoints { http: (net.address(n), 8500).into(), rpc: 8300, lan: 8301 },
+            None => Endpoints {
                 http: (Ipv4Addr::LOCALHOST, ports[3 * n]).into(),
                 rpc: ports[3 * n + 1],
                 lan: ports[3 * n + 2],
@@ -186,7 +186,7 @@ impl Cluster {
                 name,
                 space,
                 binary,
-                place: place(n),
+                endpoints: endpoints(n),
                 process,
                 epoch,
                 dir,
@@ -214,29 +214,29 @@ impl Cluster {
         (0..self.servers.len()).step_by(size).map(|first| first..first + size).collect()
     }
 
-    /// The datacenter of agent `n`, from 0.
+    /// The zero-based index of agent `n`'s datacenter.
     pub fn datacenter_of(&self, n: usize) -> usize {
         if n < self.servers.len() { n / self.layout.size } else { 0 }
     }
 
-    /// A server or, behind the last of them, a client agent.
+    /// Returns agent `n`. Client agents are numbered after the servers.
     pub fn agent(&self, n: usize) -> &Server {
         n.checked_sub(self.servers.len()).map_or_else(|| &self.servers[n], |client| &self.clients[client])
     }
 
-    /// Gives the address of agent `n` to a new one of this name, which joins the cluster numbered `home`.
+    /// Reassigns the address of agent `n` to a new agent called `name`, which joins cluster `home`.
     ///
     /// # Errors
     /// When its files cannot be replaced, or the program cannot be run.
     pub fn reuse_address(&self, n: usize, name: &str, home: usize) -> Result<()> {
         let agent = self.agent(n);
         agent.kill();
-        agent.forget()?;
+        agent.wipe()?;
         self.write_config(agent, name, home)?;
         self.start(n)
     }
 
-    /// Starts a server that does not run, or a client agent; its log goes on.
+    /// Starts agent `n` if it is stopped, appending to its log.
     ///
     /// # Errors
     /// When the program cannot be run.
@@ -265,14 +265,14 @@ impl Cluster {
             [server.clock.as_ref().map(Clock::library), server.syncs.as_ref().map(Syncs::library)];
         preload::apply(libraries.into_iter().flatten(), &mut command);
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        // Ctrl-C is for this program, which ends servers in its own time.
+        // Use a separate process group, so that Ctrl-C reaches only the harness, which then stops the servers.
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
         *process = Some(Process::spawn(&mut command)?);
         server.epoch.fetch_add(1, Ordering::SeqCst);
         Ok(())
     }
 
-    /// Starts whatever does not run.
+    /// Starts all stopped agents.
     ///
     /// # Errors
     /// When the program cannot be run.
@@ -280,12 +280,12 @@ impl Cluster {
         (0..self.servers.len() + self.clients.len()).try_for_each(|n| self.start(n))
     }
 
-    /// Waits until every agent answers a linearizable read and takes a write, and tells how long it took.
-    /// In a federation, the read is from the other datacenter.
+    /// Waits until every agent serves a linearizable read and accepts a write, and returns the elapsed time. In a federation, the
+    /// read goes to the other datacenter.
     ///
     /// # Errors
-    /// When one does not in time, with the ends of the logs.
-    pub fn wait_well(&self, stop: &dyn Fn() -> bool) -> Result<Duration> {
+    /// An agent does not become healthy in time. The error includes the log tails.
+    pub fn wait_ready(&self, stop: &dyn Fn() -> bool) -> Result<Duration> {
         let begin = Instant::now();
         for (n, server) in self.agents().enumerate() {
             let mut client = Client::new(server.http(), Duration::from_secs(3));
@@ -299,8 +299,8 @@ impl Cluster {
                 if let (Done::Yes(_), Ok((Some(_), _))) = (&write, &read) {
                     break;
                 }
-                if begin.elapsed() > PATIENCE || stop() {
-                    bail!("{} is not well: {write:?}; {read:?}\n{}", server.name, self.logs());
+                if begin.elapsed() > TIMEOUT || stop() {
+                    bail!("{} is not healthy: {write:?}; {read:?}\n{}", server.name, self.logs());
                 }
                 std::thread::sleep(STEP);
             }
@@ -308,7 +308,7 @@ impl Cluster {
         Ok(begin.elapsed())
     }
 
-    /// The server that leads, as most of those that answer say.
+    /// The leader that most responding servers report.
     pub fn leader(&self) -> Option<usize> {
         self.leader_among(0..self.servers.len())
     }
@@ -320,7 +320,7 @@ impl Cluster {
             let mut client = Client::new(server.http(), Duration::from_millis(500));
             let Ok((Some(address), _)) = client.send("GET", "/v1/status/leader", "").read() else { continue };
             let address = address.as_str().unwrap_or_default().to_owned();
-            let is = |s: &Server| SocketAddr::from((s.place.http.ip(), s.place.rpc)).to_string() == address;
+            let is = |s: &Server| SocketAddr::from((s.endpoints.http.ip(), s.endpoints.rpc)).to_string() == address;
             if let Some(n) = self.servers.iter().position(is) {
                 votes[n] += 1;
             }
@@ -329,7 +329,7 @@ impl Cluster {
         (votes[best] > 0).then_some(best)
     }
 
-    /// Lines of the logs that tell of a panic.
+    /// Returns the log lines that report a panic.
     pub fn panics(&self) -> Vec<String> {
         let mut out = Vec::new();
         for server in self.agents() {
@@ -338,17 +338,17 @@ impl Cluster {
         out
     }
 
-    /// Servers that stopped because their log contradicts another's.
+    /// Describes the servers that stopped because their Raft log conflicts with another server's.
     pub fn contradictions(&self) -> Vec<String> {
-        let said = |s: &Server| {
+        let describe = |s: &Server| {
             let log = s.log();
             let what = log::contradiction(&log)?;
-            Some(format!("{} stopped because its log contradicts another's: {what}", s.name))
+            Some(format!("{} stopped because its log conflicts with another server's: {what}", s.name))
         };
-        self.servers.iter().filter_map(said).collect()
+        self.servers.iter().filter_map(describe).collect()
     }
 
-    /// Ends of the logs.
+    /// Returns the tail of each log.
     pub fn logs(&self) -> String {
         let mut out = String::new();
         for server in self.agents() {
@@ -382,18 +382,18 @@ pub(crate) fn eventually<T>(
     }
 }
 
-/// Whether small file systems can be had.
+/// Checks that size-limited file systems can be mounted.
 ///
 /// # Errors
-/// Why not.
+/// The reason why they cannot.
 pub fn try_disk(dir: &Path) -> Result<()> {
     Disk::mount(&dir.join("try-disk")).map(drop)
 }
 
-/// Whether namespaces and a switch between them can be had.
+/// Checks that network namespaces and the switch can be created.
 ///
 /// # Errors
-/// Why not.
+/// The reason why they cannot.
 pub fn try_net() -> Result<()> {
     Net::new(1, 0).map(drop)
 }

@@ -33,7 +33,7 @@ impl Process {
     }
 }
 
-pub(super) struct Place {
+pub(super) struct Endpoints {
     pub(super) http: SocketAddr,
     pub(super) rpc: u16,
     pub(super) lan: u16,
@@ -41,14 +41,14 @@ pub(super) struct Place {
 
 /// One server, or a client agent.
 pub struct Server {
-    /// Its name.
+    /// The node name.
     pub name: String,
-    /// Which namespace is its own.
+    /// The index of the agent's network namespace.
     pub(super) space: usize,
     pub(super) binary: Mutex<PathBuf>,
-    pub(super) place: Place,
+    pub(super) endpoints: Endpoints,
     pub(super) process: Mutex<Option<Process>>,
-    /// Odd while it runs; changes whenever it begins or ends.
+    /// Incremented on every start and exit, so it is odd while the process runs.
     pub(super) epoch: AtomicU32,
     pub(super) dir: PathBuf,
     pub(super) disk: Option<Disk>,
@@ -59,35 +59,35 @@ pub struct Server {
 impl Server {
     /// HTTP address.
     pub fn http(&self) -> SocketAddr {
-        self.place.http
+        self.endpoints.http
     }
 
-    /// Its data directory.
+    /// The data directory.
     pub(crate) fn data(&self) -> PathBuf {
         self.dir.join("data")
     }
 
-    /// The program that it is from the next start on.
-    pub fn becomes(&self, binary: &Path) {
+    /// Sets the binary for subsequent starts.
+    pub fn set_binary(&self, binary: &Path) {
         binary.clone_into(&mut self.binary.lock());
     }
 
-    /// Whether it was started and not ended by this program.
+    /// Whether the harness has started the agent and has not stopped it.
     pub fn runs(&self) -> bool {
         self.process.lock().is_some()
     }
 
-    /// How it ended, if it did so by itself; told once, from then on it does not run.
+    /// Returns the exit status if the process exited on its own. It is reported once, and the agent then counts as stopped.
     pub fn take_ended(&self) -> Option<ExitStatus> {
         self.wait_end(Duration::ZERO)
     }
 
-    /// The run of it that goes on; `None` if it does not run.
+    /// Identifies the current run of the process; `None` if it is stopped.
     pub fn epoch(&self) -> Option<u32> {
         Some(self.epoch.load(Ordering::SeqCst)).filter(|e| e % 2 == 1)
     }
 
-    /// SIGKILL, and waits for the end.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&self) {
         let mut process = self.process.lock();
         if process.take().is_some() {
@@ -95,7 +95,7 @@ impl Server {
         }
     }
 
-    /// Sends a signal, if it runs.
+    /// Sends a signal if the agent is running.
     ///
     /// # Errors
     /// When the process is gone.
@@ -103,11 +103,11 @@ impl Server {
         self.process.lock().as_mut().map_or(Ok(()), |p| p.child.signal(signal))
     }
 
-    /// Waits for its end; `None` if it does not come, or nothing runs.
+    /// Waits for the process to exit. Returns `None` on timeout, or if it is not running.
     pub fn wait_end(&self, limit: Duration) -> Option<ExitStatus> {
         let begin = Instant::now();
         loop {
-            // Other nemeses need the lock meanwhile.
+            // Lock for one poll only, because other nemeses need the lock during the wait.
             let mut process = self.process.lock();
             if let Some(status) = process.as_mut()?.child.ended() {
                 *process = None;
@@ -131,49 +131,49 @@ impl Server {
         prlimit(Some(pid), Resource::Nofile, limit).ok()?.current
     }
 
-    /// The resources that it uses.
+    /// Measures the agent's resource usage.
     ///
     /// # Errors
-    /// It does not run.
+    /// The agent is not running.
     pub fn usage(&self) -> Result<Usage> {
         let process = self.process.lock();
-        let pid = process.as_ref().with_context(|| format!("{} does not run", self.name))?.pid;
+        let pid = process.as_ref().with_context(|| format!("{} is not running", self.name))?.pid;
         Usage::measure(pid, &self.data()).with_context(|| self.name.clone())
     }
 
-    /// Removes all that it has stored. Only while it does not run.
+    /// Wipes the data directory. The agent must be stopped.
     ///
     /// # Errors
     /// When files cannot be removed.
-    pub fn forget(&self) -> Result<()> {
+    pub fn wipe(&self) -> Result<()> {
         disk::clear(&self.data()).context("data directory")
     }
 
-    /// Its disk, if it has a small one.
+    /// Returns the agent's size-limited disk.
     ///
     /// # Errors
-    /// When it has not.
+    /// The setup has no such disks.
     pub fn disk(&self) -> Result<&Disk> {
         self.disk.as_ref().context("the server has no disk of its own")
     }
 
-    /// Its clock, if that can be set.
+    /// Returns the agent's adjustable clock.
     ///
     /// # Errors
-    /// When it cannot.
+    /// The setup has no such clocks.
     pub fn clock(&self) -> Result<&Clock> {
         self.clock.as_ref().context("the server's clock cannot be set")
     }
 
-    /// Its syncs, if they can be delayed.
+    /// Returns the handle that delays the agent's disk syncs.
     ///
     /// # Errors
-    /// They cannot.
+    /// The setup has no slow disks.
     pub fn syncs(&self) -> Result<&Syncs> {
         self.syncs.as_ref().context("the server's syncs cannot be delayed")
     }
 
-    /// What it has logged.
+    /// Returns the agent's log.
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(self.dir.join("log")).unwrap_or_default()).into_owned()
     }

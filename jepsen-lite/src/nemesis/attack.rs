@@ -12,12 +12,12 @@ use std::{
     time::Duration,
 };
 
-/// Times of harm and of rest, ms.
-const HARM_MS: Range<u64> = 2500..4500;
+/// Durations of a fault and of the pause between faults, in ms.
+const FAULT_MS: Range<u64> = 2500..4500;
 const REST_MS: Range<u64> = 1200..2500;
 
 type Stop<'a> = &'a (dyn Fn() -> bool + Sync);
-type Tell<'a> = &'a (dyn Fn(&str) + Sync);
+type LogEvent<'a> = &'a (dyn Fn(&str) + Sync);
 
 /// The faults of one run.
 pub struct Attack<'a> {
@@ -30,29 +30,29 @@ pub struct Attack<'a> {
     stalled: Mutex<Option<String>>,
 }
 
-/// More nemeses rest longer, so that one or two faults are active on average and clients still make progress.
+/// The pause grows with the number of nemeses, so that one or two faults are active on average and clients still make progress.
 fn rest_ms(nemeses: usize) -> Range<u64> {
-    REST_MS.start..REST_MS.end + nemeses.saturating_sub(2) as u64 * HARM_MS.start.midpoint(HARM_MS.end)
+    REST_MS.start..REST_MS.end + nemeses.saturating_sub(2) as u64 * FAULT_MS.start.midpoint(FAULT_MS.end)
 }
 
 impl<'a> Attack<'a> {
-    /// An attack that has not begun.
+    /// Creates an attack without starting it.
     pub fn new(mix: &'a Mix, cluster: &'a Cluster, plan: &'a Plan) -> Self {
         let (processes, replay) = (Processes::new(cluster, &plan.spared), Replay::new(cluster));
         Self { mix, plan, processes, replay, injected: AtomicUsize::new(0), stalled: Mutex::default() }
     }
 
-    /// Injects and heals faults until `over`, and ends with all healed. `tell` hears of each step.
+    /// Injects and heals faults until `over`, and ends with all healed. Reports each step to `log_event`.
     ///
     /// # Errors
     /// A fault cannot be injected or healed.
-    pub fn run(&self, over: Stop<'_>, tell: Tell<'_>) -> Result<()> {
+    pub fn run(&self, over: Stop<'_>, log_event: LogEvent<'_>) -> Result<()> {
         let mut seeds = SmallRng::seed_from_u64(self.plan.seed);
         thread::scope(|scope| {
             let start = |kind| {
                 let rng = SmallRng::from_rng(&mut seeds);
                 let injector = Injector::new(kind, &self.processes, &self.replay, rng, self.plan.round);
-                scope.spawn(move || self.repeat(injector, over, tell))
+                scope.spawn(move || self.repeat(injector, over, log_event))
             };
             let threads: Vec<_> = self.mix.kinds().map(start).collect();
             pause(Duration::MAX, over);
@@ -62,7 +62,7 @@ impl<'a> Attack<'a> {
         })
     }
 
-    fn repeat(&self, mut injector: Injector<'_>, over: Stop<'_>, tell: Tell<'_>) -> Result<()> {
+    fn repeat(&self, mut injector: Injector<'_>, over: Stop<'_>, log_event: LogEvent<'_>) -> Result<()> {
         self.processes.cluster.net.as_ref().map_or(Ok(()), Net::enter)?;
         loop {
             pause(Duration::from_millis(injector.rng.random_range(rest_ms(self.mix.kinds().len()))), over);
@@ -72,25 +72,25 @@ impl<'a> Attack<'a> {
             }
             let injected = injector.inject();
             if let Ok(Some(fault)) = &injected {
-                tell(fault);
+                log_event(fault);
                 self.injected.fetch_add(1, Ordering::Relaxed);
-                pause(Duration::from_millis(injector.rng.random_range(HARM_MS)), over);
-                tell(&format!("heal {}", injector.kind.name()));
+                pause(Duration::from_millis(injector.rng.random_range(FAULT_MS)), over);
+                log_event(&format!("heal {}", injector.kind.name()));
             }
             injected.and(injector.heal())?;
         }
     }
 
-    /// The nemesis of a run that has only one. Other faults could explain a lack of progress, or reset the metrics.
+    /// Returns the nemesis if the run has only one. With several, other faults could explain a lack of progress or reset the metrics.
     fn alone(&self) -> Option<Nemesis> {
         self.mix.kinds().next().filter(|_| self.mix.kinds().len() == 1)
     }
 
-    /// Runs the progress check of a nemesis that has one, and describes its success. It comes before the workload, whose snapshots would
-    /// replace the log that a follower has to catch up on.
+    /// Runs the nemesis's progress check, if any, and returns a success message. It must run before the workload, whose snapshots
+    /// would replace the log that a follower has to catch up on.
     ///
     /// # Errors
-    /// The situation cannot be created.
+    /// The check cannot be set up.
     pub fn check_progress(&self, interrupted: Stop<'_>) -> Result<Option<String>> {
         let check = match self.alone().filter(|_| self.plan.round == 0) {
             Some(Nemesis::SlowDisk) => progress::election_on_slow_disks,
@@ -99,7 +99,7 @@ impl<'a> Attack<'a> {
         };
         let verdict = check(self.processes.cluster, interrupted)?;
         *self.stalled.lock() = verdict.clone().err().filter(|_| !interrupted());
-        self.processes.cluster.wait_well(interrupted)?;
+        self.processes.cluster.wait_ready(interrupted)?;
         Ok(verdict.ok())
     }
 
@@ -108,12 +108,12 @@ impl<'a> Attack<'a> {
         self.injected.load(Ordering::Relaxed)
     }
 
-    /// What went wrong with servers until now.
-    pub fn troubles(&self) -> Vec<String> {
-        self.processes.troubles()
+    /// Returns the server process failures so far.
+    pub fn failures(&self) -> Vec<String> {
+        self.processes.failures()
     }
 
-    /// What the attack itself found: a lack of progress, or replayed gossip that no server rejected.
+    /// Returns a violation that the nemesis detected: a lack of progress, or replayed gossip that no server rejected.
     pub fn finding(&self, stop: &dyn Fn() -> bool) -> Option<String> {
         if self.alone() == Some(Nemesis::Replay) && self.processes.cluster.setup().ours {
             return self.replay.finding(stop);

@@ -3,7 +3,7 @@
 use super::{Nemesis, STEP, processes::Processes, replay::Replay};
 use crate::{
     client::{Client, Done, Reply},
-    cluster::{Cluster, PATIENCE, Server},
+    cluster::{Cluster, TIMEOUT, Server},
     net::Rules,
 };
 use anyhow::{Context, Result, ensure};
@@ -15,7 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// One nemesis at work.
+/// The state of one running nemesis.
 pub(super) struct Injector<'a> {
     pub(super) kind: Nemesis,
     pub(super) rng: SmallRng,
@@ -26,9 +26,9 @@ pub(super) struct Injector<'a> {
     replay: &'a Replay<'a>,
     /// The servers of the datacenter that this round's fault hits.
     datacenter: Range<usize>,
-    /// The servers that it has killed, paused or told to leave.
+    /// The servers that this nemesis has killed, paused or made leave.
     claimed: Vec<usize>,
-    /// The server whose descriptors it has limited, its epoch and its previous limit.
+    /// The server with a lowered descriptor limit, its epoch and its previous limit.
     limited: Option<(usize, u32, u64)>,
 }
 
@@ -52,7 +52,7 @@ impl<'a> Injector<'a> {
         Ok(Some(match self.kind {
             Nemesis::None => return Ok(None),
             Nemesis::Kill => {
-                // All at once first: it is what nothing but the disk survives.
+                // Start by killing all servers, which only data on disk survives.
                 self.round += usize::from(self.round == 0) * 3;
                 self.claimed = self.victims(4);
                 self.claimed.retain(|n| self.processes.claim_to_stop(*n));
@@ -86,7 +86,7 @@ impl<'a> Injector<'a> {
                 let seconds = jumps[self.round % jumps.len()];
                 cluster.servers[victim].clock()?.set(seconds)?;
                 if self.round == 0 {
-                    self.seen_clock(victim, seconds)?;
+                    self.verify_clock_offset(victim, seconds)?;
                 }
                 format!("clock of {} by {seconds} s", self.names(&[victim]))
             }
@@ -109,7 +109,7 @@ impl<'a> Injector<'a> {
         }))
     }
 
-    /// Heals its fault, and starts the servers that are down and that no other nemesis holds.
+    /// Heals this nemesis's fault, and starts the stopped servers that no other nemesis holds.
     pub(super) fn heal(&mut self) -> Result<()> {
         let servers = &self.cluster.servers;
         let healed = match self.kind {
@@ -138,7 +138,7 @@ impl<'a> Injector<'a> {
         self.rng.random_range(self.datacenter.clone())
     }
 
-    /// The leader, or anyone.
+    /// Returns the leader, or any server if there is none.
     fn leader(&mut self) -> usize {
         self.cluster.leader_among(self.datacenter.clone()).unwrap_or_else(|| self.any())
     }
@@ -154,7 +154,7 @@ impl<'a> Injector<'a> {
         all
     }
 
-    /// One server, the leader, a majority, all: in turn, `kinds` of them.
+    /// Picks victims by cycling through the first `kinds` of: one server, the leader, a majority, all.
     fn victims(&mut self, kinds: usize) -> Vec<usize> {
         match self.round % kinds {
             0 => vec![self.any()],
@@ -208,46 +208,46 @@ impl<'a> Injector<'a> {
                 format!("{} without {}", self.names(few), self.names(most))
             }
             2 if others.len() > 1 => {
-                // Everyone sees the first of the others; the leader sees nobody else.
+                // Bridge partition: every server reaches `others[0]`, and the leader reaches no other server.
                 apart(&[leader], &others[1..], true);
                 format!("{} sees {} alone", self.names(&[leader]), self.names(&others[..1]))
             }
             3 => {
                 apart(&[leader], &others, false);
-                format!("{} hears and is not heard", self.names(&[leader]))
+                format!("{} can receive but not send", self.names(&[leader]))
             }
             _ => {
                 apart(&others, &[leader], false);
-                format!("{} is heard and does not hear", self.names(&[leader]))
+                format!("{} can send but not receive", self.names(&[leader]))
             }
         };
         self.rules(|rules| rules.cut = cut)?;
         Ok(what)
     }
 
-    /// A clock that nobody reads would attack nothing: the server's own answer has to show it. That is so after a jump forward
-    /// alone, since servers make the header anew when a second has passed.
-    fn seen_clock(&self, victim: usize, seconds: i64) -> Result<()> {
+    /// Verifies from the `Date` header that the server sees the clock offset. This works only after a forward jump, since servers
+    /// refresh the header once a second has passed.
+    fn verify_clock_offset(&self, victim: usize, seconds: i64) -> Result<()> {
         let mut client = Client::new(self.cluster.servers[victim].http(), Duration::from_secs(3));
         let date = |client: &mut Client| match client.send("GET", "/v1/status/leader", "") {
-            Reply::Answer { date, .. } => seconds_of(&date),
+            Reply::Response { date, .. } => seconds_of(&date),
             _ => None,
         };
         let begin = Instant::now();
         let shown = loop {
             let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_secs();
             let shown = date(&mut client).map(|d| d - i64::try_from(now).unwrap_or(0) % 86_400);
-            // The time of day is enough; headers are made once a second.
+            // Comparing the time of day is enough. The header is refreshed once per second.
             let wanted = |d: i64| (d - seconds).rem_euclid(86_400).min((seconds - d).rem_euclid(86_400)) < 5;
             if shown.is_some_and(wanted) || begin.elapsed() > Duration::from_secs(5) {
                 break shown.map(|d| (d - seconds).rem_euclid(86_400).min((seconds - d).rem_euclid(86_400)));
             }
             std::thread::sleep(STEP * 5);
         };
-        // Without an answer there is nothing to say: it may be busy with other harm.
+        // A missing response is not an error: another fault may affect the server.
         ensure!(
             shown.is_none_or(|off| off < 5),
-            "the clock of the server does not follow: it is off by {shown:?} s"
+            "the server ignores the clock setting: its offset is {shown:?} s"
         );
         Ok(())
     }
@@ -290,21 +290,21 @@ impl<'a> Injector<'a> {
             return Ok(None);
         }
         Client::new(server.http(), Duration::from_secs(20)).send("PUT", "/v1/agent/leave", "");
-        let wrong = match server.wait_end(PATIENCE) {
+        let wrong = match server.wait_end(TIMEOUT) {
             Some(status) => (!status.success()).then(|| format!("failed: {status}")),
             None => {
-                // Its data must not go while it runs.
+                // Make sure that the server has stopped before its data is wiped.
                 server.kill();
-                Some(format!("did not end in {} s", PATIENCE.as_secs()))
+                Some(format!("did not exit within {} s", TIMEOUT.as_secs()))
             }
         };
         if let Some(what) = wrong {
             self.processes.report(format!("{} was asked to leave and {what}", server.name));
         }
-        // Another fault may have kept it in the Raft configuration, and the quorum may then need its data.
+        // Wipe only a removed server. If another fault kept it in the Raft configuration, the quorum may need its data.
         let empty = self.round % 2 == 1 && self.is_removed(victim);
         if empty {
-            server.forget()?;
+            server.wipe()?;
         }
         Ok(Some(format!("{} left{}", server.name, if empty { ", its data is gone" } else { "" })))
     }
@@ -331,7 +331,7 @@ impl<'a> Injector<'a> {
 fn serving(server: &Server) -> Option<u32> {
     let epoch = server.epoch()?;
     let reply = Client::new(server.http(), Duration::from_secs(1)).send("GET", "/v1/status/leader", "");
-    matches!(reply, Reply::Answer { .. }).then_some(epoch)
+    matches!(reply, Reply::Response { .. }).then_some(epoch)
 }
 
 /// Seconds of the day in a header such as `Sun, 22 Nov 2026 00:10:42 GMT`.

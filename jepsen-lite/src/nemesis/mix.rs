@@ -56,12 +56,12 @@ impl Mix {
         names.split(',').map(Self::of).collect()
     }
 
-    /// Its nemeses.
+    /// The nemeses in the mix.
     pub fn kinds(&self) -> impl ExactSizeIterator<Item = Nemesis> + '_ {
         self.0.iter().copied()
     }
 
-    /// Whether it includes `kind`.
+    /// Whether the mix includes `kind`.
     pub fn has(&self, kind: Nemesis) -> bool {
         self.0.contains(&kind)
     }

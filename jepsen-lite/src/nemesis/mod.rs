@@ -1,4 +1,4 @@
-//! What is done to the servers, and how it is taken back.
+//! Fault injection and healing.
 //!
 //! A `Mix` names the nemeses of a run. `attack` runs each on its own schedule, `injector` injects and heals one kind of fault,
 //! `processes` keeps them from starting or stopping each other's servers, and `progress` checks liveness under a slow disk or link.
@@ -25,28 +25,28 @@ fn pause(length: Duration, stop: &dyn Fn() -> bool) {
     }
 }
 
-/// Kinds of harm.
+/// Kinds of fault.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Nemesis {
-    /// Nothing.
+    /// No fault.
     None,
-    /// SIGKILL of one server, the leader, a majority, all.
+    /// SIGKILL of one server, the leader, a majority or all.
     Kill,
-    /// SIGSTOP of the same.
+    /// SIGSTOP of one server, the leader or a majority.
     Pause,
-    /// Lost connections: halves, the leader alone, pairs that see a third but not each other, one way alone.
+    /// Network partitions: halves, an isolated leader, non-transitive and one-way.
     Partition,
-    /// Packets between servers take their time, some longer than others.
+    /// Packets between servers are delayed, with jitter.
     Delay,
     /// A share of the packets between servers is lost.
     Loss,
-    /// Wall clocks jump, forth and back.
+    /// Wall clocks jump forward and backward.
     Clock,
     /// Disks are full.
     DiskFull,
-    /// A server leaves and comes back, with and without what it had stored.
+    /// A server leaves and rejoins, with or without its data.
     Membership,
-    /// Gossip packets of the past arrive again.
+    /// Old gossip packets are replayed.
     Replay,
     /// Syncs are slow, or hang.
     SlowDisk,
@@ -57,7 +57,7 @@ pub enum Nemesis {
 }
 
 impl Nemesis {
-    /// All of them.
+    /// All nemeses.
     pub const ALL: [Self; 13] = [
         Self::None,
         Self::Kill,
@@ -74,7 +74,7 @@ impl Nemesis {
         Self::Descriptors,
     ];
 
-    /// Its name on the command line.
+    /// The name on the command line.
     pub const fn name(self) -> &'static str {
         match self {
             Self::None => "none",
@@ -93,48 +93,48 @@ impl Nemesis {
         }
     }
 
-    /// What it does, in one line.
+    /// A one-line description.
     pub const fn about(self) -> &'static str {
         match self {
             Self::None => "nothing",
             Self::Kill => "SIGKILL of one server, the leader, a majority, all; restarted after a while",
             Self::Pause => "SIGSTOP and SIGCONT of one server, the leader, a majority",
-            Self::Partition => "halves, the leader alone, partial (not transitive), one way in, one way out",
+            Self::Partition => "halves, isolated leader, non-transitive, inbound only, outbound only",
             Self::Delay => "packets between servers take 20 to 240 ms, out of order",
             Self::Loss => "5 to 30 % of the packets between servers are lost",
-            Self::Clock => "wall clocks of single servers jump by up to a day, forth and back",
+            Self::Clock => "wall clocks of single servers jump by up to a day, forward or backward",
             Self::DiskFull => "the disk of one server, or of the leader, is full for a while",
             Self::Membership => "a server leaves and joins again, with its data and without",
-            Self::Replay => "gossip packets of the past arrive once more",
+            Self::Replay => "old gossip packets are replayed",
             Self::SlowDisk => "syncs of all servers or of one take up to 2 s, or the leader's hang",
             Self::Bandwidth => "one server's links carry 1 to 8 Mbit/s",
             Self::Descriptors => "one server has no free descriptors, or two",
         }
     }
 
-    /// Whether it needs the switch between namespaces.
+    /// Whether the nemesis needs the switch between namespaces.
     pub const fn needs_net(self) -> bool {
         matches!(self, Self::Partition | Self::Delay | Self::Loss | Self::Replay | Self::Bandwidth)
     }
 
-    /// Fewer servers cannot be harmed so: there is nothing between them, or nothing is left.
+    /// The minimum number of servers: network faults need a link, and others need survivors.
     pub const fn servers_min(self) -> usize {
         match self {
             Self::Partition | Self::Delay | Self::Loss | Self::Membership | Self::Replay => 2,
             Self::None | Self::Kill | Self::Pause | Self::Clock | Self::DiskFull | Self::Descriptors => 1,
-            // Their progress checks stop a server.
+            // The progress checks of these nemeses stop a server.
             Self::SlowDisk | Self::Bandwidth => 3,
         }
     }
 
-    /// The nemesis of this name.
+    /// Parses a nemesis name.
     ///
     /// # Errors
-    /// There is none.
+    /// The name is unknown.
     pub fn of(name: &str) -> Result<Self> {
         Self::ALL.into_iter().find(|n| n.name() == name).with_context(|| {
             let known = Self::ALL.map(Self::name).join(", ");
-            format!("there is no nemesis {name:?}; there are {known}, combined, all")
+            format!("unknown nemesis {name:?}; valid names: {known}, combined, all")
         })
     }
 }
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_server_alone_is_not_parted() {
+    fn a_single_server_cannot_be_partitioned() {
         let alone = Nemesis::ALL.into_iter().filter(|n| n.servers_min() == 1).collect::<Vec<_>>();
         assert!(!alone.contains(&Nemesis::Partition) && alone.contains(&Nemesis::Kill));
         assert!(Nemesis::ALL.into_iter().filter(|n| n.needs_net()).all(|n| n.servers_min() >= 2));

@@ -1,4 +1,4 @@
-//! Coordinates the nemeses that stop and start servers, and notices servers that exit unprompted.
+//! Coordinates the nemeses that stop and start servers, and detects unexpected exits.
 
 use crate::cluster::Cluster;
 use anyhow::Result;
@@ -7,17 +7,17 @@ use std::{collections::BTreeSet, process::ExitStatus};
 
 pub(super) struct Processes<'a> {
     pub(super) cluster: &'a Cluster,
-    /// Servers that must keep their process.
+    /// Servers whose process must not be terminated.
     spared: &'a [usize],
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    /// Servers that one nemesis controls. No other signals, reaps or starts them.
+    /// Servers that a nemesis has claimed. Other nemeses must not signal, reap or start them.
     claimed: BTreeSet<usize>,
     started_on_full_disk: BTreeSet<usize>,
-    troubles: Vec<String>,
+    failures: Vec<String>,
 }
 
 impl<'a> Processes<'a> {
@@ -28,12 +28,12 @@ impl<'a> Processes<'a> {
     /// Takes control of a server, unless another nemesis has it.
     pub(super) fn claim(&self, n: usize) -> bool {
         let mut state = self.state.lock();
-        // An earlier exit must not pass for the effect of this fault.
+        // Reap first, so that an earlier exit is not attributed to this fault.
         self.reap(&mut state);
         state.claimed.insert(n)
     }
 
-    /// As [`Self::claim`], in order to end the process.
+    /// Like [`Self::claim`], for a nemesis that will terminate the process.
     pub(super) fn claim_to_stop(&self, n: usize) -> bool {
         !self.spared.contains(&n) && self.claim(n)
     }
@@ -60,15 +60,15 @@ impl<'a> Processes<'a> {
         Ok(())
     }
 
-    pub(super) fn report(&self, trouble: String) {
-        self.state.lock().troubles.push(trouble);
+    pub(super) fn report(&self, failure: String) {
+        self.state.lock().failures.push(failure);
     }
 
-    /// Takes what has gone wrong with the processes so far.
-    pub(super) fn troubles(&self) -> Vec<String> {
+    /// Drains the process failures recorded so far.
+    pub(super) fn failures(&self) -> Vec<String> {
         let mut state = self.state.lock();
         self.reap(&mut state);
-        std::mem::take(&mut state.troubles)
+        std::mem::take(&mut state.failures)
     }
 
     fn reap(&self, state: &mut State) {
@@ -83,8 +83,8 @@ impl<'a> Processes<'a> {
                 let log = server.log();
                 let error = log.lines().rfind(|line| line.contains("[ERROR]")).unwrap_or("none");
                 state
-                    .troubles
-                    .push(format!("{} ended by itself: {status}; last error: {error:.300}", server.name));
+                    .failures
+                    .push(format!("{} exited unexpectedly: {status}; last error: {error:.300}", server.name));
             }
         }
     }

@@ -4,7 +4,7 @@
 
 use crate::{
     client::{Client, Done},
-    cluster::{Cluster, PATIENCE, Server, eventually},
+    cluster::{Cluster, TIMEOUT, Server, eventually},
 };
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use rand::distr::{Alphanumeric, SampleString};
@@ -13,13 +13,13 @@ use std::time::{Duration, Instant};
 
 const SYNC: Duration = Duration::from_millis(700);
 const BITS_PER_SECOND: u64 = 3_000_000;
-/// The backlog, which takes 8 s at that rate.
+/// Number of values in the backlog, which takes 8 s over the throttled link.
 const VALUES: usize = 6;
 const VALUE_BYTES: usize = 500_000;
 const PREFIX: &str = "/v1/kv/jepsen/progress";
 const REQUEST: Duration = Duration::from_secs(15);
 
-/// The outer error means that the situation could not be created.
+/// The result of a progress check. The outer error means that the check could not be set up.
 type Observed = Result<Result<String, String>>;
 
 /// Slows every disk and pauses the leader. The others must elect a leader and commit a write.
@@ -43,7 +43,7 @@ pub(super) fn catch_up_over_slow_link(cluster: &Cluster, stop: &dyn Fn() -> bool
     follower.kill();
     for n in 0..VALUES {
         let value = Alphanumeric.sample_string(&mut rand::rng(), VALUE_BYTES);
-        eventually(PATIENCE, stop, || write(leader, "PUT", &format!("backlog/{n}"), &value))?;
+        eventually(TIMEOUT, stop, || write(leader, "PUT", &format!("backlog/{n}"), &value))?;
     }
     let target = applied_index(leader)?;
     switch.set(|rules| rules.bandwidth = Some((victim, BITS_PER_SECOND)));
@@ -55,14 +55,14 @@ pub(super) fn catch_up_over_slow_link(cluster: &Cluster, stop: &dyn Fn() -> bool
         Ok(())
     });
     switch.set(|rules| rules.bandwidth = None);
-    eventually(PATIENCE, stop, || write(leader, "DELETE", "backlog?recurse", ""))?;
+    eventually(TIMEOUT, stop, || write(leader, "DELETE", "backlog?recurse", ""))?;
     Ok(verdict)
 }
 
-/// The leader and the last follower, once every server votes.
+/// Waits until every server is a voter, and returns the leader and the last follower.
 fn roles(cluster: &Cluster, stop: &dyn Fn() -> bool) -> Result<(usize, usize)> {
     let size = cluster.setup().datacenter_size();
-    eventually(PATIENCE, stop, || {
+    eventually(TIMEOUT, stop, || {
         let leader = cluster.leader_among(0..size).context("there is no leader")?;
         let configuration = read(&cluster.servers[leader], "/v1/operator/raft/configuration")?;
         let servers = configuration["Servers"].as_array().into_iter().flatten();
@@ -73,9 +73,9 @@ fn roles(cluster: &Cluster, stop: &dyn Fn() -> bool) -> Result<(usize, usize)> {
 
 fn timed(what: &str, stop: &dyn Fn() -> bool, done: impl FnMut() -> Result<()>) -> Result<String, String> {
     let begin = Instant::now();
-    match eventually(PATIENCE, stop, done) {
+    match eventually(TIMEOUT, stop, done) {
         Ok(()) => Ok(format!("{what} took {:.1} s", begin.elapsed().as_secs_f64())),
-        Err(e) => Err(format!("{what} did not finish in {} s: {e:#}", PATIENCE.as_secs())),
+        Err(e) => Err(format!("{what} did not finish in {} s: {e:#}", TIMEOUT.as_secs())),
     }
 }
 

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// So many repeated packets should have been noticed.
+/// After this many replayed packets, a server must have reported a rejection.
 const REPEATED_MIN: u64 = 20;
 
 pub(super) struct Replay<'a> {
@@ -21,7 +21,7 @@ impl<'a> Replay<'a> {
         Self { cluster, rejected: AtomicBool::new(false) }
     }
 
-    /// Returns the number of packets.
+    /// Replays recorded packets, and returns their number.
     pub(super) fn resend(&self) -> Result<u64> {
         let packets = self.cluster.net.as_ref().context("no switch")?.switch.repeat(400);
         self.is_rejected();
@@ -45,17 +45,17 @@ impl<'a> Replay<'a> {
         rejected
     }
 
-    /// Describes repeated packets that no server rejected.
+    /// Returns a violation if no server rejected the replayed packets.
     pub(super) fn finding(&self, stop: &dyn Fn() -> bool) -> Option<String> {
         let repeated = self.cluster.net.as_ref()?.switch.repeated();
-        // Metrics are those of the last whole interval of ten seconds.
+        // Wait, because metrics cover the last complete 10 s interval.
         let begin = Instant::now();
         while !self.is_rejected() && begin.elapsed() < Duration::from_secs(15) && !stop() {
             pause(Duration::from_secs(1), stop);
         }
-        // Whoever is told to stop has not looked for long enough.
+        // An interrupted wait is too short to prove a violation.
         (repeated >= REPEATED_MIN && !self.is_rejected() && !stop()).then(|| {
-            format!("{repeated} gossip packets were repeated, and no server refused one as seen before")
+            format!("{repeated} gossip packets were replayed, and no server rejected one as a replay")
         })
     }
 }

@@ -1,4 +1,4 @@
-//! A network of namespaces, one a server and one for the clients, with a switch of ours between them.
+//! A network of namespaces, one per server and one for the clients, connected by a userspace switch.
 
 mod link;
 mod switch;
@@ -18,17 +18,17 @@ use std::{
     thread,
 };
 
-/// All namespaces of this program begin so, with the id of the process behind it.
-const NAME: &str = "jl";
+/// The prefix of all namespace names, which is followed by the harness's PID.
+const NAMESPACE_PREFIX: &str = "jl";
 const PREFIX: [u8; 3] = [10, 77, 0];
-const CARD: &str = "eth0";
-/// Networks of this process, so that no two have the same names.
-static MADE: AtomicU32 = AtomicU32::new(0);
+const DEVICE: &str = "eth0";
+/// Counts this process's networks, to keep their names unique.
+static NEXT_NETWORK: AtomicU32 = AtomicU32::new(0);
 
-/// Runs a program to its end.
+/// Runs a program to completion.
 ///
 /// # Errors
-/// With what it wrote, when it fails.
+/// The program fails. The error includes its stderr.
 pub fn run(program: &str, args: &[&str]) -> Result<()> {
     let out =
         Command::new(program).args(args).output().with_context(|| format!("{program} cannot be run"))?;
@@ -41,10 +41,10 @@ pub fn run(program: &str, args: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// The network. Dropping it removes the namespaces; what runs in them has to be ended before.
+/// The network. Dropping it removes the namespaces, so their processes must be stopped first.
 pub struct Net {
     spaces: Vec<String>,
-    /// The switch, with a card for each server and a last one for the clients.
+    /// The switch, with a TUN device for each server and a last one for the clients.
     pub switch: Switch,
 }
 
@@ -55,35 +55,35 @@ impl Drop for Net {
 }
 
 fn remove(space: &str) {
-    // Taking the card away ends the thread that reads from it. What cannot be removed is shown by `ip netns`.
-    let _ = run("ip", &["-n", space, "link", "del", CARD]);
+    // Deleting the device ends the thread that reads from it. `ip netns` lists any leftovers.
+    let _ = run("ip", &["-n", space, "link", "del", DEVICE]);
     let _ = run("ip", &["netns", "del", space]);
 }
 
 impl Net {
-    /// A network for `servers`.
+    /// Creates a network for `servers` servers.
     ///
     /// # Errors
-    /// When this machine gives no namespaces or no cards; says which.
+    /// Network namespaces or TUN devices are unavailable.
     pub fn new(servers: usize, seed: u64) -> Result<Self> {
-        forget_dead();
-        let which = MADE.fetch_add(1, Ordering::Relaxed);
-        let mut made = Made(Vec::new());
-        let mut cards = Vec::new();
+        remove_orphans();
+        let network_id = NEXT_NETWORK.fetch_add(1, Ordering::Relaxed);
+        let mut guard = NamespaceGuard(Vec::new());
+        let mut devices = Vec::new();
         for n in 0..=servers {
-            let name = format!("{NAME}{}-{which}-{}", std::process::id(), n + 1);
+            let name = format!("{NAMESPACE_PREFIX}{}-{network_id}-{}", std::process::id(), n + 1);
             run("ip", &["netns", "add", &name])
-                .context("network namespaces cannot be had (they need root and iproute2)")?;
-            made.0.push(name.clone());
-            let card = within(&name, || Ok(tun::card(CARD)?))
-                .context("no card for a namespace (the kernel needs CONFIG_TUN, and /dev/net/tun)")?;
+                .context("network namespaces are unavailable (they need root and iproute2)")?;
+            guard.0.push(name.clone());
+            let device = within(&name, || Ok(tun::device(DEVICE)?))
+                .context("cannot create a TUN device (the kernel needs CONFIG_TUN, and /dev/net/tun)")?;
             run("ip", &["-n", &name, "link", "set", "lo", "up"])?;
-            run("ip", &["-n", &name, "addr", "add", &format!("{}/24", address(n)), "dev", CARD])?;
-            run("ip", &["-n", &name, "link", "set", CARD, "up"])?;
-            cards.push(card);
+            run("ip", &["-n", &name, "addr", "add", &format!("{}/24", address(n)), "dev", DEVICE])?;
+            run("ip", &["-n", &name, "link", "set", DEVICE, "up"])?;
+            devices.push(device);
         }
-        let switch = Switch::start(cards, servers, PREFIX, seed);
-        Ok(Self { spaces: std::mem::take(&mut made.0), switch })
+        let switch = Switch::start(devices, servers, PREFIX, seed);
+        Ok(Self { spaces: std::mem::take(&mut guard.0), switch })
     }
 
     /// Address of a server.
@@ -96,7 +96,7 @@ impl Net {
         &self.spaces[server]
     }
 
-    /// Moves this thread to where the clients are.
+    /// Moves this thread into the clients' namespace.
     ///
     /// # Errors
     /// When the namespace cannot be entered.
@@ -105,10 +105,10 @@ impl Net {
     }
 }
 
-/// What was made before something failed.
-struct Made(Vec<String>);
+/// Removes the namespaces created so far if setup fails.
+struct NamespaceGuard(Vec<String>);
 
-impl Drop for Made {
+impl Drop for NamespaceGuard {
     fn drop(&mut self) {
         self.0.iter().for_each(|s| remove(s));
     }
@@ -125,18 +125,18 @@ fn enter(space: &str) -> Result<()> {
     Ok(())
 }
 
-/// Does something in a namespace, on a thread that ends there.
+/// Runs `work` on a temporary thread inside a namespace.
 fn within<T: Send>(space: &str, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     let moved = || enter(space).and_then(|()| work());
     let done = thread::scope(|scope| scope.spawn(moved).join());
     done.map_err(|_panic| anyhow::anyhow!("work in namespace {space} panicked"))?
 }
 
-/// Removes namespaces of runs that were killed: those whose process is gone.
-fn forget_dead() {
+/// Removes the namespaces left by killed runs, whose process no longer exists.
+fn remove_orphans() {
     for name in std::fs::read_dir("/run/netns").into_iter().flatten().flatten().map(|e| e.file_name()) {
         let name = name.to_string_lossy();
-        let pid = name.strip_prefix(NAME).and_then(|n| n.split_once('-')).map(|(pid, _)| pid);
+        let pid = name.strip_prefix(NAMESPACE_PREFIX).and_then(|n| n.split_once('-')).map(|(pid, _)| pid);
         if let Some(pid) = pid.filter(|p| p.parse::<u32>().is_ok())
             && !Path::new("/proc").join(pid).exists()
         {

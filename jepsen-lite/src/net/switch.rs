@@ -1,6 +1,6 @@
-//! A switch between the cards: it forwards, loses, delays, throttles and repeats packets as it is told.
+//! A userspace switch between TUN devices that forwards, drops, delays, throttles and replays packets.
 //!
-//! This takes the place of `tc netem`, which many kernels do not have, and of packet filters.
+//! It replaces packet filters and `tc netem`, which many kernels lack.
 
 use super::link::Link;
 use parking_lot::{Condvar, Mutex, RwLock};
@@ -18,32 +18,32 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Larger than any packet of these cards.
+/// The read buffer size, which exceeds the devices' MTU.
 const PACKET_MAX: usize = 2048;
-/// Packets that wait at once; more are lost, as in any switch.
+/// Maximum number of queued packets. Excess packets are dropped.
 const WAITING_MAX: usize = 20_000;
-/// Packets kept to be repeated.
+/// Maximum number of packets recorded for replay.
 const KEPT_MAX: usize = 512;
 const UDP: u8 = 17;
 const LAN_GOSSIP: u16 = 8301;
 
-/// What happens to packets between places. Places are numbers of cards.
+/// The active network faults. Endpoints are identified by device index.
 #[derive(Clone, Default, Debug)]
 pub struct Rules {
-    /// From and to: all packets are lost.
+    /// The (source, destination) pairs whose packets are all dropped.
     pub cut: BTreeSet<(usize, usize)>,
-    /// Share of packets between servers that is lost, 0 to 1.
+    /// The fraction of packets between servers that is dropped, 0 to 1.
     pub loss: f64,
-    /// Time that packets between servers take at least.
+    /// Minimum latency between servers.
     pub delay: Duration,
-    /// Time that some take longer, at random; they arrive in another order then.
+    /// Maximum random extra latency, which reorders packets.
     pub jitter: Duration,
     /// A server, and the bits per second in each direction of its links to the other servers.
     pub bandwidth: Option<(usize, u64)>,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Late {
+struct DelayedPacket {
     at: Instant,
     number: u64,
     to: usize,
@@ -51,45 +51,45 @@ struct Late {
 }
 
 struct Inner {
-    cards: Vec<Arc<File>>,
-    /// Cards before this one are servers'; rules hold between them.
+    devices: Vec<Arc<File>>,
+    /// The first `servers` devices belong to servers. Rules apply only between them.
     servers: usize,
     prefix: [u8; 3],
     rules: RwLock<Rules>,
     rng: Mutex<SmallRng>,
-    late: Mutex<BinaryHeap<Reverse<Late>>>,
+    delayed: Mutex<BinaryHeap<Reverse<DelayedPacket>>>,
     /// Throttled links, by sender and receiver.
     links: Mutex<BTreeMap<(usize, usize), Link>>,
     wake: Condvar,
     stop: AtomicBool,
     number: AtomicU64,
-    /// Gossip packets between servers, by receiver.
+    /// Recorded gossip packets between servers, each with its receiver.
     kept: Mutex<VecDeque<(usize, Vec<u8>)>>,
     repeated: AtomicU64,
 }
 
-/// A running switch. Dropping it ends it, once its cards are gone.
+/// A running switch. Its threads exit once it is dropped and its devices are deleted.
 pub struct Switch(Arc<Inner>);
 
 impl Drop for Switch {
     fn drop(&mut self) {
-        // Under the lock, or it falls between the look at `stop` and the wait, and nobody wakes the thread any more.
-        let _late = self.0.late.lock();
+        // Hold the lock, or the wakeup could be lost between the thread's check of `stop` and its wait.
+        let _guard = self.0.delayed.lock();
         self.0.stop.store(true, Ordering::Relaxed);
         self.0.wake.notify_all();
     }
 }
 
 impl Switch {
-    /// Starts it: card `n` has the address `prefix`.`n + 1`, the first `servers` cards are those of servers.
-    pub fn start(cards: Vec<File>, servers: usize, prefix: [u8; 3], seed: u64) -> Self {
+    /// Starts the switch. Device `n` has the address `prefix`.`n + 1`, and the first `servers` devices belong to servers.
+    pub fn start(devices: Vec<File>, servers: usize, prefix: [u8; 3], seed: u64) -> Self {
         let inner = Arc::new(Inner {
-            cards: cards.into_iter().map(Arc::new).collect(),
+            devices: devices.into_iter().map(Arc::new).collect(),
             servers,
             prefix,
             rules: RwLock::default(),
             rng: Mutex::new(SmallRng::seed_from_u64(seed)),
-            late: Mutex::default(),
+            delayed: Mutex::default(),
             links: Mutex::default(),
             wake: Condvar::new(),
             stop: AtomicBool::new(false),
@@ -97,27 +97,27 @@ impl Switch {
             kept: Mutex::default(),
             repeated: AtomicU64::new(0),
         });
-        for from in 0..inner.cards.len() {
+        for from in 0..inner.devices.len() {
             let inner = inner.clone();
-            // Ends when its card is removed, which fails the read.
+            // The thread exits when its device is deleted, which fails the read.
             thread::spawn(move || inner.forward(from));
         }
-        let late = inner.clone();
-        thread::spawn(move || late.deliver_late());
+        let delayed = inner.clone();
+        thread::spawn(move || delayed.deliver_delayed());
         Self(inner)
     }
 
-    /// Changes what happens to packets.
+    /// Updates the rules.
     pub fn set(&self, change: impl FnOnce(&mut Rules)) {
         change(&mut self.0.rules.write());
     }
 
-    /// Everything arrives again.
+    /// Clears all rules.
     pub fn heal(&self) {
         *self.0.rules.write() = Rules::default();
     }
 
-    /// Delivers gossip packets of the past once more; how many.
+    /// Replays recorded gossip packets, and returns their number.
     pub fn repeat(&self, most: usize) -> u64 {
         let packets: Vec<_> = self.0.kept.lock().iter().take(most).cloned().collect();
         let n = packets.len() as u64;
@@ -128,7 +128,7 @@ impl Switch {
         n
     }
 
-    /// Packets that were repeated so far.
+    /// Number of packets replayed so far.
     pub fn repeated(&self) -> u64 {
         self.0.repeated.load(Ordering::Relaxed)
     }
@@ -138,7 +138,7 @@ impl Inner {
     fn forward(&self, from: usize) {
         let mut buf = [0; PACKET_MAX];
         while !self.stop.load(Ordering::Relaxed) {
-            let Ok(n) = (&*self.cards[from]).read(&mut buf) else { return };
+            let Ok(n) = (&*self.devices[from]).read(&mut buf) else { return };
             let packet = &buf[..n];
             let Some(to) = self.target(packet) else { continue };
             let between = from < self.servers && to < self.servers;
@@ -169,11 +169,11 @@ impl Inner {
         }
     }
 
-    /// The card whose address an IPv4 packet is for.
+    /// Returns the destination device of an IPv4 packet.
     fn target(&self, packet: &[u8]) -> Option<usize> {
         let address = packet.get(16..20).filter(|_| packet[0] >> 4 == 4)?;
         let n = usize::from(address[3]).checked_sub(1)?;
-        (address[..3] == self.prefix && n < self.cards.len()).then_some(n)
+        (address[..3] == self.prefix && n < self.devices.len()).then_some(n)
     }
 
     fn keep(&self, to: usize, packet: &[u8]) {
@@ -189,34 +189,34 @@ impl Inner {
     }
 
     fn put(&self, to: usize, packet: &[u8]) {
-        // A card that takes nothing any more loses packets, as a cable would.
-        let _ = (&*self.cards[to]).write(packet);
+        // A failed write is just packet loss.
+        let _ = (&*self.devices[to]).write(packet);
     }
 
     fn later(&self, at: Instant, to: usize, packet: &[u8]) {
         let number = self.number.fetch_add(1, Ordering::Relaxed);
-        let mut late = self.late.lock();
-        if late.len() < WAITING_MAX {
-            late.push(Reverse(Late { at, number, to, bytes: packet.to_vec() }));
+        let mut delayed = self.delayed.lock();
+        if delayed.len() < WAITING_MAX {
+            delayed.push(Reverse(DelayedPacket { at, number, to, bytes: packet.to_vec() }));
             self.wake.notify_one();
         }
     }
 
-    fn deliver_late(&self) {
-        let mut late = self.late.lock();
+    fn deliver_delayed(&self) {
+        let mut delayed = self.delayed.lock();
         while !self.stop.load(Ordering::Relaxed) {
             let now = Instant::now();
-            match late.peek() {
+            match delayed.peek() {
                 Some(Reverse(first)) if first.at <= now => {
-                    if let Some(Reverse(first)) = late.pop() {
-                        parking_lot::MutexGuard::unlocked(&mut late, || self.put(first.to, &first.bytes));
+                    if let Some(Reverse(first)) = delayed.pop() {
+                        parking_lot::MutexGuard::unlocked(&mut delayed, || self.put(first.to, &first.bytes));
                     }
                 }
                 Some(Reverse(first)) => {
                     let at = first.at;
-                    self.wake.wait_until(&mut late, at);
+                    self.wake.wait_until(&mut delayed, at);
                 }
-                None => self.wake.wait(&mut late),
+                None => self.wake.wait(&mut delayed),
             }
         }
     }

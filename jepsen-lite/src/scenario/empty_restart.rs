@@ -3,7 +3,7 @@
 use super::{SERVERS, STEP, Stage, Verdict};
 use crate::{
     client::{Client, Reply},
-    cluster::PATIENCE,
+    cluster::TIMEOUT,
     run::StopOnDrop,
 };
 use anyhow::{Context, Result, anyhow, ensure};
@@ -24,8 +24,8 @@ const READS: [&str; 4] = [
 /// Whether a reply claims that the data does not exist.
 fn is_falsely_empty(reply: &Reply) -> bool {
     match reply {
-        Reply::Answer { status: 200, body, .. } => !String::from_utf8_lossy(body).contains(NAME),
-        Reply::Answer { status, .. } => *status == 404,
+        Reply::Response { status: 200, body, .. } => !String::from_utf8_lossy(body).contains(NAME),
+        Reply::Response { status, .. } => *status == 404,
         Reply::NotSent(_) | Reply::Lost(_) => false,
     }
 }
@@ -44,7 +44,7 @@ fn read_until(stage: &Stage<'_>, n: usize, path: &str, done: &AtomicBool) -> Res
     stage.net.enter()?;
     let agent = stage.cluster.agent(n);
     while !done.load(Ordering::Relaxed) {
-        let reply = Client::new(agent.http(), PATIENCE).send("GET", path, "");
+        let reply = Client::new(agent.http(), TIMEOUT).send("GET", path, "");
         if is_falsely_empty(&reply) {
             let body = reply
                 .read()
@@ -61,7 +61,7 @@ fn read_until(stage: &Stage<'_>, n: usize, path: &str, done: &AtomicBool) -> Res
     Ok(None)
 }
 
-/// Starts the emptied server alone, where only the client agent meets it, and then the others.
+/// Starts the wiped server first, so that only the client agent talks to it, and then the other servers.
 fn restart(stage: &Stage<'_>) -> Result<()> {
     let cluster = stage.cluster;
     cluster.start(EMPTIED)?;
@@ -83,7 +83,7 @@ pub(super) fn run(stage: &Stage<'_>) -> Result<Verdict> {
         stage.wait(|| stage.get(n, "/v1/kv/later?stale&raw")?.as_u64().context("not replicated"))?;
     }
     stage.cluster.servers.iter().for_each(crate::cluster::Server::kill);
-    stage.cluster.servers[EMPTIED].forget()?;
+    stage.cluster.servers[EMPTIED].wipe()?;
 
     let done = &AtomicBool::new(false);
     let (restarted, verdicts) = std::thread::scope(|scope| {
@@ -111,7 +111,7 @@ mod tests {
     #[test]
     fn an_error_is_not_an_empty_result() {
         let reply =
-            |status, body: &str| Reply::Answer { status, index: 1, date: String::new(), body: body.into() };
+            |status, body: &str| Reply::Response { status, index: 1, date: String::new(), body: body.into() };
         let replies =
             [reply(404, ""), reply(200, "[]"), reply(200, r#"["steady"]"#), reply(500, "No cluster leader")];
         assert_eq!(replies.each_ref().map(is_falsely_empty), [true, true, false, false]);

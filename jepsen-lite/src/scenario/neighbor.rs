@@ -1,7 +1,7 @@
 //! Two clusters with the same datacenter name and gossip key must stay apart.
 
 use super::{SERVERS, STEP, Stage, Verdict, items};
-use crate::{client::Client, cluster::PATIENCE};
+use crate::{client::Client, cluster::TIMEOUT};
 use anyhow::{Context, Result, ensure};
 use std::time::{Duration, Instant};
 
@@ -12,16 +12,16 @@ const MARKER: &str = "/v1/kv/jepsen/cluster";
 
 /// The agents that belong to one cluster.
 struct Side {
-    /// Its number, which it stores under [`MARKER`].
+    /// The cluster's number, which it stores under [`MARKER`].
     number: usize,
-    /// The agents that run now.
+    /// The currently running agents.
     agents: Vec<usize>,
-    /// The names of all agents that it ever had.
+    /// The names of all past and present agents of the cluster.
     names: Vec<String>,
 }
 
 impl Side {
-    /// Looks for a member, Raft peer, node or value of the other cluster. An agent that does not answer shows none.
+    /// Looks for a member, Raft peer, node or value of the other cluster. Unresponsive agents are skipped.
     fn foreign(&self, stage: &Stage<'_>) -> Verdict {
         for &n in &self.agents {
             let (get, at) =
@@ -64,14 +64,14 @@ fn reuse(stage: &Stage<'_>, [first, second]: &mut [Side; 2], n: usize, name: &st
     first.agents.retain(|agent| *agent != n);
     second.agents.push(n);
     second.names.push(name.to_owned());
-    // An agent in the wrong cluster is for the checks to report.
+    // Accept either cluster's marker here. The later checks report an agent in the wrong cluster.
     stage.wait(|| stage.get(n, &format!("{MARKER}?raw"))?.as_u64().context("no marker")).map(drop)
 }
 
 fn leave(stage: &Stage<'_>) -> Result<()> {
     let client = stage.cluster.agent(CLIENT);
-    Client::new(client.http(), PATIENCE).send("PUT", "/v1/agent/leave", "");
-    client.wait_end(PATIENCE).context("the client agent does not leave")?;
+    Client::new(client.http(), TIMEOUT).send("PUT", "/v1/agent/leave", "");
+    client.wait_end(TIMEOUT).context("the client agent does not leave")?;
     (0..SERVERS).try_for_each(|n| {
         stage.wait(|| {
             let members = stage.get(n, "/v1/agent/members")?;
@@ -102,7 +102,7 @@ pub(super) fn run(stage: &Stage<'_>) -> Result<Verdict> {
         return Ok(found);
     }
 
-    // The first cluster keeps probing a failed server and sending it entries, once the new one has joined the second.
+    // The first cluster keeps probing and replicating to a failed server's address after a new server there has joined the second.
     let failed = SERVERS - 1;
     stage.cut(failed, 0..failed);
     reuse(stage, &mut sides, failed, "new-server")?;

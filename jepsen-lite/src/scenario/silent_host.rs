@@ -12,9 +12,9 @@ use std::{
     time::Duration,
 };
 
-/// From an acknowledged write until every watcher has it: 15 s for moving to another server, and a margin for a busy host.
+/// The deadline for every watcher to see an acknowledged write: 15 s for failover to another server, plus a margin for a busy host.
 const BOUND: Duration = Duration::from_secs(20);
-/// Far beyond [`BOUND`], so that no query gets the change by running out.
+/// The wait time of the queries. It far exceeds [`BOUND`], so that no query sees the change merely by timing out.
 const WAIT: Duration = Duration::from_secs(300);
 const KEY: &str = "/v1/kv/jepsen/watched";
 
@@ -22,7 +22,7 @@ struct Watcher<'a> {
     agent: &'a Server,
     /// The consistency parameter, with its `&`.
     mode: &'static str,
-    /// The highest value that it has seen.
+    /// The highest value that the watcher has seen.
     seen: AtomicU64,
 }
 
@@ -59,7 +59,7 @@ fn change(stage: &Stage<'_>, watchers: &[Watcher<'_>], n: usize, value: u64) -> 
     Ok(seen.err().map(|late| late.to_string()))
 }
 
-/// Which server a client agent uses is unknown, so each goes silent once.
+/// Silences each server in turn, since it is unknown which one a client agent uses.
 fn rounds(stage: &Stage<'_>, watchers: &[Watcher<'_>]) -> Result<Verdict> {
     let cluster = stage.cluster;
     for (silent, value) in (0..SERVERS).zip((1..).step_by(2)) {
@@ -67,14 +67,14 @@ fn rounds(stage: &Stage<'_>, watchers: &[Watcher<'_>]) -> Result<Verdict> {
         if let found @ Some(_) = change(stage, watchers, other, value)? {
             return Ok(found);
         }
-        // The next queries should be waiting at a server. One that is still on its way must see the change too.
+        // Give the next queries time to block on a server. A query still in flight must see the change too.
         std::thread::sleep(5 * STEP);
         stage.cut(silent, 0..cluster.agents().count());
         if let Some(late) = change(stage, watchers, other, value + 1)? {
             return Ok(Some(format!("while {} is silent, {late}", cluster.agent(silent).name)));
         }
         stage.net.switch.heal();
-        cluster.wait_well(stage.stop)?;
+        cluster.wait_ready(stage.stop)?;
         stage.wait_voters(other)?;
     }
     stage.compare_states(0..SERVERS)
@@ -92,7 +92,7 @@ pub(super) fn run(stage: &Stage<'_>) -> Result<Verdict> {
         }
         let verdict = rounds(stage, &watchers);
         drop(stop);
-        // This ends the open queries.
+        // Killing the client agents ends the pending queries.
         clients.iter().for_each(Server::kill);
         verdict
     })

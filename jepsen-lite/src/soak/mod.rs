@@ -7,8 +7,8 @@ pub mod trend;
 
 use crate::{
     attack::{DEFAULT_MULTIPLIER, with_cluster},
-    cluster::{Cluster, PATIENCE, Setup, Usage, eventually},
-    exit::Came,
+    cluster::{Cluster, TIMEOUT, Setup, Usage, eventually},
+    exit::Conclusion,
     nemesis::Mix,
     report,
     run::{Plan, run},
@@ -28,9 +28,9 @@ const MIB: u64 = 1 << 20;
 struct Resource {
     name: &'static str,
     of: fn(&Usage) -> u64,
-    /// The unit in which it is printed.
+    /// The unit for printing.
     unit: u64,
-    /// The largest rise between two quarters of a run that is not growth.
+    /// The largest increase between two quarters of a run that counts as noise.
     noise: u64,
     survives_restarts: bool,
 }
@@ -41,9 +41,9 @@ const RESOURCES: [Resource; 3] = [
     Resource { name: "disk, MiB", of: |u| u.disk, unit: MIB, noise: 3 * MIB, survives_restarts: true },
 ];
 
-/// What to run.
+/// The parameters of a soak test.
 pub struct Soak<'a> {
-    /// The workloads, which take turns.
+    /// The workloads, used round-robin.
     pub workloads: &'a [&'static dyn Workload],
     /// The nemeses of every round.
     pub mix: &'a Mix,
@@ -58,29 +58,30 @@ pub struct Soak<'a> {
 }
 
 impl Soak<'_> {
-    /// Returns the result of each round, and then that of the trends. Writes `usage.csv` and the histories of failed rounds to the setup's directory.
+    /// Returns the result of each round, followed by the result of the growth check. Writes `usage.csv` and the histories of failed
+    /// rounds to the setup's directory.
     ///
     /// # Errors
     /// The cluster does not start.
-    pub fn run(&self, setup: &Setup) -> Result<Vec<Came>> {
+    pub fn run(&self, setup: &Setup) -> Result<Vec<Conclusion>> {
         let setup = Setup { raft_multiplier: DEFAULT_MULTIPLIER, ..setup.clone() };
         with_cluster(&setup, &workload::acl_settings(), self.interrupted, |cluster| {
-            let mut came = Vec::new();
-            let last = match self.rounds(cluster, &mut came) {
-                _ if (self.interrupted)() => Came::Interrupted,
+            let mut conclusions = Vec::new();
+            let last = match self.rounds(cluster, &mut conclusions) {
+                _ if (self.interrupted)() => Conclusion::Interrupted,
                 Ok(samples) => self.judge(cluster, &samples),
                 Err(e) => {
                     (self.print)(format!("FAILED: the run cannot continue: {e:#}"));
-                    Came::Unclear
+                    Conclusion::Inconclusive
                 }
             };
-            came.push(last);
-            Ok(came)
+            conclusions.push(last);
+            Ok(conclusions)
         })
     }
 
     /// Returns each server's usage after each round.
-    fn rounds(&self, cluster: &Cluster, came: &mut Vec<Came>) -> Result<Vec<Vec<Usage>>> {
+    fn rounds(&self, cluster: &Cluster, conclusions: &mut Vec<Conclusion>) -> Result<Vec<Vec<Usage>>> {
         let (begin, dir) = (Instant::now(), &cluster.setup().dir);
         let mut samples = vec![Vec::new(); cluster.servers.len()];
         let mut csv = File::create(dir.join("usage.csv"))?;
@@ -94,16 +95,16 @@ impl Soak<'_> {
             let plan = Plan { seed, round, spared: spared(cluster), ..self.plan.clone() };
             let outcomes = run(cluster, *workload, self.mix, &plan, Some(dir), self.interrupted)?;
             (self.print)(report::text(&outcomes, None));
-            came.push(outcomes.came());
+            conclusions.push(outcomes.conclusion());
             operations += outcomes.ok + outcomes.unknown + outcomes.failed;
             faults += outcomes.faults;
             if !outcomes.passed() {
                 std::fs::rename(dir.join("history.jsonl"), dir.join(format!("history-{round}.jsonl")))?;
             }
-            // Every later round would report it again.
+            // Stop after a panic, which every later round would report again.
             anyhow::ensure!(cluster.panics().is_empty(), "a server has panicked");
             cluster.start_all()?;
-            eventually(PATIENCE, self.interrupted, || cleanup::delete_data(cluster)).context("cleanup")?;
+            eventually(TIMEOUT, self.interrupted, || cleanup::delete_data(cluster)).context("cleanup")?;
             for (server, samples) in cluster.servers.iter().zip(&mut samples) {
                 let usage @ Usage { memory, descriptors, disk } = server.usage()?;
                 let seconds = begin.elapsed().as_secs();
@@ -111,26 +112,26 @@ impl Soak<'_> {
                 samples.push(usage);
             }
         }
-        let failed = came.iter().filter(|came| matches!(came, Came::Broken | Came::Unclear)).count();
+        let failed = conclusions.iter().filter(|c| matches!(c, Conclusion::Violation | Conclusion::Inconclusive)).count();
         (self.print)(format!(
             "{} rounds in {} s, {failed} failed; {operations} operations, {faults} faults",
-            came.len(),
+            conclusions.len(),
             begin.elapsed().as_secs()
         ));
         Ok(samples)
     }
 
-    fn judge(&self, cluster: &Cluster, samples: &[Vec<Usage>]) -> Came {
+    fn judge(&self, cluster: &Cluster, samples: &[Vec<Usage>]) -> Conclusion {
         (self.print)("server   resource     minima of the last three quarters  verdict".into());
-        let (spared, mut came) = (spared(cluster), Came::Well);
+        let (spared, mut conclusion) = (spared(cluster), Conclusion::Passed);
         for (n, (server, samples)) in cluster.servers.iter().zip(samples).enumerate() {
             for resource in RESOURCES.iter().filter(|r| r.survives_restarts || spared.contains(&n)) {
                 let Some(trend) = Trend::of(&samples.iter().map(resource.of).collect::<Vec<_>>()) else {
-                    return Came::Unclear;
+                    return Conclusion::Inconclusive;
                 };
                 let grows = trend.grows(resource.noise);
                 if grows {
-                    came = Came::Broken;
+                    conclusion = Conclusion::Violation;
                 }
                 let minima =
                     trend.0.map(|minimum| format!("{:>11.1}", minimum as f64 / resource.unit as f64));
@@ -143,7 +144,7 @@ impl Soak<'_> {
                 ));
             }
         }
-        came
+        conclusion
     }
 }
 

@@ -1,4 +1,4 @@
-//! The data that must survive an upgrade, and the answers that are expected for it.
+//! The data that must survive an upgrade, and the expected responses for it.
 
 use crate::{
     cluster::{Cluster, Server},
@@ -16,13 +16,13 @@ use serde_json::{Value, json};
 pub(super) struct Entry {
     pub(super) kind: &'static str,
     pub(super) name: &'static str,
-    /// The query string that selects its namespace.
+    /// The query string that selects the entry's namespace.
     pub(super) query: &'static str,
 }
 
 /// The entries that are rewritten while versions are mixed, each with the format whose fixture stores it.
 ///
-/// Writing a `terminating-gateway` entry, or an `exported-services` entry with resources, would end the rollback.
+/// Writing a `terminating-gateway` entry, or an `exported-services` entry with resources, would prevent a rollback.
 const REWRITTEN: [(u8, Entry); 15] = {
     const fn entry(kind: &'static str, name: &'static str, query: &'static str) -> Entry {
         Entry { kind, name, query }
@@ -54,28 +54,28 @@ pub(super) fn store(cluster: &Cluster, format: u8) -> Result<()> {
     stored::store(client, AGENT).context("agent.txt")
 }
 
-/// What the old release answered, with the changes that the test has made since.
+/// The old release's responses, updated with the test's later changes.
 pub(super) struct Expected<'a> {
     cluster: &'a Cluster,
     format: u8,
     servers: Answers,
-    /// The client agent's answers about itself.
+    /// The responses of the client agent's local endpoints.
     client: Answers,
     rewrites: usize,
 }
 
 impl<'a> Expected<'a> {
-    /// Records the answers for what [`store`] stored.
+    /// Records the responses for the data that [`store`] wrote.
     pub(super) fn record(cluster: &'a Cluster, format: u8) -> Result<Self> {
         let (server, client) = (cluster.servers[0].http(), cluster.clients[0].http());
         let additions = stored::answers(server, &stored::additions(format)?, "");
-        for (path, said) in &additions {
-            ensure!(said.status == 200, "{path}: {} {}", said.status, said.body);
+        for (path, response) in &additions {
+            ensure!(response.status == 200, "{path}: {} {}", response.status, response.body);
         }
         let mut servers: Answers =
             stored::answers(server, SERVERS, "").into_iter().chain(additions).collect();
-        // The index of a route rises with every entry that could affect its status, and those are rewritten.
-        let rows = servers.values_mut().filter_map(|said| said.body.as_array_mut()).flatten();
+        // Ignore the indexes of routes. They rise whenever an entry that could affect the route's status is rewritten.
+        let rows = servers.values_mut().filter_map(|response| response.body.as_array_mut()).flatten();
         for row in rows.filter(|row| row["Kind"] == "http-route" || row["Kind"] == "tcp-route") {
             row.as_object_mut().and_then(|route| route.remove("ModifyIndex"));
         }
@@ -122,28 +122,28 @@ impl<'a> Expected<'a> {
 
     /// Expects a new entry in the list at `path`.
     pub(super) fn add(&mut self, path: &str, entry: Value) -> Result<()> {
-        let rows = self.servers.get_mut(path).and_then(|said| said.body.as_array_mut());
+        let rows = self.servers.get_mut(path).and_then(|response| response.body.as_array_mut());
         let rows = rows.with_context(|| format!("{path} was not recorded"))?;
         rows.insert(rows.partition_point(|row| row["Name"].as_str() < entry["Name"].as_str()), entry);
         Ok(())
     }
 
-    /// Checks that a client agent returns the servers' data. Of the entries named `reduced`, it only has to list the name.
+    /// Checks that a client agent returns the servers' data. For entries named `reduced`, only the name must be listed.
     pub(super) fn check_through(&self, client: &Server, reduced: &str) -> Result<()> {
         let mut answers = self.servers.clone();
-        let rows = answers.values_mut().filter_map(|said| said.body.as_array_mut()).flatten();
+        let rows = answers.values_mut().filter_map(|response| response.body.as_array_mut()).flatten();
         rows.filter(|row| row["Name"] == reduced).for_each(|row| *row = json!({"Name": reduced}));
         stored::wait_same(client.http(), &answers, "", &[]).with_context(|| client.name.clone())
     }
 
-    /// Describes each agent that answers differently, and servers whose states differ.
+    /// Describes each agent whose responses differ from the expected ones, and servers whose states differ.
     pub(super) fn differences(&self) -> Vec<String> {
         let same = |agent: &Server, before, except: &[&str]| {
             stored::wait_same(agent.http(), before, "", except).with_context(|| agent.name.clone())
         };
         let servers = self.cluster.servers.iter().map(|s| same(s, &self.servers, &[]));
-        // A client agent leaves when it is stopped, and registers everything again.
-        let clients = self.cluster.clients.iter().map(|c| same(c, &self.client, &stored::PLACES));
+        // Ignore indexes on client agents, which leave when stopped and then register everything again.
+        let clients = self.cluster.clients.iter().map(|c| same(c, &self.client, &stored::INDEX_FIELDS));
         let wrong = servers.chain(clients).chain([state::wait_same(self.cluster)]).filter_map(Result::err);
         wrong.map(|e| format!("{e:#}")).collect()
     }

@@ -1,4 +1,4 @@
-//! The application behind the mesh, and a call to it.
+//! An echo server behind the mesh, and its client.
 
 use anyhow::{Context, Result, bail};
 use std::{
@@ -11,7 +11,7 @@ use std::{
 const MESSAGE: [u8; 4] = *b"ping";
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// A server on 127.0.0.1 that returns one message per connection. Dropping it stops it.
+/// A server on 127.0.0.1 that echoes one message per connection. It stops on drop.
 pub(super) struct Echo {
     pub(super) port: u16,
     listener: TcpListener,
@@ -48,7 +48,8 @@ fn answer(mut stream: TcpStream) -> io::Result<()> {
     stream.write_all(&message)
 }
 
-/// Whether a message to this port comes back. `false` means that the connection was accepted and closed, as a proxy refuses a caller.
+/// Whether a message to this port is echoed. `false` means that the connection was accepted and closed, which is how a proxy denies a
+/// caller.
 pub(super) fn call(port: u16) -> Result<bool> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).context("cannot connect")?;
     stream.set_read_timeout(Some(LIMIT))?;

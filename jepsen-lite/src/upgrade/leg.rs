@@ -1,4 +1,4 @@
-//! One way from a program to another, with clients at work all the time.
+//! One leg of the test: a rolling upgrade or rollback under continuous load.
 
 use super::{
     Release, Row,
@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     client::Client,
-    cluster::{Cluster, PATIENCE, Server},
+    cluster::{Cluster, TIMEOUT, Server},
     history::{self, Call, Outcome},
     ops::Op,
     run::{StopOnDrop, is_write, time_of_last_reads, unanswered},
@@ -21,14 +21,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// What clients do: each kind by so many of them, spread over all agents.
+/// The workloads, and the number of clients for each. The clients are spread over all agents.
 const WORKLOADS: &str = "kv,set,lock,session,register,watch";
 const CLIENTS: usize = 2;
-/// Rest after the last agent, in which clients see whether all is well.
+/// How long the clients keep running after the last agent is replaced.
 const REST: Duration = Duration::from_millis(500);
 const STEP: Duration = Duration::from_millis(50);
 
-/// What a way needs.
+/// The context of one leg.
 pub(super) struct Leg<'a> {
     pub(super) cluster: &'a Cluster,
     /// Servers in the order in which they are replaced.
@@ -41,10 +41,10 @@ pub(super) struct Leg<'a> {
 }
 
 impl Leg<'_> {
-    /// Replaces the program of all agents by `release`.
+    /// Switches all agents to `release`.
     ///
     /// # Errors
-    /// When the clients cannot begin; not when something is found.
+    /// The clients cannot start. Violations are returned in the row.
     pub(super) fn run(&self, release: &Release, expected: &mut Expected<'_>) -> Result<Row> {
         self.under_load(expected, |expected, traffic, row| self.replace_all(release, expected, traffic, row))
     }
@@ -55,13 +55,13 @@ impl Leg<'_> {
         expected: &mut Expected<'_>,
         steps: impl FnOnce(&mut Expected<'_>, &Traffic, &mut Row) -> Result<()>,
     ) -> Result<Row> {
-        let mut row = Row { way: self.name, ..Row::default() };
+        let mut row = Row { leg: self.name, ..Row::default() };
         let shared = || Shared::new(self.cluster, format!("jepsen/{}/", self.name), "");
         let mut groups: Vec<_> = workload::of(WORKLOADS)?.into_iter().map(|w| (w, shared())).collect();
         for (workload, shared) in &groups {
             workload.prepare(&mut Worker::new(shared, 0, 0, self.seed))?;
         }
-        // One clock for all, so that a pause is one of all writes.
+        // All workloads share one clock, so that the longest pause is measured across all writes.
         let begin = Instant::now();
         groups.iter_mut().for_each(|(_, shared)| shared.begin = begin);
         let mut calls: Vec<Vec<Call<Op>>> = groups.iter().map(|_| Vec::new()).collect();
@@ -80,11 +80,11 @@ impl Leg<'_> {
             if let Err(e) = steps(expected, traffic, &mut row)
                 && !(self.interrupted)()
             {
-                row.troubles.push(format!("{e:#}"));
+                row.failures.push(format!("{e:#}"));
             }
             for agent in self.cluster.agents() {
                 let ended = agent.take_ended();
-                row.troubles.extend(ended.map(|status| format!("{} ended by itself: {status}", agent.name)));
+                row.failures.extend(ended.map(|status| format!("{} exited unexpectedly: {status}", agent.name)));
             }
             thread::sleep(REST);
             drop((stops, stop_traffic));
@@ -94,14 +94,14 @@ impl Leg<'_> {
                         row.calls += calls;
                         row.mesh.extend(violations);
                     }
-                    Err(_panic) => row.troubles.push("a mesh caller panicked".into()),
+                    Err(_panic) => row.failures.push("a mesh caller panicked".into()),
                 }
             }
             for (n, worker) in workers {
                 match worker.join() {
                     Ok(Ok(done)) => calls[n].extend(done),
-                    Ok(Err(e)) => row.troubles.push(format!("a client could not begin: {e:#}")),
-                    Err(_panic) => row.troubles.push("a client panicked; what it wrote is not known".into()),
+                    Ok(Err(e)) => row.failures.push(format!("a client could not begin: {e:#}")),
+                    Err(_panic) => row.failures.push("a client panicked; its history is lost".into()),
                 }
             }
         });
@@ -118,12 +118,12 @@ impl Leg<'_> {
                 self.last_reads(*workload, shared, calls, &mut row);
                 let checked = workload.check(calls);
                 row.broken.extend(checked.broken);
-                row.troubles.extend(checked.undecided.iter().map(|key| format!("{key}: undecided")));
+                row.failures.extend(checked.undecided.iter().map(|key| format!("{key}: undecided")));
             }
             row.lost.extend(expected.differences());
         }
         row.lost.extend(self.cluster.contradictions());
-        row.troubles.extend(self.cluster.agents().flat_map(alarming));
+        row.failures.extend(self.cluster.agents().flat_map(alarming));
         Ok(row)
     }
 
@@ -134,7 +134,7 @@ impl Leg<'_> {
         id: usize,
         n: usize,
     ) -> Result<Vec<Call<Op>>> {
-        // In the namespace of the clients.
+        // Enter the clients' namespace.
         self.cluster.net.as_ref().map_or(Ok(()), crate::net::Net::enter)?;
         let agents = self.cluster.agents().count();
         let mut worker = Worker::new(shared, id, (id * 2 + n) % agents, self.seed);
@@ -145,7 +145,7 @@ impl Leg<'_> {
         Ok(worker.calls)
     }
 
-    /// One agent after the other, each when all are well: as an operator does it.
+    /// Replaces one agent at a time, waiting for a healthy cluster before each, as an operator would.
     fn replace_all(
         &self,
         release: &Release,
@@ -161,7 +161,7 @@ impl Leg<'_> {
             }
             self.begin_turn(n, row)?;
             if n == client {
-                // With such servers a later client agent cannot update the configuration of proxies.
+                // A newer client agent cannot update proxy configuration from servers whose release has no built-in proxy.
                 if !release.has_proxy() {
                     self.mesh.stop_proxies();
                 }
@@ -174,7 +174,7 @@ impl Leg<'_> {
                     .context("with all agents replaced")?;
             } else {
                 self.replace(n, release)?;
-                // Through a replaced server, then the last server to be replaced, then the client agent.
+                // Rewrite the entries through a replaced server, then the last server to be replaced, then the client agent.
                 expected.rewrite(self.cluster.agent(if step == 0 { n } else { order[step + 1] }))?;
             }
         }
@@ -189,23 +189,23 @@ impl Leg<'_> {
         })
     }
 
-    /// Waits until agent `n` can be stopped, and records its turn.
+    /// Waits until agent `n` can be stopped safely, and appends it to the reported order.
     fn begin_turn(&self, n: usize, row: &mut Row) -> Result<()> {
         self.wait_healthy()?;
         let name = &self.cluster.agent(n).name;
         let leads = if self.cluster.leader() == Some(n) { "*" } else { "" };
         row.order.push_str(&format!("{}{name}{leads}", if row.order.is_empty() { "" } else { " " }));
-        self.tell(&format!("{}: {name}{leads} is replaced", self.name));
+        self.log_event(&format!("{}: {name}{leads} is replaced", self.name));
         Ok(())
     }
 
     fn replace(&self, n: usize, release: &Release) -> Result<()> {
         let agent = self.cluster.agent(n);
         stop(agent)?;
-        agent.becomes(&release.binary);
+        agent.set_binary(&release.binary);
         self.cluster.start(n)?;
-        let took = self.cluster.wait_well(self.interrupted)?;
-        self.tell(&format!("all agents answer after {:.1} s", took.as_secs_f64()));
+        let took = self.cluster.wait_ready(self.interrupted)?;
+        self.log_event(&format!("all agents answer after {:.1} s", took.as_secs_f64()));
         Ok(())
     }
 
@@ -218,7 +218,7 @@ impl Leg<'_> {
         self.mesh.wait_until(Caller::Denied, false)
     }
 
-    /// Until every server is healthy and one of them can be spared.
+    /// Waits until every server is healthy and the failure tolerance is at least 1.
     fn wait_healthy(&self) -> Result<()> {
         let begin = Instant::now();
         let mut client = Client::new(self.cluster.clients[0].http(), Duration::from_secs(5));
@@ -230,8 +230,8 @@ impl Leg<'_> {
                 return Ok(());
             }
             ensure!(
-                begin.elapsed() < PATIENCE && !(self.interrupted)(),
-                "no server can be spared: {health:?}"
+                begin.elapsed() < TIMEOUT && !(self.interrupted)(),
+                "the cluster cannot tolerate a failure: {health:?}"
             );
             thread::sleep(STEP);
         }
@@ -250,11 +250,11 @@ impl Leg<'_> {
         let mut last = Worker::new(shared, CLIENTS, 0, self.seed);
         last.over = Some(&over);
         workload.finish(&mut last);
-        row.troubles.extend(unanswered(&last.calls));
+        row.failures.extend(unanswered(&last.calls));
         calls.extend(last.calls);
     }
 
-    fn tell(&self, what: &str) {
+    fn log_event(&self, what: &str) {
         if self.verbose {
             #[expect(clippy::print_stderr, reason = "asked for on the command line")]
             {
@@ -267,22 +267,22 @@ impl Leg<'_> {
 /// Stops an agent as a service manager does.
 pub(super) fn stop(agent: &Server) -> Result<()> {
     agent.signal(Signal::TERM)?;
-    let Some(status) = agent.wait_end(PATIENCE) else {
-        bail!("{} does not end in {} s after SIGTERM", agent.name, PATIENCE.as_secs());
+    let Some(status) = agent.wait_end(TIMEOUT) else {
+        bail!("{} did not exit within {} s after SIGTERM", agent.name, TIMEOUT.as_secs());
     };
-    // 0 after it has left, 1 when it only stops.
+    // The exit code is 0 after a graceful leave, and 1 after a plain shutdown.
     ensure!(matches!(status.code(), Some(0 | 1)), "{} was stopped and failed: {status}", agent.name);
     Ok(())
 }
 
-/// Lines of an agent's log that would wake an operator. openraft calls it an error when a request or a heartbeat meets a server that is
-/// being stopped; whoever sent a request is told so, too.
+/// Returns the log lines that would alert an operator. Ignores openraft's errors for requests and heartbeats to a stopping server,
+/// which are also returned to the sender.
 fn alarming(agent: &Server) -> Vec<String> {
     let log = agent.log();
     let ends = ["[ERROR] openraft::raft::raft_inner:", "[ERROR] openraft::core::heartbeat::worker:"];
     let stopped = |l: &str| ends.iter().any(|end| l.contains(end));
     let bad = log.lines().filter(|l| (l.contains("[ERROR]") && !stopped(l)) || l.contains("panicked"));
-    let mut said: Vec<_> = bad.map(|l| format!("{}: {l}", agent.name)).collect();
-    said.truncate(5);
-    said
+    let mut lines: Vec<_> = bad.map(|l| format!("{}: {l}", agent.name)).collect();
+    lines.truncate(5);
+    lines
 }

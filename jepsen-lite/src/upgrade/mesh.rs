@@ -7,7 +7,7 @@ use super::{
     data::{Entry, Expected, get},
     echo::{self, Echo},
 };
-use crate::cluster::{Cluster, PATIENCE, Server, eventually};
+use crate::cluster::{Cluster, TIMEOUT, Server, eventually};
 use anyhow::{Context, Result, ensure};
 use harness::{
     process::{Child, call, clean_command, free_ports},
@@ -27,7 +27,7 @@ const INTENTIONS: Entry = Entry { kind: "service-intentions", name: SERVICE, que
 pub(super) enum Caller {
     Allowed,
     Denied,
-    /// Its intention changes, so that those of the other two never have to.
+    /// The only caller whose intention changes during the test.
     Switched,
 }
 
@@ -43,7 +43,7 @@ impl Caller {
     }
 }
 
-/// The services and their proxies. Dropping it ends them.
+/// The services and their proxies, which stop on drop.
 pub(super) struct Mesh<'a> {
     cluster: &'a Cluster,
     interrupted: &'a (dyn Fn() -> bool + Sync),
@@ -51,13 +51,14 @@ pub(super) struct Mesh<'a> {
     upstreams: Vec<u16>,
     /// The SPIFFE ID of each caller.
     identities: Vec<Value>,
-    /// Empty while the client agent, or all servers, run a release that has no proxy.
+    /// The proxy processes. Empty while the client agent, or all servers, run a release without the built-in proxy.
     proxies: RwLock<Vec<Child>>,
     _echo: Echo,
 }
 
 impl<'a> Mesh<'a> {
-    /// Registers the services and starts their proxies. All callers are allowed at first, which shows that only the intention stops one.
+    /// Registers the services and starts their proxies. All callers are allowed at first, which proves that a later denial is due to
+    /// the intention.
     pub(super) fn start(
         cluster: &'a Cluster,
         release: &Release,
@@ -79,7 +80,7 @@ impl<'a> Mesh<'a> {
             // Unlike an initial status, an update survives a restart.
             put(&format!("/v1/agent/check/update/{name}"), json!({"Status": "passing"}))
         };
-        // The stored `proxy-defaults` select HTTP.
+        // Override the stored `proxy-defaults`, which select HTTP.
         put("/v1/config", json!({"Kind": "service-defaults", "Name": SERVICE, "Protocol": "tcp"}))?;
         let sources = Caller::ALL.map(|caller| json!({"Name": caller.name(), "Action": "allow"}));
         put("/v1/config", json!({"Kind": INTENTIONS.kind, "Name": SERVICE, "Sources": sources}))?;
@@ -117,14 +118,14 @@ impl<'a> Mesh<'a> {
                 "-http-addr",
                 &client.http().to_string(),
             ]);
-            // In a group of its own, which Ctrl-C does not reach.
+            // Use a separate process group, which Ctrl-C does not reach.
             command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).process_group(0);
             proxies.push(Child::start(&mut command)?);
         }
         Ok(())
     }
 
-    /// The last lines of the logs of the allowed caller's proxy, the echo service's proxy and all agents, which say why a call failed.
+    /// Returns the log tails of the allowed caller's proxy, the echo service's proxy and all agents, to diagnose a failed call.
     pub(super) fn logs(&self) -> String {
         let of_proxy = |name| {
             let log = self.cluster.setup().dir.join(format!("proxy-{name}.log"));
@@ -142,14 +143,14 @@ impl<'a> Mesh<'a> {
         text
     }
 
-    /// Stops the proxies, so that calls ask the agent.
+    /// Stops the proxies, so that calls use the agent's authorize endpoint.
     pub(super) fn stop_proxies(&self) {
         self.proxies.write().clear();
     }
 
-    /// Whether a call gets through. Without proxies it asks the agent, as a natively integrated service would.
+    /// Whether a call succeeds. Without proxies, it uses the agent's authorize endpoint, as a natively integrated service would.
     pub(super) fn call(&self, caller: Caller) -> Result<bool> {
-        // Held, so that no proxy is stopped during the call.
+        // Hold the lock, so that no proxy is stopped during the call.
         let proxies = self.proxies.read();
         if !proxies.is_empty() {
             return echo::call(self.upstreams[caller as usize]);
@@ -163,7 +164,7 @@ impl<'a> Mesh<'a> {
     /// Waits until a caller gets through, or until it is refused.
     pub(super) fn wait_until(&self, caller: Caller, through: bool) -> Result<()> {
         let state = if through { "is still refused" } else { "still gets through" };
-        eventually(PATIENCE, self.interrupted, || {
+        eventually(TIMEOUT, self.interrupted, || {
             ensure!(self.call(caller)? == through, "it {state}");
             Ok(())
         })
@@ -196,7 +197,7 @@ impl<'a> Mesh<'a> {
         })
     }
 
-    /// Checks that the client agent enforces intentions, follows their changes, and gets a certificate for the unused name `fresh`.
+    /// Checks that the client agent enforces intentions, picks up their changes, and gets a certificate for the unused name `fresh`.
     pub(super) fn check(&self, expected: &mut Expected<'_>, fresh: &str) -> Result<()> {
         let (server, client) = (&self.cluster.servers[0], &self.cluster.clients[0]);
         ensure!(self.call(Caller::Allowed)?, "the allowed mesh caller is refused");

@@ -1,8 +1,8 @@
-//! Replaces the program of running agents by another one, agent by agent, while clients work on them.
+//! Tests rolling upgrades and rollbacks under load.
 //!
-//! `leg` is one way: all agents run one program at its begin and another at its end. `release` identifies a binary, `data`
-//! stores data and compares it, `mesh` runs proxies in front of `echo`, `traffic` calls through them, and `row` reports the result.
-//! `tagged` is the last stage, which writes `tagged_entries` in format 4.
+//! `leg` moves all agents from one binary to another. `release` identifies a binary, `data` stores data and compares it, `mesh` runs
+//! proxies in front of `echo`, `traffic` calls through them, and `row` reports the result. `tagged` is the last stage, which writes
+//! `tagged_entries` in format 4.
 
 mod data;
 mod echo;
@@ -27,38 +27,37 @@ use leg::Leg;
 use mesh::{Caller, Mesh};
 use std::{path::PathBuf, time::Duration};
 
-/// Turns in which three servers are replaced: 0 is the one that leads at the begin, so leaders come first, last and between.
+/// The orders in which three servers are replaced. 0 is the initial leader, so the leader goes first, second or last.
 pub const ORDERS: [[usize; 3]; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [2, 0, 1], [1, 2, 0], [2, 1, 0]];
 
-/// What to try.
+/// The parameters of an upgrade test.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The program that is there.
+    /// The old release.
     pub from: Release,
-    /// The program that comes.
+    /// The new release.
     pub to: Release,
-    /// Where data and logs are.
+    /// The directory for data and logs.
     pub dir: PathBuf,
-    /// Namespaces instead of ports of 127.0.0.1.
+    /// Whether to use network namespaces instead of ports on 127.0.0.1.
     pub spaces: bool,
-    /// Seed of what clients do.
+    /// The clients' random seed.
     pub seed: u64,
-    /// Say what happens while it happens.
+    /// Log events as they happen.
     pub verbose: bool,
-    /// After the way back, upgrade the servers again and write format 4.
+    /// After the rollback, upgrade the servers again and write format 4.
     pub write_format_4: bool,
 }
 
-/// The longest time without an acknowledged write that an election explains: the lease of the leader that is gone, and the longest
-/// wait of whoever stands for its place.
+/// The longest write outage that one election explains: the old leader's lease plus the maximum election timeout.
 pub fn election() -> Duration {
     raft::Timing::of_multiplier(DEFAULT_MULTIPLIER).election_max * 2
 }
 
-/// Tries one of [`ORDERS`], there and back.
+/// Upgrades and rolls back in one of [`ORDERS`].
 ///
 /// # Errors
-/// When agents of the old program cannot be started or do not take what they are to store.
+/// The old release's agents do not start, or reject the test data.
 pub fn upgrade(plan: &Plan, order: [usize; 3], interrupted: &(dyn Fn() -> bool + Sync)) -> Result<Vec<Row>> {
     let setup = Setup {
         servers: order.len(),
@@ -68,10 +67,10 @@ pub fn upgrade(plan: &Plan, order: [usize; 3], interrupted: &(dyn Fn() -> bool +
         seed: plan.seed,
         ..Setup::new(plan.from.binary.clone(), plan.dir.clone())
     };
-    with_cluster(&setup, "", interrupted, |cluster| there_and_back(cluster, plan, order, interrupted))
+    with_cluster(&setup, "", interrupted, |cluster| upgrade_and_roll_back(cluster, plan, order, interrupted))
 }
 
-fn there_and_back(
+fn upgrade_and_roll_back(
     cluster: &Cluster,
     plan: &Plan,
     order: [usize; 3],
@@ -82,7 +81,7 @@ fn there_and_back(
         Mesh::start(cluster, &plan.from, interrupted).context("the old release's mesh does not start")?;
     let mut expected = Expected::record(cluster, plan.from.format)?;
     mesh.set_intention(&mut expected, &cluster.clients[0], Caller::Denied, false)?;
-    let leader = cluster.leader().context("nobody leads")?;
+    let leader = cluster.leader().context("there is no leader")?;
     let turn = order.map(|n| (leader + n) % order.len());
     let mut leg = Leg {
         cluster,
@@ -94,7 +93,7 @@ fn there_and_back(
         interrupted,
     };
     let mut rows = vec![leg.run(&plan.to, &mut expected)?];
-    // There is no way back from something that did not arrive.
+    // Roll back only after a successful upgrade.
     if rows[0].passed() {
         leg.name = "back";
         rows.push(leg.run(&plan.from, &mut expected)?);

@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 pub struct Release {
     /// The binary.
     pub binary: PathBuf,
-    /// The latest of the formats 1 to 3 whose data it stores.
+    /// The latest of the formats 1 to 3 that the binary supports.
     pub format: u8,
-    /// Whether it reads and writes format 4.
+    /// Whether the binary reads and writes format 4.
     pub has_format_4: bool,
 }
 
@@ -23,9 +23,9 @@ impl Release {
     /// The binary does not run, or does not know those commands.
     pub fn of(binary: &Path) -> Result<Self> {
         let implements = |command: [&str; 2]| {
-            let asked = || format!("{} {} -help", binary.display(), command.join(" "));
-            let help = clean_command(binary).args(command).arg("-help").output().with_context(asked)?;
-            ensure!(help.status.success(), "{}: {}", asked(), help.status);
+            let command_line = || format!("{} {} -help", binary.display(), command.join(" "));
+            let help = clean_command(binary).args(command).arg("-help").output().with_context(command_line)?;
+            ensure!(help.status.success(), "{}: {}", command_line(), help.status);
             Ok(!String::from_utf8_lossy(&help.stdout).contains("known but not built yet"))
         };
         let format = match (implements(["connect", "proxy"])?, implements(["peering", "list"])?) {
@@ -39,7 +39,7 @@ impl Release {
         Ok(Self { binary: binary.canonicalize()?, format, has_format_4 })
     }
 
-    /// Whether it has `connect proxy`.
+    /// Whether the binary has `connect proxy`.
     pub fn has_proxy(&self) -> bool {
         self.format >= 2
     }

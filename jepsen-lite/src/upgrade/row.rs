@@ -1,21 +1,21 @@
-//! What came of replacing all agents once.
+//! The result of one upgrade or rollback.
 
 use super::election;
-use crate::{exit::Came, report, workload::Broken};
+use crate::{exit::Conclusion, report, workload::Violation};
 use std::time::Duration;
 
-/// Elections that a pause may last. Two may be needed when votes are split, and the machine does other things, too.
+/// The longest accepted write outage, in elections. A split vote needs two, and the machine may be busy.
 const ELECTIONS_MAX: f64 = 3.0;
 
-/// Head of the table.
-pub const HEAD: &str = "way      order (* led when it was replaced)           writes  mesh calls  longest pause  elections  verdict";
+/// The table header.
+pub const HEAD: &str = "leg      order (* led when it was replaced)           writes  mesh calls  longest pause  elections  verdict";
 
-/// One way: all agents ran one program before, and another afterwards.
+/// The result of moving all agents from one binary to another.
 #[derive(Debug, Default)]
 pub struct Row {
     /// `upgrade`, `back` or `format-4`.
-    pub way: &'static str,
-    /// Agents in the order in which they were replaced; a star marks whoever led.
+    pub leg: &'static str,
+    /// The agents in the order of replacement. A star marks an agent that was the leader at the time.
     pub order: String,
     /// Writes that were acknowledged.
     pub writes: usize,
@@ -23,15 +23,15 @@ pub struct Row {
     pub calls: usize,
     /// The longest time without an acknowledged write.
     pub pause: Duration,
-    /// Broken promises to clients.
-    pub broken: Vec<Broken>,
-    /// What was stored before and is different now, servers that hold different states.
+    /// Violations found in the clients' histories.
+    pub broken: Vec<Violation>,
+    /// Stored data that has changed, and servers whose states differ.
     pub lost: Vec<String>,
     /// Mesh calls whose outcome contradicts their intention.
     pub mesh: Vec<String>,
-    /// What went wrong otherwise: agents that ended or did not become well, errors in logs.
-    pub troubles: Vec<String>,
-    /// Whether it was ended early.
+    /// Other failures: agents that exited or did not become healthy, and errors in logs.
+    pub failures: Vec<String>,
+    /// Whether the leg was interrupted.
     pub interrupted: bool,
 }
 
@@ -41,33 +41,33 @@ impl Row {
         self.pause.as_secs_f64() / election().as_secs_f64()
     }
 
-    /// What it says about promises.
-    pub fn came(&self) -> Came {
+    /// Classifies the leg for the exit code.
+    pub fn conclusion(&self) -> Conclusion {
         match self {
-            r if !r.broken.is_empty() || !r.lost.is_empty() || !r.mesh.is_empty() => Came::Broken,
-            r if !r.troubles.is_empty() => Came::Unclear,
-            r if r.interrupted => Came::Interrupted,
-            r if r.elections() > ELECTIONS_MAX => Came::Broken,
-            _ => Came::Well,
+            r if !r.broken.is_empty() || !r.lost.is_empty() || !r.mesh.is_empty() => Conclusion::Violation,
+            r if !r.failures.is_empty() => Conclusion::Inconclusive,
+            r if r.interrupted => Conclusion::Interrupted,
+            r if r.elections() > ELECTIONS_MAX => Conclusion::Violation,
+            _ => Conclusion::Passed,
         }
     }
 
-    /// Whether nothing is wrong.
+    /// Whether the leg passed.
     pub fn passed(&self) -> bool {
-        self.came() == Came::Well
+        self.conclusion() == Conclusion::Passed
     }
 }
 
-/// One line, and after a failure what it was.
+/// Formats a leg as one table row, followed by the details of any failure.
 pub fn text(row: &Row) -> String {
-    let verdict = match row.came() {
-        Came::Well => "ok",
-        Came::Interrupted => "interrupted",
-        Came::Broken | Came::Unclear | Came::NotHere => "FAILED",
+    let verdict = match row.conclusion() {
+        Conclusion::Passed => "ok",
+        Conclusion::Interrupted => "interrupted",
+        Conclusion::Violation | Conclusion::Inconclusive | Conclusion::Skipped => "FAILED",
     };
     let mut out = format!(
         "{:<8} {:<43} {:>7}  {:>10}  {:>11.2} s  {:>9.1}  {verdict}",
-        row.way,
+        row.leg,
         row.order,
         row.writes,
         row.calls,
@@ -82,7 +82,7 @@ pub fn text(row: &Row) -> String {
             election().as_secs_f64()
         )
     });
-    for more in row.lost.iter().chain(&row.mesh).chain(&row.troubles).chain(&broken).chain(&long) {
+    for more in row.lost.iter().chain(&row.mesh).chain(&row.failures).chain(&broken).chain(&long) {
         out.push_str(&format!("\n  {}", more.trim_end().replace('\n', "\n  ")));
     }
     out
@@ -95,14 +95,14 @@ mod tests {
     #[test]
     fn a_pause_may_be_as_long_as_elections_are() {
         let row = |elections: f64| Row { pause: election().mul_f64(elections), ..Row::default() };
-        assert_eq!(row(0.9).came(), Came::Well);
-        assert_eq!(row(ELECTIONS_MAX + 0.1).came(), Came::Broken);
+        assert_eq!(row(0.9).conclusion(), Conclusion::Passed);
+        assert_eq!(row(ELECTIONS_MAX + 0.1).conclusion(), Conclusion::Violation);
         assert!(text(&row(ELECTIONS_MAX + 0.1)).contains("no write was acknowledged"));
         let lost = Row { lost: vec!["a key".into()], ..Row::default() };
-        assert!(lost.came() == Came::Broken && text(&lost).contains("a key"));
+        assert!(lost.conclusion() == Conclusion::Violation && text(&lost).contains("a key"));
         let mesh = Row { mesh: vec!["a call".into()], ..Row::default() };
-        assert!(mesh.came() == Came::Broken && text(&mesh).contains("a call"));
-        let ended = Row { troubles: vec!["it ended".into()], ..Row::default() };
-        assert!(ended.came() == Came::Unclear && !ended.passed());
+        assert!(mesh.conclusion() == Conclusion::Violation && text(&mesh).contains("a call"));
+        let ended = Row { failures: vec!["it ended".into()], ..Row::default() };
+        assert!(ended.conclusion() == Conclusion::Inconclusive && !ended.passed());
     }
 }

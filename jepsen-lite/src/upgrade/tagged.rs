@@ -7,7 +7,7 @@ use super::{
     mesh::Caller,
     tagged_entries::{self, NAME},
 };
-use crate::cluster::{Cluster, PATIENCE, Server, eventually};
+use crate::cluster::{Cluster, TIMEOUT, Server, eventually};
 use anyhow::{Context, Result, bail, ensure};
 use harness::{
     process::call,
@@ -22,7 +22,7 @@ use std::{
 const FORMAT: u8 = 4;
 const ALL_NAMESPACES: &str = "/v1/config/service-intentions/*?ns=*";
 
-/// Runs the stage. It ends the rollback, and may leave a server stopped.
+/// Runs the stage. It makes a rollback impossible, and may leave a server stopped.
 pub(super) fn run(leg: &Leg<'_>, plan: &Plan, expected: &mut Expected<'_>) -> Result<Row> {
     let mut row = leg.under_load(expected, |expected, _, row| write_and_check(leg, plan, expected, row))?;
     if row.passed() && !plan.from.has_format_4 {
@@ -48,17 +48,17 @@ fn write_and_check(leg: &Leg<'_>, plan: &Plan, expected: &mut Expected<'_>, row:
     leg.restart_servers(&plan.to, row)?;
     check_servers(leg.cluster, &written).context("after a restart")?;
     ensure!(!leg.mesh.call(Caller::Switched)?, "the `*/*` intentions do not apply after a restart");
-    // Older agents list them as a part of other entries, which the comparison with earlier answers would report.
+    // Delete the `*/*` intentions. Older agents list them inside other entries, which would differ from the recorded responses.
     stored::store(server.http(), &format!("DELETE {ALL_NAMESPACES}"))?;
     leg.mesh.wait_until(Caller::Switched, true).context("without `*/*` intentions")?;
     expected.check_through(client, NAME)
 }
 
-/// Writes the entries, and returns them by the path that reads each.
+/// Writes the entries, and returns them keyed by their API path.
 fn write(leg: &Leg<'_>, expected: &mut Expected<'_>) -> Result<Answers> {
     let server = &leg.cluster.servers[0];
     // The leader refuses the fields until it has learned that every server supports them.
-    eventually(PATIENCE, leg.interrupted, || {
+    eventually(TIMEOUT, leg.interrupted, || {
         leg.cluster.servers.iter().try_for_each(|server| check_format(server, "Supported"))
     })?;
     let certificate = get(server, "/v1/config/inline-certificate/inline")?;
@@ -75,7 +75,7 @@ fn write(leg: &Leg<'_>, expected: &mut Expected<'_>) -> Result<Answers> {
     Ok(entries.into_iter().map(|(path, body)| (path, Said { status: 200, body })).collect())
 }
 
-/// Checks that each server's own copy of the entries is whole, and that it reports the format.
+/// Checks that each server's local copy of the entries is complete, and that it reports the format.
 fn check_servers(cluster: &Cluster, written: &Answers) -> Result<()> {
     for server in &cluster.servers {
         stored::wait_same(server.http(), written, "stale", &[]).with_context(|| server.name.clone())?;
@@ -95,10 +95,10 @@ fn check_format(agent: &Server, column: &str) -> Result<()> {
     Ok(())
 }
 
-/// Checks that an older agent cannot write back what it reads of the entries.
+/// Checks that an older agent cannot overwrite the entries with its reduced view of them.
 fn check_overwrites(client: &Server, written: &Answers) -> Result<()> {
     for (path, Said { body, .. }) in written {
-        // It cannot read `*/*` by that name.
+        // An older agent cannot read the `*/*` entry by name.
         let mut body = if path == ALL_NAMESPACES { body.clone() } else { get(client, path)? };
         // The reduced gateway has no listener, which alone would make it invalid.
         if body["Kind"] == "api-gateway" {
@@ -122,9 +122,9 @@ fn check_refusal(cluster: &Cluster, old: &Release) -> Result<()> {
     let server = &cluster.servers[0];
     stop(server)?;
     let (before, logged) = (files(&server.data())?, server.log().len());
-    server.becomes(&old.binary);
+    server.set_binary(&old.binary);
     cluster.start(0)?;
-    let status = server.wait_end(PATIENCE);
+    let status = server.wait_end(TIMEOUT);
     let log = server.log().split_off(logged);
     let Some(status) = status else { bail!("the old release runs on data in format {FORMAT}:\n{log}") };
     // The first release fails on an "unknown format version" or an "unknown snapshot version".

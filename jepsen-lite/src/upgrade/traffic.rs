@@ -1,4 +1,4 @@
-//! Continuous calls through the mesh, and the rule that judges them.
+//! Continuous calls through the mesh, checked against the intentions.
 
 use super::mesh::{Caller, Mesh};
 use anyhow::Result;
@@ -10,10 +10,10 @@ use std::{
 
 /// Time between two calls of a caller.
 const PACE: Duration = Duration::from_millis(50);
-/// Violations that are shown per caller.
+/// Maximum number of violations reported per caller.
 const SHOWN: usize = 3;
 
-/// What the callers share.
+/// State shared by the callers.
 #[derive(Default)]
 pub(super) struct Traffic {
     pub(super) stop: AtomicBool,

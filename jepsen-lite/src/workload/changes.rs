@@ -15,11 +15,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 const CALLS: u64 = 60;
 const ROWS: u64 = 6;
-/// Change queries in the life of a replica.
+/// Number of change queries per replica.
 const ROUNDS: usize = 12;
 const WAIT: Duration = Duration::from_millis(100);
 
-/// See the head of this file.
+/// The change query workload.
 #[derive(Debug)]
 pub struct Changes;
 
@@ -35,7 +35,7 @@ struct Replica {
     index: u64,
 }
 
-/// The number at the end of a key or service ID. Nobody writes another name, so the maximum fails the checks.
+/// Parses the number at the end of a key or service ID. An unexpected name gives `u64::MAX`, which fails the checks.
 fn number(name: &Value) -> u64 {
     name.as_str().and_then(|name| name.rsplit('/').next()?.parse().ok()).unwrap_or(u64::MAX)
 }
@@ -113,7 +113,7 @@ impl Listing {
             Err(why) => (list(Vec::new(), 0, 0), Outcome::Fail, why),
         });
         if let ((Op::List { index, .. }, Outcome::Ok, _), Some(call)) = (listed, worker.calls.last()) {
-            // If the listing is newer, another client may have one of the replica's index.
+            // Record the replica even if the listing is newer: another client may have a listing at the replica's index.
             let op = list(replica.rows.clone().into_iter().collect(), index.min(replica.index), after);
             worker.calls.push(Call { op, note: format!("the replica at {}", replica.index), ..call.clone() });
         }
@@ -143,21 +143,21 @@ impl Workload for Changes {
             listing.write(worker);
             if worker.rng.random_bool(0.3) {
                 let server = worker.rng.random_range(0..worker.shared.cluster.servers.len());
-                worker.ask(server);
+                worker.switch_to(server);
             }
             listing.follow(worker, &mut replica);
             worker.rest();
         }
-        worker.ask(home);
+        worker.switch_to(home);
     }
 
     fn finish(&self, worker: &mut Worker<'_>) {
-        // One replica per kind, from the first index of the cluster, visits every server.
+        // For each kind, build one replica from the cluster's first index, and update it from every server in turn.
         for (kind, is_service) in [("changes", false), ("instances", true)] {
             let listing = Listing { key: format!("{}{kind}/0-0", worker.shared.prefix), is_service };
             let mut replica = Replica { index: 1, ..Replica::default() };
             for server in 0..worker.shared.cluster.servers.len() {
-                worker.ask(server);
+                worker.switch_to(server);
                 listing.follow(worker, &mut replica);
             }
         }

@@ -12,11 +12,11 @@ use serde_json::{Value, json};
 const CALLS: u64 = 200;
 const COUNTERS: u64 = 2;
 
-/// See the head of this file.
+/// The transactional counter workload.
 #[derive(Debug)]
 pub struct Counter;
 
-/// What a transaction that reads both has found: values and their versions.
+/// The values and versions of a counter and its copy, read in one transaction.
 struct Both {
     values: [Option<u64>; 2],
     versions: [u64; 2],
@@ -26,7 +26,7 @@ fn names(key: &str) -> [String; 2] {
     [format!("{key}/count"), format!("{key}/copy")]
 }
 
-/// Entries of a transaction's answer that belong to our two keys.
+/// Extracts the counter and its copy from a transaction response.
 fn both(key: &str, answer: &Value) -> Both {
     let mut out = Both { values: [None; 2], versions: [0; 2] };
     for row in answer["Results"].as_array().map(Vec::as_slice).unwrap_or_default() {
@@ -41,7 +41,7 @@ fn both(key: &str, answer: &Value) -> Both {
 
 impl Counter {
     fn read(worker: &mut Worker<'_>, key: &str) -> Option<Both> {
-        // Lists, since reading a key that is not there fails the whole transaction.
+        // Use `get-tree`, since `get` on a missing key fails the whole transaction.
         let ops = names(key).map(|n| json!({"KV": {"Verb": "get-tree", "Key": n}}));
         let path = format!("/v1/txn?{}", worker.shared.linear);
         let mut found = None;
@@ -67,7 +67,7 @@ impl Workload for Counter {
     }
 
     fn about(&self) -> &'static str {
-        "transactions happen wholly or not at all, and no increment is lost"
+        "transactions are atomic, and no increment is lost"
     }
 
     fn step(&self, worker: &mut Worker<'_>) {
@@ -87,7 +87,7 @@ impl Workload for Counter {
             let op = |done| Op::Cas { old, new, done };
             match reply.done() {
                 Done::Yes(_) => (op(true), Outcome::Ok, String::new()),
-                // A version was another one.
+                // The CAS index did not match.
                 Done::No(409, _) => (op(false), Outcome::Ok, String::new()),
                 Done::No(status, text) => (op(true), Outcome::Fail, format!("{status}: {text}")),
                 Done::Unknown(text) => (op(true), Outcome::Info, text),
@@ -98,7 +98,7 @@ impl Workload for Counter {
     fn finish(&self, worker: &mut Worker<'_>) {
         let rounds = worker.shared.calls.load(std::sync::atomic::Ordering::Relaxed) / CALLS;
         for server in 0..worker.shared.cluster.servers.len() {
-            worker.ask(server);
+            worker.switch_to(server);
             for n in 0..=rounds {
                 for which in 0..COUNTERS {
                     Self::read(worker, &format!("{}counter/{n}-{which}", worker.shared.prefix));

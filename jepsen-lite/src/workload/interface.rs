@@ -1,4 +1,4 @@
-//! What every workload implements, and the result of its check.
+//! The `Workload` trait, and the result of its check.
 
 use super::worker::Worker;
 use crate::{
@@ -9,58 +9,58 @@ use crate::{
 };
 use anyhow::Result;
 
-/// One kind of client.
+/// A client behavior and the checks of its history.
 pub trait Workload: Sync {
-    /// Its name on the command line.
+    /// The name on the command line.
     fn name(&self) -> &'static str;
-    /// What it promises to find, in one line.
+    /// A one-line description of the guarantees that the workload checks.
     fn about(&self) -> &'static str;
-    /// What its servers have in their files besides.
+    /// Extra server configuration that the workload needs.
     fn settings(&self) -> String {
         String::new()
     }
-    /// Whether it works on global data, and so needs a federation. Other workloads send all requests to the primary datacenter.
+    /// Whether the workload uses global data, and so needs a federation. Other workloads send all requests to the primary datacenter.
     fn is_global(&self) -> bool {
         false
     }
-    /// Done once, before the attack.
+    /// Sets up the workload once, before the attack.
     ///
     /// # Errors
-    /// When the servers do not take it.
+    /// The servers reject the setup.
     fn prepare(&self, _worker: &mut Worker<'_>) -> Result<()> {
         Ok(())
     }
-    /// A few calls.
+    /// Makes a few calls. Each client runs this in a loop.
     fn step(&self, worker: &mut Worker<'_>);
-    /// Reads after everything is well again, done by one client.
+    /// Does the final reads from one client, after all faults are healed.
     fn finish(&self, worker: &mut Worker<'_>);
-    /// Looks at all calls.
+    /// Checks the complete history.
     fn check(&self, calls: &[Call<Op>]) -> Checked;
 }
 
-/// What a check found.
+/// The result of checking a history.
 #[derive(Debug, Default)]
 pub struct Checked {
-    /// Broken promises, with the smallest part of the history that shows each.
-    pub broken: Vec<Broken>,
-    /// Keys whose search became too large.
+    /// The violations, each with a minimal history that demonstrates it.
+    pub broken: Vec<Violation>,
+    /// Keys on which the checker exceeded its search limit.
     pub undecided: Vec<String>,
 }
 
-/// A broken promise.
+/// A violated guarantee.
 #[derive(Debug)]
-pub struct Broken {
+pub struct Violation {
     /// Key of the history.
     pub key: String,
-    /// Which promise.
+    /// A description of the violation.
     pub what: String,
-    /// The calls that show it.
+    /// The calls that demonstrate the violation.
     pub calls: Vec<Call<Op>>,
-    /// Calls of the key in all.
+    /// The total number of calls on the key.
     pub of: usize,
 }
 
-/// A promise about the calls of one key.
+/// A check of one key's history.
 pub(super) type Rule = fn(&[Call<Op>]) -> Option<Finding>;
 
 /// Checks each key by the given rules.
@@ -69,7 +69,7 @@ pub(super) fn check_rules(calls: &[Call<Op>], rules: &[Rule]) -> Checked {
     for (key, calls) in by_key(calls) {
         let of = calls.len();
         for Finding { what, calls } in rules.iter().filter_map(|rule| rule(&calls)) {
-            out.broken.push(Broken { key: key.clone(), what, calls, of });
+            out.broken.push(Violation { key: key.clone(), what, calls, of });
         }
     }
     out
@@ -92,8 +92,8 @@ pub(super) fn check_keys<M: Model<Op = Op>>(
             Verdict::Not => {
                 let small = shrink(model, &calls);
                 let what =
-                    "not linearizable: there is no order of these calls that explains the answers".into();
-                out.broken.push(Broken { key, what, calls: small.calls, of });
+                    "not linearizable: no order of these calls explains their results".into();
+                out.broken.push(Violation { key, what, calls: small.calls, of });
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Registers: keys that are read, written, replaced by `cas` and deleted, by linearizable and by stale reads.
+//! KV registers: writes, CAS and deletes, with linearizable and stale reads.
 
 use super::{Checked, Worker, Workload, check_keys, worker};
 use crate::{
@@ -9,19 +9,19 @@ use crate::{
 };
 use rand::Rng;
 
-/// Keys in use at a time, and calls until they change: short histories are quick to check.
+/// The number of active keys, and of calls before they are rotated. Short histories are quick to check.
 const KEYS: u64 = 3;
 const CALLS: u64 = 240;
 
 const RULES: [super::Rule; 4] =
     [rules::values_begun, rules::versions, rules::indexes_grow, rules::versions_grow];
 
-/// See the head of this file.
+/// The KV register workload.
 #[derive(Debug)]
 pub struct Kv;
 
-/// Reads the answer to a read of one key.
-pub(super) fn read_op(reply: Reply, mode: Mode, epoch: Option<u32>) -> worker::Said {
+/// Converts the response to a single-key read into an operation.
+pub(super) fn read_op(reply: Reply, mode: Mode, epoch: Option<u32>) -> worker::CallRecord {
     match reply.read() {
         Ok((None, index)) => {
             (Op::Read { value: None, version: 0, index, mode, epoch }, Outcome::Ok, String::new())
@@ -29,7 +29,7 @@ pub(super) fn read_op(reply: Reply, mode: Mode, epoch: Option<u32>) -> worker::S
         Ok((Some(rows), index)) => {
             let row = &rows[0];
             let version = row["ModifyIndex"].as_u64().unwrap_or(0);
-            // What is no number was not written by us, which no history allows.
+            // The workload writes only numbers. Anything else becomes `u64::MAX`, which fails the checks.
             let value = Some(worker::number(row).unwrap_or(u64::MAX));
             (Op::Read { value, version, index, mode, epoch }, Outcome::Ok, String::new())
         }
@@ -38,7 +38,7 @@ pub(super) fn read_op(reply: Reply, mode: Mode, epoch: Option<u32>) -> worker::S
 }
 
 impl Kv {
-    fn read(worker: &mut Worker<'_>, key: &str, mode: Mode) -> worker::Said {
+    fn read(worker: &mut Worker<'_>, key: &str, mode: Mode) -> worker::CallRecord {
         let how = if mode == Mode::Stale { "stale" } else { worker.shared.linear };
         let path = format!("/v1/kv/{key}?{how}");
         let wait = std::time::Duration::ZERO;
@@ -86,7 +86,7 @@ impl Workload for Kv {
         let rounds = worker.shared.calls.load(std::sync::atomic::Ordering::Relaxed) / CALLS;
         let servers = worker.shared.cluster.servers.len();
         for server in 0..servers {
-            worker.ask(server);
+            worker.switch_to(server);
             for n in 0..=rounds {
                 for which in 0..KEYS {
                     let key = format!("{}kv/{n}-{which}", worker.shared.prefix);

@@ -1,7 +1,6 @@
-//! Locks: clients with sessions take a lock, write what only its holder may write, and give it back, or end their session,
-//! or let it run out.
+//! Locks: a client acquires a lock and makes guarded writes. It then releases the lock, destroys its session or lets it expire.
 
-use super::{Broken, Checked, Worker, Workload, check_keys, worker};
+use super::{Violation, Checked, Worker, Workload, check_keys, worker};
 use crate::{
     client::{Done, Reply},
     history::{Call, Outcome, by_key},
@@ -14,34 +13,34 @@ use serde_json::{Value, json};
 use std::{sync::atomic::Ordering, time::Duration};
 
 const CALLS: u64 = 220;
-/// Node of the sessions: no agent has its name, so none takes it down.
+/// The node of the sessions. No agent has this name, so no agent failure invalidates them.
 const NODE: &str = "jepsen-sessions";
 const TRIES: usize = 12;
-/// The shortest that there is.
+/// The minimum session TTL.
 const TTL: Duration = Duration::from_secs(10);
-/// Of the sessions that are destroyed while they hold a lock that rests then.
+/// The lock-delay of the sessions that are destroyed while they hold a lock.
 const DELAY: Duration = Duration::from_secs(2);
 const DELAYED: &str = "delayed";
 
-/// See the head of this file.
+/// A lock workload.
 #[derive(Debug)]
 pub struct Locks {
     name: &'static str,
     about: &'static str,
-    /// Locks in use at a time.
+    /// Number of active locks.
     width: u64,
-    /// Sessions end more often than locks are given back, and some run out.
+    /// Whether sessions are usually destroyed or left to expire, instead of releasing their lock.
     sessions_end: bool,
 }
 
-/// Clients that give locks back.
+/// The workload in which clients release their locks.
 pub const LOCK: Locks = Locks {
     name: "lock",
-    about: "one holder at a time, a growing token for each, and no guarded write but by the holder",
+    about: "one holder at a time, increasing fencing tokens, and guarded writes only by the holder",
     width: 1,
     sessions_end: false,
 };
-/// Clients whose sessions end.
+/// The workload in which sessions are destroyed or expire.
 pub const SESSION: Locks = Locks {
     name: "session",
     about: "locks are free after their session ended and never before; an ended session gets nothing",
@@ -52,7 +51,7 @@ pub const SESSION: Locks = Locks {
 struct Session {
     number: u64,
     id: String,
-    born: u64,
+    created_at: u64,
     ttl: bool,
 }
 
@@ -65,17 +64,17 @@ impl Locks {
         if ttl {
             body["TTL"] = json!(format!("{}s", TTL.as_secs()));
         }
-        let born = worker.shared.now();
+        let created_at = worker.shared.now();
         let Done::Yes(text) = worker.send("PUT", "/v1/session/create", &body.to_string()).done() else {
             return None;
         };
         let id = serde_json::from_str::<Value>(&text).ok()?["ID"].as_str()?.to_owned();
         let number = worker.value();
         worker.shared.sessions.lock().insert(id.clone(), number);
-        Some(Session { number, id, born, ttl })
+        Some(Session { number, id, created_at, ttl })
     }
 
-    /// A call on the lock that answers `true` or `false`. That a session is not there any more is a no, too.
+    /// Sends an acquire or release, and returns its result if known. An "invalid session" error counts as `false`.
     fn call(
         worker: &mut Worker<'_>,
         key: &str,
@@ -84,7 +83,7 @@ impl Locks {
         op: impl Fn(bool) -> Op,
     ) -> Option<bool> {
         let path = format!("/v1/kv/{key}?{verb}={}", s.id);
-        let said =
+        let recorded =
             worker.call(key, ("PUT", &path, &s.number.to_string()), |reply: Reply| match reply.done() {
                 Done::Yes(text) => (op(text == "true"), Outcome::Ok, String::new()),
                 Done::Unknown(text) | Done::No(500, text) if text.contains("invalid session") => {
@@ -93,13 +92,13 @@ impl Locks {
                 Done::No(status, text) => (op(true), Outcome::Fail, format!("{status}: {text}")),
                 Done::Unknown(text) => (op(true), Outcome::Info, text),
             });
-        match said {
+        match recorded {
             (Op::Acquire { done, .. } | Op::Release { done, .. }, Outcome::Ok, _) => Some(done),
             _ => None,
         }
     }
 
-    /// A session that tries a lock once and is destroyed: if it held it, nobody gets it for a while.
+    /// Tries a lock once and destroys the session. If the session held the lock, that starts the lock-delay.
     fn delayed(&self, worker: &mut Worker<'_>) {
         let key = worker.key(DELAYED, 1, CALLS);
         let Some(session) = self.create(worker, DELAY) else { return };
@@ -118,7 +117,7 @@ impl Locks {
         worker.call(key, ("PUT", "/v1/txn", &body.to_string()), |reply: Reply| match reply.done() {
             Done::Yes(_) => (op(true), Outcome::Ok, String::new()),
             Done::No(409, _) => (op(false), Outcome::Ok, String::new()),
-            // It changes nothing that the lock knows of.
+            // A guarded write does not change the lock's state, so an unknown outcome can be dropped as a failure.
             Done::No(_, text) | Done::Unknown(text) => (op(true), Outcome::Fail, text),
         });
     }
@@ -131,7 +130,7 @@ impl Locks {
             Ok((rows, _)) => {
                 let row = rows.as_ref().map(|r| &r[0]);
                 let id = row.and_then(|r| r["Session"].as_str()).filter(|id| !id.is_empty());
-                // A session that nobody made holds nothing.
+                // An unknown session becomes `u64::MAX`, which fails the checks.
                 let session = id.map(|id| shared.sessions.lock().get(id).copied().unwrap_or(u64::MAX));
                 let token = row.and_then(|r| r["LockIndex"].as_u64()).unwrap_or(0);
                 (Op::Holder { session, token }, Outcome::Ok, String::new())
@@ -163,7 +162,7 @@ impl Workload for Locks {
             bail!("the node of the sessions cannot be registered: {other:?}");
         }
         let Some(session) = self.create(worker, Duration::ZERO) else {
-            bail!("the servers make no session: does this build have /v1/session/create?");
+            bail!("cannot create a session: does this build have /v1/session/create?");
         };
         worker.send("PUT", &format!("/v1/session/destroy/{}", session.id), "");
         Ok(())
@@ -177,20 +176,20 @@ impl Workload for Locks {
         let Some(session) = self.create(worker, Duration::ZERO) else { return };
         let number = session.number;
         if session.ttl {
-            let earliest = session.born + u64::try_from(TTL.as_micros()).unwrap_or(0);
+            let earliest = session.created_at + u64::try_from(TTL.as_micros()).unwrap_or(0);
             worker.note(&key, Op::Expire { session: number }, earliest);
         }
-        let mut given = None;
+        let mut acquired = None;
         for _ in 0..TRIES {
-            given =
+            acquired =
                 Self::call(worker, &key, "acquire", &session, |done| Op::Acquire { session: number, done });
             worker.shared.calls.fetch_add(1, Ordering::Relaxed);
-            if given != Some(false) || worker.stopped() {
+            if acquired != Some(false) || worker.stopped() {
                 break;
             }
             worker.rest();
         }
-        if given == Some(true) {
+        if acquired == Some(true) {
             Self::holder(worker, &key);
             Self::guarded(worker, &key, &session);
             worker.rest();
@@ -203,7 +202,7 @@ impl Workload for Locks {
             Self::holder(worker, &key);
         }
         if session.ttl {
-            // Nobody ends it: it runs out, between once and twice its time later.
+            // Let the session expire, which takes between one and two TTLs.
             return;
         }
         Self::destroy(worker, &key, &session);
@@ -217,7 +216,7 @@ impl Workload for Locks {
     fn finish(&self, worker: &mut Worker<'_>) {
         let rounds = worker.shared.calls.load(Ordering::Relaxed) / CALLS;
         for server in 0..worker.shared.cluster.servers.len() {
-            worker.ask(server);
+            worker.switch_to(server);
             for n in 0..=rounds {
                 for which in 0..self.width {
                     Self::holder(worker, &format!("{}{}/{n}-{which}", worker.shared.prefix, self.name));
@@ -230,15 +229,15 @@ impl Workload for Locks {
         let delayed = |c: &Call<Op>| c.key.contains(DELAYED);
         let (delayed, plain): (Vec<_>, Vec<_>) = calls.iter().cloned().partition(delayed);
         let mut out = check_keys(&plain, &Lock, |_| true, &[]);
-        // Refusals are explained by the lock-delay; all else is as with other locks.
-        let given = |op: &Op| !matches!(op, Op::Acquire { done: false, .. });
-        let resting = check_keys(&delayed, &Lock, given, &[]);
-        out.broken.extend(resting.broken);
-        out.undecided.extend(resting.undecided);
+        // Ignore failed acquires, which the lock-delay explains. Check the other calls as for any lock.
+        let acquired = |op: &Op| !matches!(op, Op::Acquire { done: false, .. });
+        let delayed_result = check_keys(&delayed, &Lock, acquired, &[]);
+        out.broken.extend(delayed_result.broken);
+        out.undecided.extend(delayed_result.undecided);
         for (key, calls) in by_key(&delayed) {
             let micros = u64::try_from(DELAY.as_micros()).unwrap_or(0);
             if let Some(found) = rules::lock_delay(&calls, micros) {
-                out.broken.push(Broken { key, what: found.what, calls: found.calls, of: calls.len() });
+                out.broken.push(Violation { key, what: found.what, calls: found.calls, of: calls.len() });
             }
         }
         out
@@ -250,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn locks_that_rest_have_one_holder_too() {
+    fn locks_with_a_lock_delay_have_one_holder() {
         let call = |op, start| {
             let (key, note, outcome) = (format!("{DELAYED}/0-0"), String::new(), Outcome::Ok);
             Call { client: 0, key, op, outcome, start, end: start + 1, server: 0, note }
@@ -258,7 +257,7 @@ mod tests {
         let acquire = |session, done, start| call(Op::Acquire { session, done }, start);
         let destroy = |session, start| call(Op::Destroy { session }, start);
         let broken = |calls: &[Call<Op>]| SESSION.check(calls).broken.len();
-        // Nobody holds it, it rests: to refuse is right.
+        // The lock is free but within its lock-delay, so the failed acquire is correct.
         assert_eq!(broken(&[acquire(1, true, 0), destroy(1, 2), acquire(2, false, 4)]), 0);
         assert_eq!(broken(&[acquire(1, true, 0), acquire(2, true, 2)]), 1, "two holders");
         assert_eq!(broken(&[destroy(1, 0), acquire(1, true, 2)]), 1, "an ended session");

@@ -1,4 +1,4 @@
-//! Clients: what they do, what they keep of it, and what it is checked for.
+//! Workloads: the clients' operations, their recorded histories and the checks.
 
 mod changes;
 mod counter;
@@ -12,7 +12,7 @@ mod token;
 mod watch;
 mod worker;
 
-pub use interface::{Broken, Checked, Workload};
+pub use interface::{Violation, Checked, Workload};
 pub use token::acl_settings;
 pub use worker::{Shared, Worker};
 
@@ -33,10 +33,10 @@ pub const ALL: [&dyn Workload; 10] = [
     &replication::Replication,
 ];
 
-/// The workloads that a list of names means.
+/// Parses a comma-separated list of workload names, or `all`.
 ///
 /// # Errors
-/// For a name that there is not.
+/// A name is unknown.
 pub fn of(names: &str) -> Result<Vec<&'static dyn Workload>> {
     if names == "all" {
         return Ok(ALL.to_vec());
@@ -44,7 +44,7 @@ pub fn of(names: &str) -> Result<Vec<&'static dyn Workload>> {
     let find = |name: &str| {
         let Some(found) = ALL.into_iter().find(|w| w.name() == name) else {
             let known = ALL.map(|w| w.name()).join(", ");
-            bail!("there is no workload {name:?}; there are {known}, all");
+            bail!("unknown workload {name:?}; valid names: {known}, all");
         };
         Ok(found)
     };

@@ -1,4 +1,4 @@
-//! Registrations: a service that is registered, changed and taken out, and looked for on every server.
+//! Registrations: a service is registered, updated and deregistered, and read from every server.
 
 use super::{Checked, Worker, Workload, check_keys};
 use crate::{
@@ -15,11 +15,11 @@ const NODE: &str = "jepsen-node";
 /// Catalog writes name their datacenter in the body, and ignore `?dc=`.
 const DATACENTER: &str = "dc1";
 
-/// See the head of this file.
+/// The service registration workload.
 #[derive(Debug)]
 pub struct Registration;
 
-/// A service's name may not have slashes.
+/// Converts a key to a service name, which must not contain slashes.
 fn service(key: &str) -> String {
     key.replace('/', "-")
 }
@@ -77,7 +77,7 @@ impl Workload for Registration {
     fn finish(&self, worker: &mut Worker<'_>) {
         let rounds = worker.shared.calls.load(std::sync::atomic::Ordering::Relaxed) / CALLS;
         for server in 0..worker.shared.cluster.servers.len() {
-            worker.ask(server);
+            worker.switch_to(server);
             for n in 0..=rounds {
                 for which in 0..NAMES {
                     Self::read(worker, &format!("{}service/{n}-{which}", worker.shared.prefix));

@@ -1,10 +1,10 @@
 //! Global data in two datacenters: clients create, update and delete tokens and config entries through any server, and list them.
 //!
-//! A deleted object never returns, and all servers converge. Each object is created once, so a listing is judged by its numbers alone.
+//! A deleted object must never reappear, and all servers must converge. Each object is created once, so its number identifies it.
 
-use super::{Broken, Checked, Worker, Workload};
+use super::{Violation, Checked, Worker, Workload};
 use crate::{
-    cluster::{MANAGEMENT, PATIENCE},
+    cluster::{MANAGEMENT, TIMEOUT},
     history::{Call, Outcome, by_key},
     ops::Op,
     rules::Finding,
@@ -15,11 +15,11 @@ use std::{collections::BTreeMap, time::Instant};
 
 /// The number of objects of each kind that the clients aim for.
 const OBJECTS: usize = 8;
-/// The keys of the history are `KIND@PLACE`. Writes belong to the primary, and the last listings to a place of their own.
+/// History keys have the form `KIND@LOCATION`. Writes are recorded under the primary, and final listings under a separate location.
 const PRIMARY: &str = "dc1";
 const FINAL: &str = "final";
 
-/// See the head of this file.
+/// The cross-datacenter replication workload.
 #[derive(Debug)]
 pub struct Replication;
 
@@ -29,7 +29,7 @@ enum Kind {
     Entry,
 }
 
-/// Objects as numbers and versions, in order.
+/// The sorted (number, version) pairs of the listed objects.
 type Listing = Vec<(u64, u64)>;
 
 impl Kind {
@@ -41,7 +41,7 @@ impl Kind {
         let path = if self == Self::Token { "acl/tokens" } else { "config/service-defaults" };
         let path = format!("/v1/{path}?{mode}&token={MANAGEMENT}");
         let prefix = &worker.shared.prefix;
-        let said = worker.call(&self.key(place), ("GET", &path, ""), |reply| {
+        let recorded = worker.call(&self.key(place), ("GET", &path, ""), |reply| {
             let op = |entries, index| Op::List { entries, index, after: 0, epoch: None };
             match reply.read() {
                 Ok((Some(Value::Array(rows)), index)) => {
@@ -52,7 +52,7 @@ impl Kind {
                 other => (op(Vec::new(), 0), Outcome::Fail, format!("{other:?}")),
             }
         });
-        match said {
+        match recorded {
             (Op::List { entries, .. }, Outcome::Ok, _) => Some(entries),
             _ => None,
         }
@@ -84,7 +84,7 @@ impl Kind {
     }
 }
 
-/// Only tokens are updated: writing a config entry would rightly create a deleted one again.
+/// Updates a token. Config entries are never updated, since a write would legitimately recreate a deleted one.
 fn update_token(worker: &mut Worker<'_>, number: u64) {
     let value = worker.value();
     let body = json!({"Description": label(worker, number, value)}).to_string();
@@ -113,8 +113,8 @@ fn listing(call: &Call<Op>) -> Option<&Listing> {
     }
 }
 
-/// Finds a listing with an object that was known to be gone before it started. In one datacenter, an object is gone once its deletion is
-/// acknowledged there, or once a listing lacks it that started after another had shown it.
+/// Finds a listing that contains an object already known to be deleted. Within a datacenter, that is known once the deletion is
+/// acknowledged there, or once the object has appeared in one listing and is missing from a later one.
 fn resurrected(calls: &[Call<Op>]) -> Option<Finding> {
     let mut by_end: Vec<_> = calls.iter().filter(|call| call.outcome == Outcome::Ok).collect();
     by_end.sort_by_key(|call| call.end);
@@ -190,12 +190,12 @@ impl Workload for Replication {
                 // Only the last attempt stays in the history.
                 worker.calls.truncate(kept);
                 let own_copy = |server| {
-                    worker.ask(server);
+                    worker.switch_to(server);
                     kind.list(worker, FINAL, "stale")
                 };
                 let copies: Vec<_> = (0..servers).map(own_copy).collect();
                 let agree = copies.iter().all(|copy| copy.is_some() && *copy == copies[0]);
-                if agree || (begin.elapsed() > PATIENCE && over.is_none_or(|over| over())) {
+                if agree || (begin.elapsed() > TIMEOUT && over.is_none_or(|over| over())) {
                     break;
                 }
                 worker.rest();
@@ -208,7 +208,7 @@ impl Workload for Replication {
         for (key, calls) in by_key(calls) {
             let rule = if key.ends_with(FINAL) { diverged } else { resurrected };
             if let Some(Finding { what, calls: shown }) = rule(&calls) {
-                out.broken.push(Broken { key, what, calls: shown, of: calls.len() });
+                out.broken.push(Violation { key, what, calls: shown, of: calls.len() });
             }
         }
         out

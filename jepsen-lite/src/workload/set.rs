@@ -1,6 +1,6 @@
-//! Sets: unique keys under a prefix, which are only added.
+//! Grow-only sets of unique keys under a prefix.
 
-use super::{Broken, Checked, Worker, Workload};
+use super::{Violation, Checked, Worker, Workload};
 use crate::{
     history::{Call, Outcome, by_key},
     ops::Op,
@@ -11,11 +11,11 @@ use serde_json::Value;
 
 const CALLS: u64 = 600;
 
-/// See the head of this file.
+/// The grow-only set workload.
 #[derive(Debug)]
 pub struct Set;
 
-/// The number at the end of a name. What has none was not added by us, which no history allows.
+/// Parses the number at the end of a name. An unexpected name gives a value that fails the checks.
 fn element(name: &Value) -> u64 {
     name.as_str().and_then(|n| n.rsplit('/').next()?.parse().ok()).unwrap_or(u64::MAX)
 }
@@ -48,7 +48,7 @@ impl Workload for Set {
             return Self::read(worker, &key);
         }
         let element = worker.value();
-        // Some of a size that fills the log.
+        // Make some values large, to fill the Raft log.
         let body = "x".repeat(if element.is_multiple_of(20) { 60_000 } else { 50 });
         worker.write(&key, ("PUT", &format!("/v1/kv/{key}/{element}"), &body), |_| Op::Add { element });
     }
@@ -56,7 +56,7 @@ impl Workload for Set {
     fn finish(&self, worker: &mut Worker<'_>) {
         let rounds = worker.shared.calls.load(std::sync::atomic::Ordering::Relaxed) / CALLS;
         for server in 0..worker.shared.cluster.servers.len() {
-            worker.ask(server);
+            worker.switch_to(server);
             for n in 0..=rounds {
                 Self::read(worker, &format!("{}set/{n}-0", worker.shared.prefix));
             }
@@ -68,7 +68,7 @@ impl Workload for Set {
         for (key, calls) in by_key(calls) {
             if let Some(found) = rules::set(&calls) {
                 let of = calls.len();
-                out.broken.push(Broken { key, what: found.what, calls: found.calls, of });
+                out.broken.push(Violation { key, what: found.what, calls: found.calls, of });
             }
         }
         out
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_nobody_gave_are_elements_too() {
+    fn unexpected_names_are_elements_too() {
         assert_eq!(element(&"jepsen/set/0-0/17".into()), 17);
         assert_eq!(element(&"jepsen/set/0-0/".into()), u64::MAX);
         assert_eq!(element(&Value::Null), u64::MAX);

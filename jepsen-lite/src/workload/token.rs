@@ -1,6 +1,6 @@
-//! Tokens: clients write with tokens that any of them may remove at any time, at any server.
+//! Token revocation: clients write with tokens that any client may delete at any time, through any server.
 
-use super::{Broken, Checked, Worker, Workload};
+use super::{Violation, Checked, Worker, Workload};
 use crate::{
     client::{Done, Reply},
     cluster::MANAGEMENT,
@@ -11,12 +11,12 @@ use crate::{
 use rand::Rng;
 use serde_json::json;
 
-/// Calls for each token.
+/// Number of calls per token.
 const CALLS: u64 = 150;
-/// Of a hundred calls so many remove the token.
+/// Percentage of calls that delete the token.
 const REMOVED: u64 = 2;
 
-/// See the head of this file.
+/// The token revocation workload.
 #[derive(Debug)]
 pub struct Tokens;
 
@@ -33,7 +33,7 @@ fn ids(number: u64) -> (String, String) {
 }
 
 impl Tokens {
-    /// A token for a key, made by whoever needs it first. `None` while it is not known to be there.
+    /// Returns the token for a key, creating it on first use. `None` if its creation was not acknowledged.
     fn of(worker: &mut Worker<'_>, key: &str) -> Option<u64> {
         let known = worker.shared.sessions.lock().get(key).copied();
         known.or_else(|| {
@@ -42,7 +42,7 @@ impl Tokens {
             let body = json!({"AccessorID": accessor, "SecretID": secret}).to_string();
             let path = format!("/v1/acl/token?token={MANAGEMENT}");
             let Done::Yes(_) = worker.send("PUT", &path, &body).done() else { return None };
-            // Somebody may have been quicker; then this one is never used.
+            // If another client won the race, its token is used instead.
             Some(*worker.shared.sessions.lock().entry(key.to_owned()).or_insert(number))
         })
     }
@@ -60,7 +60,7 @@ impl Tokens {
     }
 }
 
-/// A write that began after the removal of its token was acknowledged.
+/// Finds a successful write that started after the deletion of its token was acknowledged.
 fn outlived(calls: &[Call<Op>]) -> Option<Finding> {
     let removed = calls.iter().filter(|c| c.outcome == Outcome::Ok && matches!(c.op, Op::Destroy { .. }));
     let removed = removed.min_by_key(|c| c.end)?;
@@ -99,7 +99,7 @@ impl Workload for Tokens {
     fn finish(&self, worker: &mut Worker<'_>) {
         let all: Vec<_> = worker.shared.sessions.lock().iter().map(|(key, n)| (key.clone(), *n)).collect();
         for server in 0..worker.shared.cluster.servers.len() {
-            worker.ask(server);
+            worker.switch_to(server);
             for (key, token) in &all {
                 Self::write(worker, key, *token);
             }
@@ -110,7 +110,7 @@ impl Workload for Tokens {
         let mut out = Checked::default();
         for (key, calls) in by_key(calls) {
             if let Some(Finding { what, calls: shown }) = outlived(&calls) {
-                out.broken.push(Broken { key, what, calls: shown, of: calls.len() });
+                out.broken.push(Violation { key, what, calls: shown, of: calls.len() });
             }
         }
         out

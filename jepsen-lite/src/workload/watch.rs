@@ -1,4 +1,4 @@
-//! Watches: entries under a prefix come and go, and clients follow them by blocking queries.
+//! Watches: keys under a prefix are written and deleted while clients watch them with blocking queries.
 
 use super::{Checked, Worker, Workload, interface::check_rules};
 use crate::{
@@ -14,12 +14,12 @@ const CALLS: u64 = 300;
 const KEYS: u64 = 6;
 const WAIT: Duration = Duration::from_millis(400);
 
-/// See the head of this file.
+/// The blocking query workload.
 #[derive(Debug)]
 pub struct Watch;
 
-/// The number at the end of a key, and the value of its entry, so that a change that keeps the index is one. What is no number was
-/// not written by us, which no history allows.
+/// Returns a row's key number and value. The value reveals a change that leaves the index unchanged. Anything non-numeric becomes
+/// `u64::MAX`, which fails the checks.
 fn entry(row: &Value) -> (u64, u64) {
     let key = row["Key"].as_str().and_then(|k| k.rsplit('/').next()?.parse().ok());
     (key.unwrap_or(u64::MAX), super::worker::number(row).unwrap_or(u64::MAX))
@@ -27,13 +27,13 @@ fn entry(row: &Value) -> (u64, u64) {
 
 impl Watch {
     fn read(worker: &mut Worker<'_>, key: &str, after: u64) -> Option<u64> {
-        let how = match after {
+        let params = match after {
             0 => worker.shared.linear.to_owned(),
             n => format!("index={n}&wait={}ms", WAIT.as_millis()),
         };
-        let path = format!("/v1/kv/{key}/?recurse&{how}");
+        let path = format!("/v1/kv/{key}/?recurse&{params}");
         let wait = if after == 0 { Duration::ZERO } else { WAIT };
-        let said = worker.call_for(key, ("GET", &path, ""), wait, |reply, epoch| match reply.read() {
+        let recorded = worker.call_for(key, ("GET", &path, ""), wait, |reply, epoch| match reply.read() {
             Err(why) => (Op::List { entries: Vec::new(), index: 0, after, epoch }, Outcome::Fail, why),
             Ok((rows, index)) => {
                 let rows = rows.as_ref().and_then(|r| r.as_array()).map(Vec::as_slice).unwrap_or_default();
@@ -41,7 +41,7 @@ impl Watch {
                 (Op::List { entries, index, after, epoch }, Outcome::Ok, String::new())
             }
         });
-        match said {
+        match recorded {
             (Op::List { index, .. }, Outcome::Ok, _) => Some(index),
             _ => None,
         }
@@ -86,7 +86,7 @@ impl Workload for Watch {
     fn finish(&self, worker: &mut Worker<'_>) {
         let rounds = worker.shared.calls.load(std::sync::atomic::Ordering::Relaxed) / CALLS;
         for server in 0..worker.shared.cluster.servers.len() {
-            worker.ask(server);
+            worker.switch_to(server);
             for n in 0..=rounds {
                 Self::read(worker, &format!("{}watch/{n}-0", worker.shared.prefix), 0);
             }
@@ -104,7 +104,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn rows_that_nobody_wrote_are_broken_promises() {
+    fn unwritten_rows_are_violations() {
         assert_eq!(entry(&json!({"Key": "jepsen/watch/0-0/4", "Value": "MTI="})), (4, 12));
         let strange = entry(&json!({"Key": "jepsen/watch/0-0/4", "Value": null}));
         assert_eq!(strange, (4, u64::MAX));

@@ -1,4 +1,4 @@
-//! One client and the record that it keeps.
+//! One client and its recorded history.
 
 use crate::{
     client::{Client, Done, Reply},
@@ -16,10 +16,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// After this long a call counts as unanswered.
+/// The request timeout.
 const LIMIT: Duration = Duration::from_millis(2500);
 
-/// What all clients of a run share.
+/// State shared by all clients of a run.
 pub struct Shared<'a> {
     /// The servers.
     pub cluster: &'a Cluster,
@@ -27,22 +27,22 @@ pub struct Shared<'a> {
     pub begin: Instant,
     /// Set when clients should stop.
     pub stop: AtomicBool,
-    /// The last value that was given out; each is written once.
+    /// The last value allocated. Each value is written once.
     pub values: AtomicU64,
-    /// Calls begun; keys change with it.
+    /// The number of calls started, which drives key rotation.
     pub calls: AtomicU64,
-    /// Ids of sessions and the numbers that stand for them.
+    /// Maps session IDs to their numbers in the history.
     pub sessions: Mutex<HashMap<String, u64>>,
     /// Query parameter of linearizable reads: empty, or `consistent`.
     pub linear: &'static str,
-    /// Before all keys, so that runs on one cluster do not meet.
+    /// The prefix of all keys, so that runs on one cluster do not collide.
     pub prefix: String,
-    /// Whether requests to a secondary datacenter are for the primary.
+    /// Whether requests sent to a secondary datacenter target the primary.
     pub forward: bool,
 }
 
 impl<'a> Shared<'a> {
-    /// A run that begins now.
+    /// Creates the state of a run that starts now.
     pub fn new(cluster: &'a Cluster, prefix: String, linear: &'static str) -> Self {
         Self {
             cluster,
@@ -57,7 +57,7 @@ impl<'a> Shared<'a> {
         }
     }
 
-    /// Time since the begin, µs.
+    /// Time since the start of the run, in µs.
     pub fn now(&self) -> u64 {
         u64::try_from(self.begin.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
@@ -65,23 +65,23 @@ impl<'a> Shared<'a> {
 
 /// One client.
 pub struct Worker<'a> {
-    /// What all share.
+    /// State shared by all clients.
     pub shared: &'a Shared<'a>,
-    /// Which one it is.
+    /// The client's number.
     pub id: usize,
-    /// The server that it asks.
+    /// The server that the client sends requests to.
     pub server: usize,
-    /// Random choices.
+    /// The random number generator.
     pub rng: SmallRng,
     client: Client,
-    /// Set for reads after the attack: when it is so, it asks no more; until then it asks twice for an answer.
+    /// Set for the final reads. Until it returns true, a failed request is retried once. After that, no requests are sent.
     pub over: Option<&'a dyn Fn() -> bool>,
-    /// What it has done so far.
+    /// The client's history.
     pub calls: Vec<Call<Op>>,
 }
 
-/// What a call has to say for the record: nothing if it did not happen, and whether it certainly did.
-pub type Said = (Op, Outcome, String);
+/// What the history records for a call: the operation, its outcome and any error text.
+pub type CallRecord = (Op, Outcome, String);
 
 impl<'a> Worker<'a> {
     /// A client of `server`.
@@ -91,35 +91,35 @@ impl<'a> Worker<'a> {
         Self { shared, id, server, rng, client, over: None, calls: Vec::new() }
     }
 
-    /// Goes to another server.
-    pub fn ask(&mut self, server: usize) {
+    /// Switches to another server.
+    pub fn switch_to(&mut self, server: usize) {
         self.server = server;
         self.client = Client::new(self.shared.cluster.agent(server).http(), LIMIT);
     }
 
-    /// Whether it should stop.
+    /// Whether the client should stop.
     pub fn stopped(&self) -> bool {
         self.shared.stop.load(Ordering::Relaxed)
     }
 
-    /// A value that nobody has written.
+    /// Allocates a unique value.
     pub fn value(&self) -> u64 {
         self.shared.values.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// One of the keys that are in use now: `width` of them, new ones every `every` calls.
+    /// Picks one of `width` active keys. The keys rotate after `every` calls.
     pub fn key(&mut self, kind: &str, width: u64, every: u64) -> String {
         let n = self.shared.calls.fetch_add(1, Ordering::Relaxed) / every;
         let which = self.rng.random_range(0..width);
         format!("{}{kind}/{n}-{which}", self.shared.prefix)
     }
 
-    /// A moment of rest, so that this machine does other things, too.
+    /// Sleeps briefly, so that the clients do not saturate the machine.
     pub fn rest(&mut self) {
         std::thread::sleep(Duration::from_millis(self.rng.random_range(2..25)));
     }
 
-    /// Sends a request without keeping anything of it.
+    /// Sends a request without recording it.
     pub fn send(&mut self, method: &str, path: &str, body: &str) -> Reply {
         let path = self.route(path);
         self.client.send(method, &path, body)
@@ -137,21 +137,21 @@ impl<'a> Worker<'a> {
         }
     }
 
-    /// Sends a request and keeps what `said` makes of the answer.
-    pub fn call(&mut self, key: &str, request: (&str, &str, &str), said: impl FnOnce(Reply) -> Said) -> Said {
-        self.call_for(key, request, Duration::ZERO, |reply, _epoch| said(reply))
+    /// Sends a request, and records the result of `interpret` in the history.
+    pub fn call(&mut self, key: &str, request: (&str, &str, &str), interpret: impl FnOnce(Reply) -> CallRecord) -> CallRecord {
+        self.call_for(key, request, Duration::ZERO, |reply, _epoch| interpret(reply))
     }
 
-    /// The same for a request that is kept waiting; `said` also gets the run of the server that answered.
+    /// Like `call`, for a blocking query. `interpret` also gets the process epoch of the responding server.
     pub fn call_for(
         &mut self,
         key: &str,
         (method, path, body): (&str, &str, &str),
         wait: Duration,
-        said: impl FnOnce(Reply, Option<u32>) -> Said,
-    ) -> Said {
+        interpret: impl FnOnce(Reply, Option<u32>) -> CallRecord,
+    ) -> CallRecord {
         let path = &self.route(path);
-        // Any server of the primary may answer a forwarded request.
+        // The epoch is unknown for a forwarded request, which any server of the primary may answer.
         let before = self.shared.cluster.agent(self.server).epoch().filter(|_| !self.is_forwarded());
         let start = self.shared.now();
         let mut send = || match self.over {
@@ -159,12 +159,12 @@ impl<'a> Worker<'a> {
             _ => self.client.send_for(method, path, body, wait),
         };
         let mut reply = send();
-        if self.over.is_some() && !matches!(reply, Reply::Answer { status: 200 | 404, .. }) {
-            // A leader may just have changed.
+        if self.over.is_some() && !matches!(reply, Reply::Response { status: 200 | 404, .. }) {
+            // Retry, since the leader may just have changed.
             reply = send();
         }
         let (after, end) = (self.shared.cluster.agent(self.server).epoch(), self.shared.now());
-        let (op, outcome, note) = said(reply, before.filter(|b| after == Some(*b)));
+        let (op, outcome, note) = interpret(reply, before.filter(|b| after == Some(*b)));
         let (client, server, key) = (self.id, self.server, key.to_owned());
         self.calls.push(Call {
             client,
@@ -179,15 +179,15 @@ impl<'a> Worker<'a> {
         (op, outcome, note)
     }
 
-    /// Keeps an operation that nobody sent.
+    /// Records an operation that has no request.
     pub fn note(&mut self, key: &str, op: Op, start: u64) {
         let (client, server) = (self.id, self.server);
         let (key, outcome, note) = (key.to_owned(), Outcome::Info, String::new());
         self.calls.push(Call { client, key, op, outcome, start, end: start, server, note });
     }
 
-    /// Sends a write whose answer is `true` or `false` and keeps it.
-    pub fn write(&mut self, key: &str, request: (&str, &str, &str), op: impl FnOnce(bool) -> Op) -> Said {
+    /// Sends and records a write whose response is `true` or `false`.
+    pub fn write(&mut self, key: &str, request: (&str, &str, &str), op: impl FnOnce(bool) -> Op) -> CallRecord {
         self.call(key, request, |reply| match reply.done() {
             Done::Yes(text) => (op(text != "false"), Outcome::Ok, String::new()),
             Done::No(status, text) => (op(true), Outcome::Fail, format!("{status}: {text}")),
@@ -196,12 +196,12 @@ impl<'a> Worker<'a> {
     }
 }
 
-/// Base64, as values travel in transactions.
+/// Encodes a value in Base64, for a transaction.
 pub fn encode(value: u64) -> String {
     STANDARD.encode(value.to_string())
 }
 
-/// The number in the value of an entry.
+/// Decodes the numeric value of a KV entry.
 pub fn number(entry: &Value) -> Option<u64> {
     let bytes = STANDARD.decode(entry["Value"].as_str()?).ok()?;
     std::str::from_utf8(&bytes).ok()?.parse().ok()

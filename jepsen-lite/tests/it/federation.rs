@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use harness::{process::binary, tools::skipped};
 use jepsen_lite::{
-    attack::{Here, Tried, attack},
+    attack::{Capabilities, Attempt, attack},
     cluster::Setup,
     nemesis::Mix,
     report,
@@ -17,10 +17,10 @@ fn the_secondary_converges_after_kills_and_partitions() -> Result<()> {
     let (dir, seed) = (tempfile::tempdir()?, rand::random());
     let setup = Setup { seed, ..Setup::new(binary()?, dir.path().join("data")) }.with_secondary();
     let (workload, mix) = (workload::of("replication")?[0], Mix::of("kill+partition")?);
-    let (plan, here) = (Plan::new(Duration::from_secs(8), seed), Here::look(dir.path()));
-    match attack(&setup, workload, &mix, &plan, &here, false, &|| false)? {
-        Tried::Done(outcomes) => ensure!(outcomes.passed(), "seed {seed}: {}", report::text(&outcomes, None)),
-        Tried::NotHere(why) => {
+    let (plan, capabilities) = (Plan::new(Duration::from_secs(8), seed), Capabilities::probe(dir.path()));
+    match attack(&setup, workload, &mix, &plan, &capabilities, false, &|| false)? {
+        Attempt::Done(outcomes) => ensure!(outcomes.passed(), "seed {seed}: {}", report::text(&outcomes, None)),
+        Attempt::Skipped(why) => {
             skipped(&why);
         }
     }

@@ -1,11 +1,11 @@
-//! A short sweep over the workspace's own program: four workloads, three nemeses, half a minute each, and the scenarios.
+//! A short sweep of the workspace's binary: four workloads and three nemeses for half a minute each, and the scenarios.
 //!
-//! `PRAETOR_ATTACK_SECONDS` makes it longer or shorter, `PRAETOR_SEED` repeats the choices of an earlier run.
+//! `PRAETOR_ATTACK_SECONDS` sets the duration, and `PRAETOR_SEED` repeats the random choices of an earlier run.
 
 use anyhow::{Context, Result, anyhow, ensure};
 use harness::tools::skipped;
 use jepsen_lite::{
-    attack::{Here, Tried, attack},
+    attack::{Capabilities, Attempt, attack},
     cluster::Setup,
     nemesis::Nemesis,
     report,
@@ -15,7 +15,7 @@ use jepsen_lite::{
 };
 use std::{thread, time::Duration};
 
-/// Each nemesis meets the workload that says most about it. The rows run side by side, since they mostly wait.
+/// Pairs each nemesis with the workloads most sensitive to it. The rows run concurrently, since they mostly wait.
 const PAIRS: [[(&str, Nemesis); 2]; 3] = [
     [("kv", Nemesis::Partition), ("set", Nemesis::Kill)],
     [("lock", Nemesis::Pause), ("token", Nemesis::Partition)],
@@ -27,22 +27,22 @@ fn setting(name: &str) -> Option<u64> {
 }
 
 #[test]
-fn promises_hold_under_attack() -> Result<()> {
+fn guarantees_hold_under_faults() -> Result<()> {
     let seconds = setting("PRAETOR_ATTACK_SECONDS").unwrap_or(30);
     let seed = setting("PRAETOR_SEED").unwrap_or_else(rand::random);
     println!("PRAETOR_SEED={seed} PRAETOR_ATTACK_SECONDS={seconds}");
     let binary = harness::process::binary()?;
     let dir = tempfile::tempdir()?;
-    let here = Here::look(dir.path());
+    let capabilities = Capabilities::probe(dir.path());
     let plan = Plan::new(Duration::from_secs(seconds), seed);
     let one = |name: &str, nemesis: Nemesis| {
         let workload = *workload::of(name)?.first().context("no workload")?;
         let setup = Setup {
-            spaces: here.net.is_none(),
+            spaces: capabilities.net.is_none(),
             seed,
             ..Setup::new(binary.clone(), dir.path().join(format!("{name}-{}", nemesis.name())))
         };
-        attack(&setup, workload, &nemesis.into(), &plan, &here, false, &|| false)
+        attack(&setup, workload, &nemesis.into(), &plan, &capabilities, false, &|| false)
     };
     println!("{}", report::HEAD);
     let mut failed = 0;
@@ -53,13 +53,13 @@ fn promises_hold_under_attack() -> Result<()> {
     for (row, tried) in PAIRS.into_iter().zip(tried) {
         for ((name, nemesis), tried) in row.into_iter().zip(tried?) {
             match tried? {
-                Tried::Done(outcomes) => {
+                Attempt::Done(outcomes) => {
                     println!("{}", report::text(&outcomes, None));
-                    // So many at least, or nothing was attacked.
+                    // Require a minimum of successful calls, or the run proves nothing.
                     ensure!(outcomes.ok as u64 > 10 * seconds, "only {} calls were answered", outcomes.ok);
                     failed += usize::from(!outcomes.passed());
                 }
-                Tried::NotHere(why) => {
+                Attempt::Skipped(why) => {
                     skipped(&format!("{name} {}: {why}", nemesis.name()));
                 }
             }
@@ -72,7 +72,7 @@ fn promises_hold_under_attack() -> Result<()> {
 #[test]
 fn guarantees_hold_in_the_scenarios() -> Result<()> {
     let (binary, dir) = (harness::process::binary()?, tempfile::tempdir()?);
-    if let Some(why) = Here::look(dir.path()).net {
+    if let Some(why) = Capabilities::probe(dir.path()).net {
         skipped(&why);
         return Ok(());
     }
@@ -81,7 +81,7 @@ fn guarantees_hold_in_the_scenarios() -> Result<()> {
         let verdict = scenario.run(&setup, Duration::from_secs(2), &|| false).context(scenario.name())?;
         verdict.map_or(Ok(()), |violation| Err(anyhow!("{}: {violation}", scenario.name())))
     };
-    // The silent host mostly waits, so it runs beside the others.
+    // The silent-host scenario mostly waits, so it runs concurrently with the others.
     thread::scope(|scope| {
         let silent = scope.spawn(|| one(&Scenario::SilentHost));
         let others = [Scenario::Neighbor, Scenario::EmptyRestart].iter().try_for_each(one);

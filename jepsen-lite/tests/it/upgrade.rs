@@ -1,8 +1,8 @@
-//! One order of an upgrade, from the workspace's own program to itself: what restarting agents does, and that the command works.
+//! Upgrades the workspace's binary to itself in one order, which tests rolling restarts and the `upgrade` command.
 
 use anyhow::{Result, ensure};
 use jepsen_lite::{
-    attack::Here,
+    attack::Capabilities,
     upgrade::{HEAD, ORDERS, Plan, Release, text, upgrade},
 };
 
@@ -11,10 +11,10 @@ fn agents_are_replaced_one_after_the_other() -> Result<()> {
     let release = Release::of(&harness::process::binary()?)?;
     ensure!(release.format == 3 && release.has_format_4, "taken for an earlier release: {release:?}");
     let dir = tempfile::tempdir()?;
-    let spaces = Here::look(dir.path()).net.is_none();
+    let spaces = Capabilities::probe(dir.path()).net.is_none();
     let (from, to, dir) = (release.clone(), release, dir.path().join("data"));
     let plan = Plan { from, to, dir, spaces, seed: rand::random(), verbose: false, write_format_4: true };
-    // The leader goes between two others.
+    // The leader is replaced second.
     let rows = upgrade(&plan, ORDERS[2], &|| false)?;
     println!("{HEAD}");
     rows.iter().for_each(|row| println!("{}", text(row)));

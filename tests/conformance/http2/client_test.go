@@ -69,7 +69,7 @@ func TestLargeBodies(t *testing.T) {
 }
 
 func TestRequestsAsInHTTP1(t *testing.T) {
-	// The second request refers to the header table.
+	// The second request uses the HPACK dynamic table.
 	for range 2 {
 		expect(t, send(t, "GET", `/v1/catalog/nodes?filter=Node=="server1"`), 200, "server1")
 	}
@@ -104,7 +104,7 @@ func TestStreamsCountAgainstTheLimit(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	// The resets free every slot, and a streamed response holds one.
+	// The stream resets must have freed every slot of the limit. Each streaming response takes one.
 	for open := 0; open < limit; {
 		if response := send(t, "GET", "/v1/agent/monitor"); response.StatusCode == 200 {
 			defer response.Body.Close()

@@ -1,5 +1,5 @@
-//! What system tests share: processes, clusters, third-party tools and recorded responses. It links no product crate, so a change of the
-//! product does not recompile the tests that use only the binary.
+//! Shared support for system tests: processes, clusters, third-party tools and recorded responses. It links no product crate, so a
+//! product change does not recompile the tests that use only the binary.
 
 pub mod cluster;
 pub mod federation;
@@ -13,7 +13,7 @@ pub mod tools;
 
 use std::path::{Path, PathBuf};
 
-/// Key of gossip, in tests alone.
+/// A gossip key for tests only.
 pub const GOSSIP_KEY: &str = "J/4mE4cVZUVsQFF5KsXKLNhsZYIvGTUmLzpGUxKvZnI=";
 
 /// A path below the `tests` directory of this checkout.

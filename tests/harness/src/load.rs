@@ -18,7 +18,7 @@ pub fn deployment() -> Permit {
     acquire(1)
 }
 
-/// Waits until no such test runs, and keeps them from starting.
+/// Waits until no expensive test is running, and blocks new ones.
 pub fn exclusive() -> Permit {
     acquire(DEPLOYMENTS_MAX)
 }

@@ -11,14 +11,14 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// Reports that the calling test tested nothing: on the real stdout, which the test runner does not capture, and in the file that
+/// Reports that the calling test was skipped, both on the real stdout, which the test runner does not capture, and in the file that
 /// `PRAETOR_SKIPPED` names.
 ///
 /// # Panics
-/// That file cannot be written, so the skip would pass for a success.
+/// That file cannot be written, since the skip would otherwise look like a pass.
 pub fn skipped(why: &str) {
     let line = format!("{}: {why}\n", std::thread::current().name().unwrap_or("a test"));
-    // Nobody reads where stdout is closed.
+    // Ignore a closed stdout.
     let _ = write!(std::io::stdout(), "SKIPPED: {line}");
     if let Some(path) = std::env::var_os("PRAETOR_SKIPPED") {
         let file = File::options().create(true).append(true).open(path);
@@ -68,7 +68,7 @@ pub fn envoy() -> Option<PathBuf> {
     given.or_else(|| Some(client("python")?.join("envoy")))
 }
 
-/// The interpreter that [`envoy`] installed gRPC for, or the system's if `PRAETOR_TEST_ENVOY` made that unnecessary.
+/// The Python interpreter for which [`envoy`] installed gRPC, or the system's if `PRAETOR_TEST_ENVOY` is set.
 pub fn python() -> PathBuf {
     let own = clients().join("python/bin/python");
     if own.exists() { own } else { Path::new("python3").to_owned() }

@@ -1,4 +1,4 @@
-# Every agent. The test adds its name and address, the gossip key and its tokens.
+# Settings for every agent. The test adds its name and address, the gossip key and its tokens.
 primary_datacenter = "dc1"
 retry_interval     = "1s"
 

@@ -1,11 +1,11 @@
-//! Access control on real agents: every endpoint, on a server and on a client, for those who may and those who may not.
+//! ACL enforcement on real agents: every endpoint, on a server and a client, with and without permission.
 
 mod namespaces;
 
 use anyhow::{Context, Result, ensure};
 use harness::{
     cluster::{Cluster, Node, wait_for},
-    process::{Answer, call, now},
+    process::{HttpResponse, call, now},
 };
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -23,7 +23,7 @@ acl {
   }
 }"#;
 
-/// Three servers and a client that refuse what no rule allows.
+/// Starts three servers and a client with default deny.
 fn datacenter() -> Result<Cluster> {
     let mut cluster = Cluster::new(3, 1)?;
     for node in &mut cluster.nodes {
@@ -41,7 +41,7 @@ fn datacenter() -> Result<Cluster> {
     Ok(cluster)
 }
 
-fn ask(node: &Node, method: &str, path: &str, body: &str, token: &str) -> Answer {
+fn ask(node: &Node, method: &str, path: &str, body: &str, token: &str) -> HttpResponse {
     call(node.http(), method, path, body, token)
 }
 
@@ -52,7 +52,7 @@ fn manage(node: &Node, method: &str, path: &str, body: &Value) -> Result<Value> 
     Ok(serde_json::from_str(&answer.body).unwrap_or(Value::Null))
 }
 
-/// A token with these rules: its accessor and its secret.
+/// Creates a token with these rules, and returns its accessor and secret.
 fn token(node: &Node, name: &str, rules: &str) -> Result<(String, String)> {
     manage(node, "PUT", "/v1/acl/policy", &json!({"Name": name, "Rules": rules}))?;
     let made = manage(node, "PUT", "/v1/acl/token", &json!({"Policies": [{"Name": name}]}))?;
@@ -60,13 +60,13 @@ fn token(node: &Node, name: &str, rules: &str) -> Result<(String, String)> {
     Ok((text("AccessorID")?, text("SecretID")?))
 }
 
-/// What only those may read who have a rule for it.
+/// A marker value that only authorized tokens may read.
 const HIDDEN: &str = "behind-closed-doors";
 
-/// Whatever the API has is asked of a server and a client: without a token, with one for something else, and with one for
-/// everything. Nobody but the last sees what is hidden, and nobody but the last changes anything.
+/// Calls every endpoint on a server and a client: without a token, with an unrelated token, and with the management token. Only the
+/// management token may see the hidden data or change anything.
 #[test]
-fn every_endpoint_is_closed_to_those_without_a_rule() -> Result<()> {
+fn every_endpoint_denies_unauthorized_tokens() -> Result<()> {
     let cluster = datacenter()?;
     let (server, client) = (&cluster.nodes[0], &cluster.nodes[3]);
     // consul-k8s reads the anonymous token by its secret.
@@ -112,7 +112,7 @@ fn every_endpoint_is_closed_to_those_without_a_rule() -> Result<()> {
                         answer.body
                     );
                 }
-                // Streams never end, and what changes something would change it.
+                // Skip streams, which never end, and writes, which would succeed.
                 if method == "GET" && !path.contains("/monitor") && !path.contains("/stream") {
                     seen += usize::from(ask(node, "GET", &path, "", MANAGEMENT).body.contains(HIDDEN));
                 }
@@ -120,7 +120,7 @@ fn every_endpoint_is_closed_to_those_without_a_rule() -> Result<()> {
         }
     }
     ensure!(asked > 500 && seen >= 25, "{asked} asked, {seen} seen");
-    // All of it is as it was.
+    // The denied requests changed nothing.
     for path in [
         "/v1/kv/x",
         "/v1/catalog/service/x",
@@ -139,9 +139,9 @@ fn every_endpoint_is_closed_to_those_without_a_rule() -> Result<()> {
     Ok(())
 }
 
-/// Once the removal of a token is acknowledged it writes nothing more, whichever agent is asked, and who waits with it is told.
+/// Once a token's deletion is acknowledged, it cannot write through any agent, and its blocking queries fail.
 #[test]
-fn a_removed_token_ends_at_once_everywhere() -> Result<()> {
+fn a_deleted_token_is_revoked_on_every_agent() -> Result<()> {
     let cluster = datacenter()?;
     let (server, client) = (&cluster.nodes[1], &cluster.nodes[3]);
     for round in 0..5 {
@@ -186,9 +186,9 @@ fn a_removed_token_ends_at_once_everywhere() -> Result<()> {
     Ok(())
 }
 
-/// What a client agent answers by itself follows a changed policy within the time that it remembers tokens for.
+/// A client agent's local endpoints apply a policy change within the token cache's TTL.
 #[test]
-fn a_client_agent_asks_servers_about_tokens() -> Result<()> {
+fn a_client_agent_resolves_and_caches_tokens() -> Result<()> {
     let mut cluster = datacenter()?;
     let client = &cluster.nodes[3];
     manage(client, "PUT", "/v1/agent/service/register", &json!({"Name": "web", "Port": 80}))?;
@@ -202,7 +202,7 @@ fn a_client_agent_asks_servers_about_tokens() -> Result<()> {
     wait_for("the new policy", || (services(client) == "{}").then_some(()))?;
     let refused = ask(client, "PUT", "/v1/agent/service/deregister/web", "", &secret);
     ensure!(refused.status == 403 && refused.body.contains("'service:write' on \"web\""), "{refused:?}");
-    // Without servers it goes on with what it knew.
+    // Without servers, the client agent keeps using its cached tokens.
     for server in ["server1", "server2", "server3"] {
         cluster.node_mut(server)?.kill();
     }

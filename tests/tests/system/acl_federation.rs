@@ -1,9 +1,9 @@
-//! Access control of two datacenters: what the primary knows counts in the secondary, which goes on deciding when it is cut off.
+//! ACLs across two datacenters: the secondary enforces the primary's ACLs, even while the primary is unreachable.
 
 use anyhow::{Context, Result, ensure};
 use harness::{
     cluster::{Cluster, Node, wait_for},
-    process::{Answer, call},
+    process::{HttpResponse, call},
 };
 use serde_json::{Value, json};
 
@@ -34,7 +34,7 @@ fn federation() -> Result<Cluster> {
     Ok(cluster)
 }
 
-fn ask(node: &Node, method: &str, path: &str, body: &str, token: &str) -> Answer {
+fn ask(node: &Node, method: &str, path: &str, body: &str, token: &str) -> HttpResponse {
     call(node.http(), method, path, body, token)
 }
 
@@ -49,15 +49,15 @@ fn secret(token: &Value) -> Result<(String, String)> {
     Ok((text("AccessorID")?, text("SecretID")?))
 }
 
-/// Waits until a token is answered so.
-fn answers(node: &Node, token: &str, status: u16) -> Result<()> {
+/// Waits until a request with `token` returns `status`.
+fn wait_for_status(node: &Node, token: &str, status: u16) -> Result<()> {
     let what = format!("{status} from {}", node.name);
     wait_for(&what, || (ask(node, "GET", "/v1/kv/shared", "", token).status == status).then_some(()))
         .map(drop)
 }
 
 #[test]
-fn a_secondary_decides_by_what_the_primary_knows() -> Result<()> {
+fn a_secondary_enforces_the_primarys_acls() -> Result<()> {
     let mut cluster = federation()?;
     let (primary, server, client) =
         (cluster.node("server1")?, cluster.node("server2")?, cluster.node("client1")?);
@@ -66,12 +66,12 @@ fn a_secondary_decides_by_what_the_primary_knows() -> Result<()> {
         wait_for("a write", || put(node)).with_context(|| cluster.logs())?;
     }
     let rules = json!({"Name": "reader", "Rules": "key_prefix \"\" { policy = \"read\" }"});
-    // Written in the primary, whoever was asked.
+    // A write through the secondary is forwarded to the primary.
     manage(client, "PUT", "/v1/acl/policy", &rules)?;
     let links = json!({"Policies": [{"Name": "reader"}]});
     let (accessor, global) = secret(&manage(primary, "PUT", "/v1/acl/token", &links)?)?;
     for node in [primary, server, client] {
-        answers(node, &global, 200).with_context(|| cluster.logs())?;
+        wait_for_status(node, &global, 200).with_context(|| cluster.logs())?;
         ensure!(
             ask(node, "PUT", "/v1/kv/shared", "y", &global).status == 403,
             "{} lets a reader write",
@@ -86,18 +86,18 @@ fn a_secondary_decides_by_what_the_primary_knows() -> Result<()> {
     };
     wait_for("a replication that runs", state)?;
 
-    // A local token counts where it was made.
+    // A local token is valid in the datacenter that created it.
     let links = json!({"Policies": [{"Name": "reader"}], "Local": true});
     let made = || {
         let answer = ask(server, "PUT", "/v1/acl/token", &links.to_string(), MANAGEMENT);
         (answer.status == 200).then(|| serde_json::from_str::<Value>(&answer.body).ok()).flatten()
     };
     let (_, local) = secret(&wait_for("a local token", made)?.0)?;
-    answers(server, &local, 200)?;
-    answers(client, &local, 200)?;
+    wait_for_status(server, &local, 200)?;
+    wait_for_status(client, &local, 200)?;
     ensure!(ask(primary, "GET", "/v1/kv/shared", "", &local).status == 403, "a local token counts elsewhere");
 
-    // In another datacenter it is anonymous, which lets a proxy find its upstreams there.
+    // In another datacenter, a local token is treated as anonymous, which lets a proxy discover its upstreams there.
     let remote =
         |node: &Node, key: &str| ask(node, "GET", &format!("/v1/kv/{key}?dc=dc1"), "", &local).status;
     manage(primary, "PUT", "/v1/kv/public", &json!(1))?;
@@ -109,22 +109,22 @@ fn a_secondary_decides_by_what_the_primary_knows() -> Result<()> {
         assert_eq!([remote(node, "public"), remote(node, "shared")], [200, 403]);
     }
 
-    // One that is removed in the primary ends in the secondary, too.
+    // A token deleted in the primary becomes invalid in the secondary too.
     let (_, other) =
         secret(&manage(primary, "PUT", "/v1/acl/token", &json!({"Policies": [{"Name": "reader"}]}))?)?;
-    answers(server, &other, 200)?;
+    wait_for_status(server, &other, 200)?;
     ensure!(ask(primary, "DELETE", &format!("/v1/acl/token/{accessor}"), "", MANAGEMENT).status == 200);
-    answers(server, &global, 403)?;
-    answers(client, &global, 403)?;
+    wait_for_status(server, &global, 403)?;
+    wait_for_status(client, &global, 403)?;
 
-    // Cut off, it decides by what it has.
+    // Without the primary, the secondary uses its replicated ACLs.
     cluster.node_mut("server1")?.kill();
     let (server, client) = (cluster.node("server2")?, cluster.node("client1")?);
     for node in [server, client] {
-        answers(node, &other, 200)?;
-        answers(node, &local, 200)?;
-        answers(node, &global, 403)?;
-        answers(node, "", 403)?;
+        wait_for_status(node, &other, 200)?;
+        wait_for_status(node, &local, 200)?;
+        wait_for_status(node, &global, 403)?;
+        wait_for_status(node, "", 403)?;
     }
     Ok(())
 }

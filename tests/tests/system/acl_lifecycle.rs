@@ -23,7 +23,7 @@ fn wait_for_leader(node: &Node) -> Result<()> {
         .with_context(|| node.log())
 }
 
-/// Checks, without waiting, what a script relies on.
+/// Checks, without retrying, that ACLs are ready for use, as a provisioning script would assume.
 fn check_initialized(node: &Node) -> Result<()> {
     ensure!(ask(node, "GET", "/v1/connect/ca/roots?stale", "", MANAGEMENT)?["Roots"][0]["Active"] == true);
     put(node, "/v1/session/create", &json!({}))?;
@@ -111,7 +111,7 @@ fn a_secondary_gets_its_replication_token_over_the_api() -> Result<()> {
         configure(node, &format!("ports {{ serf_wan = {} }}", entry.port()));
     }
     configure(&mut cluster.nodes[1], &format!("retry_join_wan = [\"{entry}\"] retry_interval_wan = \"1s\""));
-    // It reports its leader while the primary is down.
+    // The secondary reports its leader while the primary is down.
     cluster.nodes[1].start()?;
     wait_for_leader(&cluster.nodes[1])?;
     let refused = cluster.nodes[1].call("PUT", "/v1/acl/bootstrap", "");

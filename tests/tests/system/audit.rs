@@ -1,4 +1,4 @@
-//! The audit log: who asked for what, and nothing that must not be there.
+//! The audit log records each request and its caller, and no secrets.
 
 use anyhow::{Context, Result, ensure};
 use harness::{
@@ -11,7 +11,7 @@ use std::fs;
 const MANAGEMENT: &str = "e0000000-0000-4000-8000-00000000000e";
 
 #[test]
-fn who_asked_for_what_is_written_and_no_secret() -> Result<()> {
+fn requests_are_audited_without_secrets() -> Result<()> {
     let mut cluster = Cluster::new(1, 0)?;
     let log = cluster.dir().join("audit.json");
     let settings = format!(
@@ -32,7 +32,7 @@ audit {{ enabled = true sink "all" {{ type = "file" format = "json" path = "{}" 
     ensure!(call(http, "GET", "/debug/pprof/", "", "").status == 403, "strangers measure the agent");
     ensure!(call(http, "GET", "/debug/pprof/", "", MANAGEMENT).status == 200);
 
-    // The last record comes before or after its answer.
+    // The last audit record may be written after the response is sent.
     let read = || {
         let text = fs::read_to_string(&log).ok()?;
         let records: Vec<Value> = text.lines().map(|l| serde_json::from_str(l).unwrap_or_default()).collect();

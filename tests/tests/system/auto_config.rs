@@ -30,7 +30,7 @@ fn read_json(path: &Path) -> Result<Value> {
     Ok(serde_json::from_slice(&fs::read(path)?)?)
 }
 
-/// Makes a server the only one, with ACLs, and lets it accept the intro tokens of `signer`.
+/// Configures a single-server cluster with ACLs that accepts the intro tokens of `signer`.
 fn authorize(server: &mut Node, signer: &Signer) {
     let key = signer.pem();
     configure(server, "bootstrap_expect = 1");
@@ -68,7 +68,7 @@ fn a_client_is_configured_once_and_restarts_without_its_intro_token() -> Result<
         ),
     );
 
-    // With the token of another node, it waits until it is stopped.
+    // With another node's intro token, the client keeps waiting until it is stopped.
     issue("client2")?;
     server.start()?;
     client.start()?;
@@ -99,7 +99,7 @@ fn a_client_is_configured_once_and_restarts_without_its_intro_token() -> Result<
     ensure!(client.log().contains("cannot use the persisted settings"));
     ensure!(read_json(&file)?["Config"]["ACL"]["Tokens"]["Agent"] == agent_token);
 
-    // A new SAN makes it renew the certificate, for which the agent token is enough.
+    // A new SAN triggers a certificate renewal, for which the agent token is enough.
     client.kill();
     fs::remove_file(&token_file)?;
     configure(client, r#"auto_config { dns_sans = ["new.example"] }"#);
@@ -153,7 +153,7 @@ fn a_running_client_follows_its_server_through_rebuilds() -> Result<()> {
     first.start()?;
     synced(first, client)?;
 
-    // Only `server_addresses` leads to this one: it has a gossip port of its own.
+    // The next server has a different gossip port, so the client can find it only through `server_addresses`.
     first.kill();
     configure(second, &format!("ports {{ serf_lan = {} }}", second.wan().port()));
     second.start()?;

@@ -3,7 +3,7 @@
 use anyhow::{Result, bail, ensure};
 use harness::cluster::{Cluster, wait_for};
 
-/// Verifies servers, and has no certificate to show.
+/// Configures `node` to verify servers, without a certificate of its own.
 pub(super) fn without_certificate(cluster: &mut Cluster, node: &str, more: &str) -> Result<()> {
     let ca = cluster.dir().join("consul-agent-ca.pem");
     let text = format!(
@@ -22,14 +22,14 @@ fn a_client_gets_its_certificate_from_the_servers() -> Result<()> {
     without_certificate(&mut cluster, "client2", "")?;
     cluster.start()?;
 
-    // The server gives none yet.
-    let said = wait_for("why there is no certificate", || {
+    // The server does not issue certificates yet.
+    let logged = wait_for("why there is no certificate", || {
         let (client, server) = (cluster.node("client1").ok()?.log(), cluster.node("server1").ok()?.log());
         let both = client.contains("no certificate from the servers yet")
             && server.contains("auto_encrypt.allow_tls is not set");
         both.then_some(())
     });
-    if let Err(error) = said {
+    if let Err(error) = logged {
         bail!("{error}\n{}", cluster.logs());
     }
     let kv = |node: &str| cluster.node(node).map(|n| n.call("PUT", "/v1/kv/a", node));

@@ -31,7 +31,7 @@ fn each_provider_finds_the_server() -> Result<()> {
         skipped("no network namespaces here, so cloud auto-join is not tested");
         return Ok(());
     };
-    // It may have to be built, which is done outside the namespace.
+    // Build the binary, if necessary, before entering the namespace.
     binary()?;
     let dir = tempfile::tempdir()?;
     // Threads and processes inherit the namespace.
@@ -120,7 +120,7 @@ fn command(dir: &Path) -> Result<Command> {
         .env("HOME", dir)
         .env("ARM_SUBSCRIPTION_ID", "shop")
         .env("GCE_METADATA_HOST", MOCK);
-    // Google's library would use it even for loopback, if its metadata requests used a proxy.
+    // Detects proxied metadata requests: Google's library would use this proxy even for loopback.
     command.env("HTTP_PROXY", format!("http://{SILENT}"));
     for variable in [
         "AWS_ENDPOINT_URL",

@@ -1,7 +1,7 @@
-//! Mistakes and hostile input, from outside: an agent says what is wrong, and a running one is not hurt.
+//! Misconfiguration and malformed input: an agent reports a clear error, and a running agent is unaffected.
 
 use anyhow::{Result, ensure};
-use harness::cluster::{Cluster, Node, ask_dns, wait_for};
+use harness::cluster::{Cluster, Node, query_dns, wait_for};
 use rustix::process::Signal;
 use std::{
     io::{Read, Write},
@@ -16,7 +16,7 @@ fn args(list: &[&str]) -> Vec<String> {
     list.iter().map(|a| (*a).to_owned()).collect()
 }
 
-/// Starts an agent that must end by itself with code 1; answers its log.
+/// Starts an agent that must exit with code 1, and returns its log.
 fn refused(node: &mut Node) -> Result<String> {
     node.start()?;
     let code = node.wait_end()?;
@@ -31,7 +31,7 @@ fn logged(node: &Node, text: &str) -> Result<()> {
     }
 }
 
-/// A server alone and one client.
+/// One server and one client.
 fn pair() -> Result<Cluster> {
     let mut cluster = Cluster::new(1, 1)?;
     cluster.node_mut("server1")?.args = args(&["-bootstrap-expect=1"]);
@@ -61,7 +61,7 @@ fn a_port_in_use_is_named() -> Result<()> {
         ensure!(line.contains(&format!("Failed to start {what} listener")), "{log}");
         ensure!(line.contains(&addr.port().to_string()), "{log}");
     }
-    // Nothing of the failed starts is in the way.
+    // The failed starts left nothing behind that prevents a normal start.
     node.args = args(&["-bootstrap-expect=1"]);
     cluster.start()?;
     cluster.wait_formed(1)?;
@@ -107,7 +107,7 @@ fn a_data_dir_has_one_agent() -> Result<()> {
 }
 
 #[test]
-fn servers_with_one_node_id_or_other_expectations_form_nothing() -> Result<()> {
+fn conflicting_node_ids_or_bootstrap_expect_form_no_cluster() -> Result<()> {
     let mut cluster = Cluster::new(2, 0)?;
     for (first, second, text) in [
         (
@@ -133,7 +133,7 @@ fn servers_with_one_node_id_or_other_expectations_form_nothing() -> Result<()> {
     Ok(())
 }
 
-/// Two servers in bootstrap mode, of which the first runs.
+/// Two servers in bootstrap mode. Only the first is started.
 fn two_bootstrap_servers() -> Result<Cluster> {
     let mut cluster = Cluster::new(2, 0)?;
     for node in &mut cluster.nodes {
@@ -180,7 +180,7 @@ fn two_bootstrap_servers_stay_two_and_lose_nothing() -> Result<()> {
 }
 
 #[test]
-fn a_wrong_gossip_key_stays_outside() -> Result<()> {
+fn a_wrong_gossip_key_cannot_join() -> Result<()> {
     let mut cluster = pair()?;
     cluster.node_mut("client1")?.args = args(&["-encrypt", OTHER_KEY]);
     cluster.node_mut("server1")?.start()?;
@@ -196,12 +196,12 @@ fn a_wrong_gossip_key_stays_outside() -> Result<()> {
     Ok(())
 }
 
-/// Sends bytes and waits until the other side has dealt with them: it answers, closes or resets.
-fn throw(addr: SocketAddr, bytes: &[u8]) -> Result<Vec<u8>> {
+/// Sends bytes, and waits until the peer responds, closes or resets.
+fn send_raw(addr: SocketAddr, bytes: &[u8]) -> Result<Vec<u8>> {
     let mut stream = TcpStream::connect(addr)?;
     stream.set_read_timeout(Some(LIMIT))?;
     stream.set_write_timeout(Some(LIMIT))?;
-    // The other side may have closed in the middle, which is its right.
+    // The peer may close the connection mid-write.
     let _ = stream.write_all(bytes);
     let _ = stream.shutdown(std::net::Shutdown::Write);
     let mut answer = Vec::new();
@@ -210,7 +210,7 @@ fn throw(addr: SocketAddr, bytes: &[u8]) -> Result<Vec<u8>> {
 }
 
 #[test]
-fn hostile_bytes_hurt_nobody() -> Result<()> {
+fn agents_survive_malformed_input() -> Result<()> {
     let mut cluster = pair()?;
     cluster.start()?;
     cluster.wait_formed(2)?;
@@ -235,7 +235,7 @@ fn hostile_bytes_hurt_nobody() -> Result<()> {
         [b"", b"\0", b"GET / HTTP/9.9\r\n\r\n", &noise, &[0xFF; 70_000], long_line.as_bytes()];
     for addr in [server.http(), server.dns(), server.rpc(), server.gossip()] {
         for bytes in throws {
-            throw(addr, bytes)?;
+            send_raw(addr, bytes)?;
         }
     }
     for addr in [server.dns(), server.gossip()] {
@@ -250,7 +250,7 @@ fn hostile_bytes_hurt_nobody() -> Result<()> {
         status("PUT", "/v1/kv/after", "x") == (200, "true\n".to_owned())
             || status("PUT", "/v1/kv/after", "x").0 == 200
     );
-    ensure!(!ask_dns(server.dns(), "server1.node.consul")?.is_empty());
+    ensure!(!query_dns(server.dns(), "server1.node.consul")?.is_empty());
     cluster.wait_formed(2)?;
     ensure!(cluster.panics().is_empty(), "{:?}", cluster.panics());
     Ok(())

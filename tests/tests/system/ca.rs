@@ -1,5 +1,4 @@
-//! The mesh's certificate authority over two datacenters: the secondary's is signed by the primary's, and openssl believes
-//! every leaf.
+//! The mesh CA across two datacenters: the primary signs the secondary's intermediate, and openssl verifies every leaf.
 
 use anyhow::{Context, Result, bail, ensure};
 use harness::{
@@ -9,7 +8,7 @@ use harness::{
 use serde_json::Value;
 use std::{fs, path::Path, process::Command};
 
-/// `server1` is dc1, the primary; `server2` and `client1` are dc2. All show certificates to each other.
+/// `server1` is dc1, the primary; `server2` and `client1` are dc2. All use mutual TLS.
 fn federation() -> Result<Cluster> {
     let mut cluster = Cluster::new(2, 1)?;
     let entry = cluster.nodes[0].wan().to_string();
@@ -36,7 +35,7 @@ fn text<'a>(value: &'a Value, key: &str) -> Result<&'a str> {
     value[key].as_str().with_context(|| format!("{key} in {value}"))
 }
 
-/// Certificates of the roots alone, the active one last.
+/// Returns the root certificates, with the active one last.
 pub(crate) fn roots(node: &Node) -> Option<Vec<String>> {
     let roots = node.get("/v1/connect/ca/roots")?;
     let mut list: Vec<_> = roots["Roots"].as_array()?.clone();
@@ -50,7 +49,7 @@ pub(crate) fn active(node: &Node) -> Option<String> {
     (!id.is_empty()).then_some(id)
 }
 
-/// A leaf, once there is one.
+/// Waits for a leaf certificate, and returns it.
 pub(crate) fn leaf(cluster: &Cluster, node: &str, service: &str) -> Result<Value> {
     let path = format!("/v1/agent/connect/ca/leaf/{service}");
     let found = wait_for("a leaf", || cluster.node(node).ok()?.get(&path));
@@ -63,7 +62,7 @@ pub(crate) fn leaf(cluster: &Cluster, node: &str, service: &str) -> Result<Value
     }
 }
 
-/// Has openssl look at a leaf, trusting only `roots`.
+/// Verifies a leaf with openssl, trusting only `roots`.
 pub(crate) fn verify(dir: &Path, leaf: &Value, roots: &[String]) -> Result<()> {
     let (trusted, bundle) = (dir.join("trusted.pem"), dir.join("leaf.pem"));
     fs::write(&trusted, roots.concat())?;
@@ -83,16 +82,16 @@ fn a_secondary_signs_below_the_primarys_root() -> Result<()> {
     let mut cluster = federation()?;
     let dir = cluster.dir().to_owned();
 
-    // The primary is not there yet.
+    // Start the secondary before the primary.
     for node in ["server2", "client1"] {
         cluster.node_mut(node)?.start()?;
     }
     let path = "/v1/agent/connect/ca/leaf/web";
-    let told = wait_for("why there is no leaf", || {
+    let reported = wait_for("why there is no leaf", || {
         let answer = cluster.node("client1").ok()?.call("GET", path, "");
         (answer.status == 500 && answer.body.contains("not initialized yet")).then_some(())
     });
-    if let Err(error) = told {
+    if let Err(error) = reported {
         bail!("{error}\n{}", cluster.logs());
     }
     ensure!(active(cluster.node("server2")?).is_none(), "nothing half-made");
@@ -113,7 +112,7 @@ fn a_secondary_signs_below_the_primarys_root() -> Result<()> {
     ensure!(domain(&one) == domain(&two), "one trust domain");
     ensure!(verify(&dir, &one, &["".into()]).is_err(), "openssl is not content with anything");
 
-    // Another root in the primary.
+    // Rotate the root in the primary.
     let before = active(cluster.node("server1")?).context("active root")?;
     let file = dir.join("ca.json");
     fs::write(&file, r#"{"Provider": "consul", "Config": {"PrivateKeyBits": 384, "LeafCertTTL": "72h"}}"#)?;
@@ -141,7 +140,7 @@ fn a_secondary_signs_below_the_primarys_root() -> Result<()> {
     }
     verify(&dir, &two, &both).context("a leaf of before")?;
 
-    // The primary is gone: the secondary goes on, also after a restart.
+    // Without the primary, the secondary keeps signing, even after a restart.
     cluster.node_mut("server1")?.kill();
     verify(&dir, &leaf(&cluster, "client1", "db")?, &both)?;
     cluster.node_mut("server2")?.kill();

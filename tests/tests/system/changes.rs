@@ -4,7 +4,7 @@ use crate::secured::{
     self, MANAGEMENT, PROMETHEUS, ask, column, configure, delete, get, metric, put, refused, run, text,
 };
 use anyhow::{Context, Result, ensure};
-use harness::cluster::{Node, PATIENCE, wait_for};
+use harness::cluster::{Node, WAIT_TIMEOUT, wait_for};
 use serde_json::{Value, json};
 use std::{
     io::{BufRead, BufReader, Write},
@@ -15,7 +15,7 @@ const KEYS: &str = "/v1/changes/kv/app/?ns=team";
 const RULES: &str =
     r#"namespace "team" { key_prefix "app/" { policy = "read" } key "app/secret" { policy = "deny" } }"#;
 
-/// The request that continues after a response.
+/// Builds the path of the change query that follows `response`.
 fn after(path: &str, response: &Value) -> String {
     format!("{path}&index={}&epoch={}", response["Index"], text(&response["Epoch"]))
 }
@@ -23,7 +23,7 @@ fn after(path: &str, response: &Value) -> String {
 /// The data of each server-sent event.
 fn events(node: &Node, path: &str, token: &str) -> Result<impl Iterator<Item = Value> + use<>> {
     let mut stream = TcpStream::connect(node.http())?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
     write!(stream, "GET {path}&watch=sse HTTP/1.0\r\nX-Consul-Token: {token}\r\n\r\n")?;
     let lines = BufReader::new(stream).lines().map_while(Result::ok);
     Ok(lines.filter_map(|line| serde_json::from_str(line.strip_prefix("data: ")?).ok()))

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use harness::cluster::{Cluster, Node, wait_for};
 use rustix::process::Signal;
 
-/// Makes a server a cluster of its own.
+/// Configures a server as a single-server cluster.
 fn bootstrap_alone(node: &mut Node) {
     node.args = ["-bootstrap", "-hcl", "bootstrap_expect = 0"].map(String::from).into();
 }
@@ -45,7 +45,7 @@ fn a_join_between_two_clusters_is_refused_logged_and_counted_on_both_sides() -> 
         wait_for("an ID", || cluster_id(to))?;
         let answer = from.call("PUT", &format!("/v1/agent/join/{}", to.gossip()), "");
         ensure!(answer.status == 500 && answer.body.contains("another cluster"), "{answer:?}");
-        // Each agent shows a count for one interval only, and their intervals differ, so both are watched at once.
+        // Each agent reports a counter for one metrics interval only, and their intervals differ, so poll both together.
         let mut uncounted = vec![from, to];
         wait_for("the refusal in the metrics", || {
             uncounted.retain(|node| {

@@ -1,8 +1,8 @@
-//! Commands that run on, against a real agent: locks exclude each other and are given back, watches call their handlers.
+//! Long-running commands against a real agent: locks are exclusive and get released, and watches run their handlers.
 
 use anyhow::{Context, Result, ensure};
 use harness::{
-    cluster::{Cluster, PATIENCE, wait_for},
+    cluster::{Cluster, WAIT_TIMEOUT, wait_for},
     process::{Child, binary, clean_command},
 };
 use rustix::process::Signal;
@@ -34,17 +34,17 @@ fn lines(path: &Path) -> usize {
 }
 
 #[test]
-fn a_lock_excludes_and_is_given_back() -> Result<()> {
+fn a_lock_is_exclusive_and_is_released() -> Result<()> {
     let cluster = one_server()?;
     let out = cluster.dir().join("order");
-    // Each child writes its begin and its end; nothing may come between the two.
+    // Each child logs its start and end, and these pairs must not interleave.
     let script = "echo begin >> order; sleep 0.3; echo end >> order";
     let mut all = Vec::new();
     for _ in 0..3 {
         all.push(Child::start(&mut command(&cluster, &["lock", "mutex", script])?)?);
     }
     for child in &mut all {
-        let ended = child.wait_end(PATIENCE).context("a lock was never given back")?;
+        let ended = child.wait_end(WAIT_TIMEOUT).context("a lock was never given back")?;
         ensure!(ended.success(), "{ended}");
     }
     ensure!(text(&out) == "begin\nend\n".repeat(3), "children overlapped: {}", text(&out));
@@ -59,14 +59,14 @@ fn a_lock_ends_with_a_signal_and_its_child_with_it() -> Result<()> {
     let started = cluster.dir().join("started");
     let script = "trap 'echo told > told; exit 3' TERM; echo x > started; while :; do sleep 0.1; done";
     let mut holder = Child::start(&mut command(&cluster, &["lock", "-child-exit-code", "held", script])?)?;
-    holder.wait_until(PATIENCE, || started.exists().then_some(())).context("the child never started")?;
-    // Another does not get it in the meantime.
+    holder.wait_until(WAIT_TIMEOUT, || started.exists().then_some(())).context("the child never started")?;
+    // A second contender cannot acquire the held lock.
     let other = command(&cluster, &["lock", "-timeout", "500ms", "held", "echo x > stolen"])?.output()?;
     let err = String::from_utf8_lossy(&other.stderr).into_owned();
     ensure!(other.status.code() == Some(1) && err.contains("timeout during lock acquisition"), "{err}");
     ensure!(!cluster.dir().join("stolen").exists(), "two held it");
     holder.signal(Signal::TERM)?;
-    let ended = holder.wait_end(PATIENCE).context("the holder does not end")?;
+    let ended = holder.wait_end(WAIT_TIMEOUT).context("the holder does not end")?;
     ensure!(ended.code() == Some(2), "{ended}");
     ensure!(text(&cluster.dir().join("told")) == "told\n", "the child was not asked to end");
     let next = command(&cluster, &["lock", "-timeout", "30s", "held", "true"])?.output()?;
@@ -80,17 +80,17 @@ fn a_child_ends_when_its_lock_is_taken_away() -> Result<()> {
     let started = cluster.dir().join("started");
     let script = "echo x > started; while :; do sleep 0.1; done";
     let mut holder = Child::start(&mut command(&cluster, &["lock", "lost", script])?)?;
-    holder.wait_until(PATIENCE, || started.exists().then_some(())).context("the child never started")?;
+    holder.wait_until(WAIT_TIMEOUT, || started.exists().then_some(())).context("the child never started")?;
     let sessions = cluster.nodes[0].get("/v1/session/list").context("no sessions")?;
     let id = sessions[0]["ID"].as_str().context("no session")?.to_owned();
     ensure!(cluster.nodes[0].call("PUT", &format!("/v1/session/destroy/{id}"), "").status == 200);
-    let ended = holder.wait_end(PATIENCE).context("it goes on without the lock")?;
+    let ended = holder.wait_end(WAIT_TIMEOUT).context("it goes on without the lock")?;
     ensure!(ended.success(), "{ended}");
     Ok(())
 }
 
 #[test]
-fn a_semaphore_has_as_many_places_as_it_says() -> Result<()> {
+fn a_semaphore_enforces_its_limit() -> Result<()> {
     let cluster = one_server()?;
     let (begun, go) = (cluster.dir().join("begun"), cluster.dir().join("go"));
     let script = "echo x >> begun; while [ ! -e go ]; do sleep 0.05; done; echo x >> done";
@@ -107,7 +107,7 @@ fn a_semaphore_has_as_many_places_as_it_says() -> Result<()> {
     ensure!(lines(&begun) == 2, "a third got a place");
     std::fs::write(&go, "")?;
     for child in &mut all {
-        ensure!(child.wait_end(PATIENCE).context("a place was never given back")?.success());
+        ensure!(child.wait_end(WAIT_TIMEOUT).context("a place was never given back")?.success());
     }
     ensure!(lines(&cluster.dir().join("done")) == 3, "not all had their turn");
     Ok(())
@@ -119,14 +119,14 @@ fn a_watch_calls_its_child_on_every_change() -> Result<()> {
     let (seen, called) = (cluster.dir().join("seen"), cluster.dir().join("indexes"));
     let script = "cat >> seen; echo $CONSUL_INDEX >> indexes";
     let mut watch = Child::start(&mut command(&cluster, &["watch", "-type", "key", "-key", "w", script])?)?;
-    watch.wait_until(PATIENCE, || text(&seen).contains("null").then_some(())).context("the first call")?;
+    watch.wait_until(WAIT_TIMEOUT, || text(&seen).contains("null").then_some(())).context("the first call")?;
     for (n, value) in [(2, "one"), (3, "two")] {
         ensure!(cluster.nodes[0].call("PUT", "/v1/kv/w", value).status == 200);
-        watch.wait_until(PATIENCE, || (lines(&called) == n).then_some(())).context("a call for a change")?;
+        watch.wait_until(WAIT_TIMEOUT, || (lines(&called) == n).then_some(())).context("a call for a change")?;
     }
     ensure!(text(&seen).lines().last().is_some_and(|l| l.contains(r#""Value":"dHdv""#)), "{}", text(&seen));
     watch.signal(Signal::INT)?;
-    ensure!(watch.wait_end(PATIENCE).context("it does not end")?.success());
+    ensure!(watch.wait_end(WAIT_TIMEOUT).context("it does not end")?.success());
     let indexes: Vec<u64> = text(&called).lines().filter_map(|l| l.parse().ok()).collect();
     ensure!(indexes.len() == 3 && indexes.is_sorted(), "{indexes:?}");
     Ok(())
@@ -138,9 +138,9 @@ fn a_signal_ends_a_watch_and_the_child_that_runs_without_an_error() -> Result<()
     let started = cluster.dir().join("started");
     let script = "echo x > started; while :; do sleep 0.1; done";
     let mut watch = Child::start(&mut command(&cluster, &["watch", "-type", "key", "-key", "w", script])?)?;
-    watch.wait_until(PATIENCE, || started.exists().then_some(())).context("the child never started")?;
+    watch.wait_until(WAIT_TIMEOUT, || started.exists().then_some(())).context("the child never started")?;
     watch.signal(Signal::INT)?;
-    let ended = watch.wait_end(PATIENCE).context("it does not end")?;
+    let ended = watch.wait_end(WAIT_TIMEOUT).context("it does not end")?;
     ensure!(ended.success(), "{ended}");
     Ok(())
 }
@@ -178,7 +178,7 @@ fn exec_runs_where_it_is_permitted() -> Result<()> {
     let file = cluster.dir().join("exec.hcl");
     std::fs::write(&file, "disable_remote_exec = false\n")?;
     cluster.nodes[0].args = vec!["-bootstrap-expect".into(), "1".into()];
-    // The server does not permit it.
+    // Enable remote exec on the clients only.
     for client in &mut cluster.nodes[1..] {
         client.args.extend(["-config-file".to_owned(), file.to_string_lossy().into_owned()]);
     }
@@ -188,23 +188,23 @@ fn exec_runs_where_it_is_permitted() -> Result<()> {
         let out = command(&cluster, &[&["exec", "-wait", "5s"], args].concat())?.output()?;
         Ok((out.status.code(), String::from_utf8_lossy(&out.stdout).into_owned()))
     };
-    let (code, said) = run(&["echo on $((1 + 1)); echo two >&2"])?;
+    let (code, printed) = run(&["echo on $((1 + 1)); echo two >&2"])?;
     for node in ["client1", "client2"] {
         for line in ["on 2", "two"] {
-            ensure!(said.contains(&format!("    {node}: {line}\n")), "{said}");
+            ensure!(printed.contains(&format!("    {node}: {line}\n")), "{printed}");
         }
-        ensure!(said.contains(&format!("==> {node}: finished with exit code 0")), "{said}");
+        ensure!(printed.contains(&format!("==> {node}: finished with exit code 0")), "{printed}");
     }
-    ensure!(code == Some(0) && said.contains("2 / 2 node(s) completed / acknowledged"), "{code:?} {said}");
+    ensure!(code == Some(0) && printed.contains("2 / 2 node(s) completed / acknowledged"), "{code:?} {printed}");
 
-    let (code, said) = run(&["-node", "client2", "-shell=false", "/bin/sh", "-c", "exit 7"])?;
-    ensure!(code == Some(2) && said.contains("==> client2: finished with exit code 7"), "{code:?} {said}");
-    ensure!(!said.contains("client1"), "{said}");
-    let (code, said) = run(&["-node", "client1", "-shell=false", "/no/such/program"])?;
-    ensure!(code == Some(2) && said.contains("cannot start /no/such/program"), "{code:?} {said}");
-    // More than one key holds, in order; lines are cut where a key ends.
-    let (_, said) = run(&["-node", "client1", "seq 1 20000"])?;
-    let digits: String = said.lines().filter_map(|l| l.strip_prefix("    client1: ")).collect();
+    let (code, printed) = run(&["-node", "client2", "-shell=false", "/bin/sh", "-c", "exit 7"])?;
+    ensure!(code == Some(2) && printed.contains("==> client2: finished with exit code 7"), "{code:?} {printed}");
+    ensure!(!printed.contains("client1"), "{printed}");
+    let (code, printed) = run(&["-node", "client1", "-shell=false", "/no/such/program"])?;
+    ensure!(code == Some(2) && printed.contains("cannot start /no/such/program"), "{code:?} {printed}");
+    // Output that spans several keys arrives in order. Lines are split at key boundaries.
+    let (_, printed) = run(&["-node", "client1", "seq 1 20000"])?;
+    let digits: String = printed.lines().filter_map(|l| l.strip_prefix("    client1: ")).collect();
     let expected: String = (1..=20_000).map(|n: u32| n.to_string()).collect();
     ensure!(digits == expected, "{} digits of {}", digits.len(), expected.len());
     ensure!(
@@ -215,7 +215,7 @@ fn exec_runs_where_it_is_permitted() -> Result<()> {
 }
 
 #[test]
-fn bad_arguments_are_told_before_anything_happens() -> Result<()> {
+fn bad_arguments_are_reported_up_front() -> Result<()> {
     for (args, expected) in [
         (&["lock", "x"][..], "Key prefix and child command must be specified"),
         (&["lock", "-n", "0", "x", "y"], "Lock holder limit must be positive"),
@@ -272,7 +272,7 @@ fn namespaces_and_partitions_are_managed_by_commands() -> Result<()> {
     let stored: serde_json::Value = serde_json::from_slice(&out.stdout)?;
     ensure!(stored["Name"] == "written" && stored["Meta"]["owner"] == "me", "{stored}");
 
-    // A file says itself whose entry it holds, whatever flags say.
+    // The tenancy in an entry's file takes precedence over flags.
     let file = cluster.dir().join("entry.hcl");
     std::fs::write(&file, "Kind = \"service-defaults\"\nName = \"web\"\nNamespace = \"written\"\n")?;
     let file = file.to_string_lossy();
@@ -296,7 +296,7 @@ fn namespaces_and_partitions_are_managed_by_commands() -> Result<()> {
 #[test]
 fn k8s_becomes_its_program() -> Result<()> {
     use std::os::unix::fs::symlink;
-    // A link in a directory of its own, because the build directory has the real `praetor-k8s`.
+    // Link the binary into a separate directory, because the build directory has the real `praetor-k8s`.
     let built = binary()?;
     let dir = tempfile::tempdir_in(built.parent().context("no directory")?)?;
     let praetor = dir.path().join("praetor");

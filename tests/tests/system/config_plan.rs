@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 const ROOT: &str = "5b1e0f0c-52a4-4b0e-9a53-0d0c6f1c2a11";
-/// `web` lists its upstreams, and `job` is transparent.
+/// `web` has explicit upstreams, and `job` uses the transparent proxy.
 const SOURCES: [&str; 2] = ["web", "job"];
 const SERVICES: [&str; 3] = ["api", "pay", "shop/cart"];
 const PATHS: [&str; 4] = ["/", "/a", "/a/b", "/b"];
@@ -20,7 +20,7 @@ const REQUESTS: [(&str, &str); 5] =
 
 struct Mesh(Cluster);
 
-/// The namespace and the name.
+/// Splits a service into its namespace and name.
 fn parts(service: &str) -> (&str, &str) {
     service.split_once('/').unwrap_or(("default", service))
 }

@@ -1,9 +1,9 @@
-//! The Go API client's own tests, run against the program.
+//! Runs the Go API client's own tests against the agent.
 //!
-//! `tests/conformance/known_gaps.tsv` lists what does not pass yet (package, test, reason, parted by tabs): the listed tests run
-//! as well, and one that passes is an error, as is one that fails and is not listed. Only those whose reason begins with
-//! `waits forever:` are left out: such a test has no time limit of its own. `PRAETOR_GO_RUN` (a regular expression
-//! of Go's `-run`) runs some tests only. Needs Go and its module registry: without them the test says so and is skipped.
+//! `tests/conformance/known_gaps.tsv` lists the expected failures (package, test and reason, tab-separated). It is an error if a
+//! listed test passes or an unlisted one fails. Tests whose reason starts with `waits forever:` are not run, since they have no
+//! timeout. `PRAETOR_GO_RUN`, a regular expression for Go's `-run`, selects tests. The test reports a skip without Go or its module
+//! proxy.
 
 use anyhow::{Context, Result, bail, ensure};
 use harness::{
@@ -20,16 +20,16 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// The packages, by the name that the list of gaps uses, with what `go test` is told beside the common flags.
+/// The packages, by their name in the gap list, with their extra `go test` arguments.
 const PACKAGES: [(&str, &str, &[&str]); 2] = [
     ("api", "github.com/hashicorp/consul/api", &[]),
     ("watch", "github.com/hashicorp/consul/api/watch", &["-vet=off"]),
 ];
-/// The tests of one package that run at a time: most of a test is the harness's fixed wait of two seconds.
+/// Parallelism within a package. Each test spends most of its time in the Go harness's fixed 2 s wait.
 const PARALLEL: &str = "-parallel=4";
-/// How the reason begins for a test that never ends unless it passes.
+/// The reason prefix for a test that hangs instead of failing.
 const ENDLESS: &str = "waits forever:";
-/// A hung test ends the package with a listing of where it hung.
+/// On this timeout, Go aborts the package and prints the stacks of hung tests.
 const LIMIT: &str = "-timeout=20m";
 
 /// One line of `go test -json`.
@@ -41,12 +41,12 @@ struct Event {
     output: Option<String>,
 }
 
-/// How the tests of a package went.
+/// The results of a package's tests.
 #[derive(Debug, Default)]
 struct Outcome {
     ended: BTreeMap<String, End>,
     output: BTreeMap<String, String>,
-    /// What was printed outside of any test, as when the package does not build.
+    /// Output outside any test, such as build errors.
     loose: String,
 }
 
@@ -54,11 +54,11 @@ struct Outcome {
 enum End {
     Passed,
     Failed,
-    /// By itself: it needs what only another edition has.
+    /// The test skipped itself, because it needs another edition.
     Skipped,
 }
 
-/// They allow 250 ms for two synced writes, which a loaded machine can exceed.
+/// These tests allow 250 ms for two synced writes, which a loaded machine can exceed.
 const TIMED: [&str; 2] = ["TestAPI_LockOneShot", "TestAPI_SemaphoreOneShot"];
 
 #[test]
@@ -66,7 +66,7 @@ fn go_client_suite() -> Result<()> {
     suite(&PACKAGES, std::env::var("PRAETOR_GO_RUN").ok().as_deref(), &TIMED).map(drop)
 }
 
-/// `.config/nextest.toml` runs nothing beside it.
+/// `.config/nextest.toml` makes this test run alone.
 #[test]
 fn go_client_timed_tests() -> Result<()> {
     let ran = suite(&PACKAGES[..1], Some(&format!("^({})$", TIMED.join("|"))), &[])?;
@@ -125,7 +125,7 @@ fn suite(packages: &[(&str, &str, &[&str])], only: Option<&str>, skipped: &[&str
                 }
                 (End::Failed, false) => {
                     let output = outcome.output.get(test).map_or("", String::as_str);
-                    problems.push(format!("{name} {test} fails:\n{}", telling(output)));
+                    problems.push(format!("{name} {test} fails:\n{}", without_agent_logs(output)));
                     "failed"
                 }
                 (End::Passed, false) => "passed",
@@ -162,14 +162,14 @@ fn search_path(scratch: &Path) -> Result<std::ffi::OsString> {
     Ok(std::env::join_paths(all)?)
 }
 
-/// Runs the tests of a package and collects how they ended.
+/// Runs the tests of a package and collects their results.
 fn run(command: &mut Command) -> Result<Outcome> {
     let out = command.stdin(Stdio::null()).stderr(Stdio::inherit()).output().context("go test")?;
     let mut outcome = Outcome::default();
     for line in String::from_utf8_lossy(&out.stdout).lines() {
         match serde_json::from_str(line) {
             Ok(event) => outcome.take(event),
-            // An agent that a test started wrote to the same output.
+            // A non-JSON line comes from an agent that shares the test's stdout.
             Err(_) => outcome.loose += &format!("{line}\n"),
         }
     }
@@ -178,7 +178,7 @@ fn run(command: &mut Command) -> Result<Outcome> {
 
 impl Outcome {
     fn take(&mut self, event: Event) {
-        // Subtests count with the test that they belong to.
+        // Attribute subtests to their top-level test.
         let Some(test) = event.test.as_deref().and_then(|t| t.split('/').next()).map(str::to_owned) else {
             self.loose += event.output.as_deref().unwrap_or("");
             return;
@@ -186,7 +186,7 @@ impl Outcome {
         let whole = event.test.as_deref() == Some(test.as_str());
         match event.action.as_str() {
             "output" => *self.output.entry(test).or_default() += event.output.as_deref().unwrap_or(""),
-            // One that a panic or the time limit cuts off has no end of its own.
+            // Default to failed: a test aborted by a panic or the timeout gets no final event.
             "run" if whole => drop(self.ended.entry(test).or_insert(End::Failed)),
             "pass" if whole => drop(self.ended.insert(test, End::Passed)),
             "fail" if whole => drop(self.ended.insert(test, End::Failed)),
@@ -196,15 +196,15 @@ impl Outcome {
     }
 }
 
-/// What a test itself says, without the log of its agents.
-fn telling(output: &str) -> String {
-    let told = output.lines().filter(|l| {
+/// Extracts a test's own output, without its agents' logs.
+fn without_agent_logs(output: &str) -> String {
+    let own_lines = output.lines().filter(|l| {
         l.starts_with("    ") && !l.contains("[DEBUG]") && !l.contains("[INFO]") && !l.contains("[TRACE]")
     });
-    told.take(30).collect::<Vec<_>>().join("\n")
+    own_lines.take(30).collect::<Vec<_>>().join("\n")
 }
 
-/// The list of gaps: (package, test) and why.
+/// Parses the gap list into reasons by (package, test).
 fn gaps(text: &str) -> Result<BTreeMap<(String, String), String>> {
     let mut gaps = BTreeMap::new();
     for line in text.lines().filter(|l| !l.is_empty() && !l.starts_with('#')) {
@@ -238,7 +238,7 @@ fn events_and_gaps_are_read() -> Result<()> {
     }
     let ends: Vec<End> = outcome.ended.values().copied().collect();
     assert_eq!(ends, [End::Failed, End::Passed, End::Skipped]);
-    assert_eq!(telling(&outcome.output["TestA"]), "    a.go:1: no");
+    assert_eq!(without_agent_logs(&outcome.output["TestA"]), "    a.go:1: no");
 
     assert_eq!(gaps("# why\napi\tTestA\tnot built\n")?.len(), 1);
     assert!(gaps("api\tTestA\n").is_err());

@@ -1,8 +1,8 @@
-//! Sessions, snapshots, watches by events, namespaces and limits, on real servers and a client agent.
+//! Sessions, snapshots, server-sent events, namespaces and limits, on real servers and a client agent.
 
 use anyhow::{Context, Result, ensure};
 use harness::{
-    cluster::{Cluster, Node, PATIENCE, wait_for},
+    cluster::{Cluster, Node, WAIT_TIMEOUT, wait_for},
     process::{binary, clean_command, now},
 };
 use serde_json::Value;
@@ -36,15 +36,15 @@ fn lives(node: &Node, id: &str) -> Option<bool> {
     Some(!node.get(&format!("/v1/session/info/{id}?consistent"))?.as_array()?.is_empty())
 }
 
-/// A session ends at twice its time to live after the last renewal, with the node that it lives on, and not before; and a lock is
-/// then free after its delay.
+/// A session ends at twice its TTL after the last renewal, or when its node fails, and not earlier. Its lock is then free after the
+/// lock-delay.
 #[test]
 fn sessions_end_in_time_and_with_their_node() -> Result<()> {
     let mut cluster = cluster(3, 1)?;
     let begun = now();
     let (kept, left, of_client) = {
         let (server, client) = (&cluster.nodes[0], &cluster.nodes[3]);
-        // Of a client that has just come the gossip check may lag behind.
+        // A client that has just joined may not have its `serfHealth` check yet.
         let of_client = wait_for("a session of the client", || {
             session(client, r#"{"Name":"of the client","LockDelay":"1s"}"#).ok()
         })?;
@@ -67,7 +67,7 @@ fn sessions_end_in_time_and_with_their_node() -> Result<()> {
     })?
     .0;
     ensure!(over > Duration::from_secs(19), "ended after {over:?}");
-    ensure!(begun.elapsed() < PATIENCE && lives(server, &kept) == Some(true), "the renewed one ended");
+    ensure!(begun.elapsed() < WAIT_TIMEOUT && lives(server, &kept) == Some(true), "the renewed one ended");
     ensure!(server.call("GET", "/v1/kv/gone", "").status == 404, "its key is still there");
     let late = server.call("PUT", &format!("/v1/session/renew/{left}"), "");
     ensure!(late.status == 404 && late.body.contains("not found"), "{}", late.body);
@@ -89,10 +89,10 @@ fn praetor(node: &Node, args: &[&str]) -> Result<Command> {
     Ok(command)
 }
 
-/// What a client agent saved, another server restores; all servers have it, whoever waited is told, and a broken file changes
-/// nothing.
+/// A snapshot saved through a client agent is restored through a server. All servers get the state, blocking queries wake, and a
+/// corrupt file changes nothing.
 #[test]
-fn a_snapshot_comes_back_on_every_server() -> Result<()> {
+fn a_snapshot_is_restored_on_every_server() -> Result<()> {
     let cluster = cluster(3, 1)?;
     let (server, client) = (&cluster.nodes[0], &cluster.nodes[3]);
     for n in 0..20 {
@@ -120,8 +120,8 @@ fn a_snapshot_comes_back_on_every_server() -> Result<()> {
     });
     let restored = praetor(&cluster.nodes[1], &["snapshot", "restore", &file])?.output()?;
     ensure!(restored.status.success(), "{}", String::from_utf8_lossy(&restored.stderr));
-    let told = waiting.join().map_err(|_panic| anyhow::anyhow!("the watch panicked"))?;
-    ensure!(told.status == 404, "{}", told.status);
+    let woken = waiting.join().map_err(|_panic| anyhow::anyhow!("the watch panicked"))?;
+    ensure!(woken.status == 404, "{}", woken.status);
     for node in &cluster.nodes[..3] {
         wait_for("the restored state", || {
             let keys = node.get("/v1/kv/?keys&stale")?;
@@ -135,13 +135,13 @@ fn a_snapshot_comes_back_on_every_server() -> Result<()> {
     Ok(())
 }
 
-/// The next event of a stream: its id and data.
+/// Reads the next server-sent event, and returns its numeric ID and data.
 fn event(stream: &mut impl BufRead) -> Result<(u64, String)> {
     let (id, data) = message(stream)?;
     Ok((id.parse()?, data))
 }
 
-/// The next message of a stream, whatever its id is.
+/// Reads the next server-sent event, with its ID as text.
 fn message(stream: &mut impl BufRead) -> Result<(String, String)> {
     let (mut id, mut line) = (String::new(), String::new());
     loop {
@@ -157,7 +157,7 @@ fn message(stream: &mut impl BufRead) -> Result<(String, String)> {
 
 fn follow(node: &Node, path: &str, last: Option<impl std::fmt::Display>) -> Result<BufReader<TcpStream>> {
     let mut stream = TcpStream::connect(node.http())?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
     let last = last.map_or(String::new(), |id| format!("Last-Event-ID: {id}\r\n"));
     write!(stream, "GET {path} HTTP/1.1\r\nHost: x\r\n{last}\r\n")?;
     Ok(BufReader::new(stream))
@@ -183,7 +183,7 @@ fn a_read_is_followed_by_events_and_resumed() -> Result<()> {
     }
     let bad = server.call("GET", "/v1/kv/a?watch=sometimes", "");
     ensure!(bad.status == 400 && bad.body.contains("sometimes"), "{}", bad.body);
-    // What goes is told although it has no index any more.
+    // A deletion produces an event, although the deleted object has no index.
     let made = server.call("POST", "/v1/query", r#"{"Name":"gone","Service":{"Service":"web"}}"#);
     let made: Value = serde_json::from_str(&made.body)?;
     let path = format!("/v1/query/{}", made["ID"].as_str().context("no id")?);
@@ -192,7 +192,7 @@ fn a_read_is_followed_by_events_and_resumed() -> Result<()> {
     ensure!(server.call("DELETE", &path, "").status == 200);
     let (_, nothing) = event(&mut stream)?;
     ensure!(nothing == "null", "{nothing}");
-    // What is executed has no index to wait by.
+    // Executing a prepared query has no index to block on.
     let bad = server.call("GET", "/v1/query/a/execute?watch=sse", "");
     ensure!(bad.status == 400 && bad.body.contains("does not support executing prepared queries"), "{}", bad.body);
     Ok(())
@@ -216,7 +216,7 @@ fn user_events_are_followed_one_by_one() -> Result<()> {
     let second = fire("deploy")?;
     ensure!(message(&mut stream)?.0 == second, "another name was told");
     let third = fire("deploy")?;
-    // Whoever comes back hears what came meanwhile, and nothing twice.
+    // A resumed stream gets the missed events, without duplicates.
     let mut resumed = follow(client, path, Some(&second))?;
     ensure!(message(&mut resumed)?.0 == third);
     Ok(())
@@ -263,7 +263,7 @@ fn namespaces_and_partitions_are_made_used_and_removed() -> Result<()> {
     Ok(())
 }
 
-/// Clients without measure, for a time that is far above an election timeout, on every server at once.
+/// Unthrottled clients flood all servers for much longer than an election timeout.
 #[test]
 fn a_flooded_datacenter_keeps_its_leader() -> Result<()> {
     let _permit = harness::load::exclusive();
@@ -284,10 +284,10 @@ fn a_flooded_datacenter_keeps_its_leader() -> Result<()> {
     let end = now() + FLOOD;
     let (served, refused) = (AtomicU32::new(0), AtomicU32::new(0));
     let is_flooded = || refused.load(Relaxed) > served.load(Relaxed) / 10;
-    // On a busy host the clients may stay below the limits for a while, which is no flood.
-    let goes_on = || now() < end || (!is_flooded() && now() < end + FLOOD * 20);
+    // On a busy host the clients may stay below the limits for a while, so extend the run until they exceed them.
+    let should_continue = || now() < end || (!is_flooded() && now() < end + FLOOD * 20);
     let client = |node: &Node, method: &str| -> Result<()> {
-        while goes_on() {
+        while should_continue() {
             let answer = node.call(method, "/v1/kv/flood", "x");
             match answer.status {
                 200 | 404 => _ = served.fetch_add(1, Relaxed),
@@ -308,8 +308,8 @@ fn a_flooded_datacenter_keeps_its_leader() -> Result<()> {
             .flat_map(|node| ["PUT", "GET", "PUT", "GET"].map(|method| (node, method)))
             .map(|(node, method)| scope.spawn(move || client(node, method)))
             .collect();
-        // What an operator needs most is still there.
-        while goes_on() {
+        // Essential operator endpoints stay available.
+        while should_continue() {
             let seen = cluster.nodes[0].call("GET", "/v1/operator/raft/configuration", "");
             ensure!(seen.status == 200, "{} {}", seen.status, seen.body);
         }
@@ -358,7 +358,7 @@ fn a_prepared_query_fails_over_to_a_partition_only_if_it_exports_the_service() -
     Ok(())
 }
 
-/// `Checks` adds to the default check, which only the node of an agent is sure to have.
+/// `Checks` adds to the default `serfHealth` check, which only an agent's node is sure to have.
 #[test]
 fn a_session_with_checks_depends_on_gossip_where_it_can() -> Result<()> {
     let cluster = cluster(3, 0)?;

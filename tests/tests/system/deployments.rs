@@ -1,4 +1,4 @@
-//! Scripted deployments from `tests/mesh/`, in which many features meet.
+//! Scripted deployments from `tests/mesh/` that combine many features.
 
 use anyhow::{Result, ensure};
 use harness::process::{binary, clean_command};
@@ -19,7 +19,7 @@ pub(crate) fn can_isolate(script: &str) -> bool {
     works
 }
 
-/// The proxy of a test that runs with only one: Envoy for an even `PRAETOR_SIM_FIRST_SEED`, otherwise our own binary. `None` is a skip.
+/// Picks the proxy for a single-proxy test: Envoy for an even `PRAETOR_SIM_FIRST_SEED`, otherwise the built-in one. `None` is a skip.
 pub(crate) fn either_proxy() -> Result<Option<PathBuf>> {
     let seed: u64 = std::env::var("PRAETOR_SIM_FIRST_SEED").map_or(Ok(1), |seed| seed.parse())?;
     // This also installs the Python packages.

@@ -1,4 +1,4 @@
-//! Generated requests and agent files, against Consul's recorded answers. See `tests/differential/README.md`.
+//! Generated requests and agent files, against Consul's recorded responses. See `tests/differential/README.md`.
 
 use crate::deployments::can_isolate;
 use anyhow::{Result, ensure};

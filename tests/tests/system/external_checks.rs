@@ -18,7 +18,8 @@ const RULES: &str =
     r#"node_prefix "" { policy = "write" } namespace_prefix "" { service_prefix "" { policy = "read" } }"#;
 const NODES: usize = 20;
 
-/// An HTTP server on the allowed address. `/redirect` leads to `elsewhere`, `/imitate` fails in the words of a checker, and other paths have `status`.
+/// Starts an HTTP server on the allowed address. `/redirect` redirects to `elsewhere`, `/imitate` fails with text that mimics a
+/// checker's own output, and other paths return `status`.
 fn application(status: Arc<AtomicU16>, elsewhere: SocketAddr) -> Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.2:0")?;
     let address = listener.local_addr()?;
@@ -62,7 +63,7 @@ fn register(
     put(server, "/v1/catalog/register?ns=team", &body)
 }
 
-/// Waits until a service has so many checks, all with this status and this text in their output.
+/// Waits until a service has `count` checks, all with this status and this text in their output.
 fn wait_checks(server: &Node, service: &str, count: usize, status: &str, output: &str) -> Result<()> {
     let matches = |check: &Value| check["Status"] == status && text(&check["Output"]).contains(output);
     let checks = || get(server, &format!("/v1/health/checks/{service}?ns=team")).ok()?.as_array().cloned();

@@ -1,4 +1,4 @@
-//! Servers that are far apart, come back empty, or are lost for good.
+//! Servers with high latency between them, with wiped disks, or permanently lost.
 
 mod relay;
 
@@ -14,7 +14,7 @@ use std::{net::SocketAddr, time::Duration};
 const HEALTH: &str = "/v1/operator/autopilot/health";
 const CONFIGURATION: &str = "/v1/operator/raft/configuration";
 
-/// Three servers with configured node ids, formed.
+/// Forms a cluster of three servers with configured node IDs.
 fn formed(settings: &str) -> Result<Cluster> {
     let mut cluster = Cluster::new(3, 0)?;
     for (node, n) in cluster.nodes.iter_mut().zip(1..) {
@@ -30,7 +30,7 @@ fn put(node: &Node, key: &str) -> Option<()> {
     (node.call("PUT", &format!("/v1/kv/{key}"), "x").body.trim() == "true").then_some(())
 }
 
-/// Names of the servers in the Raft configuration, and which of them vote.
+/// Returns the names of the servers in the Raft configuration, and the number of voters.
 fn members(node: &Node) -> Option<(Vec<String>, usize)> {
     let servers = node.get(CONFIGURATION)?["Servers"].as_array()?.clone();
     let mut names: Vec<String> =
@@ -48,7 +48,7 @@ fn roles(cluster: &Cluster) -> Result<(String, String, String)> {
 }
 
 #[test]
-fn a_server_without_its_disk_is_filled_and_counts_again() -> Result<()> {
+fn a_wiped_server_catches_up_and_votes_again() -> Result<()> {
     let mut cluster = formed("performance { raft_multiplier = 1 }")?;
     let (leader, lost, other) = roles(&cluster)?;
     wait_for("a write", || put(cluster.node(&leader).ok()?, "before"))?;
@@ -57,11 +57,11 @@ fn a_server_without_its_disk_is_filled_and_counts_again() -> Result<()> {
     std::fs::remove_dir_all(node.data_dir())?;
     node.start()?;
     let node = cluster.node(&lost)?;
-    // It reports a leader once it has caught up. Until then, other servers answer its stale reads.
+    // The wiped server reports a leader once it has caught up. Until then, it forwards stale reads.
     let caught_up = || node.get("/v1/status/leader").filter(|leader| leader != "");
     wait_for("the empty server to catch up", caught_up).with_context(|| cluster.logs())?;
     ensure!(node.get("/v1/kv/before?stale").is_some());
-    // What it has counts: it makes the majority when another one is gone, and elects a leader with what was written.
+    // The refilled server counts towards the quorum: when another server dies, a leader with all writes is elected.
     cluster.node_mut(&other)?.kill();
     wait_for("a write with the server that was empty", || put(cluster.node(&leader).ok()?, "after"))
         .with_context(|| cluster.logs())?;
@@ -75,46 +75,46 @@ fn a_server_without_its_disk_is_filled_and_counts_again() -> Result<()> {
 }
 
 #[test]
-fn a_dead_server_is_taken_out_and_may_come_back() -> Result<()> {
+fn a_dead_server_is_removed_and_can_rejoin() -> Result<()> {
     let mut cluster = formed("performance { raft_multiplier = 1 }")?;
     let (leader, dead, _) = roles(&cluster)?;
-    let asked = |cluster: &Cluster| members(cluster.node(&leader).ok()?);
-    // One that is only restarted stays a voter all along.
+    let raft_members = |cluster: &Cluster| members(cluster.node(&leader).ok()?);
+    // A server that merely restarts stays a voter throughout.
     let node = cluster.node_mut(&dead)?;
     node.kill();
     node.start()?;
     cluster.wait_formed(3)?;
-    ensure!(asked(&cluster).is_some_and(|(names, voters)| (names.len(), voters) == (3, 3)));
+    ensure!(raft_members(&cluster).is_some_and(|(names, voters)| (names.len(), voters) == (3, 3)));
 
     cluster.node_mut(&dead)?.kill();
     let unhealthy = || {
-        // 429 says that a server is not healthy.
+        // Status 429 means that a server is unhealthy.
         let answer = cluster.node(&leader).ok()?.call("GET", HEALTH, "");
         let health: Value = serde_json::from_str(&answer.body).ok()?;
         (answer.status == 429 && health["Healthy"] == false && health["FailureTolerance"] == 0).then_some(())
     };
     wait_for("autopilot to say so", unhealthy).with_context(|| cluster.logs())?;
-    let gone = || asked(&cluster).filter(|(names, voters)| !names.contains(&dead) && *voters == 2);
+    let gone = || raft_members(&cluster).filter(|(names, voters)| !names.contains(&dead) && *voters == 2);
     let (_, took) = wait_for("the dead server to be taken out", gone).with_context(|| cluster.logs())?;
     ensure!(took > Duration::from_secs(15), "a server that only restarts would be taken out, too: {took:?}");
     wait_for("a write", || put(cluster.node(&leader).ok()?, "without"))?;
 
     cluster.node_mut(&dead)?.start()?;
-    let back = || asked(&cluster).filter(|(names, voters)| names.contains(&dead) && *voters == 3);
+    let back = || raft_members(&cluster).filter(|(names, voters)| names.contains(&dead) && *voters == 3);
     wait_for("its vote to come back", back).with_context(|| cluster.logs())?;
     wait_for("the data", || cluster.node(&dead).ok()?.get("/v1/kv/without?stale"))?;
     ensure!(cluster.panics().is_empty(), "{:?}", cluster.panics());
     Ok(())
 }
 
-/// Consul's documents promise service up to round trips of 50 ms, and of 100 ms for one in a hundred.
+/// Consul's documentation supports round-trip times of up to 50 ms, with a p99 of 100 ms.
 #[test]
 fn servers_a_round_trip_of_100_ms_apart_answer_everything() -> Result<()> {
     let mut cluster = Cluster::new(3, 0)?;
     let mut relays = Vec::new();
     for node in &mut cluster.nodes {
         let [a, b, c, d] = node.ip.octets();
-        // Others reach the server by this address alone, and each way takes half a round trip.
+        // Peers reach the server only through this relay address, which delays each direction by half the round-trip time.
         let far = |real: SocketAddr| SocketAddr::from(([a, b, c, d + 10], real.port()));
         relays.push(Relay::start(far(node.rpc()), node.rpc(), Duration::from_millis(50))?);
         relays.push(Relay::start(far(node.gossip()), node.gossip(), Duration::from_millis(50))?);

@@ -1,13 +1,13 @@
-//! Three datacenters that reach each other through mesh gateways alone, and what an operator does with them: form, read and write across,
-//! lose a gateway, cut a datacenter off, rotate certificates and keys, restart the primary.
+//! Three datacenters federated only through mesh gateways: forming, remote reads and writes, gateway loss, a partition, certificate
+//! and key rotation, and a restart of the primary.
 //!
-//! Where the machine gives network namespaces, all three use the same private addresses and a router lets only the
-//! ports of gateways through. Elsewhere a smaller form runs on loopback and says so.
+//! With network namespaces, all three use the same private addresses, and a router forwards only the gateway ports. Otherwise the
+//! test reports that it runs a reduced version on loopback.
 #![allow(clippy::print_stdout, reason = "a test says what it measured")]
 
 use anyhow::{Context, Result, bail, ensure};
 use harness::{
-    cluster::{ask_dns, wait_for},
+    cluster::{query_dns, wait_for},
     federation::{GATEWAY_PORT, Process, World},
     process::{Child, now},
 };
@@ -22,7 +22,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Set, it asks for the smaller form also where there are namespaces.
+/// Set this variable to run the reduced version even where namespaces are available.
 const NO_NAMESPACES: &str = "PRAETOR_NO_NAMESPACES";
 /// How long a datacenter is cut off.
 const CUT: Duration = Duration::from_secs(60);
@@ -34,23 +34,23 @@ fn alive(server: &Process) -> Option<usize> {
     Some(members.as_array()?.iter().filter(|m| m["Status"] == 1).count())
 }
 
-/// Every server sees every server, and every client reads from every datacenter.
+/// Waits until every server sees all servers, and every client can read from every datacenter.
 fn formed(world: &World) -> Result<Duration> {
     let begun = now();
     for server in SERVERS {
         let all = || (alive(world.of(server).ok()?)? == SERVERS.len()).then_some(());
-        world.told(wait_for(&format!("all servers in the WAN pool of {server}"), all))?;
+        world.with_logs(wait_for(&format!("all servers in the WAN pool of {server}"), all))?;
     }
     for client in CLIENTS {
         for dc in ["dc1", "dc2", "dc3"] {
             let read = || world.of(client).ok()?.get(&format!("/v1/catalog/nodes?dc={dc}"));
-            world.told(wait_for(&format!("nodes of {dc} for {client}"), read))?;
+            world.with_logs(wait_for(&format!("nodes of {dc} for {client}"), read))?;
         }
     }
     Ok(begun.elapsed())
 }
 
-/// Answers of one connection that asks the same again and again.
+/// The results of repeating one request on one connection.
 #[derive(Debug, Default)]
 struct Load {
     times: Vec<Duration>,
@@ -68,7 +68,7 @@ impl Load {
     }
 }
 
-/// Asks `agent` for `path` until `stop`; every answer but 200 with `want` is noted.
+/// Requests `path` from `agent` until `stop`. Records every response other than a 200 with `want`.
 fn load(agent: &Process, path: &str, want: &str, stop: &AtomicBool) -> Result<Load> {
     let addr = agent.http();
     agent.space.within(|| {
@@ -120,7 +120,7 @@ fn one(open: &mut Option<BufReader<TcpStream>>, addr: SocketAddr, path: &str) ->
     Ok((status, String::from_utf8_lossy(&body).into_owned()))
 }
 
-/// Runs `work` while `agent` is asked for `path`.
+/// Runs `work` while continuously requesting `path` from `agent`.
 fn under_load<T>(
     world: &mut World,
     agent: &str,
@@ -129,20 +129,20 @@ fn under_load<T>(
     work: impl FnOnce(&mut World) -> Result<T>,
 ) -> Result<(T, Load)> {
     let stop = AtomicBool::new(false);
-    // What the load needs of the agent does not change with the world.
-    let asked = world.of(agent)?.twin();
+    // Give the load its own handle to the agent, so that `work` can mutate `world`.
+    let handle = world.of(agent)?.detached_handle();
     thread::scope(|scope| {
-        let asking = scope.spawn(|| load(&asked, path, want, &stop));
+        let load_thread = scope.spawn(|| load(&handle, path, want, &stop));
         let done = work(world);
         stop.store(true, Ordering::Release);
-        let load = asking.join().map_err(|_panic| anyhow::anyhow!("the load panicked"))??;
+        let load = load_thread.join().map_err(|_panic| anyhow::anyhow!("the load panicked"))??;
         Ok((done?, load))
     })
 }
 
-fn no_way_in(world: &World) -> Result<()> {
+fn servers_are_unreachable_directly(world: &World) -> Result<()> {
     let Some(net) = &world.net else { return Ok(()) };
-    // From dc2 to the card of dc1, where the server port would be if it were anywhere outside.
+    // Connect from dc2 to dc1's WAN interface, where an exposed server port would be.
     let reach = |ip: String, port: u16| {
         let addr: SocketAddr = format!("{ip}:{port}").parse()?;
         net.space(2).within(|| Ok(TcpStream::connect_timeout(&addr, Duration::from_secs(2)).is_ok()))
@@ -151,7 +151,7 @@ fn no_way_in(world: &World) -> Result<()> {
     for port in [8300, 8301, 8302, 8500, 8501, 8502, 8600] {
         ensure!(!reach(net.wan(1), port)?, "port {port} of dc1 is reached from dc2");
     }
-    // Its servers have the same private addresses as ours: what answers there is our own server.
+    // dc1's servers have the same private addresses as dc2's, so dialing them directly would reach a local server.
     let members = world.of("dc1-s1")?.get("/v1/agent/members?wan=1").context("members")?;
     let at = |name: &str| {
         let list = members.as_array()?;
@@ -171,10 +171,10 @@ fn shared(world: &World) -> Result<()> {
             let rows = world.of(agent).ok()?.get("/v1/health/service/web?dc=dc2&passing")?;
             (rows.as_array()?.len() == 1).then_some(())
         };
-        world.told(wait_for(&format!("web of dc2 in {agent}"), seen))?;
+        world.with_logs(wait_for(&format!("web of dc2 in {agent}"), seen))?;
         let process = world.of(agent)?;
         let dns: SocketAddr = (process.ip, 8600).into();
-        let records = process.space.within(|| ask_dns(dns, "web.service.dc2.consul"))?;
+        let records = process.space.within(|| query_dns(dns, "web.service.dc2.consul"))?;
         ensure!(records.iter().any(|r| r.contains("10.9.9.9")), "{agent}: {records:?}");
     }
     // A key of another datacenter is written and read there.
@@ -186,7 +186,7 @@ fn shared(world: &World) -> Result<()> {
     let (server, own) = (world.of("dc1-s1")?, "?dc=dc2&ns=sessions");
     server.put("/v1/namespace", r#"{"Name": "sessions"}"#)?;
     world
-        .told(wait_for("the namespace in dc2", || world.of("dc2-s1").ok()?.get("/v1/namespace/sessions")))?;
+        .with_logs(wait_for("the namespace in dc2", || world.of("dc2-s1").ok()?.get("/v1/namespace/sessions")))?;
     let node = r#"{"Node": "external", "Address": "10.9.9.8", "Check": {"Name": "c", "Status": "passing"}}"#;
     world.of("dc2-s1")?.put("/v1/catalog/register", node)?;
     server.put(&format!("/v1/session/create{own}"), r#"{"Node": "external", "Checks": ["c"]}"#)?;
@@ -194,13 +194,13 @@ fn shared(world: &World) -> Result<()> {
     ensure!(sessions[0]["NodeChecks"] == Value::from(["c"]), "{sessions}");
     world.of("dc2-s1")?.put("/v1/catalog/deregister", r#"{"Node": "external"}"#)?;
     failing_rename(server, own)?;
-    // Configuration written in a secondary is everywhere.
+    // A config entry written in a secondary reaches every datacenter.
     world
         .of("dc3-c1")?
         .put("/v1/config", r#"{"Kind": "service-defaults", "Name": "web", "Protocol": "http"}"#)?;
     for agent in CLIENTS {
         let seen = || world.of(agent).ok()?.get("/v1/config/service-defaults/web");
-        world.told(wait_for(&format!("the entry in {agent}"), seen))?;
+        world.with_logs(wait_for(&format!("the entry in {agent}"), seen))?;
     }
     let change = r#"{"Entries": [{"Kind": "service-defaults", "Name": "web"}]}"#;
     let plan = world.of("dc3-c1")?.call("POST", "/v1/config-plan?changes-only", change);
@@ -209,7 +209,7 @@ fn shared(world: &World) -> Result<()> {
         serde_json::from_str::<Value>(&plan.body)?["Changes"][0]["ModifyIndex"] == stored["ModifyIndex"],
         "{plan:?}"
     );
-    // Whoever operates it can see the ways.
+    // `operator federation` shows the routes to the other datacenters.
     let shown = world.of("dc2-s1")?.cli(&["operator", "federation"])?;
     for part in ["through mesh gateways", "dc1", "dc3", "local", "remote", "config-entries", "healthy"] {
         ensure!(shown.contains(part), "{part} is missing:\n{shown}");
@@ -217,7 +217,8 @@ fn shared(world: &World) -> Result<()> {
     Ok(())
 }
 
-/// A renamed node loses its services, so a transaction that fails anyway also reports a check of one of them.
+/// Renaming a node drops its services, so a transaction that fails for another reason also reports an error for a check of such a
+/// service.
 fn failing_rename(agent: &Process, query: &str) -> Result<()> {
     let id = "b0000000-0000-4000-8000-000000000001";
     let node = json!({ "Datacenter": "dc2", "Node": "old", "ID": id, "Address": "10.9.9.7", "Service": { "Service": "moved" } });
@@ -233,7 +234,7 @@ fn failing_rename(agent: &Process, query: &str) -> Result<()> {
     Ok(())
 }
 
-/// A leaf of the mesh from the agent `client`, as files beside it; the directory.
+/// Fetches a mesh leaf certificate from the agent `client`, writes it to files, and returns their directory.
 fn leaf(world: &World, client: &str, service: &str) -> Result<PathBuf> {
     let agent = world.of(client)?;
     let leaf = agent.get(&format!("/v1/agent/connect/ca/leaf/{service}")).context("leaf")?;
@@ -249,7 +250,7 @@ fn leaf(world: &World, client: &str, service: &str) -> Result<PathBuf> {
     Ok(agent.dir().to_owned())
 }
 
-/// A service of dc2 is reached from dc1 and dc3 through the gateways, both sides showing leaves of their own datacenter's authority.
+/// dc1 and dc3 reach a service of dc2 through the gateways. Each side presents a leaf from its own datacenter's CA.
 fn service(world: &mut World) -> Result<()> {
     if Command::new("openssl").arg("version").output().is_err() {
         harness::tools::skipped(
@@ -292,17 +293,17 @@ fn service(world: &mut World) -> Result<()> {
                 .stdin(Stdio::piped())
                 .stdout(Stdio::piped())
                 .stderr(Stdio::piped());
-            let mut asking = ask.spawn().ok()?;
-            asking.stdin.take()?.write_all(b"GET / HTTP/1.0\r\n\r\n").ok()?;
-            let out = asking.wait_with_output().ok()?;
+            let mut load_thread = ask.spawn().ok()?;
+            load_thread.stdin.take()?.write_all(b"GET / HTTP/1.0\r\n\r\n").ok()?;
+            let out = load_thread.wait_with_output().ok()?;
             String::from_utf8_lossy(&out.stdout).starts_with("HTTP/1.0 200").then_some(())
         };
-        world.told(wait_for(&format!("db of dc2 to answer {name} through the gateways"), answered))?;
+        world.with_logs(wait_for(&format!("db of dc2 to answer {name} through the gateways"), answered))?;
     }
     Ok(())
 }
 
-/// Each gateway on the way dies under load and comes back; nobody who reads notices.
+/// Kills and restarts each gateway on the path under load. No read may fail.
 fn gateways_die(world: &mut World) -> Result<()> {
     for gateway in ["dc2-gw1", "dc1-gw1", "dc1-gw2"] {
         let ((), load) = under_load(world, "dc2-c1", "/v1/kv/key?raw&dc=dc1", "value", |world| {
@@ -311,7 +312,7 @@ fn gateways_die(world: &mut World) -> Result<()> {
                 let view = world.of("dc2-s1").ok()?.get("/v1/operator/federation")?;
                 view["Datacenters"].as_array()?.iter().all(|d| d["Reachable"] == true).then_some(())
             };
-            // Long enough for probes, gossip and replication to need another way.
+            // Stay down long enough that probes, gossip and replication must use another route.
             for _ in 0..30 {
                 wait_for("all datacenters reachable", gone)?;
                 thread::sleep(Duration::from_millis(100));
@@ -322,7 +323,7 @@ fn gateways_die(world: &mut World) -> Result<()> {
             let before = serves(world);
             world.of_mut(gateway)?.start()?;
             wait_for(&format!("{gateway} to serve again"), || (serves(world) > before).then_some(()))?;
-            // All datacenters know that it is back before the next one dies.
+            // Wait until all datacenters see the gateway again before killing the next.
             for server in SERVERS {
                 let healthy = || {
                     let known = world.of(server).ok()?.get("/v1/internal/federation-states/mesh-gateways")?;
@@ -332,7 +333,7 @@ fn gateways_die(world: &mut World) -> Result<()> {
                     let count = |dc: &str| Some(known[dc].as_array()?.iter().filter(|g| passing(g)).count());
                     (count("dc1")? == 2 && count("dc2")? == 1).then_some(())
                 };
-                world.told(wait_for(&format!("all gateways to be healthy for {server}"), healthy))?;
+                world.with_logs(wait_for(&format!("all gateways to be healthy for {server}"), healthy))?;
             }
             Ok(())
         })?;
@@ -355,10 +356,10 @@ fn gateways_die(world: &mut World) -> Result<()> {
         let local = dc1["Gateways"].as_array()?.iter().find(|g| g["Tier"] == "local")?.clone();
         (local["Servers"].as_u64()? > 0).then_some(())
     };
-    world.told(wait_for("dc2 to use its own gateway again", back)).map(drop)
+    world.with_logs(wait_for("dc2 to use its own gateway again", back)).map(drop)
 }
 
-/// dc3 is cut off: the others do not suffer and are told at once, dc3 works on by itself, and all is well afterwards.
+/// Partitions dc3. The others are unaffected and their requests to dc3 fail fast, dc3 keeps working locally, and all recover.
 fn cut_off(world: &mut World) -> Result<()> {
     let cut = |world: &mut World, cut: bool| -> Result<()> {
         match &world.net {
@@ -385,7 +386,7 @@ fn cut_off(world: &mut World) -> Result<()> {
         let (answer, took) = wait_for("a refusal at once", refused)?;
         ensure!(answer.body.contains("Remote DC has no server currently reachable"), "{answer:?}");
         println!("dc3 cut off: refused at once after {took:?}");
-        // What all share waits until the primary is back, and says so; all else goes on in dc3.
+        // Writes of global data fail with an explanation until the primary is reachable. Everything else keeps working in dc3.
         if world.net.is_some() {
             let three = world.of("dc3-c1")?;
             three.put("/v1/kv/alone", "mine")?;
@@ -414,27 +415,27 @@ fn cut_off(world: &mut World) -> Result<()> {
     );
     ensure!(before.bad.is_empty() && during.bad.is_empty(), "local reads failed: {:?}", during.bad);
     let healed = || world.of("dc1-c1").ok()?.get("/v1/catalog/nodes?dc=dc3");
-    let (_, took) = world.told(wait_for("dc3 to answer again", healed))?;
+    let (_, took) = world.with_logs(wait_for("dc3 to answer again", healed))?;
     let entry = || world.of("dc3-c1").ok()?.get("/v1/config/service-defaults/meanwhile");
-    world.told(wait_for("what dc3 missed", entry))?;
+    world.with_logs(wait_for("what dc3 missed", entry))?;
     println!("healed: dc3 answers after {took:?}; all servers alive again after {:?}", formed(world)?);
     Ok(())
 }
 
-/// A read over a long line costs one round trip.
-fn long_line(world: &mut World) -> Result<()> {
+/// A read over a high-latency link costs one round trip.
+fn high_latency_link(world: &mut World) -> Result<()> {
     const READS: u64 = 300;
     let Some(line) = &world.line else { return Ok(()) };
     world.of("dc2-c1")?.put("/v1/kv/line", "here")?;
     let leader = world.of("dc1-s1")?;
     let found = || leader.call("GET", "/v1/kv/line?raw&stale&dc=dc2", "").body == "here";
-    world.told(wait_for("the key over the long line", || found().then_some(())))?;
+    world.with_logs(wait_for("the key over the long line", || found().then_some(())))?;
     line.delay(Duration::from_millis(5));
     let before = line.round_trips();
     ensure!((0..READS).all(|_| found()), "no answer over the long line");
     let round_trips = line.round_trips() - before;
     line.delay(Duration::ZERO);
-    // Gossip and pings add some; a second round trip for each read would double them.
+    // Gossip and pings add a few round trips. A second round trip per read would double the count.
     ensure!((READS..2 * READS).contains(&round_trips), "{READS} reads took {round_trips} round trips");
     Ok(())
 }
@@ -454,7 +455,7 @@ fn rotate(world: &mut World) -> Result<()> {
             server.put("/v1/agent/reload", "")?;
             ensure!(server.log().len() >= before, "the log of {name} shrank");
         }
-        // New connections show the new certificates.
+        // New connections present the new certificates.
         world.of_mut("dc2-gw1")?.kill();
         world.of_mut("dc2-gw1")?.start()?;
         for server in ["dc1-s1", "dc1-s2", "dc1-s3", "dc3-s1"] {
@@ -470,7 +471,7 @@ fn rotate(world: &mut World) -> Result<()> {
             }
         }
         for server in servers {
-            // The WAN pool is one for all: the first to remove it does so everywhere.
+            // The WAN pool is shared, so the first removal of the key applies to all datacenters.
             let _already = world.of(server)?.cli(&["keyring", "-remove", harness::GOSSIP_KEY]);
         }
         for server in servers {
@@ -490,7 +491,7 @@ fn rotate(world: &mut World) -> Result<()> {
     Ok(())
 }
 
-/// All servers of the primary die at once and come back: nobody there is told where the others are.
+/// All servers of the primary are killed and restarted, with no configured addresses of the other datacenters.
 fn primary_restarts(world: &mut World) -> Result<()> {
     for server in ["dc1-s1", "dc1-s2", "dc1-s3"] {
         world.of_mut(server)?.kill();
@@ -507,8 +508,8 @@ fn primary_restarts(world: &mut World) -> Result<()> {
     Ok(())
 }
 
-/// What goes wrong when it is set up wrongly is said where somebody looks, with the addresses that were tried.
-fn mistakes(world: &mut World) -> Result<()> {
+/// Misconfigurations produce visible errors that include the addresses tried.
+fn misconfigurations(world: &mut World) -> Result<()> {
     let gateways = "primary_gateways = [\"127.0.0.1:1\"]";
     let wrong_primary = ["-hcl".to_owned(), "primary_datacenter = \"dc9\"".to_owned(), "-hcl".to_owned(), {
         let own = world.of("dc3-gw1")?;
@@ -518,19 +519,19 @@ fn mistakes(world: &mut World) -> Result<()> {
     let lost = world.of_mut("dc3-lost")?;
     lost.alone(4);
     lost.start()?;
-    let said = || {
+    let logged = || {
         let log = world.of("dc3-lost").ok()?.log();
         let line = log.lines().find(|l| l.contains("Failed to join *.dc9"))?.to_owned();
         let all = line.contains("has no route for that server name")
             && line.contains("127.0.0.1:1 (configured): connection refused");
         all.then_some(())
     };
-    world.told(wait_for("why the wrong primary is not found", said))?;
+    world.with_logs(wait_for("why the wrong primary is not found", logged))?;
     let shown = world.of("dc3-lost")?.cli(&["operator", "federation"])?;
     ensure!(shown.contains("dc9") && shown.contains("connection refused"), "{shown}");
     world.of_mut("dc3-lost")?.kill();
 
-    // A certificate that is not a server's: the server that is asked says whose it is and what it should be.
+    // Given a non-server certificate, the receiving server reports the actual and the expected identity.
     let dc1 = format!("{}:{GATEWAY_PORT}", world.of("dc1-gw1")?.ip);
     let way = if world.net.is_some() {
         world.net.as_ref().map(|n| format!("{}:{GATEWAY_PORT}", n.wan(1)))
@@ -543,15 +544,15 @@ fn mistakes(world: &mut World) -> Result<()> {
     let client = world.of_mut("dc3-client")?;
     client.alone(4);
     client.start()?;
-    let said = || {
+    let logged = || {
         let logs = ["dc1-s1", "dc1-s2", "dc1-s3"].map(|s| world.of(s).map(Process::log).unwrap_or_default());
         let want = "its certificate is for client.dc4.consul, localhost, not for server.<datacenter>.consul";
         logs.iter().any(|log| log.contains(want)).then_some(())
     };
-    world.told(wait_for("why a certificate of a client is refused", said))?;
+    world.with_logs(wait_for("why a certificate of a client is refused", logged))?;
     world.of_mut("dc3-client")?.kill();
 
-    // Settings that cannot work end the agent with a word on what to set.
+    // Invalid settings make the agent exit with a hint about what to set.
     for (more, want) in [
         ("connect { enabled = false }", "requires 'connect.enabled=true'"),
         (
@@ -577,23 +578,23 @@ fn mistakes(world: &mut World) -> Result<()> {
     Ok(())
 }
 
-/// A part of the walk and its name.
+/// A named step of the test.
 type Step<'a> = (&'a str, &'a dyn Fn(&mut World) -> Result<()>);
 
 #[test]
-fn datacenters_meet_through_gateways_alone() -> Result<()> {
+fn datacenters_federate_through_gateways_only() -> Result<()> {
     let mut world = World::new(std::env::var_os(NO_NAMESPACES).is_none())?;
     let begun = now();
     world.start()?;
     formed(&world)?;
     println!("formed {:?} after the start", begun.elapsed());
     let steps: [Step<'_>; 9] = [
-        ("no way in but through gateways", &|w| no_way_in(w)),
+        ("no way in but through gateways", &|w| servers_are_unreachable_directly(w)),
         ("what is shared", &|w| shared(w)),
         ("a service of another datacenter", &service),
         ("gateways die", &gateways_die),
-        ("a long line", &long_line),
-        ("mistakes", &mistakes),
+        ("a long line", &high_latency_link),
+        ("mistakes", &misconfigurations),
         ("rotation", &rotate),
         ("a datacenter is cut off", &cut_off),
         ("the primary restarts", &primary_restarts),
@@ -601,7 +602,7 @@ fn datacenters_meet_through_gateways_alone() -> Result<()> {
     for (name, step) in steps {
         let begun = now();
         if let Err(error) = step(&mut world) {
-            return world.told(Err(error.context(name.to_owned())));
+            return world.with_logs(Err(error.context(name.to_owned())));
         }
         println!("{name}: done in {:?}", begun.elapsed());
     }

@@ -1,8 +1,8 @@
-//! Files as people and their editors save them, and configurations that other versions took.
+//! Files in the encodings that editors produce, and configurations that other versions accepted.
 
 use anyhow::{Context, Result, ensure};
 use harness::{
-    cluster::{ask_dns, wait_for},
+    cluster::{query_dns, wait_for},
     process::{Child, binary, call, clean_command, free_ports},
 };
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
@@ -18,7 +18,7 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// How an editor saves a text.
+/// Encodes a text as some editor would save it.
 type Saved = fn(&str) -> Vec<u8>;
 
 fn marked(text: &str) -> Vec<u8> {
@@ -41,7 +41,7 @@ fn cr(text: &str) -> Vec<u8> {
     text.replace('\n', "\r").into_bytes()
 }
 
-/// Windows-1252, as far as these texts go.
+/// Encodes as Windows-1252, for the characters that these tests use.
 fn old(text: &str) -> Vec<u8> {
     text.chars().filter_map(|c| u8::try_from(u32::from(c)).ok()).collect()
 }
@@ -58,7 +58,7 @@ struct Agent {
 }
 
 impl Agent {
-    /// Starts it with the files that `write` puts into its configuration directory.
+    /// Starts the agent with the files that `write` puts into its configuration directory.
     fn start(write: impl FnOnce(&Path) -> Result<()>) -> Result<Self> {
         let (dir, binary, p) = (tempfile::tempdir()?, binary()?, free_ports(4)?);
         let conf = dir.path().join("conf");
@@ -103,7 +103,7 @@ impl Agent {
 }
 
 #[test]
-fn a_file_says_the_same_however_it_was_saved() -> Result<()> {
+fn a_file_parses_the_same_in_every_supported_encoding() -> Result<()> {
     let agent = Agent::start(|conf| {
         for (name, save) in WAYS {
             let hcl = format!(
@@ -130,7 +130,7 @@ fn a_file_says_the_same_however_it_was_saved() -> Result<()> {
         agent.works(&["config", "write", &agent.file("entry.hcl", &save(&entry))?])?;
         let read = agent.works(&["config", "read", "-kind=service-defaults", &format!("-name={name}")])?;
         ensure!(serde_json::from_slice::<Value>(&read)?["Meta"]["place"] == "Zürich");
-        // As an export has it, and as the HTTP API has it.
+        // Both the `kv export` format and the HTTP API's format are accepted.
         let pairs = format!(
             "[{{\"key\":\"Zürich/{name}\",\"flags\":3,\n\"value\":\"eA==\"}},{{\"Key\":\"{name}\",\"Flags\":0,\"Value\":null}}]\n"
         );
@@ -169,14 +169,14 @@ fn a_file_in_an_older_encoding_is_refused_whole() -> Result<()> {
         &["kv", "import", &import],
     ] {
         let out = agent.run(args)?;
-        let said = String::from_utf8_lossy(&out.stderr);
+        let stderr = String::from_utf8_lossy(&out.stderr);
         let file = args.last().copied().unwrap_or_default().trim_start_matches('@');
         ensure!(out.status.code() == Some(1), "{args:?}: taken");
         for part in [file, "line 3, column ", "Windows-1252", "save it as UTF-8"] {
-            ensure!(said.contains(part), "{args:?}: no {part:?} in {said}");
+            ensure!(stderr.contains(part), "{args:?}: no {part:?} in {stderr}");
         }
     }
-    // One bad value among good ones is as bad.
+    // One invalid value fails the import, even among valid ones.
     let bad = agent.file("bad.json", br#"[{"key":"good","value":"eA=="},{"key":"bad","value":"?"}]"#)?;
     ensure!(agent.run(["kv", "import", &format!("@{bad}")])?.status.code() == Some(1));
     ensure!(agent.get("/v1/config/service-defaults").context("entries")? == Value::Array(Vec::new()));
@@ -202,16 +202,16 @@ fn values_are_stored_byte_for_byte() -> Result<()> {
     ensure!(agent.run(typed)?.status.success() && stored()? == value);
     let elsewhere = [OsStr::new("kv"), OsStr::new("get"), OsStr::from_bytes(b"Caf\xe9")];
     let out = agent.run(elsewhere)?;
-    let said = String::from_utf8_lossy(&out.stderr);
-    ensure!(out.status.code() == Some(1) && said.contains("Argument 3 of the command line"), "{said}");
+    let stderr = String::from_utf8_lossy(&out.stderr);
+    ensure!(out.status.code() == Some(1) && stderr.contains("Argument 3 of the command line"), "{stderr}");
     Ok(())
 }
 
-/// A process in a network of its own, where only loopback addresses exist.
-pub(crate) struct Alone(Child, File);
+/// A process in its own network namespace, which has only loopback addresses.
+pub(crate) struct IsolatedProcess(Child, File);
 
-impl Alone {
-    /// Runs `binary` there; `None` where this machine does not allow such networks.
+impl IsolatedProcess {
+    /// Runs `binary` in a new network namespace. Returns `None` if namespaces are unavailable.
     pub(crate) fn start(binary: &Path, args: &[&str], setup: &str) -> Result<Option<Self>> {
         let allowed = Command::new("unshare").args(["-n", "true"]).output();
         if !allowed.is_ok_and(|out| out.status.success()) {
@@ -233,7 +233,7 @@ impl Alone {
         Ok(Some(Self(process.into(), space)))
     }
 
-    /// Does something in that network.
+    /// Runs `work` in the process's network namespace.
     pub(crate) fn within<T: Send>(&self, work: impl FnOnce() -> Option<T> + Send) -> Option<T> {
         let work = || {
             move_into_link_name_space(self.1.as_fd(), Some(LinkNameSpaceType::Network)).ok()?;
@@ -262,14 +262,14 @@ fn wildcard_addresses_are_those_of_both_families() -> Result<()> {
             &data,
         ];
         let address = "ip -6 addr add fd00::1/128 dev lo nodad";
-        let Some(agent) = Alone::start(&binary, &args, address)? else { return Ok(()) };
+        let Some(agent) = IsolatedProcess::start(&binary, &args, address)? else { return Ok(()) };
         for host in ["127.0.0.1", "::1"] {
             let at = |port: u16| Ok::<_, anyhow::Error>(SocketAddr::new(host.parse()?, port));
             let (http, dns) = (at(8500)?, at(8600)?);
             let led = || (call(http, "GET", "/v1/catalog/nodes", "", "").body.len() > 4).then_some(());
             wait_for("HTTP", || agent.within(led)).with_context(|| format!("-client {client}: {http}"))?;
-            let asked = || agent.within(|| ask_dns(dns, "consul.service.consul").ok());
-            wait_for("DNS", asked).with_context(|| format!("-client {client}: {dns}"))?;
+            let lookup = || agent.within(|| query_dns(dns, "consul.service.consul").ok());
+            wait_for("DNS", lookup).with_context(|| format!("-client {client}: {dns}"))?;
         }
         for host in ["127.0.0.1", "fd00::1"] {
             for port in [8300, 8301, 8302] {

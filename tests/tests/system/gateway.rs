@@ -1,11 +1,10 @@
-//! The built-in gateway as a process beside an agent: registers, follows the catalog, passes TLS through, outlives the agent,
-//! drains; and says what to do when it is given something wrong.
+//! The built-in gateway process: registration, catalog updates, TLS passthrough, surviving its agent, draining and error messages.
 #![allow(clippy::print_stdout, reason = "a test says what it measured")]
 
 use anyhow::{Context, Result, ensure};
 use harness::{
     cluster::wait_for,
-    process::{Answer, Child, binary, call, clean_command, free_ports, now},
+    process::{HttpResponse, Child, binary, call, clean_command, free_ports, now},
     tools::has_ipv6,
 };
 use rustix::process::Signal;
@@ -27,13 +26,13 @@ use std::{
 };
 use tempfile::TempDir;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn local(port: u16) -> SocketAddr {
     ([127, 0, 0, 1], port).into()
 }
 
-/// An agent for development, with its ports.
+/// A dev-mode agent and its ports.
 struct Agent {
     child: Option<Child>,
     binary: PathBuf,
@@ -58,7 +57,7 @@ impl Agent {
 
     fn run(&mut self) -> Result<()> {
         let log = File::options().create(true).append(true).open(self.dir.path().join("agent.log"))?;
-        // Federation through gateways demands TLS.
+        // Federation through gateways requires TLS.
         let connect = match self.federates {
             false => "connect { enabled = true }",
             true => {
@@ -116,7 +115,7 @@ impl Agent {
         Ok(())
     }
 
-    /// The command with its address, to its end.
+    /// Runs a command against this agent to completion.
     fn command(&self, args: &[&str]) -> Result<Output> {
         let mut command = clean_command(&self.binary);
         command.args(["connect", "gateway"]).args(args).env("CONSUL_HTTP_ADDR", self.http().to_string());
@@ -124,7 +123,7 @@ impl Agent {
     }
 }
 
-/// A gateway that runs.
+/// A running gateway.
 struct Gateway {
     child: Child,
     log: PathBuf,
@@ -155,7 +154,7 @@ impl Gateway {
         Ok(this)
     }
 
-    fn ask(&self, path: &str) -> Answer {
+    fn ask(&self, path: &str) -> HttpResponse {
         call(self.admin, "GET", path, "", "")
     }
 
@@ -163,7 +162,7 @@ impl Gateway {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// The number of one line of its metrics.
+    /// Returns the value of one line of the gateway's metrics.
     fn metric(&self, line: &str) -> u64 {
         let text = self.ask("/metrics").body;
         let found = text.lines().find_map(|l| l.strip_prefix(line)?.trim().parse().ok());
@@ -175,7 +174,7 @@ impl Gateway {
     }
 }
 
-/// A TLS server that says its name and then echoes, and the certificate it shows.
+/// Starts a TLS server that sends its name and then echoes. Returns its port and certificate.
 fn tls_server(name: &'static str) -> Result<(u16, CertificateDer<'static>)> {
     let made = rcgen::generate_simple_self_signed(vec!["mesh.example".to_owned()])?;
     let cert = made.cert.der().clone();
@@ -205,21 +204,21 @@ fn tls_server(name: &'static str) -> Result<(u16, CertificateDer<'static>)> {
     Ok((port, cert))
 }
 
-/// A TLS connection to `name` through the gateway, which trusts any certificate and remembers it.
+/// Opens a TLS connection to `name` through the gateway. The client accepts and retains any certificate.
 fn tls_client(gateway: SocketAddr, name: &str) -> Result<StreamOwned<ClientConnection, TcpStream>> {
-    let config = ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(Anyone));
+    let config = ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyCert));
     let config = Arc::new(config.with_no_client_auth());
-    let stream = TcpStream::connect_timeout(&gateway, PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    let stream = TcpStream::connect_timeout(&gateway, WAIT_TIMEOUT)?;
+    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
     Ok(StreamOwned::new(ClientConnection::new(config, name.to_owned().try_into()?)?, stream))
 }
 
-/// Mesh certificates carry no DNS names; what is tested is that the bytes pass.
+/// A verifier that accepts any certificate. Mesh certificates have no DNS names, and these tests only check passthrough.
 #[derive(Debug)]
-pub(crate) struct Anyone;
+pub(crate) struct AcceptAnyCert;
 
 mod anyone {
-    use super::Anyone;
+    use super::AcceptAnyCert;
     use rustls::{
         DigitallySignedStruct, Error, SignatureScheme,
         client::danger::{HandshakeSignatureValid as Valid, ServerCertVerified, ServerCertVerifier},
@@ -227,7 +226,7 @@ mod anyone {
         pki_types::{CertificateDer, ServerName, UnixTime},
     };
 
-    impl ServerCertVerifier for Anyone {
+    impl ServerCertVerifier for AcceptAnyCert {
         fn verify_server_cert(
             &self,
             _: &CertificateDer<'_>,
@@ -260,7 +259,7 @@ mod anyone {
     }
 }
 
-fn said(tls: &mut impl Read, n: usize) -> Result<String> {
+fn read_text(tls: &mut impl Read, n: usize) -> Result<String> {
     let mut bytes = vec![0; n];
     tls.read_exact(&mut bytes)?;
     Ok(String::from_utf8(bytes)?)
@@ -290,18 +289,18 @@ fn tls_passes_by_name_and_routes_follow_the_catalog() -> Result<()> {
     let (roots, _) = wait_for("a trust domain", || agent.get("/v1/connect/ca/roots"))?;
     let name = format!("web.default.dc1.internal.{}", roots["TrustDomain"].as_str().context("trust domain")?);
 
-    // It has registered itself as others find it.
+    // The gateway has registered itself, so that others can discover it.
     let (mine, _) = wait_for("the registration", || agent.get("/v1/agent/service/gw"))?;
     ensure!(mine["Kind"] == "mesh-gateway" && mine["Meta"]["consul-wan-federation"] == "1", "{mine}");
     ensure!(mine["TaggedAddresses"]["wan"]["Port"] == gateway.addr.port(), "{mine}");
 
-    // Subsets, with the server's own certificate at the other end.
+    // Subsets are routed, and the client sees the backend's own certificate.
     for (subset, who) in [("v1", "one"), ("v2", "two")] {
         let name = format!("{subset}.{name}");
         wait_for(&name, || (gateway.routes()[&name]["Backends"].as_array()?.len() == 1).then_some(()))
             .with_context(|| gateway.logged())?;
         let mut tls = tls_client(gateway.addr, &name)?;
-        ensure!(said(&mut tls, 3)? == who, "{subset}");
+        ensure!(read_text(&mut tls, 3)? == who, "{subset}");
         if who == "one" {
             ensure!(
                 tls.conn.peer_certificates().context("certificates")?[0] == cert_one,
@@ -310,20 +309,20 @@ fn tls_passes_by_name_and_routes_follow_the_catalog() -> Result<()> {
         }
     }
 
-    // One becomes critical: all go to the other.
+    // When one instance turns critical, all connections go to the other.
     agent.put("/v1/agent/check/fail/web-1-ttl", &Value::Null)?;
     wait_for("one backend", || (gateway.routes()[&name]["Backends"].as_array()?.len() == 1).then_some(()))?;
     for _ in 0..5 {
-        ensure!(said(&mut tls_client(gateway.addr, &name)?, 3)? == "two");
+        ensure!(read_text(&mut tls_client(gateway.addr, &name)?, 3)? == "two");
     }
 
-    // The server port, by the server's name and by the datacenter's.
+    // The server port is reachable by both the server's SNI and the datacenter's.
     for name in ["n1.server.dc1.consul", "server.dc1.consul"] {
         let backends = gateway.routes()[name]["Backends"].clone();
         ensure!(backends == json!([local(agent.ports[4]).to_string()]), "{name}: {backends}");
     }
     let mut to_server = tls_client(gateway.addr, "server.dc1.consul")?;
-    // It answers or refuses as it likes: it was reached.
+    // The handshake may succeed or fail. Only reaching the server matters.
     let _ = to_server.conn.complete_io(&mut to_server.sock);
     wait_for("a tunnel to the server", || {
         (gateway.metric("praetor_gateway_tunnels_opened_total{route=\"local_server\"}") == 1).then_some(())
@@ -356,7 +355,7 @@ fn moves_to(agent: &Agent, gateway: &Gateway, who: &'static str) -> Result<Strin
             "web.default.dc1.internal.{}",
             agent.get("/v1/connect/ca/roots")?["TrustDomain"].as_str()?
         );
-        (said(&mut tls_client(gateway.addr, &name).ok()?, 3).ok()? == who).then_some(name)
+        (read_text(&mut tls_client(gateway.addr, &name).ok()?, 3).ok()? == who).then_some(name)
     })
     .with_context(|| gateway.logged())?;
     Ok(name)
@@ -374,7 +373,7 @@ fn routes_come_from_the_catalog_while_the_agent_has_no_plans() -> Result<()> {
     register(false)?;
     let gateway = Gateway::start_at(&agent, local(ports[0]), local(ports[1]), &["-register=false"])?;
     let mut open = tls_client(gateway.addr, &moves_to(&agent, &gateway, "one")?)?;
-    ensure!(said(&mut open, 3)? == "one");
+    ensure!(read_text(&mut open, 3)? == "one");
 
     register(true)?;
     wait_for("plans", || gateway.logged().contains("source: the agent's plans").then_some(()))?;
@@ -383,7 +382,7 @@ fn routes_come_from_the_catalog_while_the_agent_has_no_plans() -> Result<()> {
     wait_for("the catalog", || gateway.logged().matches("source: the catalog").nth(1).map(drop))?;
     moves_to(&agent, &gateway, "six")?;
     open.write_all(b"still")?;
-    ensure!(said(&mut open, 5)? == "still");
+    ensure!(read_text(&mut open, 5)? == "still");
     Ok(())
 }
 
@@ -395,17 +394,17 @@ fn a_new_process_takes_over_and_the_old_one_drains() -> Result<()> {
     ensure!(call(old.admin, "POST", "/quitquitquit", "", "").status == 405);
     let name = moves_to(&agent, &old, "one")?;
     let mut open = tls_client(old.addr, &name)?;
-    ensure!(said(&mut open, 3)? == "one");
+    ensure!(read_text(&mut open, 3)? == "one");
 
     let new = Gateway::start_at(&agent, old.addr, old.admin, &[&socket])?;
     wait_for("the takeover", || {
-        assert_eq!(said(&mut tls_client(new.addr, &name).unwrap(), 3).unwrap(), "one");
+        assert_eq!(read_text(&mut tls_client(new.addr, &name).unwrap(), 3).unwrap(), "one");
         new.logged().contains("a new process has taken over").then_some(())
     })?;
     open.write_all(b"still")?;
-    ensure!(said(&mut open, 5)? == "still");
+    ensure!(read_text(&mut open, 5)? == "still");
     drop(open);
-    ensure!(old.child.wait_end(PATIENCE).context("the old process does not end")?.success());
+    ensure!(old.child.wait_end(WAIT_TIMEOUT).context("the old process does not end")?.success());
     ensure!(agent.get("/v1/agent/service/gw").is_some() && new.ask("/ready").status == 200);
     moves_to(&agent, &new, "two").map(drop)
 }
@@ -417,15 +416,15 @@ fn a_new_process_without_routes_does_not_take_over() -> Result<()> {
     let old = Gateway::start(&agent, &[&socket])?;
     let name = moves_to(&agent, &old, "one")?;
 
-    // An agent that answers from its cache, but cannot make plans.
+    // Simulate an agent that serves cached reads, but cannot build proxy plans.
     let cut_off = TcpListener::bind("127.0.0.1:0")?;
     let address = format!("-http-addr={}", cut_off.local_addr()?);
     let _new = Gateway::start_at(&agent, old.addr, old.admin, &[&socket, &address])?;
     let mut refused_plans = 0;
-    // With their backoff, so many requests outlast the wait of a process without a predecessor.
+    // With backoff, this many requests take longer than a process without a predecessor would wait.
     while refused_plans < 8 {
         let mut stream = cut_off.accept()?.0;
-        let line = said(&mut stream, 18)?;
+        let line = read_text(&mut stream, 18)?;
         refused_plans += usize::from(line.contains("/agent/conn"));
         let status = if line.contains("/agent/se") || line.contains("/catalog/") { 200 } else { 500 };
         let body = if line.contains("/agent/self") { r#"{"Config":{"Datacenter":"dc1"}}"# } else { "{}" };
@@ -437,22 +436,22 @@ fn a_new_process_without_routes_does_not_take_over() -> Result<()> {
         stream.read_to_end(&mut Vec::new())?;
     }
     ensure!(!old.logged().contains("has taken over"), "{}", old.logged());
-    ensure!(said(&mut tls_client(old.addr, &name)?, 3)? == "one");
+    ensure!(read_text(&mut tls_client(old.addr, &name)?, 3)? == "one");
     Ok(())
 }
 
-/// The agent dies, and comes back with nothing: the old routes serve on, and the gateway registers again.
+/// The agent dies and restarts empty. The old routes keep working, and the gateway registers again.
 fn outlives_the_agent(agent: &mut Agent, gateway: &Gateway, name: &str, two: u16) -> Result<()> {
     let mut open = tls_client(gateway.addr, name)?;
-    ensure!(said(&mut open, 3)? == "two");
+    ensure!(read_text(&mut open, 3)? == "two");
     agent.child = None;
     wait_for("it is noticed", || (gateway.metric("praetor_gateway_agent_away") == 1).then_some(()))?;
-    ensure!(said(&mut tls_client(gateway.addr, name)?, 3)? == "two", "the last table serves");
+    ensure!(read_text(&mut tls_client(gateway.addr, name)?, 3)? == "two", "the last table serves");
     agent.run()?;
     agent.put("/v1/agent/service/register", &web(two, "2", "web-2"))?;
     wait_for("it registers again", || agent.get("/v1/agent/service/gw")).with_context(|| gateway.logged())?;
     open.write_all(b"still here")?;
-    ensure!(said(&mut open, 10)? == "still here", "no tunnel was cut");
+    ensure!(read_text(&mut open, 10)? == "still here", "no tunnel was cut");
     // A new datacenter has a new trust domain.
     wait_for("its routes", || {
         let roots = agent.get("/v1/connect/ca/roots")?;
@@ -463,11 +462,11 @@ fn outlives_the_agent(agent: &mut Agent, gateway: &Gateway, name: &str, two: u16
     Ok(())
 }
 
-/// An unspecified address is that of both families, and the service manager hears when connections are taken.
+/// An unspecified address binds both IPv4 and IPv6, and the service manager is notified once the gateway accepts connections.
 fn all_addresses(agent: &Agent) -> Result<()> {
     let (port, socket) = (free_ports(1)?[0], agent.dir.path().join("notify"));
     let manager = UnixDatagram::bind(&socket)?;
-    manager.set_read_timeout(Some(PATIENCE))?;
+    manager.set_read_timeout(Some(WAIT_TIMEOUT))?;
     let mut command = clean_command(&agent.binary);
     command
         .args(["connect", "gateway", "-mesh", "-register", "-service", "everywhere"])
@@ -476,9 +475,9 @@ fn all_addresses(agent: &Agent) -> Result<()> {
         .env("NOTIFY_SOCKET", &socket);
     let mut gateway = Child::start(command.stdout(Stdio::null()).stderr(Stdio::null()))?;
     let hears = || -> Result<String> {
-        let mut told = [0; 256];
-        let n = manager.recv(&mut told).context("the service manager hears nothing")?;
-        Ok(String::from_utf8_lossy(&told[..n]).into_owned())
+        let mut datagram = [0; 256];
+        let n = manager.recv(&mut datagram).context("the service manager hears nothing")?;
+        Ok(String::from_utf8_lossy(&datagram[..n]).into_owned())
     };
     let first = hears()?;
     ensure!(first.starts_with("READY=1\n"), "{first}");
@@ -489,16 +488,16 @@ fn all_addresses(agent: &Agent) -> Result<()> {
     gateway.signal(Signal::TERM)?;
     let last = hears()?;
     ensure!(last.starts_with("STOPPING=1\n"), "{last}");
-    ensure!(gateway.wait_end(PATIENCE).context("it does not end")?.success());
+    ensure!(gateway.wait_end(WAIT_TIMEOUT).context("it does not end")?.success());
     Ok(())
 }
 
-/// SIGTERM: nobody finds it, nobody gets in, and who is in may finish.
+/// After SIGTERM, the gateway is no longer discoverable and refuses new connections, while open ones may finish.
 fn drains(agent: &Agent, gateway: &mut Gateway) -> Result<()> {
     let roots = agent.get("/v1/connect/ca/roots").context("roots")?;
     let name = format!("web.default.dc1.internal.{}", roots["TrustDomain"].as_str().context("trust domain")?);
     let mut open = tls_client(gateway.addr, &name)?;
-    ensure!(said(&mut open, 3)? == "two");
+    ensure!(read_text(&mut open, 3)? == "two");
     gateway.child.signal(Signal::TERM)?;
     wait_for("the port is closed", || TcpStream::connect(gateway.addr).is_err().then_some(()))?;
     ensure!(
@@ -506,10 +505,10 @@ fn drains(agent: &Agent, gateway: &mut Gateway) -> Result<()> {
         "it is still registered"
     );
     open.write_all(b"last words")?;
-    ensure!(said(&mut open, 10)? == "last words");
+    ensure!(read_text(&mut open, 10)? == "last words");
     let closed = now();
     drop(open);
-    let status = gateway.child.wait_end(PATIENCE).context("it does not end")?;
+    let status = gateway.child.wait_end(WAIT_TIMEOUT).context("it does not end")?;
     ensure!(status.success(), "{status}\n{}", gateway.logged());
     println!("it ended {:?} after its last tunnel", closed.elapsed());
     ensure!(
@@ -529,7 +528,7 @@ fn refused(agent: &Agent, args: &[&str], texts: &[&str]) -> Result<()> {
 }
 
 #[test]
-fn mistakes_say_what_to_do() -> Result<()> {
+fn errors_suggest_a_remedy() -> Result<()> {
     let agent = Agent::start(false)?;
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let taken = listener.local_addr()?.to_string();

@@ -1,11 +1,10 @@
-//! Two datacenters that know nothing of each other but the address of one built-in gateway: they join, read and write across,
-//! and lose and regain a gateway.
+//! Two datacenters that know only the address of one built-in gateway: joining, remote reads and writes, and gateway replacement.
 #![allow(clippy::print_stdout, reason = "a test says what it measured")]
 
 use anyhow::{Context, Result, ensure};
 use harness::{
     cluster::wait_for,
-    process::{Answer, Child, binary, call, clean_command, free_ports},
+    process::{HttpResponse, Child, binary, call, clean_command, free_ports},
 };
 use serde_json::{Value, json};
 use std::{
@@ -40,7 +39,7 @@ struct Datacenter {
 }
 
 impl Datacenter {
-    /// The server of `name` in `dir`, which has the authority's files. `primary` is the address of the primary's gateway.
+    /// Starts the server of datacenter `name` in `dir`, which has the CA files. `primary` is the address of the primary's gateway.
     fn start(dir: &Path, name: &'static str, primary: Option<SocketAddr>) -> Result<Self> {
         let binary = binary()?;
         let node = format!("server-{name}");
@@ -50,7 +49,7 @@ impl Datacenter {
             .output()?;
         ensure!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
         let p = free_ports(6)?;
-        // The secondary datacenter verifies nothing by its settings, as older files do; tunnels are mutual TLS all the same.
+        // The secondary's settings enable no verification, as in older configurations. Tunnels use mutual TLS regardless.
         let (ca, cert, key) = (
             "ca_file = \"consul-agent-ca.pem\"",
             format!("cert_file = \"{name}-server-consul-0.pem\""),
@@ -67,7 +66,7 @@ impl Datacenter {
                 "primary_gateways = [\"{at}\"] primary_gateways_interval = \"1s\" retry_interval_wan = \"1s\""
             )
         });
-        // What nobody made a rule for is allowed, so that requests without a token go on working.
+        // The default policy is allow, so that requests without a token keep working.
         let token = if name == "one" { "initial_management" } else { "replication" };
         let config = format!(
             r#"node_name = "{node}"  datacenter = "{name}"  primary_datacenter = "one"  server = true  bootstrap_expect = 1
@@ -106,7 +105,7 @@ impl Datacenter {
         Ok(())
     }
 
-    fn call(&self, method: &str, path: &str, body: &str) -> Answer {
+    fn call(&self, method: &str, path: &str, body: &str) -> HttpResponse {
         call(self.http, method, path, body, "")
     }
 
@@ -115,7 +114,7 @@ impl Datacenter {
         (answer.status == 200).then(|| serde_json::from_str(&answer.body).ok()).flatten()
     }
 
-    /// Tunnels to the server that its gateway has opened.
+    /// Counts the tunnels that the gateway has opened to its server.
     fn tunnels(&self) -> u64 {
         let text = call(self.admin, "GET", "/metrics", "", "").body;
         let line = "praetor_gateway_tunnels_opened_total{route=\"local_server\"}";
@@ -129,7 +128,7 @@ impl Datacenter {
     }
 }
 
-/// A write in `to` from `from`, as soon as it works.
+/// Retries a write from `from` to `to` until it succeeds.
 fn crosses(from: &Datacenter, to: &Datacenter, value: &str) -> Result<()> {
     let path = format!("/v1/kv/crossing?dc={}", to.name);
     let written = || (from.call("PUT", &path, value).body == "true").then_some(());
@@ -140,7 +139,7 @@ fn crosses(from: &Datacenter, to: &Datacenter, value: &str) -> Result<()> {
     Ok(())
 }
 
-/// A token and its rules come to the other datacenter, and count there.
+/// A token and its policy replicate to the other datacenter, and are enforced there.
 fn tokens_replicate(from: &Datacenter, to: &Datacenter) -> Result<()> {
     let make = |path: &str, body: Value| -> Result<Value> {
         let made = call(from.http, "PUT", path, &body.to_string(), MANAGEMENT);
@@ -187,7 +186,7 @@ fn two_datacenters_join_through_their_gateways() -> Result<()> {
     ensure!(created.status == 200, "a namespace is written through the secondary: {created:?}");
     ensure!(one.get("/v1/namespace/team").is_some(), "the primary does not have the namespace");
 
-    // The primary loses its gateway, and has another at the same address.
+    // Replace the primary's gateway with a new one at the same address.
     one.running = None;
     one.run_gateway()?;
     crosses(&two, &one, "again")?;

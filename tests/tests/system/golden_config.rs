@@ -1,4 +1,4 @@
-//! Recorded configurations, replayed. `GOLDEN_CONFIG=run-,reload-` runs cases with these beginnings only.
+//! Replays recorded configurations. `GOLDEN_CONFIG=run-,reload-` selects cases by name prefix.
 
 use anyhow::Result;
 use harness::{

@@ -1,4 +1,4 @@
-//! Recorded DNS questions, replayed.
+//! Replays recorded DNS queries.
 
 use anyhow::Result;
 use harness::{
@@ -6,11 +6,11 @@ use harness::{
     process::binary,
 };
 
-/// Refused by the recorded edition and supported here on purpose.
+/// Areas that the recorded Consul edition rejects, but Praetor deliberately supports.
 const SKIP: [&str; 1] = ["enterprise"];
 
 #[test]
-fn recorded_questions() -> Result<()> {
+fn recorded_queries() -> Result<()> {
     let (binary, cases, gaps) = (binary()?, cases("dns")?, gaps("dns")?);
     let outcomes = replay(&binary, "http", &cases, |case| gaps.iter().any(|g| g.covers(&case.id)))?;
     let (counts, problems) = settle(&cases, &outcomes, &gaps, &SKIP);

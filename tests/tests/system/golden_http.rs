@@ -6,7 +6,7 @@ use harness::{
     process::binary,
 };
 
-/// Refused by the recorded edition and supported here on purpose.
+/// Areas that the recorded Consul edition rejects, but Praetor deliberately supports.
 const SKIP: [&str; 1] = ["enterprise"];
 
 #[test]

@@ -1,12 +1,12 @@
-//! What the system around an agent does: service managers, refused system calls, new directories.
+//! An agent's interaction with its host: service managers, denied system calls and new directories.
 
 mod resources;
 
 use anyhow::{Context, Result, ensure};
 use harness::tools::skipped;
 use harness::{
-    cluster::{PATIENCE, ask_dns, wait_for},
-    process::{Answer, Child, binary, call, clean_command, free_ports},
+    cluster::{WAIT_TIMEOUT, query_dns, wait_for},
+    process::{HttpResponse, Child, binary, call, clean_command, free_ports},
 };
 use rustix::process::Signal;
 use std::{
@@ -22,7 +22,7 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// One agent on 127.0.0.1, with everything it has in a directory of its own.
+/// One agent on 127.0.0.1, with all its files in a temporary directory.
 struct Agent {
     dir: TempDir,
     http: SocketAddr,
@@ -53,7 +53,7 @@ impl Agent {
         self.dir.path().join(below)
     }
 
-    /// Its command line after `before`, which is what runs it, if that is not the system alone.
+    /// Builds the agent's command line. `before` is an optional wrapper command.
     fn command(&self, before: &[&str], args: &[&str]) -> Result<Command> {
         let binary = binary()?;
         let mut command = match before {
@@ -79,11 +79,11 @@ impl Agent {
         fs::read_to_string(self.path("log")).unwrap_or_default()
     }
 
-    fn call(&self, method: &str, path: &str, body: &str) -> Answer {
+    fn call(&self, method: &str, path: &str, body: &str) -> HttpResponse {
         call(self.http, method, path, body, "")
     }
 
-    /// Waits until something of it is as it should be; its log says why it is not.
+    /// Polls `ready` until it returns a value. A failure includes the agent's log.
     fn wait<T>(&self, what: &str, ready: impl FnMut() -> Option<T>) -> Result<T> {
         wait_for(what, ready).map(|(found, _took)| found).with_context(|| self.log())
     }
@@ -99,46 +99,46 @@ impl Agent {
 
     fn ends(&mut self) -> Result<Option<i32>> {
         let process = self.process.as_mut().context("not running")?;
-        Ok(process.wait_end(PATIENCE).with_context(|| format!("it does not end:\n{}", self.log()))?.code())
+        Ok(process.wait_end(WAIT_TIMEOUT).with_context(|| format!("it does not end:\n{}", self.log()))?.code())
     }
 }
 
-/// A service manager: what it was told so far.
+/// A mock service manager that records notifications.
 struct Manager {
     socket: UnixDatagram,
-    told: RefCell<String>,
+    received: RefCell<String>,
 }
 
 impl Manager {
     fn new(addr: &UnixAddr) -> Result<Self> {
         let socket = UnixDatagram::bind_addr(addr)?;
         socket.set_nonblocking(true)?;
-        Ok(Self { socket, told: RefCell::default() })
+        Ok(Self { socket, received: RefCell::default() })
     }
 
-    fn told(&self) -> String {
+    fn received(&self) -> String {
         let mut buffer = [0; 4096];
         while let Ok(n) = self.socket.recv(&mut buffer) {
-            let mut told = self.told.borrow_mut();
-            told.push_str(&String::from_utf8_lossy(&buffer[..n]));
-            told.push('\n');
+            let mut received = self.received.borrow_mut();
+            received.push_str(&String::from_utf8_lossy(&buffer[..n]));
+            received.push('\n');
         }
-        self.told.borrow().clone()
+        self.received.borrow().clone()
     }
 
-    /// Waits for a line, and forgets what came before it.
+    /// Waits for a notification line, and discards the earlier ones.
     fn wait(&self, agent: &Agent, line: &str) -> Result<String> {
         agent.wait(&format!("the service manager to be told {line}"), || {
-            let told = self.told();
-            let at = told.find(line)?;
-            *self.told.borrow_mut() = told[at + line.len()..].to_owned();
-            Some(told)
+            let received = self.received();
+            let at = received.find(line)?;
+            *self.received.borrow_mut() = received[at + line.len()..].to_owned();
+            Some(received)
         })
     }
 }
 
 #[test]
-fn a_service_manager_hears_of_the_join_of_a_reload_and_of_the_end() -> Result<()> {
+fn a_service_manager_is_notified_of_join_reload_and_shutdown() -> Result<()> {
     let (mut early, mut late) = (Agent::new()?, Agent::new()?);
     let socket = early.path("notify");
     let manager = Manager::new(&UnixAddr::from_pathname(&socket)?)?;
@@ -146,10 +146,10 @@ fn a_service_manager_hears_of_the_join_of_a_reload_and_of_the_end() -> Result<()
     let mut command = early.command(&[], &["-retry-join", &join])?;
     command.env("NOTIFY_SOCKET", &socket).env("WATCHDOG_USEC", "200000");
     early.process = Some(Child::start(&mut command)?);
-    // It has tried once, and serves: neither is a join.
+    // The agent has attempted a join and serves requests, but neither counts as having joined.
     early.wait("a failed join", || early.log().contains("Join cluster failed, will retry").then_some(()))?;
     manager.wait(&early, "WATCHDOG=1")?;
-    ensure!(!manager.told().contains("READY"), "ready although nobody is there: {}", manager.told());
+    ensure!(!manager.received().contains("READY"), "ready although nobody is there: {}", manager.received());
     late.start(&[], &[])?;
     manager.wait(&early, "READY=1")?;
 
@@ -159,13 +159,13 @@ fn a_service_manager_hears_of_the_join_of_a_reload_and_of_the_end() -> Result<()
     manager.wait(&early, "READY=1\nSTATUS=running with its old configuration, as the new one failed")?;
     early.process.as_mut().context("running")?.signal(Signal::TERM)?;
     manager.wait(&early, "STOPPING=1")?;
-    // A client leaves its datacenter when it is told to end.
+    // A client leaves its datacenter on shutdown.
     ensure!(early.ends()? == Some(0), "{}", early.log());
     Ok(())
 }
 
 #[test]
-fn an_abstract_name_is_told_and_a_failed_start_says_why() -> Result<()> {
+fn an_abstract_socket_is_notified_and_gets_startup_errors() -> Result<()> {
     let mut agent = Agent::new()?;
     let name = format!("praetor-host-{}", agent.http.port());
     let manager = Manager::new(&UnixAddr::from_abstract_name(&name)?)?;
@@ -199,7 +199,7 @@ fn a_new_directory_takes_the_pid_file_and_a_second_agent_leaves_it_alone() -> Re
     Ok(())
 }
 
-/// Runs a command with system calls refused; `None` where that cannot be done.
+/// Returns a wrapper command that makes the given system calls fail, or `None` if that is unsupported.
 fn refusing(calls: &str) -> Option<[&str; 3]> {
     const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/system/host/refuse.py");
     let before = ["python3", SCRIPT, calls];
@@ -212,8 +212,8 @@ fn refusing(calls: &str) -> Option<[&str; 3]> {
 }
 
 #[test]
-fn a_server_goes_on_without_calls_that_it_can_do_without() -> Result<()> {
-    // What a profile of a container says to calls that it does not know, and file systems to those they do not have.
+fn a_server_runs_without_optional_system_calls() -> Result<()> {
+    // The errors that seccomp profiles return for unknown calls, and file systems for unsupported ones.
     for calls in [
         "flock=ENOLCK,recvmmsg=ENOSYS,sendmmsg=ENOSYS,fallocate=ENOSYS",
         "flock=EPERM,recvmmsg=EPERM,sendmmsg=EPERM,fallocate=EINVAL",
@@ -222,9 +222,9 @@ fn a_server_goes_on_without_calls_that_it_can_do_without() -> Result<()> {
         let mut agent = Agent::new()?;
         agent.start(&before, &["-server", "-bootstrap-expect", "1"])?;
         agent.writes().context(calls)?;
-        let address = || ask_dns(agent.dns, "consul.service.consul").ok().filter(|found| !found.is_empty());
+        let address = || query_dns(agent.dns, "consul.service.consul").ok().filter(|found| !found.is_empty());
         agent.wait("the server's address by DNS", address)?;
-        // Another guard keeps a second agent off the directory where there are no locks.
+        // Without file locks, a fallback still keeps a second agent out of the directory.
         let second = agent.command(&before, &["-server"])?.status()?;
         ensure!(
             second.code() == Some(1) && agent.log().contains("is in use by another agent"),
@@ -252,7 +252,7 @@ fn a_directory_that_cannot_be_synced_does_not_keep_a_server_from_starting() -> R
     fs::create_dir_all(data.join("raft"))?;
     let data = data.display().to_string();
     let wal = format!("{data}/raft");
-    // With -D the agent is the child that the test ends, not the child of one.
+    // With `strace -D`, the agent is the test's direct child, so the test can signal it.
     let before = [
         "strace",
         "-D",

@@ -1,33 +1,33 @@
-//! Machines that are replaced, renamed and cloned: health and DNS know a member by name, id and address.
+//! Replaced, renamed and cloned machines: health and DNS identify a member by name, ID and address.
 
 use anyhow::{Context, Result, ensure};
-use harness::cluster::{Cluster, Node, ask_dns, wait_for};
+use harness::cluster::{Cluster, Node, query_dns, wait_for};
 use serde_json::Value;
 use std::path::Path;
 
 const SERVICE: &str = r#"service { name = "api" port = 80 }"#;
-/// Whoever ends is killed and not taken leave of.
-const STAYS: &str = "leave_on_terminate = false";
+/// A terminated agent counts as failed instead of leaving gracefully.
+const NO_LEAVE: &str = "leave_on_terminate = false";
 
 fn arguments(node: &mut Node, more: &[&str]) {
-    node.args = ["-hcl", SERVICE, "-hcl", STAYS].iter().chain(more).map(|a| (*a).to_owned()).collect();
+    node.args = ["-hcl", SERVICE, "-hcl", NO_LEAVE].iter().chain(more).map(|a| (*a).to_owned()).collect();
 }
 
 /// The address records of a name, without their headers.
 fn addresses(of: &Node, name: &str) -> Option<Vec<String>> {
-    let records = ask_dns(of.dns(), name).ok()?;
+    let records = query_dns(of.dns(), name).ok()?;
     Some(records.iter().filter_map(|r| r.split_whitespace().last().map(str::to_owned)).collect())
 }
 
 fn wait_dns(cluster: &Cluster, name: &str, wanted: &[&str]) -> Result<()> {
-    let asked = cluster.node("server1")?;
-    let there = || (addresses(asked, name)? == wanted).then_some(());
+    let observer = cluster.node("server1")?;
+    let there = || (addresses(observer, name)? == wanted).then_some(());
     wait_for(&format!("{name} at {wanted:?}"), there)
-        .with_context(|| format!("{:?}\n{}", addresses(asked, name), cluster.logs()))?;
+        .with_context(|| format!("{:?}\n{}", addresses(observer, name), cluster.logs()))?;
     Ok(())
 }
 
-/// Status of the gossip check of a node, once it has one.
+/// The status of a node's `serfHealth` check, if it has one.
 fn serf(of: &Node, name: &str) -> Option<String> {
     let checks = of.get(&format!("/v1/health/node/{name}"))?;
     let serf = checks.as_array()?.iter().find(|c| c["CheckID"] == "serfHealth")?;
@@ -43,13 +43,13 @@ fn names(of: &Node) -> Option<Vec<String>> {
 }
 
 fn wait_names(cluster: &Cluster, wanted: &[&str]) -> Result<()> {
-    let asked = cluster.node("server1")?;
-    wait_for(&format!("the nodes {wanted:?}"), || (names(asked)? == wanted).then_some(()))
-        .with_context(|| format!("{:?}\n{}", names(asked), cluster.logs()))?;
+    let observer = cluster.node("server1")?;
+    wait_for(&format!("the nodes {wanted:?}"), || (names(observer)? == wanted).then_some(()))
+        .with_context(|| format!("{:?}\n{}", names(observer), cluster.logs()))?;
     Ok(())
 }
 
-/// Three servers and a client with a service, and one machine more.
+/// Three servers, a client with a service, and one spare machine.
 fn datacenter() -> Result<Cluster> {
     let mut cluster = Cluster::new(3, 2)?;
     arguments(cluster.node_mut("client1")?, &[]);
@@ -61,8 +61,7 @@ fn datacenter() -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// The new machine comes before anybody has found out that the old one is dead, another server leads soon, and in the end the old
-/// one returns.
+/// The replacement joins before the old machine is detected as dead. The leader then changes, and finally the old machine returns.
 #[test]
 fn a_replaced_machine_is_served_at_its_new_address_alone() -> Result<()> {
     let mut cluster = datacenter()?;
@@ -73,7 +72,7 @@ fn a_replaced_machine_is_served_at_its_new_address_alone() -> Result<()> {
     wait_dns(&cluster, "client1.node.consul", &["127.0.0.5"])?;
 
     cluster.node_mut("client1")?.start()?;
-    let told = |c: &Cluster| -> Result<()> {
+    let logged = |c: &Cluster| -> Result<()> {
         for name in ["server1", "server2", "server3"] {
             let node = c.node(name)?;
             if node.runs() {
@@ -84,7 +83,7 @@ fn a_replaced_machine_is_served_at_its_new_address_alone() -> Result<()> {
         }
         Ok(())
     };
-    told(&cluster)?;
+    logged(&cluster)?;
     let leader = cluster.leader()?;
     cluster.node_mut(&leader)?.kill();
     cluster.leader()?;
@@ -103,19 +102,19 @@ fn a_renamed_agent_is_healthy_all_along() -> Result<()> {
         cluster.node_mut("client1")?.kill();
         arguments(cluster.node_mut("client1")?, &["-node", name]);
         cluster.node_mut("client1")?.start()?;
-        let asked = cluster.node("server1")?;
+        let observer = cluster.node("server1")?;
         let mut seen = Vec::new();
         let renamed = || {
-            // The node may get its new name between two of these questions.
-            let status = [name, former, name].iter().find_map(|n| serf(asked, n));
+            // The rename may happen between two of these queries.
+            let status = [name, former, name].iter().find_map(|n| serf(observer, n));
             let status = status.unwrap_or_else(|| "none".into());
             if seen.last() != Some(&status) {
                 seen.push(status);
             }
-            // The pool has the new name alone, so the leader has heard all that it will hear.
-            let members = asked.get("/v1/agent/members")?;
+            // Once the pool has only the new name, the leader has seen all gossip events of the rename.
+            let members = observer.get("/v1/agent/members")?;
             let has = |n: &str| members.as_array().is_some_and(|all| all.iter().any(|m| m["Name"] == n));
-            (has(name) && !has(former) && names(asked)?.contains(&name.to_owned())).then_some(())
+            (has(name) && !has(former) && names(observer)?.contains(&name.to_owned())).then_some(())
         };
         wait_for("the new name", renamed).with_context(|| cluster.logs())?;
         ensure!(seen == ["passing"], "{seen:?}\n{}", cluster.logs());
@@ -141,17 +140,17 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The copy of a machine registers nothing while the first one lives, every log says why, and it takes over when that one is gone.
+/// A cloned machine registers nothing while the original is alive, the logs explain why, and the clone takes over afterwards.
 #[test]
-fn a_copied_machine_leaves_the_first_one_its_services() -> Result<()> {
+fn a_clone_leaves_the_originals_services_intact() -> Result<()> {
     let mut cluster = datacenter()?;
     let (first, second) = (cluster.node("client1")?.data_dir(), cluster.node("client2")?.data_dir());
     copy(&first, &second)?;
     arguments(cluster.node_mut("client2")?, &[]);
     cluster.node_mut("client2")?.start()?;
     for node in &cluster.nodes {
-        let told = || node.log().contains("two agents have the node id").then_some(());
-        wait_for("the log of every agent", told).with_context(|| cluster.logs())?;
+        let logged = || node.log().contains("two agents have the node id").then_some(());
+        wait_for("the log of every agent", logged).with_context(|| cluster.logs())?;
     }
     let log = cluster.node("client2")?.log();
     ensure!(log.contains("nothing is registered from here"), "{log}");
@@ -178,9 +177,9 @@ fn a_clone_with_the_same_name_waits_for_the_original_to_end() -> Result<()> {
     wait_dns(&cluster, "api.service.consul", &["127.0.0.5"])
 }
 
-/// The copy of a server ends before it could vote for the first one, and starts again only when somebody has looked.
+/// A cloned server exits before it can vote as the original, and does not restart without operator intervention.
 #[test]
-fn a_copied_server_takes_itself_out() -> Result<()> {
+fn a_cloned_server_exits() -> Result<()> {
     cloned_server_ends("client2")
 }
 
@@ -213,7 +212,7 @@ fn cloned_server_ends(name: &str) -> Result<()> {
     wait_for("the refusal", refused).with_context(|| cluster.logs()).map(|_| ())
 }
 
-/// A server dies, and a machine of its name comes with another address and an empty disk.
+/// A server dies, and is replaced by one with the same name, another address and an empty disk.
 #[test]
 fn a_replaced_server_is_found_at_its_new_address() -> Result<()> {
     let mut cluster = datacenter()?;
@@ -222,9 +221,9 @@ fn a_replaced_server_is_found_at_its_new_address() -> Result<()> {
     node.args = ["-server", "-node", "server3"].map(str::to_owned).into();
     node.start()?;
     wait_dns(&cluster, "server3.node.consul", &["127.0.0.5"])?;
-    let asked = cluster.node("server1")?;
+    let observer = cluster.node("server1")?;
     let voters = || {
-        let raft: Value = asked.get("/v1/operator/raft/configuration")?;
+        let raft: Value = observer.get("/v1/operator/raft/configuration")?;
         let servers = raft["Servers"].as_array()?;
         let new = servers.iter().find(|s| {
             s["Address"].as_str().is_some_and(|a| a.starts_with("127.0.0.5:")) && s["Voter"] == true
@@ -233,7 +232,7 @@ fn a_replaced_server_is_found_at_its_new_address() -> Result<()> {
     };
     wait_for("its vote", voters).with_context(|| cluster.logs())?;
     let service = || {
-        let rows = asked.get("/v1/health/service/consul?passing")?;
+        let rows = observer.get("/v1/health/service/consul?passing")?;
         let of = |r: &Value| r["Node"]["Address"].as_str().map(str::to_owned);
         let mut at: Vec<_> = rows.as_array()?.iter().filter_map(of).collect();
         at.sort();

@@ -64,7 +64,7 @@ fn a_replica_is_read_only_and_outlasts_the_primary_and_a_lost_permission() -> Re
     let (primary, secondary) = (&cluster.nodes[0], &cluster.nodes[1]);
     let session = text(&put(primary, "/v1/session/create?ns=team", &json!({}))?["ID"]);
     put(primary, &format!("/v1/kv/shared/a-lock?ns=team&flags=3&acquire={session}"), &json!(1))?;
-    // More than one log entry.
+    // Write more data than fits in one log entry.
     for n in 0..4 {
         ask(primary, "PUT", &format!("/v1/kv/shared/large/{n}?ns=team"), &"x".repeat(400_000), MANAGEMENT)?;
     }

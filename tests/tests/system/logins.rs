@@ -1,4 +1,4 @@
-//! People and programs log in by auth methods: over a client agent and a server, with everybody whom a method trusts in this process.
+//! Logins with auth methods, through a client agent and a server. All identity providers are mocks in this process.
 
 use anyhow::{Context, Result, ensure};
 use base64::{
@@ -6,8 +6,8 @@ use base64::{
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD as BASE64},
 };
 use harness::{
-    cluster::{Cluster, Node, PATIENCE, wait_for},
-    process::{Answer, Child, binary, call, clean_command, free_ports},
+    cluster::{Cluster, Node, WAIT_TIMEOUT, wait_for},
+    process::{HttpResponse, Child, binary, call, clean_command, free_ports},
 };
 use ring::{
     rand::SystemRandom,
@@ -25,7 +25,7 @@ use std::{
 };
 
 const MANAGEMENT: &str = "e0000000-0000-4000-8000-00000000000e";
-/// Until when tokens are good, and when they were, Unix seconds.
+/// Expiry times of valid and of expired tokens, in Unix seconds.
 const LATER: u64 = 4_102_444_800;
 const EARLIER: u64 = 1_600_000_000;
 
@@ -48,7 +48,7 @@ impl Signer {
     }
     /// The public key as PEM.
     pub(super) fn pem(&self) -> String {
-        // The SubjectPublicKeyInfo of a P-256 key up to its point, which starts with 4.
+        // The SubjectPublicKeyInfo prefix of a P-256 key, through the 0x04 that marks an uncompressed point.
         const PREFIX: &str = "MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAE";
         let point = STANDARD.encode(&self.0.public_key().as_ref()[1..]);
         format!("-----BEGIN PUBLIC KEY-----\n{PREFIX}{point}\n-----END PUBLIC KEY-----\n")
@@ -60,16 +60,16 @@ impl Signer {
     }
 }
 
-/// Answers by `METHOD /path`: JSON, or a text for XML.
+/// Mock responses by `METHOD /path`: JSON, or a string for XML.
 type Answers = Arc<Mutex<BTreeMap<String, Value>>>;
 
-/// A web server on this machine, with TLS if there is a certificate. Its address, and what it answers.
+/// Starts a local web server, with TLS if configured. Returns its address and its table of responses.
 fn serve(tls: Option<Arc<ServerConfig>>) -> Result<(String, Answers)> {
     let (listener, answers) = (TcpListener::bind("127.0.0.1:0")?, Answers::default());
     let (address, told) = (listener.local_addr()?, answers.clone());
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            // Whoever goes away early shows in the test.
+            // Ignore early disconnects. The test detects any resulting failure.
             let _ = match &tls {
                 None => answer(stream, &told),
                 Some(config) => match ServerConnection::new(config.clone()) {
@@ -96,8 +96,8 @@ fn answer(stream: impl Read + Write, answers: &Answers) -> Result<()> {
         }
     }
     stream.read_exact(&mut vec![0; length])?;
-    let asked = first.rsplit_once(' ').context("no request")?.0;
-    let found = answers.lock().ok().and_then(|all| all.get(asked).cloned());
+    let route = first.rsplit_once(' ').context("no request")?.0;
+    let found = answers.lock().ok().and_then(|all| all.get(route).cloned());
     let (status, body) = found.map_or(("404 Not Found", Value::Null), |body| ("200 OK", body));
     let (kind, body) = match body {
         Value::String(xml) => ("text/xml", xml),
@@ -122,12 +122,12 @@ fn manage(node: &Node, method: &str, path: &str, body: &Value) -> Result<Value> 
     Ok(serde_json::from_str(&answer.body)?)
 }
 
-fn log_in(node: &Node, method: &str, bearer: &str) -> Answer {
+fn log_in(node: &Node, method: &str, bearer: &str) -> HttpResponse {
     node.call("POST", "/v1/acl/login", &json!({"AuthMethod": method, "BearerToken": bearer}).to_string())
 }
 
 /// The secret of the new token, and the name of its service.
-fn secret(answer: &Answer) -> Result<(String, String)> {
+fn secret(answer: &HttpResponse) -> Result<(String, String)> {
     ensure!(answer.status == 200, "{} {}", answer.status, answer.body);
     let token: Value = serde_json::from_str(&answer.body)?;
     let service = token["ServiceIdentities"][0]["ServiceName"].as_str().context("no service")?;
@@ -154,7 +154,7 @@ fn datacenter() -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// A method with one rule, which gives the service of the caller's name.
+/// Creates an auth method with one binding rule, which grants the service identity named after the caller.
 fn trust(node: &Node, name: &str, kind: &str, config: &Value, variable: &str) -> Result<()> {
     let method = json!({"Name": name, "Type": kind, "Config": config, "MaxTokenTTL": "1h"});
     manage(node, "PUT", "/v1/acl/auth-method", &method)?;
@@ -225,7 +225,7 @@ fn jwt(cluster: &Cluster) -> Result<()> {
             ensure!((answer.status, answer.body.trim()) == (status, wanted.as_str()), "{wanted}: {answer:?}");
         }
     }
-    // What only a manager may do is refused before anybody is asked for it.
+    // An unauthorized write of an auth method is denied before the identity provider is contacted.
     let method = json!({"Name": "x", "Type": "jwt", "Config": config}).to_string();
     let answer = call(client.http(), "PUT", "/v1/acl/auth-method", &method, "");
     ensure!(answer.status == 403, "{answer:?}");
@@ -254,7 +254,7 @@ fn browser(cluster: &Cluster) -> Result<()> {
     let begun: Value = serde_json::from_str(&begun.body)?;
     let url = begun["AuthURL"].as_str().context("no URL")?;
     ensure!(url.starts_with(&place("/auth?")), "{url}");
-    // The provider, which asks nobody.
+    // Simulates the provider, which approves without prompting.
     let agree = |url: &str| -> Result<String> {
         let parameter = |name: &str| {
             let mut all = url.split(['?', '&']).filter_map(|pair| pair.split_once('='));
@@ -274,24 +274,24 @@ fn browser(cluster: &Cluster) -> Result<()> {
     let made = server.call("POST", "/v1/acl/oidc/callback", &back("mine"));
     ensure!(secret(&made)?.1 == "ann" && made.body.contains("token created via OIDC login"), "{made:?}");
 
-    // The same from the command line, which serves the address that the browser comes back to.
-    let (sink, said) = (cluster.dir().join("token"), cluster.dir().join("said"));
+    // Repeat with the CLI, which serves the OIDC callback address.
+    let (sink, stdout_file) = (cluster.dir().join("token"), cluster.dir().join("said"));
     let mut command = clean_command(&binary()?);
     command.args(["login", "-type", "oidc", "-method", "sso", "-oidc-callback-listen-addr", &own]);
     command.args(["-http-addr", &client.http().to_string(), "-token-sink-file"]).arg(&sink);
-    // No browser opens.
-    let mut login = Child::start(command.env("PATH", "").stdout(File::create(&said)?))?;
+    // An empty PATH keeps a browser from opening.
+    let mut login = Child::start(command.env("PATH", "").stdout(File::create(&stdout_file)?))?;
     let url = || {
-        let text = fs::read_to_string(&said).ok()?;
+        let text = fs::read_to_string(&stdout_file).ok()?;
         text.lines().map(str::trim).find(|line| line.starts_with("http://")).map(str::to_owned)
     };
-    let url = login.wait_until(PATIENCE, url).context("it says no address")?;
+    let url = login.wait_until(WAIT_TIMEOUT, url).context("it says no address")?;
     let back = format!("/oidc/callback?code=c&state={}", agree(&url)?);
     let own = own.parse()?;
     ensure!(call(own, "GET", "/favicon.ico", "", "").status == 404);
     let page = call(own, "GET", &back, "", "");
     ensure!(page.status == 200 && page.body.contains("You are logged in"), "{page:?}");
-    ensure!(login.wait_end(PATIENCE).context("it does not end")?.success());
+    ensure!(login.wait_end(WAIT_TIMEOUT).context("it does not end")?.success());
     let found = call(client.http(), "GET", "/v1/acl/token/self", "", &fs::read_to_string(&sink)?);
     ensure!(found.status == 200 && found.body.contains("token created via OIDC login"), "{found:?}");
     Ok(())
@@ -313,7 +313,7 @@ fn pods(cluster: &Cluster) -> Result<()> {
     set(&answers, "GET /api/v1/namespaces/shop/serviceaccounts/cart", json!({"metadata": {"name": "cart"}}));
     let pod = signer.token(&json!({"sub": "pod"}));
     ensure!(secret(&log_in(client, "k8s", &pod))?.1 == "cart");
-    // Another authority than the one that vouches for the server.
+    // A CA that did not sign the server's certificate.
     let other = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()])?.cert.pem();
     trust(client, "fake", "kubernetes", &config(&other), "serviceaccount.name")?;
     let refused = log_in(client, "fake", &pod);
@@ -321,8 +321,8 @@ fn pods(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// `login` signs with keys that the machine lends it. What stands for the machine and for AWS is on this host, and all that could lead
-/// elsewhere is set.
+/// `login` signs with the instance's credentials. The metadata service and AWS are local mocks, and every setting that could lead to
+/// another host is overridden.
 fn by_command(cluster: &Cluster, web: &str, answers: &Answers) -> Result<()> {
     const ROLES: &str = "/latest/meta-data/iam/security-credentials/";
     set(answers, "PUT /latest/api/token", "session".into());
@@ -348,7 +348,7 @@ fn by_command(cluster: &Cluster, web: &str, answers: &Answers) -> Result<()> {
     Ok(())
 }
 
-/// The operator's endpoint stands for AWS, which is never asked.
+/// A custom endpoint stands in for AWS, which is never contacted.
 fn roles(cluster: &Cluster) -> Result<()> {
     let (server, client) = (cluster.node("server1")?, cluster.node("client1")?);
     let (web, answers) = serve(None)?;
@@ -383,7 +383,7 @@ fn roles(cluster: &Cluster) -> Result<()> {
 }
 
 #[test]
-fn whoever_is_recognised_gets_a_token_for_what_the_rules_say() -> Result<()> {
+fn logins_get_tokens_according_to_binding_rules() -> Result<()> {
     let cluster = datacenter()?;
     jwt(&cluster).with_context(|| format!("JSON Web Tokens\n{}", cluster.logs()))?;
     browser(&cluster).with_context(|| format!("a browser\n{}", cluster.logs()))?;

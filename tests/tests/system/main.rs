@@ -1,4 +1,4 @@
-//! Whole datacenters, commands and clients as their users see them. One program, so that tests that wait do it side by side.
+//! Black-box tests of datacenters, commands and clients. They form one binary, so that their waits overlap.
 
 mod acl;
 mod acl_federation;

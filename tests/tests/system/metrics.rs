@@ -1,13 +1,12 @@
-//! What dashboards and alerts read.
+//! The metrics that dashboards and alerts depend on.
 
 use anyhow::{Context, Result, ensure};
-use harness::cluster::{Cluster, Node, ask_dns, wait_for};
+use harness::cluster::{Cluster, Node, query_dns, wait_for};
 use rustix::process::Signal;
 use std::{collections::BTreeMap, net::UdpSocket, time::Duration};
 
-/// What the queries of the dashboard "Consul Server Monitoring" (13396) name, and those of the panels and alerts that go with it
-/// most often.
-const ASKED: [&str; 53] = [
+/// The metrics queried by the dashboard "Consul Server Monitoring" (13396), and by the panels and alerts most often used with it.
+const DASHBOARD_METRICS: [&str; 53] = [
     "consul_acl_ResolveToken",
     "consul_raft_commitTime",
     "consul_raft_commitTime_count",
@@ -63,10 +62,10 @@ const ASKED: [&str; 53] = [
     "process_resident_memory_bytes",
 ];
 
-/// What the same dashboard asks for besides, of parts that are not built. Once one is there, it belongs above.
-const NOT_BUILT: [&str; 1] = ["consul_acl_apply"];
+/// Metrics of that dashboard that are not implemented. Once one is, move it to the list above.
+const NOT_IMPLEMENTED: [&str; 1] = ["consul_acl_apply"];
 
-/// Samples of the Prometheus form by their names, each with its sum over all labels but quantiles that are no number.
+/// Scrapes the Prometheus metrics, and sums each over its labels, skipping NaN quantiles.
 fn scrape(node: &Node) -> Option<BTreeMap<String, f64>> {
     let answer = node.call("GET", "/v1/agent/metrics?format=prometheus", "");
     let mut all = BTreeMap::new();
@@ -91,7 +90,7 @@ fn cluster(telemetry: &str, servers: u8, clients: u8) -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// A little of everything that is counted.
+/// Generates some activity for every metric.
 fn load(node: &Node) -> Result<()> {
     let put = |path: &str, body: &str| {
         let answer = node.call("PUT", path, body);
@@ -113,19 +112,19 @@ fn load(node: &Node) -> Result<()> {
 }
 
 #[test]
-fn a_dashboard_finds_what_it_asks_for() -> Result<()> {
+fn dashboard_metrics_are_exported() -> Result<()> {
     let cluster = cluster(r#"prometheus_retention_time = "60s""#, 3, 1)?;
     let leader = cluster.node(&cluster.leader()?)?;
     load(leader)?;
-    ensure!(!ask_dns(leader.dns(), "web.service.consul")?.is_empty(), "no answer by DNS");
+    ensure!(!query_dns(leader.dns(), "web.service.consul")?.is_empty(), "no answer by DNS");
     let complete = |all: BTreeMap<String, f64>| {
         let healthy = all.get("consul_autopilot_healthy") == Some(&1.0);
         (healthy && all.get("consul_state_kv_entries") == Some(&6.0)).then_some(all)
     };
     let (all, _) = wait_for("healthy servers and six keys in the metrics", || complete(scrape(leader)?))?;
-    let missing: Vec<_> = ASKED.iter().filter(|name| !all.contains_key(**name)).collect();
+    let missing: Vec<_> = DASHBOARD_METRICS.iter().filter(|name| !all.contains_key(**name)).collect();
     ensure!(missing.is_empty(), "no {missing:?}");
-    let built: Vec<_> = NOT_BUILT.iter().filter(|name| all.contains_key(**name)).collect();
+    let built: Vec<_> = NOT_IMPLEMENTED.iter().filter(|name| all.contains_key(**name)).collect();
     ensure!(built.is_empty(), "{built:?} are there: list them with the others");
     for (name, least) in [
         ("consul_kvs_apply_count", 5.0),
@@ -164,7 +163,7 @@ fn a_dashboard_finds_what_it_asks_for() -> Result<()> {
 }
 
 #[test]
-fn sinks_are_told_and_a_signal_is_answered() -> Result<()> {
+fn metrics_reach_sinks_and_are_dumped_on_a_signal() -> Result<()> {
     let socket = UdpSocket::bind("127.0.0.1:0")?;
     socket.set_read_timeout(Some(Duration::from_millis(100)))?;
     let statsd = format!("statsd_address = {:?}", socket.local_addr()?.to_string());

@@ -140,7 +140,7 @@ fn a_cluster_is_copied_followed_and_copied_back() -> Result<()> {
     let refused = call(new.cluster.nodes[0].http(), "POST", "/v1/query?keep-id", &chosen, SECRET);
     ensure!(refused.status == 403 && refused.body.contains("acl:write"), "{refused:?}");
 
-    // A token that sees little deletes nothing.
+    // A copy with a token that can read only part of the data deletes nothing.
     expect(
         forward(&["-source-token", SECRET, "-overwrite"])?,
         2,
@@ -161,7 +161,7 @@ fn a_cluster_is_copied_followed_and_copied_back() -> Result<()> {
     printed(&format!("delete token {ACCESSOR}")).and_then(|_| printed("delete kv app/a"))?;
     ensure!(new.status("/v1/acl/token/self", SECRET) == 403 && new.has("/v1/kv/app/b?raw", "moved"));
 
-    // Among many keys, the follower searches for the ones that changed. The conflict and the count carry over.
+    // With many keys, follow mode searches for the changed ones. The earlier conflict and the count carry over.
     let set = |n: usize| json!({"KV": {"Verb": "set", "Key": format!("many/{}/{n}", n / 10), "Value": ""}});
     for first in [0, 100, 200] {
         old.send("PUT", "/v1/txn", &(first..first + 100).map(set).collect())?;

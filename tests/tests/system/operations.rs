@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use harness::{
-    cluster::{Cluster, Node, PATIENCE, wait_for},
+    cluster::{Cluster, Node, WAIT_TIMEOUT, wait_for},
     process::{Child, binary, call, clean_command},
 };
 use rustix::process::Signal;
@@ -97,7 +97,7 @@ fn a_connection_survives_an_unread_body_or_announces_its_end() -> Result<()> {
         ("nothing", "Content-Length: 5\r\n\r\nx".to_owned(), 404, true),
     ] {
         let mut stream = TcpStream::connect(cluster.nodes[0].http())?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
         let mut reader = BufReader::new(stream.try_clone()?);
         stream.write_all(format!("PUT /v1/{path} HTTP/1.1\r\nHost: a\r\n{rest}").as_bytes())?;
         let head = response(&mut reader)?;
@@ -149,7 +149,7 @@ fn children_end_with_the_command_that_started_them() -> Result<()> {
     for signal in [Signal::TERM, Signal::HUP, Signal::QUIT] {
         let (mut lock, _, job) = start(&["lock", "job", JOB])?;
         lock.signal(signal)?;
-        lock.wait_end(PATIENCE).context("lock does not exit")?;
+        lock.wait_end(WAIT_TIMEOUT).context("lock does not exit")?;
         ensure!(!is_running(&job), "{signal:?}: the job outlives the lock");
         ensure!(node.call("GET", "/v1/kv/job/.lock", "").status == 404, "{signal:?}: the lock is still held");
 
@@ -196,7 +196,7 @@ fn lines_for_the_journal_carry_a_priority() -> Result<()> {
                 .args(["agent", "-dev", flag])
                 .env("JOURNAL_STREAM", format!("{}:{}", journal.dev(), journal.ino()));
             Child::start(agent.stdout(output.try_clone()?).stderr(output))?
-                .wait_end(PATIENCE)
+                .wait_end(WAIT_TIMEOUT)
                 .context("it started")?;
             let output = text(&path);
             let line = output.lines().find(|line| line.contains(message)).context("no error")?;

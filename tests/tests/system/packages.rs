@@ -1,4 +1,4 @@
-//! What users install: the packages are the same bytes each time, and do their job from installation to purge.
+//! The packages are reproducible, and work from installation to purge.
 
 use anyhow::{Context, Result, ensure};
 use harness::process::{binary, k8s_binary, packaging_environment, xtask_binary};
@@ -10,7 +10,7 @@ use std::{
     process::{Command, Output},
 };
 
-/// Makes packages of a program, and answers the tarball and the Debian package.
+/// Packages a binary, and returns the tarball and the Debian package.
 fn package(program: &Path, out: &Path) -> Result<(PathBuf, PathBuf)> {
     let made = Command::new(xtask_binary()?)
         .envs(packaging_environment())
@@ -18,7 +18,7 @@ fn package(program: &Path, out: &Path) -> Result<(PathBuf, PathBuf)> {
         .arg(program)
         .arg("--out")
         .arg(out)
-        // Packages that are thrown away need not be small.
+        // Use fast compression, since these packages are thrown away.
         .envs([("DPKG_DEB_COMPRESSOR_TYPE", "gzip"), ("DPKG_DEB_COMPRESSOR_LEVEL", "1")])
         .output()?;
     let text = works("xtask package", &made)?;
@@ -26,7 +26,7 @@ fn package(program: &Path, out: &Path) -> Result<(PathBuf, PathBuf)> {
     Ok((files.next().context("no tarball")?, files.next().context("no Debian package")?))
 }
 
-/// Standard output of what ended well.
+/// Returns the stdout of a command that must have succeeded.
 fn works(what: &str, out: &Output) -> Result<String> {
     let (stdout, stderr) = (String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
     ensure!(out.status.success(), "{what}: {}\n{stdout}\n{stderr}", out.status);
@@ -39,7 +39,7 @@ fn run(program: &str, args: &[&str]) -> Result<String> {
     works(&format!("{program} {}", args.join(" ")), &out)
 }
 
-/// Whether all of these can be run; the test says which cannot.
+/// Whether all these programs can be run. Reports a skip for a missing one.
 fn have(programs: &[&str]) -> bool {
     programs.iter().all(|program| installed(program, "--version"))
 }
@@ -74,7 +74,7 @@ fn packages_are_the_same_bytes_each_time_and_are_installed_used_and_purged() -> 
         ensure!(contents.contains(&format!("./usr/{file}")), "the Debian package lacks {file}");
     }
 
-    // A root of its own: all of this system, in which changes go to a directory that is looked at afterwards.
+    // Install into an overlay of the root file system, so that all changes land in a directory that can be inspected.
     let network = Command::new("unshare").args(["-mnpf", "ip", "link", "set", "lo", "up"]).output();
     if fs::metadata("/proc/self")?.uid() != 0 || !network.is_ok_and(|out| out.status.success()) {
         skipped("a package is installed by root alone, in namespaces, with iproute2");
@@ -93,7 +93,7 @@ fn packages_are_the_same_bytes_each_time_and_are_installed_used_and_purged() -> 
 }
 
 #[test]
-fn the_unit_is_one_that_systemd_takes() -> Result<()> {
+fn systemd_accepts_the_unit() -> Result<()> {
     if !have(&["systemd-analyze"]) {
         return Ok(());
     }
@@ -103,9 +103,9 @@ fn the_unit_is_one_that_systemd_takes() -> Result<()> {
     // The program need not be installed here.
     fs::write(&path, unit.replace("/usr/bin/praetor", "/bin/true"))?;
     let out = Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(&path).output()?;
-    let said = String::from_utf8_lossy(&out.stderr);
-    // It looks at everything that the unit depends on, too.
-    let ours: Vec<&str> = said.lines().filter(|line| line.contains("praetor")).collect();
+    let warnings = String::from_utf8_lossy(&out.stderr);
+    // systemd also verifies the unit's dependencies, so keep only the lines about our unit.
+    let ours: Vec<&str> = warnings.lines().filter(|line| line.contains("praetor")).collect();
     ensure!(ours.is_empty(), "{}", ours.join("\n"));
     Ok(())
 }

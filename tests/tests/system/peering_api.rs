@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use harness::{
-    cluster::{Cluster, Node, ask_dns, wait_for},
+    cluster::{Cluster, Node, query_dns, wait_for},
     process::{binary, call, clean_command, free_ports},
 };
 use serde_json::{Value, json};
@@ -52,7 +52,7 @@ fn cli(node: &Node, line: &str) -> Result<String> {
 /// Waits until a name resolves to exactly this address, or with `""` to none.
 fn resolves(node: &Node, name: &str, address: &str) -> Result<()> {
     let found = || {
-        let records = ask_dns(node.dns(), name).ok()?;
+        let records = query_dns(node.dns(), name).ok()?;
         Some(records.iter().filter_map(|record| record.rsplit(' ').next()).collect::<Vec<_>>().join(","))
     };
     wait_for(name, || found().filter(|found| found == address))

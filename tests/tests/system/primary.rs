@@ -1,5 +1,4 @@
-//! A primary datacenter and a secondary one over the WAN pool: what all share is written in the primary, wherever it was asked
-//! for, and comes to the secondary by itself.
+//! A primary and a secondary datacenter joined over the WAN pool. Writes of global data go to the primary and replicate back.
 
 use anyhow::{Context, Result, ensure};
 use harness::cluster::{Cluster, Node, wait_for};
@@ -16,7 +15,7 @@ fn federation() -> Result<Cluster> {
         if node.name.starts_with("server") {
             args.extend(["-bootstrap-expect", "1", "-serf-wan-port"].map(String::from));
             args.push(node.wan().port().to_string());
-            // Only what the primary is told to create is created.
+            // Only the primary's bootstrap entries are created.
             let entry_of = format!(
                 "config_entries {{ bootstrap = [{{ kind = \"service-defaults\", name = \"from-{dc}\", protocol = \"http\" }}] }}"
             );
@@ -46,7 +45,7 @@ fn appears(node: &Node, kind_and_name: &str) -> Result<Value> {
         .map(|(found, _)| found)
 }
 
-fn goes(node: &Node, kind_and_name: &str) -> Result<()> {
+fn disappears(node: &Node, kind_and_name: &str) -> Result<()> {
     let path = format!("/v1/config/{kind_and_name}");
     wait_for(&format!("{kind_and_name} to go from {}", node.name), || {
         (node.call("GET", &path, "").status == 404).then_some(())
@@ -63,7 +62,7 @@ fn a_secondary_follows_its_primary() -> Result<()> {
         ensure!(entry(node, "service-defaults/from-dc2").is_none(), "{} made an entry of its own", node.name);
     }
 
-    // Written through a client agent of the secondary: the rules are those of the primary, and everyone has it.
+    // A write through a client agent of the secondary is validated by the primary, and reaches both datacenters.
     let client = cluster.node("client1")?;
     let splitter =
         r#"{"Kind": "service-splitter", "Name": "web", "Splits": [{"Weight": 100, "Service": "web"}]}"#;
@@ -76,14 +75,14 @@ fn a_secondary_follows_its_primary() -> Result<()> {
         appears(node, "service-splitter/web")?;
     }
 
-    // Removed in the primary.
+    // Deletions in the primary replicate.
     for gone in ["service-splitter/web", "service-defaults/web"] {
         let answer = primary.call("DELETE", &format!("/v1/config/{gone}"), "");
         ensure!(answer.status == 200, "{answer:?}");
-        goes(client, gone)?;
+        disappears(client, gone)?;
     }
 
-    // Both datacenters tell of their gateways.
+    // Both datacenters publish their mesh gateways.
     let gateway = r#"{"Kind": "mesh-gateway", "Name": "gw", "Address": "10.0.0.7", "Port": 8443,
         "Meta": {"consul-wan-federation": "1"},
         "TaggedAddresses": {"wan": {"Address": "198.51.100.7", "Port": 443}}}"#;
@@ -111,7 +110,7 @@ fn a_secondary_follows_its_primary() -> Result<()> {
     };
     wait_for("healthy replication in the metrics", healthy)?;
 
-    // Without its primary a secondary still has everything, and says at once that it cannot write.
+    // Without its primary, a secondary keeps all data, and global writes fail fast.
     cluster.node_mut("server1")?.kill();
     let client = cluster.node("client1")?;
     ensure!(entry(client, "service-defaults/from-dc1").is_some(), "lost with the primary");

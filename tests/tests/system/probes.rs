@@ -1,4 +1,4 @@
-//! Health checks, and web handlers of watches, against servers as they really answer.
+//! Health checks and HTTP watch handlers against real web servers.
 
 use anyhow::{Result, ensure};
 use harness::cluster::{Cluster, wait_for};
@@ -9,38 +9,39 @@ use std::{
     thread,
 };
 
-/// `ops:s3cr t` in base64, which has to be sent; the password must be shown nowhere.
+/// `ops:s3cr t` in base64. The header must be sent, and the password must never be displayed.
 const AUTHORIZATION: &str = "Basic b3BzOnMzY3IgdA==";
 const PASSWORD: &str = "s3cr";
 
-/// A web server that lets in whoever authorizes itself, and keeps what it was asked: path and authorization. It ends with the program.
+/// A web server that requires authorization, and records each request's path and `Authorization` header. It runs until the process
+/// exits.
 struct Web {
     port: u16,
-    asked: Arc<Mutex<Vec<(String, String)>>>,
+    requests: Arc<Mutex<Vec<(String, String)>>>,
 }
 
 impl Web {
     fn start() -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
-        let (port, asked) = (listener.local_addr()?.port(), Arc::default());
-        let log = Arc::clone(&asked);
+        let (port, requests) = (listener.local_addr()?.port(), Arc::default());
+        let log = Arc::clone(&requests);
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                // A client that goes away is none of our business.
+                // Ignore clients that disconnect.
                 let _ = answer(stream, &log);
             }
         });
-        Ok(Self { port, asked })
+        Ok(Self { port, requests })
     }
 
     fn url(&self, path: &str) -> String {
         format!("http://ops:{PASSWORD}%20t@127.0.0.1:{}{path}", self.port)
     }
 
-    /// What it was last sent for a path.
+    /// Returns the last `Authorization` header received for `path`.
     fn sent(&self, path: &str) -> Option<String> {
-        let asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
-        asked.iter().rev().find(|(p, _)| p == path).map(|(_, sent)| sent.clone())
+        let requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        requests.iter().rev().find(|(p, _)| p == path).map(|(_, sent)| sent.clone())
     }
 }
 
@@ -68,7 +69,7 @@ fn passwords_of_urls_are_sent_and_shown_nowhere() -> Result<()> {
     let web = Web::start()?;
     let mut cluster = Cluster::new(1, 0)?;
     let file = cluster.dir().join("checks.json");
-    // Nobody listens at port 1, which makes errors that name the URL.
+    // Nothing listens on port 1, which produces errors that include the URL.
     let (url, closed) = (web.url("/file"), web.url("/closed").replace(&web.port.to_string(), "1"));
     let watch = |path: &str| {
         serde_json::json!({

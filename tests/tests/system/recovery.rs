@@ -1,15 +1,15 @@
-//! Two of three servers are lost for good; the third comes back alone, with all data: by `operator recover` and by `peers.json`.
+//! Recovery of one server with all data after losing the other two, with `operator recover` and with `peers.json`.
 
 use anyhow::{Result, ensure};
 use harness::{
-    cluster::{Cluster, ask_dns, wait_for},
+    cluster::{Cluster, query_dns, wait_for},
     process::{binary, clean_command},
 };
 use std::process::Command;
 
 const KEYS: usize = 50;
 
-/// Three servers with keys that were acknowledged; then all are killed. Its data directory goes with each of the first two.
+/// Writes keys to three servers, kills them all, and deletes the data directories of the first two.
 fn lost_two() -> Result<Cluster> {
     let mut cluster = Cluster::new(3, 0)?;
     cluster.start()?;
@@ -20,7 +20,7 @@ fn lost_two() -> Result<Cluster> {
         };
         wait_for("a write", put)?;
     }
-    // The one that is kept must have them all.
+    // The surviving server must have all keys.
     let path = format!("/v1/kv/kept/{}?stale", KEYS - 1);
     wait_for("the last key on the third server", || cluster.nodes[2].get(&path))?;
     cluster.nodes.iter_mut().for_each(harness::cluster::Node::kill);
@@ -30,7 +30,7 @@ fn lost_two() -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// The third leads alone, has every key, and takes new ones.
+/// Checks that the surviving server leads alone, has every key and accepts writes.
 fn comes_back(cluster: &mut Cluster) -> Result<()> {
     cluster.nodes[2].start()?;
     let node = &cluster.nodes[2];
@@ -56,7 +56,7 @@ fn operator_recover_makes_the_last_server_the_datacenter() -> Result<()> {
     let mut cluster = lost_two()?;
     let dir = cluster.nodes[2].data_dir();
     let dir = dir.to_string_lossy();
-    // Alone it elects nobody, and while it runs nobody rewrites its log.
+    // The lone server cannot elect a leader, and recovery must not rewrite its log while it runs.
     cluster.nodes[2].start()?;
     wait_for("the agent", || cluster.nodes[2].get("/v1/agent/self"))?;
     ensure!(cluster.nodes[2].call("PUT", "/v1/kv/x", "x").status != 200, "a write without a quorum");
@@ -78,7 +78,7 @@ fn operator_recover_makes_the_last_server_the_datacenter() -> Result<()> {
 #[test]
 fn without_a_leader_stale_reads_come_from_the_server_that_has_its_data() -> Result<()> {
     let mut cluster = lost_two()?;
-    // The last writes may not be known as committed; the first one is.
+    // The server may not know that the last writes are committed, so read the first key.
     let (path, name) = ("/v1/kv/kept/0?stale&raw", format!("{}.node.consul", cluster.nodes[2].name));
     for node in &mut cluster.nodes {
         node.args.extend(["-hcl".into(), "performance { rpc_hold_timeout = \"500ms\" }".into()]);
@@ -94,7 +94,7 @@ fn without_a_leader_stale_reads_come_from_the_server_that_has_its_data() -> Resu
         let answered = || Some(node.call("GET", path, "")).filter(|a| matches!(a.status, 200..500));
         let (answer, _) = wait_for("an answer", answered)?;
         ensure!(answer.body == "value", "{answer:?}");
-        let addresses = ask_dns(node.dns(), &name)?;
+        let addresses = query_dns(node.dns(), &name)?;
         ensure!(addresses.concat().ends_with(&cluster.nodes[2].ip.to_string()), "{addresses:?}");
     }
     ensure!(cluster.nodes[2].call("GET", "/v1/kv/kept/0?max_stale=1h", "").status == 500);
@@ -102,7 +102,7 @@ fn without_a_leader_stale_reads_come_from_the_server_that_has_its_data() -> Resu
 }
 
 #[test]
-fn peers_json_is_taken_up_once() -> Result<()> {
+fn peers_json_is_applied_once() -> Result<()> {
     let mut cluster = lost_two()?;
     let raft = cluster.nodes[2].data_dir().join("raft");
     let file = raft.join("peers.json");

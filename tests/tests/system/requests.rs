@@ -20,7 +20,7 @@ fn one_server() -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// Everything that comes back for these bytes, which ask for one answer.
+/// Sends one raw request, and returns the whole response.
 fn raw(to: SocketAddr, bytes: &[u8]) -> Result<String> {
     let mut stream = TcpStream::connect(to)?;
     stream.write_all(bytes)?;
@@ -29,26 +29,26 @@ fn raw(to: SocketAddr, bytes: &[u8]) -> Result<String> {
     Ok(String::from_utf8_lossy(&answer).into_owned())
 }
 
-/// Output and errors of a command.
+/// Returns a command's stdout and stderr.
 fn command(address: &str, token: &str, args: &[&str]) -> Result<String> {
     let mut command = clean_command(&binary()?);
     let out = command.env("CONSUL_HTTP_ADDR", address).env("CONSUL_HTTP_TOKEN", token).args(args).output()?;
     Ok(String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).trim().to_owned())
 }
 
-/// A proxy that answers `/STATUS/path` by sending on to `to`, with that status and path.
+/// Starts a server that redirects `/STATUS/path` to `path` at `to`, with that status.
 fn redirector(to: SocketAddr) -> Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.9:0")?;
     let own = listener.local_addr()?;
     thread::spawn(move || {
         for stream in listener.incoming() {
-            let _ = stream.map(|stream| send_on(&stream, to));
+            let _ = stream.map(|stream| send_redirect(&stream, to));
         }
     });
     Ok(own)
 }
 
-fn send_on(stream: &TcpStream, to: SocketAddr) -> Result<()> {
+fn send_redirect(stream: &TcpStream, to: SocketAddr) -> Result<()> {
     let mut reader = BufReader::new(stream);
     let (mut first, mut length) = (String::new(), 0);
     reader.read_line(&mut first)?;
@@ -94,7 +94,7 @@ fn commands_follow_redirects_and_escape_names() -> Result<()> {
         ensure!(refused.contains("the token is for another address") && !refused.contains("secret-token"), "{refused}");
         ensure!(run(&["kv", "get", "moved"])? == value, "it was written without a token");
     }
-    // What is done to get another answer is not a write.
+    // Following a 303 would turn the write into a GET, so the CLI reports it as an error.
     let other = command(&format!("http://{proxy}/303"), "", &["kv", "put", "moved", "no"])?;
     ensure!(other.contains("Unexpected response code: 303"), "{other}");
 
@@ -158,7 +158,7 @@ fn unusual_requests_are_answered() -> Result<()> {
             "{what}: {answer:.300}"
         );
     }
-    // A greeting of TLS, as far as anybody looks at it.
+    // Just enough of a TLS handshake to be recognized as one.
     let greeted = raw(agent, b"\x16\x03\x01\x00\x05hello")?;
     ensure!(greeted.starts_with("HTTP/1.0 400 ") && greeted.contains("HTTPS request"), "{greeted}");
     Ok(())
@@ -179,7 +179,7 @@ fn text_is_stored_as_it_was_sent_or_refused() -> Result<()> {
     ensure!(refused.starts_with("HTTP/1.1 400 "), "{refused}");
     ensure!(refused.contains("\"town\"") && refused.contains("line 2"), "{refused}");
     ensure!(cluster.nodes[0].get("/v1/agent/services") == Some(json!({})));
-    // Values are anybody's; keys of clients that write Latin-1 stay apart.
+    // Values may be any bytes, and distinct Latin-1 keys stay distinct.
     for (key, value) in [("caf%E9", &b"\xe9"[..]), ("caf%E8", b"\xe8")] {
         ensure!(put(&format!("/v1/kv/{key}"), value)?.ends_with("true"));
     }
@@ -187,7 +187,7 @@ fn text_is_stored_as_it_was_sent_or_refused() -> Result<()> {
     let rows: Vec<_> =
         values.as_array().into_iter().flatten().map(|v| (v["Key"].as_str(), v["Value"].as_str())).collect();
     ensure!(rows == [(Some("cafè"), Some("6A==")), (Some("café"), Some("6Q=="))], "{rows:?}");
-    // What a check found counts, however it was written.
+    // A check update is accepted regardless of its output's encoding.
     let check = json!({ "Name": "c", "TTL": "1h" }).to_string();
     ensure!(cluster.nodes[0].call("PUT", "/v1/agent/check/register", &check).status == 200);
     ensure!(
@@ -199,7 +199,7 @@ fn text_is_stored_as_it_was_sent_or_refused() -> Result<()> {
     Ok(())
 }
 
-/// Whether everything in `written` stands in `read`; entries and settings get more keys while they are stored.
+/// Whether `written` is a subset of `read`. Entries and settings gain keys when they are stored.
 fn holds(read: &Value, written: &Value) -> bool {
     match (read, written) {
         (Value::Object(read), Value::Object(written)) => {

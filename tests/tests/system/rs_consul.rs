@@ -1,7 +1,7 @@
-//! The Rust client `rs-consul`: the live tests that its package holds, run against one server.
+//! Runs the live tests of the Rust client `rs-consul` against one server.
 //!
-//! `tests/conformance/rs_consul_gaps.tsv` lists what does not pass yet (test, reason, parted by a tab): a listed test that
-//! passes is an error, as is one that fails and is not listed. Without the registry the test says so and is skipped.
+//! `tests/conformance/rs_consul_gaps.tsv` lists the expected failures (test and reason, tab-separated). It is an error if a listed
+//! test passes or an unlisted one fails. The test reports a skip without the registry.
 
 use anyhow::{Result, bail, ensure};
 use harness::{
@@ -18,8 +18,8 @@ use std::{
     time::Duration,
 };
 
-/// Patience with the agent; far more than it needs.
-const PATIENCE: Duration = Duration::from_secs(90);
+/// A generous timeout for the agent.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
 #[test]
 fn rust_client_suite() -> Result<()> {
@@ -51,7 +51,7 @@ fn rust_client_suite() -> Result<()> {
                 "passed"
             }
             (false, false) => {
-                problems.push(format!("{test} fails:\n{}", told(&text, test)));
+                problems.push(format!("{test} fails:\n{}", output_of(&text, test)));
                 "failed"
             }
         };
@@ -102,7 +102,7 @@ impl Agent {
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let mut process = Child::start(&mut command)?;
         let http = SocketAddr::from(([127, 0, 0, 1], http));
-        let up = process.wait_until(PATIENCE, || {
+        let up = process.wait_until(WAIT_TIMEOUT, || {
             let found = call(http, "GET", "/v1/health/service/test-service?passing", "", "");
             (found.body.matches("20001").count() > 0
                 && ["1.1.1.1", "2.2.2.2", "3.3.3.3"].iter().all(|a| found.body.contains(a)))
@@ -118,7 +118,7 @@ impl Agent {
     }
 }
 
-/// Tests and whether they passed, from what they print.
+/// Parses test output into whether each test passed.
 fn ended(text: &str) -> BTreeMap<&str, bool> {
     text.lines()
         .filter_map(|line| {
@@ -132,14 +132,14 @@ fn ended(text: &str) -> BTreeMap<&str, bool> {
         .collect()
 }
 
-/// What a test printed.
-fn told<'t>(text: &'t str, test: &str) -> &'t str {
+/// Extracts one test's output.
+fn output_of<'t>(text: &'t str, test: &str) -> &'t str {
     let head = format!("---- {test} stdout ----");
     let Some((_, rest)) = text.split_once(&head) else { return "" };
     rest.split("\n---- ").next().unwrap_or_default().split("\nfailures:").next().unwrap_or_default().trim()
 }
 
-/// The list of gaps: test and why.
+/// Parses the gap list into reasons by test.
 fn gaps(text: &str) -> Result<BTreeMap<String, String>> {
     let mut gaps = BTreeMap::new();
     for line in text.lines().filter(|l| !l.is_empty() && !l.starts_with('#')) {
@@ -157,7 +157,7 @@ fn gaps(text: &str) -> Result<BTreeMap<String, String>> {
 fn results_and_gaps_are_read() -> Result<()> {
     let text = "test a::b ... ok\ntest c ... FAILED\ntest d ... ignored\nfailures:\n\n---- c stdout ----\n\nno\n\n\nfailures:\n    c\n";
     assert_eq!(ended(text), BTreeMap::from([("a::b", true), ("c", false)]));
-    assert_eq!((told(text, "c"), told(text, "d")), ("no", ""));
+    assert_eq!((output_of(text, "c"), output_of(text, "d")), ("no", ""));
     assert_eq!(gaps("# why\nc\tnot built\n")?.len(), 1);
     assert!(gaps("c\n").is_err());
     assert!(gaps("c\t \n").is_err());

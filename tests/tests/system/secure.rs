@@ -1,8 +1,8 @@
-//! `praetor secure`: from nothing to a datacenter that lets nobody in who does not belong, with the files as they are made.
+//! `praetor secure`: the generated files, unmodified, produce a datacenter that rejects unauthorized access.
 
 use anyhow::{Context, Result, ensure};
 use harness::{
-    cluster::{ask_dns, wait_for},
+    cluster::{query_dns, wait_for},
     process::{Child, binary, clean_command},
 };
 use serde_json::Value;
@@ -12,7 +12,7 @@ use std::{
     process::{Command, Output},
 };
 
-/// Addresses of this process alone: the files have the usual ports.
+/// Returns a loopback address unique to this process, since the generated files use the default ports.
 fn address(last: u8) -> String {
     let [.., high, low] = std::process::id().to_be_bytes();
     format!("127.{}.{}.{last}", high.max(1), low)
@@ -22,21 +22,21 @@ fn praetor(args: &[&str]) -> Result<Output> {
     Ok(clean_command(&binary()?).args(args).output()?)
 }
 
-fn said(output: &Output) -> String {
+fn printed(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
-/// Starts an agent as the manual says: in its directory.
+/// Starts an agent in its own directory, as the manual instructs.
 fn start(dir: &Path) -> Result<Child> {
     let checked = clean_command(&binary()?).args(["validate", "."]).current_dir(dir).output()?;
-    ensure!(checked.status.success() && !said(&checked).contains("skipping"), "{}", said(&checked));
+    ensure!(checked.status.success() && !printed(&checked).contains("skipping"), "{}", printed(&checked));
     let log = File::create(dir.join("log.txt"))?;
     let mut command = clean_command(&binary()?);
     command.args(["agent", "-config-dir=."]).current_dir(dir).stdout(log.try_clone()?).stderr(log);
     Child::start(&mut command)
 }
 
-/// A command as somebody runs it who has read the file `env`.
+/// Runs a command with the generated `env` file sourced.
 fn operate(dir: &Path, line: &str) -> Result<Output> {
     let script = format!(r#". "$1/env" && exec "$0" {line}"#);
     let mut command: Command = clean_command(Path::new("/bin/sh"));
@@ -45,7 +45,7 @@ fn operate(dir: &Path, line: &str) -> Result<Output> {
 
 fn nodes(dir: &Path) -> Option<usize> {
     let output = operate(dir, "members").ok()?;
-    Some(said(&output).lines().filter(|line| line.contains(" alive ")).count())
+    Some(printed(&output).lines().filter(|line| line.contains(" alive ")).count())
 }
 
 #[test]
@@ -60,10 +60,10 @@ fn a_secure_datacenter_is_made_and_grows() -> Result<()> {
     args.extend(["-client".to_owned(), format!("web-1={}", address(4)), path.to_owned()]);
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let made = praetor(&args)?;
-    ensure!(made.status.success(), "{}", said(&made));
+    ensure!(made.status.success(), "{}", printed(&made));
     let before = fs::read(dir.join("datacenter.json"))?;
     let again = praetor(&args)?;
-    ensure!(again.status.success() && said(&again).contains("nothing to do"), "{}", said(&again));
+    ensure!(again.status.success() && printed(&again).contains("nothing to do"), "{}", printed(&again));
     ensure!(fs::read(dir.join("datacenter.json"))? == before, "a second run changed something");
 
     let mut agents = Vec::new();
@@ -79,58 +79,58 @@ fn a_secure_datacenter_is_made_and_grows() -> Result<()> {
     let network = network.trim_end_matches('0');
     let known = || {
         let output = operate(&dir, "catalog nodes").ok()?;
-        (said(&output).lines().filter(|l| l.contains(network)).count() == 4).then_some(())
+        (printed(&output).lines().filter(|l| l.contains(network)).count() == 4).then_some(())
     };
     wait_for("four nodes in the catalog", known).with_context(logs)?;
 
-    // Whoever has the authority but no token sees and does nothing.
+    // A client with the CA certificate but no token has no access.
     let url = format!("https://{}:8501", address(1));
     let ca = dir.join("ca.pem");
     let ca = ca.to_str().context("no text")?;
     let stranger = praetor(&["kv", "put", "-http-addr", &url, "-ca-file", ca, "x", "y"])?;
     ensure!(
-        !stranger.status.success() && said(&stranger).contains("Permission denied"),
+        !stranger.status.success() && printed(&stranger).contains("Permission denied"),
         "{}",
-        said(&stranger)
+        printed(&stranger)
     );
     let expired = praetor(&["members", "-http-addr", &url, "-ca-file", ca, "-token", "not-there"])?;
-    ensure!(said(&expired).contains("ACL not found"), "{}", said(&expired));
+    ensure!(printed(&expired).contains("ACL not found"), "{}", printed(&expired));
     let plain = praetor(&["members", "-http-addr", &format!("{}:8501", address(1))])?;
-    ensure!(!plain.status.success(), "{}", said(&plain));
-    // Names are answered, by the token of the agent.
+    ensure!(!plain.status.success(), "{}", printed(&plain));
+    // DNS queries work, using the agent's token.
     let dns = format!("{}:8600", address(4)).parse()?;
-    let answer = || ask_dns(dns, "consul.service.consul").ok().filter(|found| found.len() == 3);
+    let answer = || query_dns(dns, "consul.service.consul").ok().filter(|found| found.len() == 3);
     wait_for("the servers by name", answer).with_context(logs)?;
 
     let one_more = format!("web-2={}", address(5));
     let added = praetor(&["secure", "-add-client", &one_more, "-add-server", &address(6), path])?;
-    ensure!(added.status.success(), "{}", said(&added));
+    ensure!(added.status.success(), "{}", printed(&added));
     agents.push(start(&dir.join("web-2"))?);
     agents.push(start(&dir.join("server-4"))?);
     wait_for("six members", || (nodes(&dir)? == 6).then_some(())).with_context(logs)?;
-    let peers = || said(&operate(&dir, "operator raft list-peers").ok()?).contains("server-4").then_some(());
+    let peers = || printed(&operate(&dir, "operator raft list-peers").ok()?).contains("server-4").then_some(());
     wait_for("a fourth Raft peer", peers).with_context(logs)?;
     let log = fs::read_to_string(dir.join("server-4/log.txt"))?;
     ensure!(!log.contains("failed to bootstrap"), "{log}");
 
-    // A token that an operator makes works at once, and not any more once it is gone.
+    // A new token works immediately, and stops working once it is deleted.
     let token =
         operate(&dir, "acl token create -format json -description test -policy-name global-management")?;
-    let token: Value = serde_json::from_slice(&token.stdout).with_context(|| said(&token))?;
+    let token: Value = serde_json::from_slice(&token.stdout).with_context(|| printed(&token))?;
     let secret = token["SecretID"].as_str().context("no secret")?.to_owned();
     let put = || praetor(&["kv", "put", "-http-addr", &url, "-ca-file", ca, "-token", &secret, "x", "y"]);
     let allowed = put()?;
-    ensure!(allowed.status.success(), "{}", said(&allowed));
+    ensure!(allowed.status.success(), "{}", printed(&allowed));
     let accessor = token["AccessorID"].as_str().context("no accessor")?;
     let gone = operate(&dir, &format!("acl token delete -id {accessor}"))?;
-    ensure!(gone.status.success(), "{}", said(&gone));
+    ensure!(gone.status.success(), "{}", printed(&gone));
     let refused = put()?;
-    ensure!(!refused.status.success() && said(&refused).contains("ACL not found"), "{}", said(&refused));
+    ensure!(!refused.status.success() && printed(&refused).contains("ACL not found"), "{}", printed(&refused));
     Ok(())
 }
 
 #[test]
-fn what_does_not_fit_is_refused_before_anything_is_made() -> Result<()> {
+fn invalid_input_is_rejected_before_files_are_created() -> Result<()> {
     let work = tempfile::tempdir()?;
     let dir = work.path().join("dc1");
     let path = dir.to_str().context("no text")?;
@@ -148,14 +148,14 @@ fn what_does_not_fit_is_refused_before_anything_is_made() -> Result<()> {
     ] {
         let output = praetor(args)?;
         ensure!(
-            output.status.code() == Some(1) && said(&output).contains(text),
+            output.status.code() == Some(1) && printed(&output).contains(text),
             "{args:?}: {}",
-            said(&output)
+            printed(&output)
         );
         ensure!(!dir.exists(), "{args:?} left something behind");
     }
     ensure!(praetor(&["secure", "-server", "10.0.0.1", path])?.status.success());
     let other = praetor(&["secure", "-server", "10.0.0.2", path])?;
-    ensure!(said(&other).contains("other agents"), "{}", said(&other));
+    ensure!(printed(&other).contains("other agents"), "{}", printed(&other));
     Ok(())
 }

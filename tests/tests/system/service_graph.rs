@@ -71,7 +71,7 @@ fn calls_edges_and_topology_follow_routers_and_bound_routes() -> Result<()> {
     put("config", json!({ "Kind": "proxy-defaults", "Name": "global", "Config": { "protocol": "http" } }));
     let routes =
         json!([{ "Match": { "HTTP": { "PathPrefix": "/pay" } }, "Destination": { "Service": "pay" } }]);
-    // That of `cart` does not apply to the gateway's route.
+    // The router of `cart` does not apply to the gateway's route.
     for name in ["shop", "cart"] {
         put("config", json!({ "Kind": "service-router", "Name": name, "Routes": routes }));
     }

@@ -1,6 +1,6 @@
-//! Every server is killed at a random moment, over and over, under writes; whatever was acknowledged must be there after.
+//! Repeatedly kills all servers at random times under write load. Every acknowledged write must survive.
 //!
-//! `PRAETOR_KILLS` says how often, `PRAETOR_SEED` repeats the moments of an earlier run.
+//! `PRAETOR_KILLS` sets the number of rounds, and `PRAETOR_SEED` repeats the timing of an earlier run.
 
 use anyhow::{Result, bail, ensure};
 use harness::{
@@ -19,18 +19,18 @@ use std::{
 
 const KILLS: usize = 50;
 const WRITERS: usize = 4;
-/// The longest time between an elected leader and the blow.
+/// The maximum time between a leader's election and the kill.
 const LIFE_MS: u64 = 400;
-/// Of the kills, every nth hits the servers one after another with a pause, so that a majority goes on for a moment.
+/// Every nth round kills the servers one by one with a pause, so that a majority briefly keeps running.
 const STAGGERED: usize = 3;
-/// Of the kills, every nth is followed by another one during the start.
+/// Every nth round is followed by another kill during startup.
 const RELAPSE: usize = 4;
 
 fn setting<T: std::str::FromStr>(name: &str) -> Option<T> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// One writer's life: unique keys, `cas=0`, any server. Answers what was acknowledged.
+/// Writes unique keys with `cas=0` to any server until stopped. Returns the acknowledged keys.
 fn write(round: usize, writer: usize, servers: &[SocketAddr], stop: &AtomicBool) -> Vec<String> {
     let mut acknowledged = Vec::new();
     let mut n = 0;
@@ -42,14 +42,14 @@ fn write(round: usize, writer: usize, servers: &[SocketAddr], stop: &AtomicBool)
         if answer.status == 200 && answer.body.trim() == "true" {
             acknowledged.push(key);
         } else if answer.status == 0 {
-            // Dead or not yet there; the outcome of this key may be either.
+            // The server is down or not ready, so this write's outcome is unknown.
             thread::yield_now();
         }
     }
     acknowledged
 }
 
-/// Distinct for each key, and long enough to cross the blocks of a disk.
+/// Returns a value that is unique to the key, and long enough to cross disk block boundaries.
 fn value_of(key: &str) -> String {
     key.repeat(20)
 }
@@ -122,14 +122,14 @@ fn acknowledged_writes_survive_the_death_of_all_servers() -> Result<()> {
         });
         acknowledged.extend(written);
         if round % RELAPSE == 0 {
-            // Dies again while it still reads its log, or elects.
+            // Kill the servers again during log recovery or the election.
             cluster.start()?;
             thread::sleep(Duration::from_millis(rng.random_range(0..1500)));
             cluster.nodes.iter_mut().for_each(harness::cluster::Node::kill);
         }
         let up = now();
         cluster.start()?;
-        // This round's keys now, all of them at times and in the end.
+        // Check this round's keys. Check all keys every tenth round and at the end.
         let all = round % 10 == 9 || round + 1 == kills;
         let prefix = if all { "sigkill/".to_owned() } else { format!("sigkill/{round}/") };
         let stored = match stored(&cluster, &prefix) {

@@ -3,14 +3,14 @@
 use anyhow::{Context, Result, ensure};
 use harness::{
     cluster::{Cluster, Node, wait_for},
-    process::{Answer, call},
+    process::{HttpResponse, call},
 };
 use serde_json::{Value, json};
 use std::thread;
 
 const MANAGEMENT: &str = "e0000000-0000-4000-8000-00000000000e";
 
-/// A token at an agent.
+/// An API client for one agent and token.
 #[derive(Clone)]
 struct Client<'a> {
     node: &'a Node,
@@ -24,7 +24,7 @@ impl<'a> Client<'a> {
         Ok(root)
     }
 
-    fn call(&self, method: &str, path: &str, body: &Value) -> Answer {
+    fn call(&self, method: &str, path: &str, body: &Value) -> HttpResponse {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         call(self.node.http(), method, path, &body, &self.token)
     }
@@ -63,7 +63,7 @@ impl<'a> Client<'a> {
         Ok(values)
     }
 
-    /// A new token, in the tenancy that `scope` names, with a new policy.
+    /// Creates a token with a new policy, in the tenancy that `scope` names.
     fn token(&self, scope: &str, name: &str, rules: &str) -> Result<Self> {
         self.put(&format!("/v1/acl/policy?{scope}"), &json!({ "Name": name, "Rules": rules }))?;
         let body = json!({ "Description": name, "Policies": [{ "Name": name }] });
@@ -211,7 +211,7 @@ fn administrators(root: &Client<'_>) -> Result<()> {
         (json!({ "NodeIdentities": [{ "NodeName": "n", "Datacenter": "dc1" }] }), "default namespace"),
     ] {
         inner.refused(&format!("/v1/acl/token?{shop}"), &body, error)?;
-        // An update is judged by the stored namespace.
+        // An update is authorized against the object's stored namespace.
         inner.refused(&format!("/v1/acl/token/{}", text(&own["AccessorID"])), &body, error)?;
     }
     let escape = json!({ "Name": "escape", "Rules": r#"partition "default" { operator = "write" }"# });
@@ -232,7 +232,7 @@ fn administrators(root: &Client<'_>) -> Result<()> {
     let mapping = json!({ "Name": "pods", "Type": "kubernetes", "Config": config });
     inner.refused(&format!("/v1/acl/auth-method?{shop}"), &mapping, "MapNamespaces")?;
 
-    // Terraform replaces an object that lacks the namespace of its request.
+    // Terraform recreates an object if the response lacks the namespace that it requested.
     let path = "/v1/acl/policy/name/reader";
     ensure!(root.get(&format!("{path}?ns=default"))?["Namespace"] == "default");
     ensure!(root.get(path)?["Namespace"].is_null());
@@ -246,7 +246,7 @@ fn administrators(root: &Client<'_>) -> Result<()> {
         ensure!(json!([entry["Partition"], entry["Namespace"]]) == expected, "{query}: {entry}");
     }
 
-    // The defaults of a namespace are part of its tokens.
+    // A namespace's ACL defaults add to the permissions of its tokens.
     let defaults = json!({ "ACLs": { "RoleDefaults": [{ "Name": "wide" }] } });
     inner.refused("/v1/namespace/shop?partition=team", &defaults, "Permission denied")?;
     admin.put("/v1/namespace/shop?partition=team", &defaults)?;
@@ -279,7 +279,7 @@ fn exports(root: &Client<'_>) -> Result<()> {
     let seen = |who: &Client<'_>, path: &str| {
         who.column(&format!("/v1/health/{path}partition=other"), "/Service/Service")
     };
-    // The result of a blocking query that the change ends.
+    // Makes a change, and returns the result of the blocking query that it wakes.
     let after = |path: &str, to: &str| {
         let head =
             web.call("GET", &format!("/v1/health/{path}partition=other"), &Value::Null).head.to_lowercase();
@@ -335,7 +335,7 @@ fn a_secondary_has_the_partitions_and_namespaces_of_the_primary() -> Result<()> 
     ensure!(held.body.contains("keys: 1"), "{held:?}");
     primary.get("/v1/namespace/shop?partition=team")?;
 
-    // A local token acts in its own datacenter only.
+    // A local token is valid only in its own datacenter.
     let local = json!({ "Local": true, "Policies": [{ "Name": "operator" }] });
     let (local, _) = wait_for("a local token", || secondary.put("/v1/acl/token", &local).ok())?;
     let local = secondary.with(&local);

@@ -1,5 +1,4 @@
-//! A datacenter whose agents verify each other, with files of our own `tls` command; who is refused and why; new certificates
-//! without a restart.
+//! A datacenter with mutual TLS, using certificates from the `tls` command: rejected peers, and rotation without a restart.
 #![allow(clippy::print_stdout, reason = "a test says what it measured")]
 
 use anyhow::{Context, Result, ensure};
@@ -14,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-/// Certificates in the cluster's directory: authorities in `ca` and `other`, what agents use beside them by node name.
+/// Certificates in the cluster's directory: two CAs in `ca` and `other`, and the agents' files, named by node.
 struct Certificates {
     binary: PathBuf,
     dir: PathBuf,
@@ -44,11 +43,11 @@ impl Certificates {
         Ok(text)
     }
 
-    /// Makes a certificate and puts it where `node` looks, over what is there.
-    fn give(&self, node: &str, ca: &str, args: &[&str]) -> Result<()> {
+    /// Creates and installs a certificate for `node`, replacing any existing one.
+    fn install(&self, node: &str, ca: &str, args: &[&str]) -> Result<()> {
         let all: Vec<&str> = ["cert", "create"].iter().chain(args).copied().collect();
-        let said = self.tls(ca, &all)?;
-        let saved = said.lines().find_map(|l| l.strip_prefix("==> Saved ")).context("nothing saved")?;
+        let printed = self.tls(ca, &all)?;
+        let saved = printed.lines().find_map(|l| l.strip_prefix("==> Saved ")).context("nothing saved")?;
         let key = saved.replace(".pem", "-key.pem");
         std::fs::copy(self.dir.join(ca).join(key), self.path(&format!("{node}-key.pem")))?;
         std::fs::copy(self.dir.join(ca).join(saved), self.path(&format!("{node}.pem")))?;
@@ -59,7 +58,7 @@ impl Certificates {
         self.dir.join(name)
     }
 
-    /// A command over HTTPS, as the holder of `node`'s certificate if one is named.
+    /// Runs a command over HTTPS, with `node`'s certificate as the client certificate if given.
     fn https(&self, port: u16, args: &[&str], ca: &str, node: Option<&str>) -> Result<Output> {
         let (addr, ca) = (format!("https://127.0.0.1:{port}"), self.path(ca));
         let mut env = vec![("CONSUL_HTTP_ADDR", addr), ("CONSUL_CACERT", ca.display().to_string())];
@@ -76,7 +75,7 @@ fn shown(out: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr))
 }
 
-/// More configuration for an agent, read after its own.
+/// Adds a configuration file that the agent reads after its own.
 fn configure(cluster: &mut Cluster, node: &str, text: &str) -> Result<()> {
     let file = cluster.dir().join(format!("{node}-tls.hcl"));
     std::fs::write(&file, text)?;
@@ -84,7 +83,7 @@ fn configure(cluster: &mut Cluster, node: &str, text: &str) -> Result<()> {
     Ok(())
 }
 
-/// Everything verified, with files beside the agent's directory.
+/// A configuration with all verification enabled, which uses the certificates next to the agent's directory.
 fn strict(node: &str, more: &str) -> String {
     format!(
         r#"tls {{
@@ -123,11 +122,11 @@ fn datacenter() -> Result<(Cluster, Certificates, u16)> {
     let port = free_ports(1)?.first().copied().context("no port")?;
     for n in 1..=3 {
         let name = format!("server{n}");
-        certificates.give(&name, "ca", &["-server"])?;
+        certificates.install(&name, "ca", &["-server"])?;
         let more = if n == 1 { format!("ports {{ https = {port} }}") } else { String::new() };
         configure(&mut cluster, &name, &strict(&name, &more))?;
     }
-    certificates.give("client1", "ca", &["-client"])?;
+    certificates.install("client1", "ca", &["-client"])?;
     configure(&mut cluster, "client1", &strict("client1", ""))?;
     for name in ["server1", "server2", "server3", "client1"] {
         cluster.node_mut(name)?.start()?;
@@ -139,17 +138,17 @@ fn datacenter() -> Result<(Cluster, Certificates, u16)> {
     Ok((cluster, certificates, port))
 }
 
-/// The API over HTTPS, with and without what it demands.
+/// Calls the HTTPS API with and without the required certificates.
 fn https(cluster: &Cluster, certificates: &Certificates, port: u16) -> Result<()> {
-    certificates.give("cli", "ca", &["-cli"])?;
-    certificates.give("stranger", "other", &["-cli"])?;
+    certificates.install("cli", "ca", &["-cli"])?;
+    certificates.install("stranger", "other", &["-cli"])?;
     let members = certificates.https(port, &["members"], "trusted.pem", Some("cli"))?;
     ensure!(members.status.success() && shown(&members).contains("server3"), "{}", shown(&members));
     let put = certificates.https(port, &["kv", "put", "k", "v"], "trusted.pem", Some("cli"))?;
     ensure!(put.status.success(), "{}", shown(&put));
     let read = cluster.node("client1")?.call("GET", "/v1/kv/k?raw", "");
     ensure!(read.body == "v", "{read:?}");
-    // As flags, and with the scheme from the environment.
+    // Pass the TLS files as flags, and the scheme through the environment.
     let (ca, cert, key) =
         (certificates.path("trusted.pem"), certificates.path("cli.pem"), certificates.path("cli-key.pem"));
     let files = [("-ca-file", ca), ("-client-cert", cert), ("-client-key", key)];
@@ -179,7 +178,7 @@ fn https(cluster: &Cluster, certificates: &Certificates, port: u16) -> Result<()
     Ok(())
 }
 
-/// An agent that the servers must not let in, and the line that says why.
+/// Starts an agent that the servers must reject, and waits for `why` in their logs.
 fn refused(cluster: &mut Cluster, config: &str, why: &str) -> Result<()> {
     configure(cluster, "client2", config)?;
     cluster.node_mut("client2")?.start()?;
@@ -199,20 +198,20 @@ fn a_datacenter_over_tls_refuses_others_and_takes_new_certificates() -> Result<(
     let (mut cluster, certificates, port) = datacenter()?;
     https(&cluster, &certificates, port)?;
 
-    // Who does not belong.
+    // Agents without a valid certificate are rejected.
     refused(&mut cluster, "", "Non-TLS connection attempted with VerifyIncoming set")?;
     let outgoing = "tls { defaults { ca_file = \"trusted.pem\" verify_outgoing = true } }";
     refused(&mut cluster, outgoing, "it presented no certificate, and verify_incoming requires one")?;
-    certificates.give("client2", "other", &["-client"])?;
+    certificates.install("client2", "other", &["-client"])?;
     refused(&mut cluster, &strict("client2", ""), "not signed by a CA")?;
-    certificates.give("client2", "ca", &["-client", "-days=0"])?;
+    certificates.install("client2", "ca", &["-client", "-days=0"])?;
     let made = now();
     wait_for("the second after its end", || (made.elapsed() > Duration::from_secs(1)).then_some(()))?;
     refused(&mut cluster, &strict("client2", ""), "it has expired")?;
 
-    // A server with a client's certificate: refused by those it connects to and by those that connect to it.
+    // A server with a client certificate is rejected on both outgoing and incoming connections.
     cluster.node_mut("server3")?.kill();
-    certificates.give("server3", "ca", &["-client"])?;
+    certificates.install("server3", "ca", &["-client"])?;
     cluster.node_mut("server3")?.start()?;
     wait_logged(
         &cluster,
@@ -227,8 +226,8 @@ fn a_datacenter_over_tls_refuses_others_and_takes_new_certificates() -> Result<(
         ],
     )?;
 
-    // The right one instead, while it runs.
-    certificates.give("server3", "ca", &["-server"])?;
+    // Install the correct certificate while the server is running.
+    certificates.install("server3", "ca", &["-server"])?;
     wait_logged(&cluster, &["TLS files changed, taken over", "server.dc1.consul"])?;
     let took = cluster.wait_formed(4)?;
     println!("with the right certificate server3 belongs to it after {took:?}");
@@ -239,7 +238,7 @@ fn a_datacenter_over_tls_refuses_others_and_takes_new_certificates() -> Result<(
     Ok(())
 }
 
-/// A new authority and new certificates, in the order that never refuses anyone; by file, by command and by signal.
+/// Rotates the CA and all certificates in an order that rejects no agent. Reloads are triggered by file change, command and signal.
 fn rotate(cluster: &mut Cluster, certificates: &Certificates, port: u16) -> Result<()> {
     let new = std::fs::read_to_string(certificates.path("other/consul-agent-ca.pem"))?;
     let old = std::fs::read_to_string(certificates.path("ca/consul-agent-ca.pem"))?;
@@ -258,26 +257,26 @@ fn rotate(cluster: &mut Cluster, certificates: &Certificates, port: u16) -> Resu
     ensure!(out.status.success(), "{}", shown(&out));
     reload(cluster)?;
     for n in 1..=3 {
-        certificates.give(&format!("server{n}"), "other", &["-server"])?;
+        certificates.install(&format!("server{n}"), "other", &["-server"])?;
     }
-    certificates.give("client1", "other", &["-client"])?;
-    // Its own certificate is still of the old authority, which the servers still take.
+    certificates.install("client1", "other", &["-client"])?;
+    // The CLI's certificate is from the old CA, which the servers still trust.
     let out = certificates.https(port, &["reload"], "trusted.pem", Some("cli"))?;
     ensure!(out.status.success(), "{}", shown(&out));
     reload(cluster)?;
-    certificates.give("cli", "other", &["-cli"])?;
+    certificates.install("cli", "other", &["-cli"])?;
     let out = certificates.https(port, &["members"], "other/consul-agent-ca.pem", Some("cli"))?;
     ensure!(out.status.success(), "the new certificate is not in use: {}", shown(&out));
     std::fs::write(certificates.path("trusted.pem"), new)?;
     let out = certificates.https(port, &["reload"], "trusted.pem", Some("cli"))?;
     ensure!(out.status.success(), "{}", shown(&out));
     reload(cluster)?;
-    // A fresh start has only the new files to go by.
+    // A restarted server must work with only the new files.
     cluster.node_mut("server2")?.kill();
     cluster.node_mut("server2")?.start()?;
     let took = cluster.wait_formed(4)?;
     println!("after the authority was replaced a restarted server belongs to it after {took:?}");
-    // Half a file changes nothing.
+    // A partially written certificate is ignored.
     std::fs::write(certificates.path("server1.pem"), "half")?;
     let out = certificates.https(port, &["reload"], "trusted.pem", Some("cli"))?;
     ensure!(!out.status.success() && shown(&out).contains("server1.pem"), "{}", shown(&out));

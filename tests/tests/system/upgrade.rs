@@ -1,4 +1,4 @@
-//! What each released format stored opens in today's program, and is answered as it was then.
+//! The current binary opens the data of every released format, and returns the same responses as that release.
 
 use anyhow::{Result, ensure};
 use harness::tools::skipped;
@@ -6,7 +6,7 @@ use harness::{
     cluster::wait_for,
     federation::Net,
     process::{binary, call},
-    stored::{Datacenter, PLACES, configure, unpack, wait_same},
+    stored::{Datacenter, INDEX_FIELDS, configure, unpack, wait_same},
 };
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ fn recording(format: u8) -> PathBuf {
 
 /// Lines of a log that an operator would act on.
 fn errors(log: &str) -> Vec<&str> {
-    // The Vault of the third recording does not run here.
+    // The Vault that the format 3 recording refers to is not running.
     let lines = log.lines().filter(|l| !l.contains("Vault is unreachable"));
     lines.filter(|l| l.contains("[ERROR]") || l.contains("panicked")).collect()
 }
@@ -66,13 +66,13 @@ fn export_resources_of_the_third_format_are_converted_by_the_first_write() -> Re
     })
 }
 
-/// Runs a test without a route out: the third recording has the addresses of a Vault and a peer, which its server dials.
+/// Runs a test without an external route, since the server dials the Vault and peer addresses in the format 3 recording.
 fn isolated(name: &str, test: impl FnOnce() -> Result<()> + Send) -> Result<()> {
     let Ok((_net, space)) = Net::isolated(name) else {
         skipped("no network namespaces here, so format 3 is not opened");
         return Ok(());
     };
-    // It may have to be built, which is done outside the namespace.
+    // Build the binary, if necessary, before entering the namespace.
     binary()?;
     space.within(test)
 }
@@ -82,8 +82,8 @@ fn open_data_directories(format: u8) -> Result<()> {
     let (recorded, _) = unpack(&recording(format), dir.path())?;
     let both = Datacenter::start(&binary()?, dir.path())?;
     wait_same(both.server(), &recorded.server, "", &[])?;
-    // Whatever it tells servers is written anew.
-    wait_same(both.client(), &recorded.client, "", &PLACES)?;
+    // Ignore indexes, since the client agent registers everything again.
+    wait_same(both.client(), &recorded.client, "", &INDEX_FIELDS)?;
     for name in ["server", "client"] {
         let log = both.log(name);
         ensure!(errors(&log).is_empty(), "{name}: {:?}", errors(&log));
@@ -114,11 +114,11 @@ fn archives_of_the_fourth_format_are_restored_whole() -> Result<()> {
 fn restore_archive(format: u8) -> Result<()> {
     let dir = tempfile::tempdir()?;
     let (recorded, archive) = unpack(&recording(format), dir.path())?;
-    // Only the answers count here: both agents begin with nothing.
+    // Use only the recorded responses. Both agents start with empty data directories.
     let empty = tempfile::tempdir()?;
     configure(&recording(format), empty.path())?;
     let both = Datacenter::start(&binary()?, empty.path())?;
-    // An agent's first sync would remove its restored services. Only that sync gives its node a WAN address.
+    // Wait for each agent's first sync, which would remove its restored services. The node's WAN address shows that it has happened.
     for node in ["server", "client"] {
         let path = format!("/v1/catalog/node/{node}");
         let synced = || call(both.server(), "GET", &path, "", "").body.contains(r#""wan":"#).then_some(());
@@ -130,6 +130,6 @@ fn restore_archive(format: u8) -> Result<()> {
         ensure!(shown.lines().any(|l| l.split_whitespace().next() == Some(kind)), "no {kind} in:\n{shown}");
     }
     both.command(&["snapshot", "restore", &archive])?;
-    wait_same(both.server(), &recorded.server, "", &PLACES)?;
+    wait_same(both.server(), &recorded.server, "", &INDEX_FIELDS)?;
     both.stop()
 }

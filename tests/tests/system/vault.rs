@@ -63,7 +63,7 @@ impl Vault {
         self.call("PUT", "sys/unseal", &self.unseal_key)
     }
 
-    /// Gives the role `mesh` these paths, and `sudo` where a path cross-signs.
+    /// Grants the role `mesh` access to these paths, with `sudo` for cross-signing paths.
     fn allow(&self, paths: &[&str]) -> Result<Value> {
         let rule = |path: &&str| {
             let sudo = if path.ends_with("sign-self-issued") { r#", "sudo""# } else { "" };
@@ -74,7 +74,7 @@ impl Vault {
         self.put("sys/policies/acl/mesh", json!({ "policy": paths.iter().map(rule).collect::<String>() }))
     }
 
-    /// Mounts `corp` with a company's root, and each of `mounts` with an intermediate of it. Their keys are P-521.
+    /// Mounts a corporate root CA at `corp`, and an intermediate of it at each of `mounts`. All keys are P-521.
     fn company(&self, mounts: &[&str]) -> Result<()> {
         let mount = json!({ "type": "pki", "config": { "max_lease_ttl": "9000h" } });
         self.put("sys/mounts/corp", mount.clone())?;
@@ -133,7 +133,7 @@ fn federation() -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// Reads the configuration, sets one key and writes it back; the body of a refusal.
+/// Reads the CA configuration, sets one key and writes it back. Returns the error body if the write is rejected.
 fn edit(node: &Node, key: &str, value: Value) -> Result<String> {
     let mut config = node.get(CONFIGURATION).context("configuration")?;
     config["Config"][key] = value;
@@ -202,7 +202,7 @@ fn scenario(program: &Path, cluster: &mut Cluster) -> Result<()> {
     vault.unseal()?;
     leaf(cluster, "server1", "unsealed")?;
 
-    // A role that adds a name yields no certificate, and is written again.
+    // If the Vault role adds a name to certificates, none is issued, and the role is rewritten.
     let role = json!({ "organization": "x", "allowed_uri_sans": "*", "key_type": "any", "require_cn": false, "use_csr_sans": false });
     vault.put("dc1/roles/praetor-leaf", role)?;
     verify(dir, &leaf(cluster, "server1", "role")?, &trusted)?;
@@ -216,7 +216,7 @@ fn scenario(program: &Path, cluster: &mut Cluster) -> Result<()> {
     vault.put("dc1/issuer/default/revoke", json!({}))?;
     verify(dir, &leaf(cluster, "server1", "replaced")?, &trusted)?;
 
-    // Refused changes change nothing.
+    // Rejected updates leave the configuration and roots unchanged.
     let state = || (primary.get(CONFIGURATION), primary.get("/v1/connect/ca/roots"));
     let before = state();
     ensure!(edit(primary, "Address", json!("http://127.0.0.1:1"))?.contains("is not kept"));
@@ -258,7 +258,7 @@ fn vault_signs_through_outages_and_rotations() -> Result<()> {
         skipped("no network namespaces here, so Vault is not tested");
         return Ok(());
     };
-    // It may have to be built, which is done outside the namespace.
+    // Build the binary, if necessary, before entering the namespace.
     binary()?;
     space.within(|| {
         let mut cluster = federation()?;

@@ -1,11 +1,11 @@
-//! The example datacenter of `configs/cluster` forms, serves, loses agents, and comes back.
+//! The example datacenter of `configs/cluster` forms, serves, loses agents and recovers.
 //!
-//! Times are printed; only generous bounds are asserted, for machines that do much else.
+//! Timings are printed. Only generous bounds are asserted, to allow for busy machines.
 #![allow(clippy::print_stdout, reason = "a test says what it measured")]
 
 use anyhow::{Context, Result, ensure};
 use harness::{
-    cluster::{Cluster, Node, ask_dns, wait_for},
+    cluster::{Cluster, Node, query_dns, wait_for},
     process::now,
 };
 use serde_json::Value;
@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-/// What a registration may take until every agent shows it. Unloaded it is a fraction of a second.
+/// The deadline for a registration to be visible on every agent. On an idle machine it takes a fraction of a second.
 const SEEN_LIMIT: Duration = Duration::from_secs(5);
 const WEB: &str = r#"{"Name":"web","ID":"web-1","Port":8080,"Tags":["v1"],"Check":{"CheckID":"web-ttl","TTL":"10m","Status":"passing"}}"#;
 
@@ -38,8 +38,8 @@ fn service_everywhere(cluster: &Cluster) -> Result<()> {
         let (rows, _) = wait_for("web by HTTP", seen)?;
         http = http.max(start.elapsed());
         ensure!(rows[0]["Node"]["Node"] == "client1" && rows[0]["Service"]["Port"] == 8080, "{rows}");
-        let asked = || ask_dns(node.dns(), "web.service.consul").ok().filter(|a| !a.is_empty());
-        let (answers, _) = wait_for("web by DNS", asked)?;
+        let lookup = || query_dns(node.dns(), "web.service.consul").ok().filter(|a| !a.is_empty());
+        let (answers, _) = wait_for("web by DNS", lookup)?;
         dns = dns.max(start.elapsed());
         ensure!(answers == ["web.service.consul. 0 IN A 127.0.0.4"], "{answers:?}");
     }
@@ -53,7 +53,7 @@ fn index_of(head: &str) -> Option<u64> {
     line.split(':').nth(1)?.trim().parse().ok()
 }
 
-/// A check flips twice; a query that waits on another agent sees each change, and sleeps without one.
+/// A check flips twice. A blocking query on another agent sees each change, and keeps blocking otherwise.
 fn flips_seen_by_a_blocked_query(cluster: &Cluster) -> Result<()> {
     let (owner, watcher) = (cluster.node("client1")?, cluster.node("client2")?);
     let path = "/v1/health/checks/web";
@@ -65,7 +65,7 @@ fn flips_seen_by_a_blocked_query(cluster: &Cluster) -> Result<()> {
         let returned = AtomicBool::new(false);
         let (early, after) = thread::scope(|scope| -> Result<_> {
             let query = scope.spawn(|| {
-                // A plain client: it asks again when its own patience ends before the change.
+                // Like a real client, repeat the query if it times out before the change.
                 let (found, _) = wait_for("the flip", || {
                     let answer = watcher.call("GET", &blocked, "");
                     (answer.status == 200).then_some(answer)
@@ -73,7 +73,7 @@ fn flips_seen_by_a_blocked_query(cluster: &Cluster) -> Result<()> {
                 returned.store(true, Ordering::SeqCst);
                 anyhow::Ok((found, now()))
             });
-            // Other services do not wake it. What is waited for is the proof that their change was seen here.
+            // A change to another service must not wake the query. Wait until that change is visible on this agent.
             put(owner, "/v1/agent/service/register", &format!(r#"{{"Name":"other-{state}"}}"#))?;
             wait_for("the other service", || {
                 let rows = watcher.get(&format!("/v1/catalog/service/other-{state}"))?;
@@ -166,7 +166,7 @@ fn serf_is(cluster: &Cluster, node: &str, state: &str) -> Result<Duration> {
     })
 }
 
-/// What must be the same after everything was stopped, without indexes.
+/// Reads the data that must survive a full restart, without indexes.
 fn content(node: &Node) -> Option<Vec<Value>> {
     let mut out = Vec::new();
     for path in ["/v1/catalog/nodes", "/v1/catalog/services", "/v1/catalog/service/web", "/v1/kv/?recurse"] {
@@ -204,7 +204,7 @@ fn the_walk() -> Result<()> {
     ensure!(lost.is_empty(), "missing on {dead}: {lost:?}");
 
     let before = content(cluster.node("server1")?).context("no content")?;
-    // As a power cut does, all at once.
+    // Kill all agents at once, as a power failure would.
     cluster.nodes.iter_mut().for_each(Node::kill);
     let again = now();
     cluster.start()?;

@@ -1,8 +1,8 @@
-//! Three datacenters joined over the WAN pool: what one has, the others can ask for; one that is gone hurts nobody.
+//! Three datacenters joined over the WAN pool: cross-datacenter queries work, and losing one does not affect the others.
 
 use anyhow::{Context, Result, bail, ensure};
 use harness::{
-    cluster::{Cluster, Node, ask_dns, wait_for},
+    cluster::{Cluster, Node, query_dns, wait_for},
     process::now,
 };
 use rustix::process::Signal;
@@ -11,14 +11,14 @@ use std::{thread, time::Duration};
 
 const GONE: &str = "Remote DC has no server currently reachable";
 
-/// `server1` is dc1, `server2` and `client1` are dc2, `server3` is dc3; each server leads its own.
+/// `server1` is dc1, `server2` and `client1` are dc2, and `server3` is dc3. Each server is its datacenter's leader.
 fn federation() -> Result<Cluster> {
     let mut cluster = planned()?;
     cluster.start()?;
     Ok(cluster)
 }
 
-/// The same, not started yet.
+/// Configures the three datacenters without starting them.
 fn planned() -> Result<Cluster> {
     let mut cluster = Cluster::new(3, 1)?;
     let entry = cluster.nodes[0].wan().to_string();
@@ -42,7 +42,7 @@ fn planned() -> Result<Cluster> {
 #[test]
 fn datacenters_verify_each_other() -> Result<()> {
     let mut cluster = planned()?;
-    // The server of dc3 shows a certificate that was made for dc1.
+    // The server of dc3 presents a certificate issued for dc1.
     for (node, dc) in [("server1", "dc1"), ("server2", "dc2"), ("server3", "dc1"), ("client1", "dc2")] {
         cluster.verify(node, dc)?;
     }
@@ -98,7 +98,7 @@ fn put(node: &Node, path: &str, body: &str) -> Result<()> {
 }
 
 #[test]
-fn what_one_has_the_others_ask_for() -> Result<()> {
+fn queries_cross_datacenters() -> Result<()> {
     let cluster = federation()?;
     all_know_all(&cluster)?;
     let (one, two, three, client) = (
@@ -126,10 +126,10 @@ fn what_one_has_the_others_ask_for() -> Result<()> {
         let at = format!("{}:{}", service["Address"].as_str().context("address")?, service["Port"]);
         ensure!(at == shown, "{}: {at}", node.name);
         ensure!(node.get("/v1/health/service/web") == Some(Value::Array(vec![])), "only dc1 has it");
-        let answers = ask_dns(node.dns(), "web.service.dc1.consul")?;
+        let answers = query_dns(node.dns(), "web.service.dc1.consul")?;
         let ip = if node.name == "server2" { "198.51.100.2" } else { "127.0.0.1" };
         ensure!(answers == [format!("web.service.dc1.consul. 0 IN A {ip}")], "{answers:?}");
-        let none = ask_dns(node.dns(), "web.service.dc9.consul")?;
+        let none = query_dns(node.dns(), "web.service.dc9.consul")?;
         ensure!(none.is_empty(), "{none:?}");
     }
 
@@ -144,7 +144,7 @@ fn what_one_has_the_others_ask_for() -> Result<()> {
     }
     ensure!(client.call("GET", "/v1/kv/far", "").status == 404, "it is not in dc2");
 
-    // Each asks the other's Raft.
+    // Raft status queries are forwarded to the remote datacenter.
     let leader = client.get("/v1/status/leader?dc=dc3").context("leader of dc3")?;
     ensure!(leader == three.rpc().to_string(), "{leader}");
     let raft = client.get("/v1/operator/raft/configuration?dc=dc1").context("raft of dc1")?;
@@ -153,7 +153,7 @@ fn what_one_has_the_others_ask_for() -> Result<()> {
     let unknown = client.call("GET", "/v1/kv/far?dc=dc9", "");
     ensure!(unknown.status == 500 && unknown.body == "No path to datacenter", "{unknown:?}");
 
-    // A query that waits there wakes here.
+    // Blocking queries work across datacenters.
     let before = client.call("GET", "/v1/kv/far?dc=dc3", "");
     let head = before.head.to_ascii_lowercase();
     let index = head.lines().find_map(|l| l.strip_prefix("x-consul-index: ")).context("index")?;
@@ -167,7 +167,7 @@ fn what_one_has_the_others_ask_for() -> Result<()> {
     Ok(())
 }
 
-/// Asks until the answer comes at once and says that the datacenter is out of reach.
+/// Retries until a request fails fast with an error that the datacenter is unreachable.
 fn refused_at_once(node: &Node, path: &str) -> Result<()> {
     wait_for("a refusal without waiting", || {
         let begun = now();
@@ -179,7 +179,7 @@ fn refused_at_once(node: &Node, path: &str) -> Result<()> {
 }
 
 #[test]
-fn a_datacenter_that_is_gone_hurts_nobody_and_comes_back() -> Result<()> {
+fn a_lost_datacenter_affects_no_other_and_recovers() -> Result<()> {
     let mut cluster = federation()?;
     all_know_all(&cluster)?;
     let far = "/v1/kv/far?raw&dc=dc3";
@@ -188,7 +188,7 @@ fn a_datacenter_that_is_gone_hurts_nobody_and_comes_back() -> Result<()> {
         (put.body.trim() == "true").then_some(())
     })?;
 
-    // A machine that stands still accepts connections and never answers.
+    // A paused server accepts connections but never responds.
     cluster.node_mut("server3")?.signal(Signal::STOP)?;
     refused_at_once(cluster.node("client1")?, far)?;
     refused_at_once(cluster.node("server1")?, far)?;

@@ -1,4 +1,4 @@
-//! Five servers in three redundancy zones, one of them a read replica: who votes, who stands by, who takes over.
+//! Voters, standbys and failover with five servers in three redundancy zones, one of them a read replica.
 
 use anyhow::{Context, Result, ensure};
 use harness::cluster::{Cluster, Node, wait_for};
@@ -44,7 +44,7 @@ fn a_zone_has_one_vote_and_a_read_replica_none() -> Result<()> {
             ["-server", "-hcl", ZONES, "-node-meta", &format!("zone:{zone}")].map(str::to_owned).into();
     }
     cluster.node_mut("client2")?.args.push("-read-replica".to_owned());
-    // The first three form the datacenter, whoever comes when.
+    // Start the first three servers alone, so that they form the datacenter regardless of timing.
     for name in ["server1", "server2", "server3"] {
         cluster.node_mut(name)?.start()?;
     }
@@ -52,7 +52,7 @@ fn a_zone_has_one_vote_and_a_read_replica_none() -> Result<()> {
     cluster.start()?;
     cluster.wait_formed(5)?;
 
-    // Asked of the read replica, the leader answers. Health is momentary, so all of this must hold in one response.
+    // The read replica forwards this request to the leader. Health fluctuates, so all conditions must hold in one response.
     let replica = cluster.node("client2")?;
     let settled = || {
         let state = replica.get(STATE)?;
@@ -65,7 +65,7 @@ fn a_zone_has_one_vote_and_a_read_replica_none() -> Result<()> {
             && zone["FailureTolerance"] == 1
             && state["FailureTolerance"] == 1
             && state["OptimisticFailureTolerance"] == 2;
-        // A voter that stalls until gossip declares it failed loses its vote to the standby for good, so either may have it.
+        // Either server may be the voter: one that stalls until gossip marks it failed permanently loses its vote to the standby.
         let mut orders = [["server3", "client1"], ["client1", "server3"]].into_iter();
         orders.find(|[_, standby]| ready && is(&parts.get(*standby).cloned(), "non-voter", "zone-standby"))
     };
@@ -76,7 +76,7 @@ fn a_zone_has_one_vote_and_a_read_replica_none() -> Result<()> {
     let replica = cluster.node("client2")?;
     wait_for("the key on the replica", || replica.get("/v1/kv/before?stale"))?;
 
-    // The voter of zone c dies; who stands by there takes its vote, and the dead one goes.
+    // When the voter of zone c dies, its standby is promoted and the dead server is removed.
     cluster.node_mut(voter)?.kill();
     let replica = cluster.node("client2")?;
     let taken = || {
@@ -91,12 +91,12 @@ fn a_zone_has_one_vote_and_a_read_replica_none() -> Result<()> {
         || is(&part(cluster.node("server1").ok()?, "client2"), "non-voter", "read-replica").then_some(());
     wait_for("the replica's part", settled)?;
 
-    // It comes back and stands by.
+    // The former voter returns as a standby.
     cluster.node_mut(voter)?.start()?;
     let back = || is(&part(cluster.node("server1").ok()?, voter), "non-voter", "zone-standby").then_some(());
     wait_for("the former voter to stand by", back).with_context(|| cluster.logs())?;
 
-    // Without zones all vote but the replica.
+    // Without zones, every server except the read replica votes.
     let off = r#"{"RedundancyZoneTag":"","ServerStabilizationTime":"1s"}"#;
     let node = cluster.node("server1")?;
     ensure!(node.call("PUT", "/v1/operator/autopilot/configuration", off).body.trim() == "true");

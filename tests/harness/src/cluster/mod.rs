@@ -1,11 +1,11 @@
-//! The example datacenter of `configs/cluster`, as real processes in a directory of its own.
+//! Runs the example datacenter of `configs/cluster` as real processes in a temporary directory.
 
 mod dns;
 mod node;
 mod ports;
 mod tls;
 
-pub use dns::ask_dns;
+pub use dns::query_dns;
 pub use node::Node;
 
 use crate::process::{binary, now};
@@ -19,22 +19,22 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// Patience with anything that an agent does; far more than it needs, for machines that do much else.
-pub const PATIENCE: Duration = Duration::from_secs(90);
+/// The timeout for anything that an agent does. It is generous, to allow for busy machines.
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 const STEP: Duration = Duration::from_millis(10);
 
-/// Asks until there is an answer, and tells how long that took.
+/// Polls `ready` until it returns a value. Also returns the elapsed time.
 ///
 /// # Errors
-/// When there is none in time; `what` is in the text.
+/// The wait times out. The message includes `what`.
 pub fn wait_for<T>(what: &str, mut ready: impl FnMut() -> Option<T>) -> Result<(T, Duration)> {
     let start: Instant = now();
     loop {
         if let Some(found) = ready() {
             return Ok((found, start.elapsed()));
         }
-        if start.elapsed() > PATIENCE {
-            bail!("waited {PATIENCE:?} in vain: {what}");
+        if start.elapsed() > WAIT_TIMEOUT {
+            bail!("waited {WAIT_TIMEOUT:?} in vain: {what}");
         }
         thread::sleep(STEP);
     }
@@ -45,7 +45,7 @@ pub fn examples() -> PathBuf {
     crate::in_tests("../configs/cluster")
 }
 
-/// Agents and the directory they work in. Dropping it kills them.
+/// The agents and their working directory. The agents are killed on drop.
 #[derive(Debug)]
 pub struct Cluster {
     /// Agents: servers first.
@@ -54,11 +54,11 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// `servers` and `clients` of the example, not started yet. Each keeps its address; ports are free ones, alike for
-    /// all, and data directories lie below a new directory, so that a running agent is not disturbed.
+    /// Prepares the example's servers and clients without starting them. They keep their addresses, but use a common set of free
+    /// ports and temporary data directories, so that they do not disturb a running agent.
     ///
     /// # Errors
-    /// When the system has no ports or no space.
+    /// No ports or disk space are available.
     pub fn new(servers: u8, clients: u8) -> Result<Self> {
         let binary = binary()?;
         let dir = tempfile::Builder::new().prefix("cluster-").tempdir()?;
@@ -74,39 +74,39 @@ impl Cluster {
         Ok(Self { nodes, dir })
     }
 
-    /// Starts every agent that does not run.
+    /// Starts every stopped agent.
     ///
     /// # Errors
-    /// When one cannot be started.
+    /// An agent cannot be started.
     pub fn start(&mut self) -> Result<()> {
         self.nodes.iter_mut().filter(|n| !n.runs()).try_for_each(Node::start)
     }
 
-    /// The directory they work in.
+    /// The agents' working directory.
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// An agent by its name.
+    /// Returns the agent called `name`.
     ///
     /// # Errors
-    /// When there is none.
+    /// There is no such agent.
     pub fn node(&self, name: &str) -> Result<&Node> {
         self.nodes.iter().find(|n| n.name == name).with_context(|| format!("no node {name}"))
     }
 
-    /// An agent by its name.
+    /// Returns the agent called `name`.
     ///
     /// # Errors
-    /// When there is none.
+    /// There is no such agent.
     pub fn node_mut(&mut self, name: &str) -> Result<&mut Node> {
         self.nodes.iter_mut().find(|n| n.name == name).with_context(|| format!("no node {name}"))
     }
 
-    /// Waits until every agent that runs answers through a leader and sees `nodes` healthy nodes; tells how long it took.
+    /// Waits until every running agent reaches a leader and sees `nodes` healthy nodes. Returns the elapsed time.
     ///
     /// # Errors
-    /// When that does not happen; what the agents logged is in the text.
+    /// The wait times out. The message includes the agents' logs.
     pub fn wait_formed(&self, nodes: usize) -> Result<Duration> {
         let formed = |node: &Node| {
             let checks = node.get("/v1/health/state/passing?stale")?;
@@ -122,10 +122,10 @@ impl Cluster {
         }
     }
 
-    /// The server that leads, as a running agent sees it.
+    /// Returns the leader that a running agent reports.
     ///
     /// # Errors
-    /// When there is none.
+    /// There is no leader.
     pub fn leader(&self) -> Result<String> {
         let find = || {
             self.nodes.iter().filter(|n| n.runs()).find_map(|n| {
@@ -138,10 +138,10 @@ impl Cluster {
         Ok(wait_for("a leader", find)?.0)
     }
 
-    /// A value that every running agent shows.
+    /// Waits until every running agent's response to `path` satisfies `good`.
     ///
     /// # Errors
-    /// When one does not in time.
+    /// The wait times out.
     pub fn wait_everywhere(&self, what: &str, path: &str, good: impl Fn(&Value) -> bool) -> Result<Duration> {
         let all = || {
             let running = self.nodes.iter().filter(|n| n.runs());
@@ -153,7 +153,7 @@ impl Cluster {
         }
     }
 
-    /// Ends of the logs, for failures.
+    /// Returns the log tails, for failure messages.
     pub fn logs(&self) -> String {
         let tail = |n: &Node| {
             let log = n.log();

@@ -1,7 +1,7 @@
 //! One agent of the datacenter.
 
 use super::{examples, ports::Ports};
-use crate::process::{Answer, Child, call, clean_command};
+use crate::process::{HttpResponse, Child, call, clean_command};
 use anyhow::{Context, Result};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -20,9 +20,9 @@ const END_LIMIT: Duration = Duration::from_secs(60);
 pub struct Node {
     /// Node name.
     pub name: String,
-    /// Its address.
+    /// The agent's IP address.
     pub ip: Ipv4Addr,
-    /// More arguments for the next start.
+    /// Extra arguments for the next start.
     pub args: Vec<String>,
     binary: PathBuf,
     dir: PathBuf,
@@ -33,7 +33,7 @@ pub struct Node {
 impl Node {
     pub(super) fn new(binary: &Path, dir: &Path, name: String, ip: Ipv4Addr, ports: Ports) -> Result<Self> {
         let [http, dns, lan, rpc, _wan] = ports;
-        // After the example's own file, as a user would override it. The example's data_dir is relative.
+        // Override the example's file with a later one, as a user would. The example's `data_dir` is relative.
         std::fs::write(
             dir.join("ports.hcl"),
             format!(
@@ -48,12 +48,12 @@ impl Node {
         self.dir.join(format!("{}.log", self.name))
     }
 
-    /// Where it keeps its data.
+    /// The data directory.
     pub fn data_dir(&self) -> PathBuf {
         self.dir.join("data").join(&self.name)
     }
 
-    /// Starts it; its log goes on where it ended.
+    /// Starts the agent, appending to its log.
     ///
     /// # Errors
     /// When the program cannot be run.
@@ -74,17 +74,17 @@ impl Node {
         Ok(())
     }
 
-    /// Whether it was started and not ended by this test.
+    /// Whether the test has started the agent and has not stopped it.
     pub fn runs(&self) -> bool {
         self.process.is_some()
     }
 
-    /// How it ended by itself, if it did.
+    /// Returns the exit status if the agent exited on its own.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.process.as_mut()?.ended()
     }
 
-    /// SIGKILL, and waits for the end.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&mut self) {
         self.process = None;
     }
@@ -92,15 +92,15 @@ impl Node {
     /// Sends a signal.
     ///
     /// # Errors
-    /// When it does not run.
+    /// The agent is not running.
     pub fn signal(&mut self, signal: Signal) -> Result<()> {
         self.process.as_mut().context("not running")?.signal(signal)
     }
 
-    /// Waits for its end; the exit code.
+    /// Waits for the process to exit, and returns its exit code.
     ///
     /// # Errors
-    /// When it does not end.
+    /// The wait times out.
     pub fn wait_end(&mut self) -> Result<Option<i32>> {
         let process = self.process.as_mut().context("not running")?;
         let status = process.wait_end(END_LIMIT).with_context(|| format!("{} does not end", self.name))?;
@@ -133,18 +133,18 @@ impl Node {
         (self.ip, self.ports[4]).into()
     }
 
-    /// Asks by HTTP.
-    pub fn call(&self, method: &str, path: &str, body: &str) -> Answer {
+    /// Sends an HTTP request.
+    pub fn call(&self, method: &str, path: &str, body: &str) -> HttpResponse {
         call(self.http(), method, path, body, "")
     }
 
-    /// A JSON answer of status 200.
+    /// Sends a GET request, and returns the JSON body if the status is 200.
     pub fn get(&self, path: &str) -> Option<Value> {
         let answer = self.call("GET", path, "");
         (answer.status == 200).then(|| serde_json::from_str(&answer.body).ok()).flatten()
     }
 
-    /// What it has logged so far.
+    /// Returns the agent's log.
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(self.log_file()).unwrap_or_default()).into_owned()
     }

@@ -10,11 +10,11 @@ pub type Ports = [u16; 5];
 
 const TRIES: usize = 1000;
 
-/// Ports that are free for TCP and UDP on all addresses. They lie below those that the system gives to outgoing connections, since an
-/// agent that is restarted must find its port free again, and below those from 10,000 on that the Go client's own tests take.
+/// Finds ports that are free for TCP and UDP on all addresses. They are below the ephemeral range, so that a restarted agent finds
+/// its port still free, and below 10,000, where the Go client's tests allocate theirs.
 ///
 /// # Errors
-/// When there are none.
+/// No such ports are found.
 pub fn common(ips: &[Ipv4Addr]) -> Result<Ports> {
     let mut found = Vec::new();
     for _ in 0..TRIES {

@@ -5,10 +5,10 @@ use crate::process::{binary, clean_command};
 use anyhow::{Context, Result, ensure};
 
 impl Cluster {
-    /// Has `node` and everyone it talks to show a certificate for their datacenter, `dc` in its case.
+    /// Gives `node` a certificate for datacenter `dc`, and makes it verify the certificates of its peers.
     ///
     /// # Errors
-    /// When the certificate cannot be made.
+    /// The certificate cannot be created.
     pub fn verify(&mut self, node: &str, dc: &str) -> Result<()> {
         let dir = self.dir().to_owned();
         let tls = |args: &[&str]| -> Result<String> {
@@ -20,8 +20,8 @@ impl Cluster {
             tls(&["ca", "create"])?;
         }
         let role = if node.starts_with("server") { "-server" } else { "-client" };
-        let said = tls(&["cert", "create", role, "-dc", dc])?;
-        let cert = said.lines().find_map(|l| l.strip_prefix("==> Saved ")).context("nothing saved")?;
+        let stdout = tls(&["cert", "create", role, "-dc", dc])?;
+        let cert = stdout.lines().find_map(|l| l.strip_prefix("==> Saved ")).context("nothing saved")?;
         let path = |name: &str| dir.join(name).display().to_string();
         let (ca, cert, key) =
             (path("consul-agent-ca.pem"), path(cert), path(&cert.replace(".pem", "-key.pem")));

@@ -1,6 +1,6 @@
-//! Three datacenters as real processes, from `configs/federation`: three servers and two gateways in dc1, one of each in dc2 and dc3,
-//! a client everywhere. In network namespaces where the machine has them, else on addresses of 127.0.0.0/8.
-#![allow(clippy::print_stdout, reason = "a test says in which form it runs")]
+//! Runs three datacenters from `configs/federation` as real processes: three servers and two gateways in dc1, one of each in dc2 and
+//! dc3, and a client in every datacenter. Uses network namespaces if available, or else addresses in 127.0.0.0/8.
+#![allow(clippy::print_stdout, reason = "the test reports which version it runs")]
 
 mod relay;
 mod space;
@@ -10,7 +10,7 @@ pub use space::{GATEWAY_PORT, Net, Space};
 
 use crate::{
     cluster::wait_for,
-    process::{Answer, Child, binary, call, clean_command},
+    process::{HttpResponse, Child, binary, call, clean_command},
 };
 use anyhow::{Context, Result, bail, ensure};
 use rustix::process::Signal;
@@ -24,17 +24,17 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// How long a program may take to end.
+/// How long a process may take to exit.
 const END_LIMIT: Duration = Duration::from_secs(30);
 
-/// A program in a datacenter, running or not.
+/// An agent or gateway process, running or not.
 #[derive(Debug)]
 pub struct Process {
     /// `dc1-s1`, `dc2-gw1`, …
     pub name: String,
-    /// Where it runs.
+    /// The network namespace.
     pub space: Space,
-    /// Its address in the datacenter.
+    /// The IP address within the datacenter.
     pub ip: IpAddr,
     args: Vec<String>,
     dir: PathBuf,
@@ -43,10 +43,10 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts it; its log goes on where it ended.
+    /// Starts the process, appending to its log.
     ///
     /// # Errors
-    /// When it cannot be run.
+    /// The program cannot be run.
     pub fn start(&mut self) -> Result<()> {
         let log = OpenOptions::new().create(true).append(true).open(self.dir.join("log"))?;
         let mut command = self.space.command(&self.binary);
@@ -56,7 +56,7 @@ impl Process {
         Ok(())
     }
 
-    /// SIGKILL, and waits for the end.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&mut self) {
         self.process = None;
     }
@@ -64,42 +64,42 @@ impl Process {
     /// Sends a signal.
     ///
     /// # Errors
-    /// When it does not run.
+    /// The process is not running.
     pub fn signal(&mut self, signal: Signal) -> Result<()> {
         self.process.as_mut().context("not running")?.signal(signal)
     }
 
-    /// Where an agent answers HTTP.
+    /// The agent's HTTP address.
     pub fn http(&self) -> SocketAddr {
         (self.ip, 8500).into()
     }
 
-    /// Asks an agent by HTTP.
-    pub fn call(&self, method: &str, path: &str, body: &str) -> Answer {
-        let asked = self.space.within(|| Ok(call(self.http(), method, path, body, "")));
-        asked.unwrap_or_else(|e| Answer { status: 0, head: String::new(), body: e.to_string() })
+    /// Sends an HTTP request to the agent.
+    pub fn call(&self, method: &str, path: &str, body: &str) -> HttpResponse {
+        let response = self.space.within(|| Ok(call(self.http(), method, path, body, "")));
+        response.unwrap_or_else(|e| HttpResponse { status: 0, head: String::new(), body: e.to_string() })
     }
 
-    /// A JSON answer of status 200.
+    /// Sends a GET request, and returns the JSON body if the status is 200.
     pub fn get(&self, path: &str) -> Option<Value> {
         let answer = self.call("GET", path, "");
         (answer.status == 200).then(|| serde_json::from_str(&answer.body).ok()).flatten()
     }
 
-    /// Writes something that must be taken.
+    /// Sends a PUT request that must succeed.
     ///
     /// # Errors
-    /// With the answer, when it is not.
+    /// The request fails. The message includes the response.
     pub fn put(&self, path: &str, body: &str) -> Result<()> {
         let answer = self.call("PUT", path, body);
         ensure!(answer.status == 200, "{}: PUT {path}: {} {}", self.name, answer.status, answer.body);
         Ok(())
     }
 
-    /// Runs a command of the program against this agent; what it wrote.
+    /// Runs a CLI command against this agent, and returns its output.
     ///
     /// # Errors
-    /// When it fails.
+    /// The command fails.
     pub fn cli(&self, args: &[&str]) -> Result<String> {
         let mut command = self.space.command(&self.binary);
         let out = command.args(args).arg(format!("-http-addr={}", self.http())).output()?;
@@ -107,18 +107,18 @@ impl Process {
         Ok(String::from_utf8_lossy(&out.stdout).into_owned())
     }
 
-    /// Runs a command of the program that asks nobody; what it wrote.
+    /// Runs a CLI command that needs no agent, and returns its output.
     ///
     /// # Errors
-    /// When it fails.
+    /// The command fails.
     pub fn plain(&self, args: &[&str]) -> Result<String> {
         let out = clean_command(&self.binary).args(args).output()?;
         ensure!(out.status.success(), "{args:?}: {}", String::from_utf8_lossy(&out.stderr));
         Ok(String::from_utf8_lossy(&out.stdout).into_owned())
     }
 
-    /// The same address to ask, without the process.
-    pub fn twin(&self) -> Self {
+    /// Returns a handle for requests to the same agent, which does not own the process.
+    pub fn detached_handle(&self) -> Self {
         Self {
             name: self.name.clone(),
             space: self.space.clone(),
@@ -130,7 +130,7 @@ impl Process {
         }
     }
 
-    /// Makes an agent that is not started yet the only one of a datacenter of its own.
+    /// Makes this agent the only one of a separate datacenter. Call it before starting the agent.
     pub fn alone(&mut self, datacenter: u8) {
         for (flag, value) in
             [("-datacenter", format!("dc{datacenter}")), ("-retry-join", self.ip.to_string())]
@@ -143,17 +143,17 @@ impl Process {
         }
     }
 
-    /// Takes a flag and its value off the command line.
+    /// Removes a flag and its value from the command line.
     pub fn forget(&mut self, flag: &str) {
         if let Some(at) = self.args.iter().position(|a| a == flag) {
             self.args.drain(at..=at + 1);
         }
     }
 
-    /// Waits for its end; the exit code.
+    /// Waits for the process to exit, and returns its exit code.
     ///
     /// # Errors
-    /// When it does not end.
+    /// The wait times out.
     pub fn wait_end(&mut self) -> Result<Option<i32>> {
         let process = self.process.as_mut().context("not running")?;
         let status = process.wait_end(END_LIMIT).with_context(|| format!("{} does not end", self.name))?;
@@ -161,46 +161,46 @@ impl Process {
         Ok(status.code())
     }
 
-    /// What it has logged so far.
+    /// Returns the process's log.
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(self.dir.join("log")).unwrap_or_default()).into_owned()
     }
 
-    /// Where it runs: data and certificates lie here.
+    /// The working directory, which holds data and certificates.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 }
 
-/// The datacenters. Dropping it kills everything.
+/// The federated datacenters. All processes are killed on drop.
 #[derive(Debug)]
 pub struct World {
     /// Agents and gateways.
     pub processes: Vec<Process>,
     /// The network between datacenters; `None` on loopback.
     pub net: Option<Net>,
-    /// A line in front of the gateway of dc2 that can be made long.
+    /// A relay in front of dc2's gateway that can add latency.
     pub line: Option<Relay>,
     binary: PathBuf,
     dir: TempDir,
 }
 
-/// First octets of the addresses on loopback, so that two of them run side by side.
+/// Picks the leading octets of the loopback addresses, so that two federations can run concurrently.
 fn loopback() -> (u8, u8) {
     let pid = std::process::id();
     (u8::try_from(64 + pid % 60).unwrap_or(64), u8::try_from(pid / 60 % 200).unwrap_or(0))
 }
 
 impl World {
-    /// Nothing started yet; `namespaces` is whether to try them.
+    /// Prepares the datacenters without starting them. If `namespaces` is set, uses network namespaces where available.
     ///
     /// # Errors
-    /// When certificates or directories cannot be made.
+    /// Certificates or directories cannot be created.
     pub fn new(namespaces: bool) -> Result<Self> {
         let net = match namespaces.then(|| Net::new(3)) {
             Some(Ok(net)) => Some(net),
             Some(Err(why)) => {
-                println!("no network namespaces here, the smaller form on 127.0.0.0/8 runs: {why:#}");
+                println!("no network namespaces, running the reduced version on 127.0.0.0/8: {why:#}");
                 None
             }
             None => None,
@@ -208,7 +208,7 @@ impl World {
         let dir = tempfile::Builder::new().prefix("federation-").tempdir()?;
         let mut world = Self { processes: Vec::new(), net, line: None, binary: binary()?, dir };
         world.tls(&["ca", "create"])?;
-        // As `configs/federation/secondary.hcl`, with the addresses of this network.
+        // The equivalent of `configs/federation/secondary.hcl`, with this network's addresses.
         let (gateways, file) = (world.gateways(1)?, world.dir.path().join("secondary.hcl"));
         std::fs::write(&file, format!("primary_gateways = {gateways:?}\n"))?;
         let seconds = ["-config-file".to_owned(), file.display().to_string()];
@@ -232,15 +232,15 @@ impl World {
         Ok(String::from_utf8_lossy(&out.stdout).into_owned())
     }
 
-    /// Makes a certificate and puts it where the agent looks for it; one that is there is replaced.
+    /// Creates and installs an agent's certificate, replacing any existing one.
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// The certificate cannot be created.
     pub fn certificate(&self, process: &str, args: &[&str]) -> Result<()> {
         let mut all = vec!["cert", "create"];
         all.extend(args);
-        let said = self.tls(&all)?;
-        let cert = said.lines().find_map(|l| l.strip_prefix("==> Saved ")).context("nothing saved")?;
+        let cli_output = self.tls(&all)?;
+        let cert = cli_output.lines().find_map(|l| l.strip_prefix("==> Saved ")).context("nothing saved")?;
         let (from, to) = (self.dir.path(), self.dir.path().join(process).join("tls"));
         std::fs::create_dir_all(&to)?;
         std::fs::copy(from.join("consul-agent-ca.pem"), to.join("ca.pem"))?;
@@ -265,14 +265,14 @@ impl World {
         })
     }
 
-    /// What others dial to reach the gateways of a datacenter.
+    /// Returns the WAN addresses of a datacenter's gateways.
     fn gateways(&self, dc: u8) -> Result<Vec<String>> {
         (1..=2).map(|n| self.wan_address(dc, n)).collect()
     }
 
     fn wan_address(&self, dc: u8, n: u8) -> Result<String> {
         Ok(match &self.net {
-            // The second gateway of a datacenter has another port there: both share one card.
+            // A datacenter's gateways share one WAN interface, so the second uses another port.
             Some(net) if dc == 2 => format!("{}:{GATEWAY_PORT}", net.gate(2)),
             Some(net) => format!("{}:{}", net.wan(dc), GATEWAY_PORT + u16::from(n) - 1),
             None => format!("{}:{GATEWAY_PORT}", self.ip(dc, 8 + n)?),
@@ -330,10 +330,10 @@ impl World {
         Ok(())
     }
 
-    /// Starts everything that does not run: agents, and gateways once their agents answer.
+    /// Starts all stopped processes: first the agents, then the gateways once their agents respond.
     ///
     /// # Errors
-    /// When something cannot be started.
+    /// A process cannot be started.
     pub fn start(&mut self) -> Result<()> {
         if let (Some(net), None) = (&self.net, &self.line) {
             let at = format!("{}:{GATEWAY_PORT}", net.gate(2)).parse()?;
@@ -344,33 +344,33 @@ impl World {
         self.processes.iter_mut().filter(idle).try_for_each(Process::start)?;
         for agent in self.processes.iter().filter(|p| p.name.contains("-s")) {
             let led = || agent.get("/v1/status/leader")?.as_str().filter(|l| !l.is_empty()).map(drop);
-            self.told(wait_for(&format!("a leader for {}", agent.name), led))?;
+            self.with_logs(wait_for(&format!("a leader for {}", agent.name), led))?;
         }
         let idle = |p: &&mut Process| p.process.is_none() && p.name.contains("-gw");
         self.processes.iter_mut().filter(idle).try_for_each(Process::start)
     }
 
-    /// A process by its name.
+    /// Returns the process called `name`.
     ///
     /// # Errors
-    /// When there is none.
+    /// There is no such process.
     pub fn of(&self, name: &str) -> Result<&Process> {
         self.processes.iter().find(|p| p.name == name).with_context(|| format!("no {name}"))
     }
 
-    /// A process by its name.
+    /// Returns the process called `name`.
     ///
     /// # Errors
-    /// When there is none.
+    /// There is no such process.
     pub fn of_mut(&mut self, name: &str) -> Result<&mut Process> {
         self.processes.iter_mut().find(|p| p.name == name).with_context(|| format!("no {name}"))
     }
 
-    /// Adds the ends of all logs to an error.
+    /// Appends the tails of all logs to an error.
     ///
     /// # Errors
-    /// As given.
-    pub fn told<T>(&self, result: Result<T>) -> Result<T> {
+    /// `result` is an error.
+    pub fn with_logs<T>(&self, result: Result<T>) -> Result<T> {
         let Err(error) = result else { return result };
         let tail = |p: &Process| {
             let log = p.log();
@@ -381,7 +381,7 @@ impl World {
         bail!("{error:#}\n{logs}")
     }
 
-    /// Panics that anything logged.
+    /// Returns the panics in all logs.
     pub fn panics(&self) -> Vec<String> {
         let of = |p: &Process| -> Vec<String> {
             let log = p.log();

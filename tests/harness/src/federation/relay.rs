@@ -1,4 +1,4 @@
-//! A relay that delays what it carries: a long line where the kernel has no `netem`.
+//! A TCP relay that adds latency, for kernels without `netem`.
 
 use super::space::Space;
 use anyhow::Result;
@@ -16,10 +16,10 @@ use std::{
 
 use crate::process::now;
 
-/// Chunks on their way on one line.
-const ON_THE_WAY: usize = 4096;
+/// Maximum number of chunks in flight per direction.
+const IN_FLIGHT_MAX: usize = 4096;
 
-/// Carries connections from one address to another. Dropping it ends those that come later.
+/// Relays connections from one address to another. It stops accepting on drop.
 #[derive(Debug)]
 pub struct Relay {
     delay_us: Arc<AtomicU64>,
@@ -56,7 +56,7 @@ impl Relay {
                             counted.fetch_add(1, Ordering::AcqRel);
                         }
                     };
-                    // The machine may be out of descriptors: then the connection ends.
+                    // Cloning fails if descriptors run out, and the connection is then closed.
                     if let (Ok(from), Ok(into)) = (from.try_clone(), into.try_clone()) {
                         carry(from, into, delay.clone(), received);
                     }
@@ -66,12 +66,12 @@ impl Relay {
         Ok(Self { delay_us, round_trips, stop, at, space: space.clone() })
     }
 
-    /// How often a server has sent something after its client did, on all connections so far.
+    /// Counts the round trips on all connections: each time a server sends data after its client did.
     pub fn round_trips(&self) -> u64 {
         self.round_trips.load(Ordering::Acquire)
     }
 
-    /// From now on each direction takes so long.
+    /// Sets the one-way delay.
     pub fn delay(&self, each_way: Duration) {
         self.delay_us.store(u64::try_from(each_way.as_micros()).unwrap_or(u64::MAX), Ordering::Release);
     }
@@ -80,22 +80,22 @@ impl Relay {
 impl Drop for Relay {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Release);
-        // A last connection, so that the listener looks.
+        // Connect once more to wake the listener, so that it sees the stop flag.
         let at = self.at;
         let _ = self.space.within(|| Ok(TcpStream::connect_timeout(&at, Duration::from_secs(1))?));
     }
 }
 
-/// Two threads for one direction: one takes and notes the time, the other waits until it is due.
+/// Relays one direction with two threads: one reads and timestamps chunks, the other writes them when they are due.
 fn carry(
     mut from: TcpStream,
     mut into: TcpStream,
     delay: Arc<AtomicU64>,
     received: impl Fn() + Send + 'static,
 ) {
-    // A delayed line is measured; gathering small writes would add to it.
+    // Disable Nagle's algorithm, which would add to the measured latency.
     let _ = (from.set_nodelay(true), into.set_nodelay(true));
-    let (tx, rx) = mpsc::sync_channel::<(Instant, Vec<u8>)>(ON_THE_WAY);
+    let (tx, rx) = mpsc::sync_channel::<(Instant, Vec<u8>)>(IN_FLIGHT_MAX);
     thread::spawn(move || {
         let mut buf = vec![0; 64 << 10];
         loop {
@@ -114,7 +114,7 @@ fn carry(
                 break;
             }
         }
-        // The other side may have ended it already.
+        // The peer may already have closed the connection.
         let _ = into.shutdown(Shutdown::Both);
     });
 }

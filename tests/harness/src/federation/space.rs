@@ -1,4 +1,4 @@
-//! Network namespaces: one for each datacenter, and a router between them that lets only the ports of gateways through.
+//! Network namespaces: one per datacenter, and a router between them that forwards only the gateway ports.
 
 use crate::process::clean_command;
 use anyhow::{Context, Result, ensure};
@@ -14,10 +14,10 @@ use std::{
 /// Port of every gateway.
 pub const GATEWAY_PORT: u16 = 8443;
 
-/// Runs a program to its end.
+/// Runs a program to completion.
 ///
 /// # Errors
-/// With what it wrote, when it fails.
+/// The program fails. The message includes its output.
 pub fn run(program: &str, args: &[&str]) -> Result<Output> {
     let out =
         Command::new(program).args(args).output().with_context(|| format!("{program} cannot be run"))?;
@@ -25,24 +25,24 @@ pub fn run(program: &str, args: &[&str]) -> Result<Output> {
     Ok(out)
 }
 
-/// A namespace, or the one that this process is in.
+/// A named network namespace, or this process's own.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Space(Option<String>);
 
 impl Space {
-    /// The surroundings of this process.
+    /// This process's own namespace.
     pub fn here() -> Self {
         Self(None)
     }
 
-    /// Does something in it; sockets that are made there stay there.
+    /// Runs `work` in the namespace. Sockets that it creates stay in that namespace.
     ///
     /// # Errors
-    /// Those of `work`, or when the namespace cannot be entered.
+    /// `work` fails, or the namespace cannot be entered.
     pub fn within<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
         let Some(name) = &self.0 else { return work() };
         let file = File::open(Path::new("/run/netns").join(name))?;
-        // Only the thread moves, and it ends here.
+        // Entering a namespace affects only the calling thread, so use a temporary one.
         let done = thread::scope(|scope| {
             let moved = move || {
                 move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))?;
@@ -53,7 +53,7 @@ impl Space {
         done.map_err(|_panic| anyhow::anyhow!("the work in namespace {name} panicked"))?
     }
 
-    /// A command that runs in it.
+    /// Builds a command that runs in the namespace.
     pub fn command(&self, program: &Path) -> Command {
         match &self.0 {
             None => clean_command(program),
@@ -66,7 +66,7 @@ impl Space {
     }
 }
 
-/// A router and namespaces around it. Dropping it removes them.
+/// A router and the namespaces attached to it, which are removed on drop.
 #[derive(Debug)]
 pub struct Net {
     prefix: String,
@@ -76,18 +76,18 @@ pub struct Net {
 impl Drop for Net {
     fn drop(&mut self) {
         for name in &self.made {
-            // What cannot be removed is shown by the next run, whose names differ.
+            // A leftover namespace does not conflict with the next run, which uses other names.
             let _ = run("ip", &["netns", "del", name]);
         }
     }
 }
 
 impl Net {
-    /// `datacenters` namespaces, each with one network card `eth0` on the router's side and the private addresses 10.0.0.1 to
-    /// 10.0.0.19, the same ones everywhere. What leaves takes the address of `eth0`.
+    /// Creates `datacenters` namespaces. Each has an interface `eth0` to the router and the same private addresses, 10.0.0.1 to
+    /// 10.0.0.19. Outbound traffic is masqueraded as `eth0`'s address.
     ///
     /// # Errors
-    /// When this machine does not give namespaces, network cards or packet filters.
+    /// Namespaces, virtual interfaces or packet filters are unavailable.
     pub fn new(datacenters: u8) -> Result<Self> {
         let mut net = Self { prefix: format!("pf{}", std::process::id()), made: Vec::new() };
         let router = net.add("r")?;
@@ -118,10 +118,10 @@ impl Net {
         Ok(net)
     }
 
-    /// One namespace with only a loopback interface, so that nothing in it has a route out. `name` is unique among the tests.
+    /// Creates a namespace with only a loopback interface, and so no external route. `name` must be unique among the tests.
     ///
     /// # Errors
-    /// When this machine does not give namespaces.
+    /// Namespaces are unavailable.
     pub fn isolated(name: &str) -> Result<(Self, Space)> {
         let mut net = Self { prefix: format!("pf{}", std::process::id()), made: Vec::new() };
         let space = Space(Some(net.add(name)?));
@@ -147,12 +147,12 @@ impl Net {
         format!("{}v{dc}", self.prefix)
     }
 
-    /// Address of a datacenter as others see it.
+    /// The WAN address of a datacenter.
     pub fn wan(&self, dc: u8) -> String {
         format!("172.30.77.{}", 4 * dc + 2)
     }
 
-    /// The router's address on the side of a datacenter.
+    /// The router's address on its link to a datacenter.
     pub fn gate(&self, dc: u8) -> String {
         format!("172.30.77.{}", 4 * dc + 1)
     }
@@ -167,7 +167,7 @@ impl Net {
         Space(Some(format!("{}-r", self.prefix)))
     }
 
-    /// Lets nothing in or out of a datacenter, or everything as before. Nobody is told: packets are lost.
+    /// Partitions a datacenter by silently dropping its packets, or heals the partition.
     ///
     /// # Errors
     /// When the filter cannot be changed.

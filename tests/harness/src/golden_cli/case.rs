@@ -46,7 +46,7 @@ pub struct HttpStep {
     pub body: String,
 }
 
-/// What must come out.
+/// The expected result.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[allow(missing_docs, reason = "the fields are described in golden/cli/README.md")]
@@ -79,7 +79,7 @@ pub struct FileExpect {
 /// A case or a whole group that is not expected to pass yet.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[allow(missing_docs, reason = "one of case and group, and why")]
+#[allow(missing_docs, reason = "a gap needs either a case or a group, and a reason")]
 pub struct Gap {
     pub case: Option<String>,
     pub group: Option<String>,

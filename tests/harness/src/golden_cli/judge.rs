@@ -1,8 +1,8 @@
-//! Compares what came out with what was recorded.
+//! Compares a command's output with the recording.
 
 use super::{
     case::{Case, FileExpect},
-    normal::Normal,
+    normal::Normalizer,
     process::Output,
 };
 use crate::tools::skipped;
@@ -10,8 +10,8 @@ use regex::Regex;
 use serde_json::Value;
 use std::{os::unix::fs::PermissionsExt, path::Path, process::Command};
 
-/// All differences, in words.
-pub(super) fn differences(case: &Case, normal: &Normal, dir: &Path, got: &Output) -> Vec<String> {
+/// Describes all differences.
+pub(super) fn differences(case: &Case, normal: &Normalizer, dir: &Path, got: &Output) -> Vec<String> {
     let mut diff = Vec::new();
     let (out, err) = (shown(case, normal, &got.out), shown(case, normal, &got.err));
     if got.code != case.expect.exit {
@@ -31,7 +31,7 @@ pub(super) fn differences(case: &Case, normal: &Normal, dir: &Path, got: &Output
     diff
 }
 
-fn shown(case: &Case, normal: &Normal, text: &str) -> String {
+fn shown(case: &Case, normal: &Normalizer, text: &str) -> String {
     let mut text = normal.text(text);
     for (pattern, by) in &case.norm {
         match Regex::new(pattern) {
@@ -42,7 +42,7 @@ fn shown(case: &Case, normal: &Normal, text: &str) -> String {
     text
 }
 
-/// `\1` as other tools write it becomes `${1}`.
+/// Converts backreferences from `\1` to the `${1}` syntax.
 fn references(by: &str) -> String {
     let mut out = String::new();
     let mut chars = by.chars().peekable();
@@ -64,7 +64,7 @@ fn tail(text: &str) -> &str {
     &text[from..]
 }
 
-fn stdout(want: &Value, normal: &Normal, out: &str, raw: &str) -> Vec<String> {
+fn stdout(want: &Value, normal: &Normalizer, out: &str, raw: &str) -> Vec<String> {
     let differs = |what: &str| vec![format!("stdout {out:?}, want {what}")];
     if let Some(text) = want.as_str() {
         return if out == text { Vec::new() } else { differs(&format!("{text:?}")) };
@@ -126,7 +126,7 @@ fn is_nothing(value: &Value) -> bool {
     !value.is_boolean() && !value.is_number() && !value.is_string() && is_empty(value)
 }
 
-fn file(path: &Path, name: &str, want: Option<&FileExpect>, normal: &Normal) -> Vec<String> {
+fn file(path: &Path, name: &str, want: Option<&FileExpect>, normal: &Normalizer) -> Vec<String> {
     let Some(want) = want else {
         return if path.exists() { vec![format!("file {name} must not exist")] } else { Vec::new() };
     };

@@ -1,4 +1,4 @@
-//! Takes out of a text what differs from run to run.
+//! Normalizes the parts of the output that differ between runs.
 
 use super::server::{NODE_ID, PORT_NAMES, ROOT_TOKEN};
 use regex::Regex;
@@ -32,21 +32,21 @@ const VOLATILE: [&str; 12] = [
     "LTime",
 ];
 
-/// What is special to one run.
-pub(super) struct Normal {
+/// The run-specific values to replace.
+pub(super) struct Normalizer {
     pub(super) work: String,
     pub(super) data: String,
     pub(super) ports: [u16; 6],
 }
 
-impl Normal {
-    /// With blanks collapsed, as texts are compared.
+impl Normalizer {
+    /// Normalizes a text for comparison, collapsing whitespace.
     pub(super) fn text(&self, text: &str) -> String {
         let lines = self.exact(text);
         lines.split('\n').map(collapse).collect::<Vec<_>>().join("\n")
     }
 
-    /// With blanks kept.
+    /// Normalizes a text, preserving whitespace.
     pub(super) fn exact(&self, text: &str) -> String {
         let mut text = text.replace(&self.work, "@DIR@").replace(&self.data, "@DATA@");
         for known in [NODE_ID, ROOT_TOKEN] {
@@ -97,7 +97,7 @@ fn replace_number(text: &str, number: &str, by: &str) -> String {
     out + rest
 }
 
-/// Two or more blanks after a word become two; blanks at the end go.
+/// Collapses each run of spaces after a word to at most two, and trims trailing spaces.
 fn collapse(line: &str) -> String {
     let mut out = String::new();
     let mut blanks = 0;
@@ -119,8 +119,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_changes_is_named() {
-        let n = Normal {
+    fn run_specific_values_become_placeholders() {
+        let n = Normalizer {
             work: "/tmp/w".into(),
             data: "/tmp/d".into(),
             ports: [8500, 8600, 8301, 8302, 8300, 8502],

@@ -1,4 +1,4 @@
-//! One command, run to its end.
+//! Runs one command to completion.
 
 use crate::process::Child;
 use anyhow::Result;
@@ -10,15 +10,15 @@ use std::{
     time::Duration,
 };
 
-/// What a command left.
+/// A command's exit code and output.
 pub(super) struct Output {
-    /// -1 if it had to be killed.
+    /// The exit code; -1 if the command had to be killed.
     pub(super) code: i32,
     pub(super) out: String,
     pub(super) err: String,
 }
 
-/// Runs to the end, with a signal after `interrupt_after` if given.
+/// Runs a command to completion, signalling it after `interrupt_after` if that is set.
 pub(super) fn run(
     command: &mut Command,
     stdin: Option<&str>,
@@ -30,7 +30,7 @@ pub(super) fn run(
     let (pipe, out, err) = (raw.stdin.take(), collect(raw.stdout.take()), collect(raw.stderr.take()));
     let mut child = Child::from(raw);
     if let (Some(mut pipe), Some(text)) = (pipe, stdin) {
-        // A command that does not read closes the pipe; that is its right.
+        // A command may close stdin without reading it.
         let _ = pipe.write_all(text.as_bytes());
     }
     if let Some(after) = interrupt_after
@@ -50,7 +50,7 @@ fn collect(pipe: Option<impl Read + Send + 'static>) -> thread::JoinHandle<Vec<u
     thread::spawn(move || {
         let mut bytes = Vec::new();
         if let Some(mut pipe) = pipe {
-            // What was read before an error still counts.
+            // Keep the output read before an error.
             let _ = pipe.read_to_end(&mut bytes);
         }
         bytes

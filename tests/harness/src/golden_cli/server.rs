@@ -1,6 +1,6 @@
 //! A fresh single server for one group.
 
-use crate::process::{Answer, Child, call, clean_command, free_ports};
+use crate::process::{HttpResponse, Child, call, clean_command, free_ports};
 use anyhow::{Result, bail};
 use std::{fmt::Write as _, net::SocketAddr, path::Path, process::Stdio, time::Duration};
 use tempfile::TempDir;
@@ -17,7 +17,7 @@ pub(super) struct Server {
     pub(super) dir: TempDir,
     /// In the order of [`PORT_NAMES`].
     pub(super) ports: [u16; 6],
-    /// Ends the process when dropped.
+    /// Kills the process on drop.
     _process: Child,
 }
 
@@ -56,7 +56,7 @@ impl Server {
         let up = process.wait_until(START_LIMIT, || {
             let leader = call(addr, "GET", "/v1/status/leader", "", "");
             let nodes = call(addr, "GET", "/v1/catalog/nodes", "", token);
-            // Sessions need the node's gossip check.
+            // Sessions need the node's `serfHealth` check.
             let checks = call(addr, "GET", "/v1/health/state/any", "", token);
             let ready = leader.status == 200 && leader.body.len() > 4;
             let whole = nodes.body.contains("\"lan_ipv4\"") && checks.body.contains("\"serfHealth\"");
@@ -74,8 +74,8 @@ impl Server {
         self.ports[0]
     }
 
-    /// Status 0 if there was no answer.
-    pub(super) fn call(&self, method: &str, path: &str, body: &str, token: &str) -> Answer {
+    /// Sends an HTTP request. The status is 0 if there was no response.
+    pub(super) fn call(&self, method: &str, path: &str, body: &str, token: &str) -> HttpResponse {
         call(SocketAddr::from(([127, 0, 0, 1], self.http())), method, path, body, token)
     }
 }

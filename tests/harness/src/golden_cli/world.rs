@@ -3,11 +3,11 @@
 use super::{
     case::Case,
     judge::differences,
-    normal::Normal,
+    normal::Normalizer,
     process::{Output, run},
     server::{ROOT_TOKEN, Server},
 };
-use crate::process::{Answer, clean_command, now};
+use crate::process::{HttpResponse, clean_command, now};
 use anyhow::Result;
 use regex::Regex;
 use std::{collections::BTreeMap, path::Path, sync::LazyLock, thread, time::Duration};
@@ -22,9 +22,9 @@ struct World<'a> {
     saved: BTreeMap<String, String>,
 }
 
-/// A fresh server and the cases of one group against it; for each its differences. `patient` says of a case whether it may
-/// be tried again for the time it names.
-pub fn replay(binary: &Path, cases: &[Case], patient: impl Fn(&Case) -> bool) -> Vec<(String, Vec<String>)> {
+/// Runs the cases of one group against a fresh server, and returns the differences of each. `may_retry` decides whether a case may be
+/// retried for its recorded retry period.
+pub fn replay(binary: &Path, cases: &[Case], may_retry: impl Fn(&Case) -> bool) -> Vec<(String, Vec<String>)> {
     let Some(first) = cases.first() else { return Vec::new() };
     let start = || -> Result<World<'_>> {
         Ok(World {
@@ -41,16 +41,16 @@ pub fn replay(binary: &Path, cases: &[Case], patient: impl Fn(&Case) -> bool) ->
     cases
         .iter()
         .map(|case| {
-            let diff = world.step(case, patient(case)).unwrap_or_else(|e| vec![format!("{e:#}")]);
+            let diff = world.step(case, may_retry(case)).unwrap_or_else(|e| vec![format!("{e:#}")]);
             (case.id.clone(), diff)
         })
         .collect()
 }
 
 impl World<'_> {
-    fn step(&mut self, case: &Case, patient: bool) -> Result<Vec<String>> {
+    fn step(&mut self, case: &Case, may_retry: bool) -> Result<Vec<String>> {
         let start = now();
-        let retry = if patient { Duration::from_secs_f64(case.retry_s) } else { Duration::ZERO };
+        let retry = if may_retry { Duration::from_secs_f64(case.retry_s) } else { Duration::ZERO };
         let (diff, out) = loop {
             let (diff, out) = self.once(case)?;
             if diff.is_empty() || start.elapsed() > retry {
@@ -71,14 +71,14 @@ impl World<'_> {
         if let Some(http) = &case.http {
             let token = if case.server.as_deref() == Some("acl") { ROOT_TOKEN } else { "" };
             let (path, body) = (self.fill(&http.path), self.fill(&http.body));
-            let Answer { status, body: text, .. } = self.server.call(&http.method, &path, &body, token);
+            let HttpResponse { status, body: text, .. } = self.server.call(&http.method, &path, &body, token);
             let want = case.expect.status;
             let diff =
                 if status == want { Vec::new() } else { vec![format!("HTTP {status} {text}, want {want}")] };
             return Ok((diff, text));
         }
         let got = self.command(case)?;
-        let normal = Normal {
+        let normal = Normalizer {
             work: self.dir.path().display().to_string(),
             data: self.server.dir.path().display().to_string(),
             ports: self.server.ports,

@@ -1,12 +1,12 @@
-//! The part that needs a running agent.
+//! Replays the cases that need a running agent.
 
 use super::{
     Case,
     case::object,
     compare::{compare, still_there},
-    place::{Place, tail},
+    place::{CaseDir, tail},
 };
-use crate::process::{Answer, Child, call, clean_command, now};
+use crate::process::{HttpResponse, Child, call, clean_command, now};
 use anyhow::Result;
 use serde_json::Value;
 use std::{fs::File, net::SocketAddr, path::Path, process::Stdio, thread, time::Duration};
@@ -17,17 +17,17 @@ const STEP: Duration = Duration::from_millis(50);
 
 struct Agent<'a> {
     process: Child,
-    place: &'a Place,
+    place: &'a CaseDir,
     http: Option<SocketAddr>,
     token: &'a str,
 }
 
-/// Starts the agent of a case and tells what differs.
+/// Starts the agent of a case, and returns the differences from the recording.
 ///
 /// # Errors
 /// When the case cannot be set up.
 pub fn run(binary: &Path, case: &Case) -> Result<Vec<String>> {
-    let place = Place::new(case, &format!("{case:?}"))?;
+    let place = CaseDir::new(case, &format!("{case:?}"))?;
     let log = place.top().join("agent.log");
     let out = File::create(&log)?;
     let mut command = clean_command(binary);
@@ -67,10 +67,10 @@ pub fn run(binary: &Path, case: &Case) -> Result<Vec<String>> {
 }
 
 impl Agent<'_> {
-    fn ask(&self, method: &str, path: &str) -> Answer {
+    fn ask(&self, method: &str, path: &str) -> HttpResponse {
         match self.http {
             Some(addr) => call(addr, method, path, "", self.token),
-            None => Answer { status: 0, head: String::new(), body: self.place.plain("no HTTP port") },
+            None => HttpResponse { status: 0, head: String::new(), body: self.place.plain("no HTTP port") },
         }
     }
     fn get(&self, path: &str) -> Option<Value> {
@@ -95,7 +95,7 @@ impl Agent<'_> {
         }
         None
     }
-    /// Waits until the agent shows what is wanted; tells what is still different in the end.
+    /// Waits until the agent reports the expected state. Returns the differences that remain at the timeout.
     fn settle(&self, want: &Value, gone: &[String]) -> Vec<String> {
         let start = now();
         loop {

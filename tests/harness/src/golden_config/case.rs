@@ -19,84 +19,84 @@ pub struct Case {
     /// Arguments of `validate`.
     #[serde(default)]
     pub validate_args: Vec<String>,
-    /// Token of requests.
+    /// The ACL token for requests.
     #[serde(default)]
     pub token: String,
-    /// What must come out.
+    /// The expected results.
     pub expect: Expect,
 }
 
-/// What must come out of a case.
+/// The expected results of a case.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Expect {
     /// Exit code of `validate`.
     pub validate_exit: i32,
-    /// Parts of its output.
+    /// Substrings of the errors from `validate`.
     #[serde(default)]
     pub error_contains: Texts,
-    /// Parts of its output.
+    /// Substrings of the warnings from `validate`.
     #[serde(default)]
     pub warnings_contain: Texts,
-    /// Its whole standard output.
+    /// The complete stdout of `validate`.
     #[serde(default)]
     pub validate_stdout: Option<String>,
-    /// Parts of what a running agent shows.
+    /// A subset of the state that the running agent must report.
     #[serde(default)]
     pub runtime: Option<Value>,
-    /// How an agent ends at once.
+    /// The expected startup failure.
     #[serde(default)]
     pub start: Option<Start>,
-    /// What a reload does.
+    /// The expected result of a reload.
     #[serde(default)]
     pub reload: Option<Reload>,
 }
 
-/// How an agent ends at once.
+/// An expected startup failure.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Start {
     /// Exit code.
     pub exit: i32,
-    /// Parts of its output.
+    /// Substrings of the agent's output.
     #[serde(default)]
     pub error_contains: Texts,
 }
 
-/// What a reload does.
+/// A reload and its expected result.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Reload {
-    /// Files that are written before.
+    /// Files to write before the reload.
     pub files: BTreeMap<String, String>,
-    /// Whether it succeeds.
+    /// Whether the reload succeeds.
     pub ok: bool,
-    /// Parts of the answer.
+    /// Substrings of the error response.
     #[serde(default)]
     pub error_contains: Texts,
-    /// Parts of what the agent shows then.
+    /// A subset of the state that the agent must report after the reload.
     #[serde(default)]
     pub runtime: Option<Value>,
-    /// What is not there any more.
+    /// Paths, such as `Services.a`, that must be absent after the reload.
     #[serde(default)]
     pub gone: Vec<String>,
 }
 
-/// One text or several.
+/// An optional string or list of strings.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(untagged)]
 pub enum Texts {
-    /// None.
+    /// The field is absent.
     #[default]
     None,
-    /// One.
+    /// A single string.
     One(String),
-    /// Several.
+    /// A list of strings.
     Many(Vec<String>),
 }
 
 impl Texts {
-    /// All of them.
+    /// Returns the strings as a list.
     pub fn all(&self) -> Vec<&str> {
         match self {
             Self::None => Vec::new(),
@@ -119,9 +119,9 @@ impl Case {
 pub struct Gap {
     /// Name of the case.
     pub case: String,
-    /// Which part of it: `verdicts` or `agents`.
+    /// The failing part: `verdicts` or `agents`.
     pub part: String,
-    /// Why.
+    /// Why the case fails.
     pub reason: String,
 }
 
@@ -150,7 +150,7 @@ pub fn gaps() -> Result<Vec<Gap>> {
     lines("known_gaps.jsonl")
 }
 
-/// An object's keys, or none.
+/// Returns the fields of a JSON object, or an empty map.
 pub(super) fn object(v: Option<&Value>) -> Map<String, Value> {
     v.and_then(Value::as_object).cloned().unwrap_or_default()
 }

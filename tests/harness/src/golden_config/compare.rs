@@ -1,4 +1,4 @@
-//! Wanted parts against what an agent shows.
+//! Compares the state that an agent reports with an expected subset.
 
 use serde_json::Value;
 
@@ -34,7 +34,7 @@ fn is_nothing(v: &Value) -> bool {
     }
 }
 
-/// Names like `Services.a` that are still there.
+/// Reports the paths in `gone`, such as `Services.a`, that are still present.
 pub(super) fn still_there(gone: &[String], got: &Value) -> Vec<String> {
     gone.iter()
         .filter(|name| {

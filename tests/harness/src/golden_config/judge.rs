@@ -5,12 +5,12 @@ use super::{Case, cases, gaps};
 use anyhow::{Result, ensure};
 use std::collections::BTreeSet;
 
-/// What `validate` says.
+/// The part of a case that checks the output of `validate`.
 pub const VERDICTS: &str = "verdicts";
-/// What running agents do.
+/// The part of a case that checks a running agent.
 pub const AGENTS: &str = "agents";
 
-/// The cases that `GOLDEN_CONFIG` selects by the beginnings of their names, or all.
+/// Returns the cases that `GOLDEN_CONFIG` selects by name prefix, or all cases.
 pub fn wanted() -> Result<Vec<Case>> {
     let only = std::env::var("GOLDEN_CONFIG").unwrap_or_default();
     let only: Vec<&str> = only.split(',').filter(|o| !o.is_empty()).collect();
@@ -18,7 +18,7 @@ pub fn wanted() -> Result<Vec<Case>> {
     Ok(all.into_iter().filter(|c| only.is_empty() || only.iter().any(|o| c.id.starts_with(o))).collect())
 }
 
-/// Fails when a case differs that is no known gap, or a known gap passes.
+/// Fails if a case differs without being a known gap, or if a known gap passes.
 pub fn judge(what: &str, results: Vec<(String, Vec<String>)>) -> Result<()> {
     let gaps: BTreeSet<String> = gaps()?.into_iter().filter(|g| g.part == what).map(|g| g.case).collect();
     let (mut passed, mut open, mut problems) = (0, 0, Vec::new());

@@ -1,7 +1,7 @@
 //! Replays recorded configurations of a real Consul.
 //!
-//! What only needs `validate` is judged in the process of a white-box test; what needs a running agent starts the real program.
-//! `golden/config/README.md` says what a case holds.
+//! Checks of `validate` run in-process in a white-box test. Checks that need a running agent start the real binary.
+//! `golden/config/README.md` describes the case format.
 
 mod agent;
 mod case;
@@ -12,4 +12,4 @@ mod place;
 pub use agent::run;
 pub use case::{Case, Gap, cases, gaps};
 pub use judge::{AGENTS, VERDICTS, judge, wanted};
-pub use place::Place;
+pub use place::CaseDir;

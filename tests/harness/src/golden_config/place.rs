@@ -1,4 +1,4 @@
-//! A temporary home of one case: files, data directory, ports.
+//! The temporary files, data directory and ports of one case.
 
 use super::Case;
 use crate::process::free_ports;
@@ -12,12 +12,12 @@ use std::{
 use tempfile::TempDir;
 
 /// The directory and the ports of one case.
-pub struct Place {
+pub struct CaseDir {
     top: TempDir,
     ports: BTreeMap<String, u16>,
 }
 
-impl Place {
+impl CaseDir {
     /// Writes the files of a case. `all_text` has the placeholders that need ports.
     pub fn new(case: &Case, all_text: &str) -> Result<Self> {
         let top = tempfile::Builder::new().prefix("gc-").tempdir()?;
@@ -54,7 +54,7 @@ impl Place {
         }
         Ok(())
     }
-    /// Placeholders to what they stand for.
+    /// Expands the placeholders in `text`.
     pub(super) fn fill(&self, text: &str) -> String {
         let text = text
             .replace("@DATA@", &self.data().display().to_string())
@@ -64,7 +64,7 @@ impl Place {
     pub(super) fn fill_ports(&self, text: &str) -> String {
         self.ports.iter().fold(text.to_owned(), |t, (name, port)| t.replace(name, &port.to_string()))
     }
-    /// Placeholders in expected values; one alone is a number.
+    /// Expands the placeholders in an expected value. A lone port placeholder becomes a number.
     pub(super) fn fill_value(&self, v: &Value) -> Value {
         match v {
             Value::String(s) => {
@@ -77,12 +77,12 @@ impl Place {
             other => other.clone(),
         }
     }
-    /// Paths back to their placeholders.
+    /// Replaces paths with their placeholders.
     pub fn plain(&self, text: &str) -> String {
         text.replace(&self.conf().display().to_string(), "@DIR@")
             .replace(&self.data().display().to_string(), "@DATA@")
     }
-    /// What `text` lacks.
+    /// Reports each of `wanted` that `text` does not contain.
     pub fn lacks(&self, what: &str, wanted: &[&str], text: &str) -> Vec<String> {
         wanted
             .iter()

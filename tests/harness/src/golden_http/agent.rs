@@ -10,20 +10,20 @@ use tempfile::TempDir;
 const START_LIMIT: Duration = Duration::from_secs(120);
 const PORTS: [&str; 7] = ["http", "dns", "server", "serf_lan", "serf_wan", "grpc", "grpc_tls"];
 
-/// Whether an answer is as a recording begins.
+/// Checks whether a response shows the initial state that recordings assume.
 type Ready<'a> = &'a dyn Fn(&Value) -> bool;
 
 pub(super) struct Agent {
     pub(super) http: SocketAddr,
     pub(super) dns: SocketAddr,
-    /// Ports of the run by the names that recordings use.
+    /// This run's ports, by the variable names that recordings use.
     pub(super) vars: Vars,
     dir: TempDir,
     process: Child,
 }
 
 impl Agent {
-    /// Starts it with `golden/<folder>/agent.json` and waits until it is as a recording begins.
+    /// Starts the agent with `golden/<folder>/agent.json`, and waits for the initial state that recordings assume.
     pub(super) fn start(binary: &Path, settings: &str) -> Result<Self> {
         let config = folder(settings).join("agent.json");
         let text = std::fs::read(&config).with_context(|| config.display().to_string())?;
@@ -82,7 +82,7 @@ impl Agent {
         String::from_utf8_lossy(&text[text.len().saturating_sub(3000)..]).into_owned()
     }
 
-    /// Fails with the log when the agent has ended by itself.
+    /// Fails with the log if the agent has exited.
     pub(super) fn check(&mut self) -> Result<()> {
         match self.process.ended() {
             Some(status) => bail!("the agent ended with {status}: {}", self.log()),

@@ -1,4 +1,4 @@
-//! Lines of a recording.
+//! The cases of a recording, one per line.
 
 use anyhow::{Context, Result, bail};
 use serde::Deserialize;
@@ -8,39 +8,39 @@ use std::{
     path::PathBuf,
 };
 
-/// One recorded request or question.
+/// One recorded HTTP request or DNS query.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Case {
     /// Name.
     pub id: String,
-    /// What it belongs to.
+    /// The API area that the case belongs to.
     #[serde(default)]
     pub area: String,
-    /// Makes ready for what follows; counts only when it fails.
+    /// Whether the case only prepares later ones. It is then counted only if it fails.
     #[serde(default)]
     pub setup: bool,
-    /// What is asked by HTTP.
+    /// The HTTP request.
     #[serde(default)]
     pub(super) request: Option<Request>,
-    /// What is asked by DNS.
+    /// The DNS query.
     #[serde(default)]
     pub(super) question: Option<Question>,
-    /// What must come back, by kind.
+    /// The expected response, in the HTTP or DNS form.
     pub(super) expect: Value,
-    /// Values kept for later lines.
+    /// Response values to save for later cases.
     #[serde(default)]
     pub(super) save: BTreeMap<String, String>,
-    /// Lists whose order is free.
+    /// Paths of lists whose order is ignored.
     #[serde(default)]
     pub(super) unordered: Vec<String>,
-    /// How long it may take until the answer fits.
+    /// How many seconds to retry until the response matches.
     #[serde(default)]
     pub(super) retry_s: u64,
-    /// Sent while the first request blocks.
+    /// A second request, sent while the first blocks.
     #[serde(default)]
     pub(super) meanwhile: Option<Meanwhile>,
-    /// For the reader.
+    /// A comment, which the replay ignores.
     #[serde(default, rename = "note")]
     _note: String,
 }
@@ -68,14 +68,14 @@ fn soon() -> u64 {
     200
 }
 
-/// What an HTTP answer must be.
+/// The expected HTTP response.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Expect {
     pub(super) status: Value,
     #[serde(default)]
     pub(super) headers: BTreeMap<String, Option<String>>,
-    /// The outer level: whether it is compared at all.
+    /// The expected body. `None` skips the comparison, unlike a JSON `null`.
     #[serde(default, deserialize_with = "present")]
     pub(super) body: Option<Value>,
     #[serde(default)]
@@ -84,7 +84,7 @@ pub(super) struct Expect {
     pub(super) elapsed_ms: Option<(u64, u64)>,
 }
 
-/// `null` is an expectation, too.
+/// Deserializes an explicit `null` as `Some`, since it is an expected value too.
 fn present<'de, D: serde::Deserializer<'de>>(d: D) -> std::result::Result<Option<Value>, D::Error> {
     Value::deserialize(d).map(Some)
 }

@@ -1,4 +1,4 @@
-//! One HTTP/1.1 request a connection, byte for byte as recorded.
+//! Sends one HTTP/1.1 request per connection, byte for byte as recorded.
 
 use anyhow::{Context, Result, bail};
 use flate2::read::GzDecoder;
@@ -13,7 +13,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 pub(super) struct Reply {
     pub(super) status: u16,
-    /// The first of each name, in small letters.
+    /// The first value of each header, by lowercase name.
     pub(super) headers: BTreeMap<String, String>,
     pub(super) body: Vec<u8>,
 }

@@ -1,4 +1,4 @@
-//! Expected JSON against what came.
+//! Compares expected and actual JSON.
 
 use super::{
     Diff, Vars,
@@ -7,11 +7,11 @@ use super::{
 use regex::Regex;
 use serde_json::{Map, Value};
 
-/// What a comparison needs to know.
+/// The options of a comparison.
 #[derive(Clone, Copy)]
 pub(super) struct Rules<'a> {
     pub(super) vars: &'a Vars,
-    /// Paths of lists whose order is free.
+    /// Paths of lists whose order is ignored.
     pub(super) unordered: &'a [String],
 }
 
@@ -37,7 +37,7 @@ pub(super) fn compare(expected: &Value, got: &Value, path: &str, rules: Rules<'_
             (_, Value::Object(got)) => objects(want, got, path, rules),
             _ => odd(),
         },
-        (Value::Array(want), Value::Array(got)) if is_free(path, rules.unordered) => {
+        (Value::Array(want), Value::Array(got)) if is_unordered(path, rules.unordered) => {
             sets(want, got, path, rules)
         }
         (Value::Array(want), Value::Array(got)) => (0..want.len().max(got.len()))
@@ -80,7 +80,7 @@ fn objects(want: &Map<String, Value>, got: &Map<String, Value>, path: &str, rule
     out
 }
 
-/// Lists in any order; what is left over is held against what is nearest to it.
+/// Compares lists ignoring order. An unmatched element is diffed against its closest candidate.
 fn sets(want: &[Value], got: &[Value], path: &str, rules: Rules<'_>) -> Vec<Diff> {
     let mut rest: Vec<(usize, &Value)> = got.iter().enumerate().collect();
     let mut open = Vec::new();
@@ -109,8 +109,8 @@ fn sets(want: &[Value], got: &[Value], path: &str, rules: Rules<'_>) -> Vec<Diff
     out
 }
 
-/// Whether a path is among patterns like `$[*].Tags` and `$.*.Tags`.
-fn is_free(path: &str, patterns: &[String]) -> bool {
+/// Whether a path matches one of `patterns`, such as `$[*].Tags` or `$.*.Tags`.
+fn is_unordered(path: &str, patterns: &[String]) -> bool {
     if patterns.is_empty() {
         return false;
     }
@@ -121,7 +121,7 @@ fn is_free(path: &str, patterns: &[String]) -> bool {
     })
 }
 
-/// `$[3].A` is `$[*].A`.
+/// Replaces indexes with wildcards: `$[3].A` becomes `$[*].A`.
 fn general(path: &str) -> String {
     let mut out = String::new();
     for part in path.split_inclusive('[') {
@@ -147,14 +147,14 @@ mod tests {
     }
 
     #[test]
-    fn objects_are_closed_unless_said() {
+    fn objects_reject_extra_fields_by_default() {
         assert_eq!(count(&json!({"a": 1}), &json!({"a": 1, "b": 2}), &[]), 1);
         assert_eq!(count(&json!({"a": 1, "...": 1}), &json!({"a": 1, "b": 2}), &[]), 0);
         assert_eq!(count(&json!({"a": null}), &json!({}), &[]), 1);
     }
 
     #[test]
-    fn lists_keep_their_order_unless_said() {
+    fn lists_are_ordered_by_default() {
         assert_eq!(count(&json!([1, 2]), &json!([2, 1]), &[]), 2);
         assert_eq!(count(&json!([1, 2]), &json!([2, 1]), &["$"]), 0);
         assert_eq!(count(&json!([[1, 2]]), &json!([[2, 1]]), &["$[*]"]), 0);

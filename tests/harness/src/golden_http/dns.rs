@@ -1,4 +1,4 @@
-//! One DNS line: asked and judged.
+//! Replays and checks one DNS case.
 
 use super::{
     Diff, Vars,
@@ -39,11 +39,11 @@ struct Expect {
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 enum Records {
-    /// These, in any order.
+    /// Exactly these records, in any order.
     All(Vec<String>),
-    /// So many out of these.
+    /// Any `count` of the listed records.
     Some { count: usize, of: Vec<String> },
-    /// `<any>`.
+    /// The placeholder `<any>`.
     Any(String),
 }
 
@@ -53,17 +53,17 @@ impl Default for Records {
     }
 }
 
-/// Asks a line's question and tells what differs.
+/// Sends a case's query, and returns the differences from the recording.
 pub(super) fn question(dns: SocketAddr, case: &Case, question: &Question, vars: &Vars) -> Vec<Diff> {
     let judged = || -> Result<Vec<Diff>> {
         let expect = Expect::deserialize(&case.expect)?;
         let question = Question { name: fill_value(&question.name, vars), ..question.clone() };
-        Ok(judge(&expect, &ask(dns, &question)?, vars))
+        Ok(judge(&expect, &send_query(dns, &question)?, vars))
     };
     judged().unwrap_or_else(|e| vec![Diff::text("answer", "a reply", format!("{e:#}"))])
 }
 
-fn ask(dns: SocketAddr, question: &Question) -> Result<Message> {
+fn send_query(dns: SocketAddr, question: &Question) -> Result<Message> {
     let id = rand::random();
     let query = encode(question, id)?;
     let mut reply = vec![0; 1 << 16];

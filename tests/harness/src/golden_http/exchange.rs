@@ -1,4 +1,4 @@
-//! One HTTP line: sent, judged, and what it saves.
+//! Replays and checks one HTTP case, and saves values for later cases.
 
 use super::{
     Diff, Vars,
@@ -13,14 +13,14 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, net::SocketAddr, thread, time::Duration};
 
-/// What lines before left behind.
+/// The values saved by earlier cases.
 pub(super) struct Memory {
     pub(super) vars: Vars,
-    /// Whole bodies.
+    /// Saved response bodies.
     pub(super) blobs: BTreeMap<String, Vec<u8>>,
 }
 
-/// Sends a line's request and tells what differs.
+/// Sends a case's request, and returns the differences from the recording.
 pub(super) fn exchange(http: SocketAddr, case: &Case, request: &Request, memory: &mut Memory) -> Vec<Diff> {
     try_exchange(http, case, request, memory)
         .unwrap_or_else(|e| vec![Diff::text("answer", "a reply", format!("{e:#}"))])
@@ -32,9 +32,9 @@ fn try_exchange(http: SocketAddr, case: &Case, request: &Request, memory: &mut M
         if let Some(other) = &case.meanwhile {
             let memory = &*memory;
             scope.spawn(move || {
-                // The recorded delay: the first request blocks by then, and the least time it takes shows it.
+                // Wait for the recorded delay. The first request is blocked by then, as the check of its minimum duration confirms.
                 thread::sleep(Duration::from_millis(other.after_ms));
-                // What it does to the first request is judged there.
+                // Only the effect on the first request is checked.
                 let _ = send(http, &other.request, memory);
             });
         }
@@ -47,7 +47,7 @@ fn try_exchange(http: SocketAddr, case: &Case, request: &Request, memory: &mut M
     let mut diffs = judge(case, &expect, &reply, &body, &memory.vars);
     let ms = u64::try_from(elapsed.as_millis())?;
     if let Some((least, most)) = expect.elapsed_ms
-        // Twice the time on a slow machine is still less than the waiting that must not happen.
+        // Allow nearly twice the maximum for slow machines, which is still shorter than a query that wrongly blocks.
         && !(least..most * 19 / 10).contains(&ms)
     {
         diffs.push(Diff::text("elapsed ms", format!("{least}…{most}"), ms));
@@ -86,7 +86,7 @@ fn encoded(body: &Value, memory: &Memory) -> Result<Vec<u8>> {
         }
         Some(("$txn-big", v)) => {
             let value = "A".repeat(number(v)?);
-            // With the spaces of the recording: the answer tells how long it is.
+            // Keep the recording's whitespace, because the response reports the body's length.
             Ok(format!(r#"[{{"KV": {{"Verb": "set", "Key": "big", "Value": "{value}"}}}}]"#).into_bytes())
         }
         _ => Ok(match fill_value(body, &memory.vars) {
@@ -96,7 +96,7 @@ fn encoded(body: &Value, memory: &Memory) -> Result<Vec<u8>> {
     }
 }
 
-/// JSON as it is; anything else as an object that says so.
+/// Parses a JSON body. Any other body is wrapped in an object that describes it.
 fn decoded(reply: &Reply) -> Value {
     let json = reply.headers.get("content-type").is_some_and(|t| t.starts_with("application/json"));
     if json && let Ok(value) = serde_json::from_slice(&reply.body) {
@@ -139,7 +139,7 @@ fn judge(case: &Case, expect: &Expect, reply: &Reply, body: &Value, vars: &Vars)
     out
 }
 
-/// Keeps what the line wants kept; tells what is not there.
+/// Saves the values that the case names, and reports the missing ones.
 fn save(case: &Case, reply: Reply, body: &Value, memory: &mut Memory) -> Vec<Diff> {
     let mut out = Vec::new();
     for (name, path) in &case.save {
@@ -160,7 +160,7 @@ fn save(case: &Case, reply: Reply, body: &Value, memory: &mut Memory) -> Vec<Dif
     out
 }
 
-/// `$.A.B[0].C`.
+/// Looks up a path such as `$.A.B[0].C`.
 fn at<'a>(body: &'a Value, path: &str) -> Option<&'a Value> {
     let steps = path.strip_prefix('$')?.split(['.', '[']).map(|s| s.trim_end_matches(']'));
     steps.filter(|s| !s.is_empty()).try_fold(body, |value, step| match value {

@@ -1,20 +1,20 @@
-//! What is known not to pass, and the verdict on a whole recording.
+//! Known gaps, and the verdict on a whole recording.
 
 use super::{Case, Outcome, case::folder};
 use anyhow::{Context, Result};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A line, or lines, known not to pass.
+/// One or more cases that are known to fail.
 #[derive(Clone, Debug)]
 pub struct Gap {
-    /// A name, or its beginning and `*`.
+    /// A case ID, or a prefix followed by `*`.
     pub name: String,
-    /// Why.
+    /// Why the cases fail.
     pub reason: String,
 }
 
 impl Gap {
-    /// Whether it speaks of the line.
+    /// Whether the gap applies to the case `id`.
     pub fn covers(&self, id: &str) -> bool {
         match self.name.strip_suffix('*') {
             Some(beginning) => id.starts_with(beginning),
@@ -41,9 +41,9 @@ pub fn gaps(recording: &str) -> Result<Vec<Gap>> {
     .collect()
 }
 
-/// The counts, and what is wrong: differences that are no known gap, and gaps that are none.
+/// Returns a summary and the failures: differences that no gap covers, and gaps that no longer apply.
 ///
-/// Lines of the areas in `skip` are replayed for what they leave behind, but not judged.
+/// Cases of the areas in `skip` are replayed for their side effects, but not checked.
 pub fn settle(cases: &[Case], outcomes: &[Outcome], gaps: &[Gap], skip: &[&str]) -> (String, Vec<String>) {
     let (mut passed, mut open, mut skipped) = (0, 0, 0);
     let (mut problems, mut areas) = (Vec::new(), BTreeMap::<&str, (usize, usize)>::new());

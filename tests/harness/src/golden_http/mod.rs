@@ -1,7 +1,7 @@
-//! Replays recorded HTTP requests and DNS questions of a real Consul against one agent.
+//! Replays recorded HTTP requests and DNS queries of a real Consul against one agent.
 //!
-//! Every line is replayed in order, because each builds on what those before it left behind.
-//! `golden/http/README.md` says what a line holds.
+//! Cases are replayed in order, because each depends on the state left by earlier ones. `golden/http/README.md` describes the case
+//! format.
 
 mod agent;
 mod case;
@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 /// Saved values by name.
 type Vars = BTreeMap<String, Value>;
 
-/// One difference: where, what was expected and what came; `None` is absent.
+/// One difference: its path, and the expected and actual values. `None` means absent.
 #[derive(Clone, Debug, PartialEq)]
 struct Diff {
     path: String,

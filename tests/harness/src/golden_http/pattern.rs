@@ -5,7 +5,7 @@ use regex::Regex;
 use serde_json::Value;
 use std::sync::LazyLock;
 
-const PLACES: [(&str, &str); 14] = [
+const PLACEHOLDERS: [(&str, &str); 14] = [
     ("uuid", "[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}"),
     (
         "time",
@@ -25,14 +25,14 @@ const PLACES: [(&str, &str); 14] = [
     ("any", "(?s:.*)"),
 ];
 
-/// A pattern of this file, which its tests cover.
+/// Compiles a constant pattern, which this file's tests show to be valid.
 #[expect(clippy::unwrap_used, reason = "patterns of this file")]
 fn known(pattern: &str) -> Regex {
     Regex::new(pattern).unwrap()
 }
 
 static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
-    let names: Vec<&str> = PLACES.iter().map(|(name, _)| *name).collect();
+    let names: Vec<&str> = PLACEHOLDERS.iter().map(|(name, _)| *name).collect();
     known(&format!(r"<({})>|[$#]\{{(\w+)\}}", names.join("|")))
 });
 static VARIABLE: LazyLock<Regex> = LazyLock::new(|| known(r"[$#]\{(\w+)\}"));
@@ -43,14 +43,14 @@ fn plain(v: &Value) -> String {
     v.as_str().map_or_else(|| v.to_string(), str::to_owned)
 }
 
-/// `${x}` and `#{x}` replaced in a text; unknown ones stay.
+/// Expands `${x}` and `#{x}` in a text. Unknown variables are left as they are.
 pub(super) fn fill(text: &str, vars: &Vars) -> String {
     VARIABLE
         .replace_all(text, |c: &regex::Captures<'_>| vars.get(&c[1]).map_or_else(|| c[0].to_owned(), plain))
         .into_owned()
 }
 
-/// Variables replaced everywhere in a request; `#{x}` alone keeps its type.
+/// Expands variables throughout a request. A lone `#{x}` keeps the variable's JSON type.
 pub(super) fn fill_value(value: &Value, vars: &Vars) -> Value {
     match value {
         Value::String(s) => match NUMBER.captures(s).and_then(|c| vars.get(&c[1])) {
@@ -63,7 +63,7 @@ pub(super) fn fill_value(value: &Value, vars: &Vars) -> Value {
     }
 }
 
-/// Whether a text fits an expected one with placeholders.
+/// Whether `got` matches an expected text with placeholders.
 pub(super) fn text_fits(expected: &str, got: &str, vars: &Vars) -> bool {
     if expected == got {
         return true;
@@ -73,7 +73,7 @@ pub(super) fn text_fits(expected: &str, got: &str, vars: &Vars) -> bool {
         let Some(whole) = found.get(0) else { continue };
         pattern.push_str(&regex::escape(&expected[from..whole.start()]));
         from = whole.end();
-        if let Some((_, place)) = found.get(1).and_then(|n| PLACES.iter().find(|(p, _)| *p == n.as_str())) {
+        if let Some((_, place)) = found.get(1).and_then(|n| PLACEHOLDERS.iter().find(|(p, _)| *p == n.as_str())) {
             pattern.push_str(place);
         } else {
             pattern.push_str(&regex::escape(&fill(whole.as_str(), vars)));
@@ -98,14 +98,14 @@ fn compared(operator: &str, a: i64, b: i64) -> bool {
     }
 }
 
-/// Whether `expected` is a comparison with a saved index, and how that comes out.
+/// Evaluates `expected` as a comparison with a saved index. Returns `None` if it is not one.
 pub(super) fn comparison(expected: &str, got: Option<i64>, vars: &Vars) -> Option<bool> {
     let found = COMPARISON.captures(expected)?;
     let than = vars.get(&found[2]).and_then(Value::as_i64).unwrap_or(0);
     Some(got.is_some_and(|got| compared(&found[1], got, than)))
 }
 
-/// Whether a value that is neither list nor object fits.
+/// Whether a scalar matches the expected value.
 pub(super) fn scalar_fits(expected: &Value, got: &Value, vars: &Vars) -> bool {
     let Value::String(text) = expected else {
         return match (expected, got) {
@@ -146,15 +146,15 @@ mod tests {
     }
 
     #[test]
-    fn every_place_compiles_and_is_known() {
-        for (name, pattern) in PLACES {
+    fn every_placeholder_compiles_and_is_known() {
+        for (name, pattern) in PLACEHOLDERS {
             assert!(Regex::new(pattern).is_ok(), "{name}");
             assert!(TOKEN.is_match(&format!("<{name}>")), "{name}");
         }
     }
 
     #[test]
-    fn texts_fit_their_places() {
+    fn texts_match_their_placeholders() {
         assert!(text_fits("at <time>, <duration>", "at 2024-01-02T03:04:05.6Z, 1m2.5s", &vars()));
         assert!(text_fits("x <any>", "x a\nb", &vars()));
         assert!(text_fits("${name}:<int>", "a.b:-3", &vars()));

@@ -1,4 +1,4 @@
-//! A whole recording against one agent.
+//! Replays a whole recording against one agent.
 
 use super::{
     Case, Diff,
@@ -10,23 +10,23 @@ use crate::process::{call, now};
 use anyhow::Result;
 use std::{collections::BTreeMap, path::Path, thread, time::Duration};
 
-/// Waiting that costs nothing when the answer fits at once, and spares a slow machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The retry timeout. It is generous for slow machines, and costs nothing if the first response matches.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const STEP: Duration = Duration::from_millis(200);
 
-/// How often sessions that end by themselves are renewed; the shortest end after twice ten seconds.
+/// The renewal interval of TTL sessions. The shortest TTL is 10 s, which expires after 20 s.
 const RENEWAL: Duration = Duration::from_secs(3);
 
-/// A session with a time to live that later lines count on.
+/// A TTL session that later cases depend on.
 struct Session<'a> {
-    /// Under which its id is kept.
+    /// The variable that holds the session ID.
     variable: &'a str,
-    /// From the line that makes it to the last one that has it.
+    /// The cases from the session's creation to its last use.
     lines: std::ops::RangeInclusive<usize>,
 }
 
-/// Sessions that the recording, made in seconds, has at hand for longer than a busy machine would. Those that are to end are waited for
-/// (`retry_s`) by a line that comes later.
+/// Finds the sessions to renew. The recording took only seconds, so on a busy machine they would expire too early. If a session is
+/// meant to expire, a later case waits for that with `retry_s`.
 fn sessions(cases: &[Case]) -> Vec<Session<'_>> {
     let made = cases.iter().enumerate().filter_map(|(line, case)| {
         let request = case.request.as_ref()?;
@@ -42,24 +42,24 @@ fn sessions(cases: &[Case]) -> Vec<Session<'_>> {
     .collect()
 }
 
-/// How one line came out.
+/// The result of one case.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// Name of the line.
+    /// The case ID.
     pub id: String,
-    /// Its area.
+    /// The case's API area.
     pub area: String,
-    /// Whether it only makes ready.
+    /// Whether the case only prepares later ones.
     pub setup: bool,
-    /// What differs.
+    /// The differences from the recording.
     pub diffs: Vec<String>,
 }
 
-/// Replays all lines in order against an agent with the `agent.json` of the folder `settings`. Those that `listed` names are given no more
-/// time than recorded.
+/// Replays all cases in order against an agent with the `agent.json` of the folder `settings`. Cases that match `listed` get only
+/// their recorded retry time.
 ///
 /// # Errors
-/// When the agent does not start or ends on the way.
+/// The agent does not start, or exits during the replay.
 pub fn replay(
     binary: &Path,
     settings: &str,
@@ -79,7 +79,7 @@ pub fn replay(
             renewed = now();
         }
         let recorded = Duration::from_secs(case.retry_s);
-        let limit = if case.retry_s == 0 || listed(case) { recorded } else { recorded.max(PATIENCE) };
+        let limit = if case.retry_s == 0 || listed(case) { recorded } else { recorded.max(RETRY_TIMEOUT) };
         let start = now();
         let diffs = loop {
             let diffs = once(&agent, case, &mut memory);

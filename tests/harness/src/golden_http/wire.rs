@@ -1,4 +1,4 @@
-//! DNS messages, read and written without the library that the program itself uses.
+//! A DNS codec that is independent of the product's DNS library.
 
 use super::case::Question;
 use anyhow::{Context, Result, bail};
@@ -33,7 +33,7 @@ const FLAGS: [(&str, u16); 7] = [
 const OPT: u16 = 41;
 const CLIENT_SUBNET: u16 = 8;
 
-/// An answer; records as `name ttl class type data`.
+/// A DNS response, with records formatted as `name ttl class type data`.
 #[derive(Debug, Default)]
 pub(super) struct Message {
     pub(super) id: u16,
@@ -42,9 +42,9 @@ pub(super) struct Message {
     pub(super) answer: Vec<String>,
     pub(super) authority: Vec<String>,
     pub(super) additional: Vec<String>,
-    /// Size offered by the sender.
+    /// The EDNS payload size that the sender advertises.
     pub(super) edns: Option<u16>,
-    /// In hexadecimal.
+    /// The EDNS options, in hexadecimal.
     pub(super) edns_options: String,
     pub(super) size: usize,
 }
@@ -55,7 +55,7 @@ fn push(out: &mut Vec<u8>, numbers: &[u16]) {
     }
 }
 
-/// The bytes of a question.
+/// Encodes a query.
 pub(super) fn encode(q: &Question, id: u16) -> Result<Vec<u8>> {
     let default = ["rd".to_owned()];
     let mut flags = (q.opcode & 15) << 11;
@@ -71,7 +71,7 @@ pub(super) fn encode(q: &Question, id: u16) -> Result<Vec<u8>> {
     push(&mut out, &[id, flags, u16::try_from(names.len())?, 0, 0, q.edns.is_some().into()]);
     for name in names {
         for label in name.split('.').filter(|l| !l.is_empty()) {
-            // Characters stand for bytes.
+            // Each character represents one byte.
             let bytes =
                 label.chars().map(|c| u8::try_from(c).map_err(Into::into)).collect::<Result<Vec<u8>>>()?;
             out.push(u8::try_from(bytes.len())?);
@@ -141,7 +141,7 @@ impl Reader<'_> {
         Ok(if out.is_empty() { ".".to_owned() } else { out })
     }
 
-    /// A record as text; the pseudo-record goes to `message`.
+    /// Decodes a record as text. An OPT record is stored in `message` instead.
     fn record(&mut self, message: &mut Message) -> Result<Option<String>> {
         let name = self.name()?;
         let (kind, class, ttl) = (self.short()?, self.short()?, self.long()?);
@@ -203,7 +203,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 
-/// Reads an answer.
+/// Decodes a response.
 pub(super) fn decode(bytes: &[u8]) -> Result<Message> {
     let mut input = Reader { all: bytes, at: 0 };
     let (id, bits) = (input.short()?, input.short()?);

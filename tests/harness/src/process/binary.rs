@@ -7,7 +7,7 @@ use std::{
     sync::OnceLock,
 };
 
-/// `PRAETOR_BINARY` if set; else the workspace's own, built in the profile of this test, once for all tests of a process.
+/// Returns `PRAETOR_BINARY` if set. Otherwise builds the workspace's binary in this test's profile, once per process.
 pub fn binary() -> Result<PathBuf> {
     static BUILT: OnceLock<Result<PathBuf, String>> = OnceLock::new();
     if let Some(path) = std::env::var_os("PRAETOR_BINARY") {
@@ -29,8 +29,8 @@ pub fn xtask_binary() -> Result<PathBuf> {
     std::env::var_os("PRAETOR_TEST_XTASK").map_or_else(|| build("xtask", &[]), |path| Ok(path.into()))
 }
 
-/// What `xtask` needs in its environment to build packages from a source archive, which has no commit for their time and maintainer.
-/// Cargo must not see it: `SOURCE_DATE_EPOCH` rebuilds every crate that has C code, and all that depend on them.
+/// The variables that `xtask` needs to build packages from a source archive, where no commit supplies the timestamp and maintainer.
+/// Do not pass them to cargo: `SOURCE_DATE_EPOCH` rebuilds every crate with C code, and its dependents.
 pub fn packaging_environment() -> Vec<(&'static str, &'static str)> {
     let log = Command::new("git").args(["log", "-1"]).current_dir(env!("CARGO_MANIFEST_DIR")).output();
     if log.is_ok_and(|log| log.status.success()) {
@@ -57,8 +57,8 @@ pub(crate) fn target_directory() -> PathBuf {
     if has_explicit_target() { directory.with_file_name("") } else { directory }
 }
 
-/// A command without the variables that cargo sets for the running package. A build script that reads them, as that of `ring` does,
-/// would count them as a change, and most crates would be compiled again.
+/// Builds a command without the variables that cargo sets for the running package. Build scripts such as `ring`'s track them, so they
+/// would trigger a rebuild of most crates.
 pub fn cargo_free_command(program: &Path) -> Command {
     let mut command = super::downloading_command(program);
     for (name, _) in std::env::vars_os() {

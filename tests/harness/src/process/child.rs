@@ -9,12 +9,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Variables of the surroundings that an agent or command would listen to.
-const FOREIGN: [&str; 5] = ["CONSUL_", "HCP_", "CONNECT_", "ENVOY_", "UPSTREAM_"];
-/// Steps in which a process is looked at.
-const STEP: Duration = Duration::from_millis(20);
+/// Prefixes of the environment variables that affect an agent or command.
+const CONFIG_PREFIXES: [&str; 5] = ["CONSUL_", "HCP_", "CONNECT_", "ENVOY_", "UPSTREAM_"];
+/// The polling interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A command that inherits nothing it could listen to, and no HTTP proxy, which could not reach the servers of a test.
+/// Builds a command without inherited configuration variables, and without an HTTP proxy, which could not reach the test's servers.
 pub fn clean_command(binary: &Path) -> Command {
     let mut command = downloading_command(binary);
     for name in ["http_proxy", "https_proxy", "all_proxy", "grpc_proxy"] {
@@ -27,7 +27,7 @@ pub fn clean_command(binary: &Path) -> Command {
 pub fn downloading_command(binary: &Path) -> Command {
     let mut command = Command::new(binary);
     for (name, _) in std::env::vars_os() {
-        if FOREIGN.iter().any(|p| name.to_string_lossy().starts_with(p)) {
+        if CONFIG_PREFIXES.iter().any(|p| name.to_string_lossy().starts_with(p)) {
             command.env_remove(name);
         }
     }
@@ -40,7 +40,7 @@ pub struct Child(std::process::Child);
 
 impl Drop for Child {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may already have exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -61,24 +61,24 @@ impl Child {
         Ok(Self(command.spawn()?))
     }
 
-    /// How it ended, if it did.
+    /// Returns the exit status if the process has exited.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.0.try_wait().ok().flatten()
     }
 
-    /// Asks `ready` until it answers something; `None` if the process ends or time is over first.
+    /// Polls `ready` until it returns a value. Returns `None` on timeout, or if the process exits first.
     pub fn wait_until<T>(&mut self, limit: Duration, mut ready: impl FnMut() -> Option<T>) -> Option<T> {
         let start = now();
         while start.elapsed() < limit && self.ended().is_none() {
             if let Some(found) = ready() {
                 return Some(found);
             }
-            thread::sleep(STEP);
+            thread::sleep(POLL_INTERVAL);
         }
         None
     }
 
-    /// How it ends by itself; `None` if it does not in time.
+    /// Waits for the process to exit. Returns `None` on timeout.
     pub fn wait_end(&mut self, limit: Duration) -> Option<ExitStatus> {
         let start = now();
         loop {
@@ -88,7 +88,7 @@ impl Child {
             if start.elapsed() >= limit {
                 return None;
             }
-            thread::sleep(STEP);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -104,7 +104,7 @@ impl Child {
     }
 }
 
-/// Real time: real processes run in it.
+/// Reads the real clock, since these tests run real processes.
 #[expect(clippy::disallowed_methods, reason = "real processes run in real time")]
 pub fn now() -> Instant {
     Instant::now()

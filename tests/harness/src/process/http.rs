@@ -1,4 +1,4 @@
-//! The plainest HTTP client, so that what tests see is what the server sent.
+//! A minimal HTTP client, so that tests see exactly what the server sent.
 
 use anyhow::{Context, Result};
 use std::{
@@ -9,9 +9,9 @@ use std::{
 
 const LIMIT: Duration = Duration::from_secs(15);
 
-/// An answer; status 0 if there was none, and then the body says why.
+/// An HTTP response. If the request failed, the status is 0 and the body holds the error.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct HttpResponse {
     /// Status.
     pub status: u16,
     /// Header lines.
@@ -20,27 +20,27 @@ pub struct Answer {
     pub body: String,
 }
 
-/// Asks `addr` by HTTP/1.0, whose answers end with the connection and are never chunked.
-pub fn call(addr: SocketAddr, method: &str, path: &str, body: &str, token: &str) -> Answer {
+/// Sends an HTTP/1.0 request, so the response is never chunked and ends when the connection closes.
+pub fn call(addr: SocketAddr, method: &str, path: &str, body: &str, token: &str) -> HttpResponse {
     call_with(addr, method, path, body, ("X-Consul-Token", token))
 }
 
-/// The same, with the token in a header of another name.
-pub fn call_with(addr: SocketAddr, method: &str, path: &str, body: &str, token: (&str, &str)) -> Answer {
-    ask(addr, method, path, body, token).unwrap_or_else(|e| Answer {
+/// Like `call`, with the token in a custom header.
+pub fn call_with(addr: SocketAddr, method: &str, path: &str, body: &str, token: (&str, &str)) -> HttpResponse {
+    send(addr, method, path, body, token).unwrap_or_else(|e| HttpResponse {
         status: 0,
         head: String::new(),
         body: e.to_string(),
     })
 }
 
-fn ask(
+fn send(
     addr: SocketAddr,
     method: &str,
     path: &str,
     body: &str,
     (header, token): (&str, &str),
-) -> Result<Answer> {
+) -> Result<HttpResponse> {
     let mut stream = TcpStream::connect_timeout(&addr, LIMIT)?;
     stream.set_read_timeout(Some(LIMIT))?;
     let token = if token.is_empty() { String::new() } else { format!("{header}: {token}\r\n") };
@@ -54,5 +54,5 @@ fn ask(
     let text = String::from_utf8_lossy(&bytes);
     let (head, body) = text.split_once("\r\n\r\n").context("no head")?;
     let status = head.split(' ').nth(1).context("no status")?.parse()?;
-    Ok(Answer { status, head: head.to_owned(), body: body.to_owned() })
+    Ok(HttpResponse { status, head: head.to_owned(), body: body.to_owned() })
 }

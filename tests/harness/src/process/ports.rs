@@ -11,7 +11,7 @@ use std::{
     sync::{LazyLock, Mutex},
 };
 
-/// The sockets that keep this process's ports from other tests.
+/// The sockets that reserve this process's ports against other tests.
 ///
 /// Under `cargo test` one process collects thousands, so it raises its limit of open files from the usual 1,024.
 static RESERVED: LazyLock<Mutex<Vec<OwnedFd>>> = LazyLock::new(|| {
@@ -21,7 +21,7 @@ static RESERVED: LazyLock<Mutex<Vec<OwnedFd>>> = LazyLock::new(|| {
     Mutex::default()
 });
 
-/// Whether no running test has `port`, in this process or another. From now on this process has it.
+/// Claims `port` for this process. Returns false if a running test in any process has already claimed it.
 pub(crate) fn claim(port: u16) -> bool {
     reserve(port, None)
 }
@@ -33,13 +33,13 @@ fn reserve(port: u16, socket: Option<OwnedFd>) -> bool {
     RESERVED.lock().map(|mut reserved| reserved.extend(socket.into_iter().chain([claim.into()]))).is_ok()
 }
 
-/// `n` ports that are free for TCP on every address and for UDP on 127.0.0.1, and stay free until a test listens there.
+/// Reserves `n` ports that are free for TCP on every address and for UDP on 127.0.0.1.
 ///
-/// Each is kept by a socket that is bound and never listens. The system gives such a port to no outgoing connection and
-/// to nobody who asks for any port; a server that names it may listen, since servers set `SO_REUSEADDR`.
+/// Each is held by a bound socket that never listens, so the kernel does not assign it as an ephemeral port. A server can still bind
+/// it explicitly, since servers set `SO_REUSEADDR`.
 ///
 /// # Errors
-/// When the system gives no ports.
+/// No ports are available.
 pub fn free_ports(n: usize) -> Result<Vec<u16>> {
     let mut held = Vec::new();
     let mut out = Vec::new();
@@ -48,7 +48,7 @@ pub fn free_ports(n: usize) -> Result<Vec<u16>> {
         sockopt::set_socket_reuseaddr(&socket, true)?;
         bind(&socket, &SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0))?;
         let port = SocketAddr::try_from(getsockname(&socket)?)?.port();
-        // Kept until all are found, or the system would offer them again.
+        // Hold the sockets until all ports are found, or the kernel would offer the same ports again.
         let udp = UdpSocket::bind(("127.0.0.1", port));
         if udp.is_ok() && reserve(port, Some(socket)) {
             out.push(port);
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn only_who_names_a_port_gets_it() -> Result<()> {
+    fn a_reserved_port_must_be_bound_explicitly() -> Result<()> {
         let ports = free_ports(200)?;
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let at = listener.local_addr()?;

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 const FORMAT_2: &str = include_str!("../../../fixtures/format-2/extra.txt");
 const FORMAT_3: &str = include_str!("../../../fixtures/format-3/extra.txt");
 
-/// Paragraphs of those frozen files: the formats whose releases accept each, its file, and how it begins.
+/// Paragraphs of the frozen `extra.txt` files: the formats whose releases accept the paragraph, its file, and its first words.
 const PARAGRAPHS: [(RangeInclusive<u8>, &str, &str); 9] = [
     (2..=3, FORMAT_2, "# What format 2 added"),
     (2..=3, FORMAT_2, "PUT /v1/config?ns=spare"),

@@ -1,8 +1,8 @@
-//! A server and a client agent whose data directories can be looked at, kept, and opened by another program.
+//! A server and a client agent whose data directories can be inspected, saved, and opened by another release.
 
 use crate::{
-    cluster::{PATIENCE, wait_for},
-    process::{Answer, Child, call, clean_command, free_ports},
+    cluster::{WAIT_TIMEOUT, wait_for},
+    process::{HttpResponse, Child, call, clean_command, free_ports},
 };
 use anyhow::{Context, Result, bail, ensure};
 use rustix::process::Signal;
@@ -13,10 +13,10 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// Made for this test; it protects nothing.
+/// A test key that protects nothing.
 const GOSSIP_KEY: &str = "J/4mE4cVZUVsQFF5KsXKLNhsZYIvGTUmLzpGUxKvZnI=";
 
-/// Further configuration of both agents, if their directory has this file.
+/// An optional file with extra configuration for both agents.
 pub(super) const EXTRA_CONFIG: &str = "extra.hcl";
 
 /// One agent.
@@ -26,7 +26,7 @@ struct Agent {
     process: Child,
 }
 
-/// A server named `server` and a client agent named `client`, with data directories of these names. Dropping it ends them.
+/// A server named `server` and a client agent named `client`, with data directories of the same names. Both are killed on drop.
 #[derive(Debug)]
 pub struct Datacenter {
     binary: PathBuf,
@@ -36,12 +36,12 @@ pub struct Datacenter {
 }
 
 impl Datacenter {
-    /// Starts both on whatever `dir` holds of them, and waits until both answer.
+    /// Starts both agents on any existing data in `dir`, and waits until they respond.
     ///
     /// # Errors
-    /// When one does not, with the end of its log.
+    /// An agent does not respond. The message includes its log tail.
     pub fn start(binary: &Path, dir: &Path) -> Result<Self> {
-        // Commands run in another directory.
+        // Make the path absolute, because commands run in another directory.
         let binary = binary.canonicalize()?;
         let ports = free_ports(5)?;
         let local = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
@@ -50,7 +50,7 @@ impl Datacenter {
              retry_join = [\"127.0.0.1:{}\"]\nretry_interval = \"1s\"\n",
             ports[1]
         );
-        // Small and soon, so that there are a snapshot and entries behind it.
+        // Use a low snapshot threshold and interval, so that the data has both a snapshot and later log entries.
         let server = format!(
             "server = true\nbootstrap_expect = 1\nraft_snapshot_threshold = 50\nraft_snapshot_interval = \"1s\"\n\
              raft_logstore {{ wal {{ segment_size_mb = 1 }} }}\nconnect {{ enabled = true }}\n\
@@ -76,7 +76,7 @@ impl Datacenter {
         };
         let (server, client) = (start("server", &server, ports[0])?, start("client", &client, ports[3])?);
         let mut both = Self { binary, dir: dir.to_owned(), server, client };
-        // The client's own node is there once it has joined and told of itself.
+        // The client's node appears once the client has joined and synced.
         for path in ["/v1/catalog/node-services/client?consistent", "/v1/connect/ca/roots"] {
             both.wait(path)?;
         }
@@ -87,10 +87,10 @@ impl Datacenter {
         for (name, agent) in [("server", &mut self.server), ("client", &mut self.client)] {
             let http = agent.http;
             let ready = || {
-                let Answer { status, body, .. } = call(http, "GET", path, "", "");
+                let HttpResponse { status, body, .. } = call(http, "GET", path, "", "");
                 (status == 200 && body.trim() != "null").then_some(())
             };
-            if agent.process.wait_until(PATIENCE, ready).is_none() {
+            if agent.process.wait_until(WAIT_TIMEOUT, ready).is_none() {
                 bail!("{name} does not answer {path}:\n{}", log(&self.dir, name));
             }
         }
@@ -107,37 +107,37 @@ impl Datacenter {
         self.client.http
     }
 
-    /// Runs a command of the program against the server; what it printed.
+    /// Runs a CLI command against the server, and returns its output.
     ///
     /// # Errors
-    /// When it fails, with what it printed.
+    /// The command fails. The message includes its output.
     pub fn command(&self, args: &[&str]) -> Result<String> {
         let mut command = clean_command(&self.binary);
         command.env("CONSUL_HTTP_ADDR", self.server.http.to_string()).current_dir(&self.dir);
         run(command.args(args))
     }
 
-    /// What an agent has logged.
+    /// Returns an agent's log.
     pub fn log(&self, name: &str) -> String {
         log(&self.dir, name)
     }
 
-    /// Stops both as a service manager does, the client first.
+    /// Stops both agents as a service manager would, the client first.
     ///
     /// # Errors
-    /// When one does not end.
+    /// An agent does not exit.
     pub fn stop(mut self) -> Result<()> {
         for agent in [&mut self.client, &mut self.server] {
             agent.process.signal(Signal::TERM)?;
-            agent.process.wait_end(PATIENCE).context("an agent does not end")?;
+            agent.process.wait_end(WAIT_TIMEOUT).context("an agent does not end")?;
         }
         Ok(())
     }
 
-    /// Waits until the server has taken a snapshot of its state.
+    /// Waits until the server has taken a Raft snapshot.
     ///
     /// # Errors
-    /// When it takes none.
+    /// The wait times out.
     pub fn wait_snapshot(&self) -> Result<()> {
         let place = self.dir.join("server/raft/raft/snapshots");
         let taken = || std::fs::read_dir(&place).ok()?.flatten().next().map(|_| ());
@@ -153,7 +153,7 @@ fn log(dir: &Path, name: &str) -> String {
     String::from_utf8_lossy(&std::fs::read(log_of(dir, name)).unwrap_or_default()).into_owned()
 }
 
-/// Runs a command to its end; what it printed.
+/// Runs a command to completion, and returns its output.
 pub(super) fn run(command: &mut Command) -> Result<String> {
     let out = command.output().with_context(|| format!("{command:?}"))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

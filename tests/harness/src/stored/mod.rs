@@ -1,5 +1,5 @@
-//! Some of everything that agents store: written by requests of `fixtures/*.txt`, read back, and compared with what another version
-//! of the program answered.
+//! Sample data of every kind that agents store. The requests in `fixtures/*.txt` write it and read it back, and the responses are
+//! compared with another release's.
 
 mod additions;
 mod datacenter;
@@ -11,7 +11,7 @@ pub use record::{Recorded, configure, record, unpack};
 
 use crate::{
     cluster::wait_for,
-    process::{Answer, call, now},
+    process::{HttpResponse, call, now},
 };
 use anyhow::{Context, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
@@ -23,47 +23,47 @@ use std::{
     time::Duration,
 };
 
-/// What servers store, and what to ask about it.
+/// Requests that write and read the servers' replicated state.
 pub const SERVERS: &str = include_str!("../../../fixtures/servers.txt");
-/// What an agent stores for itself, and what to ask about it.
+/// Requests that write and read an agent's local state.
 pub const AGENT: &str = include_str!("../../../fixtures/agent.txt");
 
-/// Patience with what follows from a write on another agent, or in a moment.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long to wait for a write to propagate or for its asynchronous effects.
+const TIMEOUT: Duration = Duration::from_secs(60);
 const STEP: Duration = Duration::from_millis(50);
 
-/// Fields that belong to the moment of an answer, or to the program that gives it, as what it finds out about API gateways does.
-const OF_THE_MOMENT: [&str; 5] = ["Index", "LastContact", "consul-version", "Conditions", "ContentHash"];
-/// Where rows are in the log: a restored snapshot moves them.
-pub const PLACES: [&str; 2] = ["CreateIndex", "ModifyIndex"];
+/// Fields that depend on the time of the response or on the release, such as the status of API gateways.
+const VOLATILE_FIELDS: [&str; 5] = ["Index", "LastContact", "consul-version", "Conditions", "ContentHash"];
+/// The Raft index fields, which change when a snapshot is restored.
+pub const INDEX_FIELDS: [&str; 2] = ["CreateIndex", "ModifyIndex"];
 
-/// What a program answered to a `GET`.
+/// The response to a `GET`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Said {
     /// Status.
     pub status: u16,
-    /// JSON, or a text.
+    /// The JSON body, or the text of any other body.
     pub body: Value,
 }
 
-/// Answers by path.
+/// Responses by path.
 pub type Answers = BTreeMap<String, Said>;
 
 struct Request<'a> {
     method: &'a str,
     path: String,
     body: String,
-    /// Under which name the `ID` of the answer is kept.
+    /// The variable in which to save the response's `ID`.
     keep: Option<&'a str>,
 }
 
-/// Requests of a text in order, with what is known now in place of `$name`.
+/// Parses one request line, expanding `$name` variables from `known`.
 fn request<'a>(line: &'a str, known: &BTreeMap<String, String>) -> Result<Request<'a>> {
-    let (asked, keep) = match line.rsplit_once(" => ") {
-        Some((asked, name)) => (asked, Some(name)),
+    let (request_text, keep) = match line.rsplit_once(" => ") {
+        Some((request_text, name)) => (request_text, Some(name)),
         None => (line, None),
     };
-    let (method, rest) = asked.split_once(' ').context("a method and a path")?;
+    let (method, rest) = request_text.split_once(' ').context("a method and a path")?;
     let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
     let fill = |text: &str| known.iter().fold(text.to_owned(), |t, (name, id)| t.replace(name, id));
     Ok(Request { method, path: fill(path), body: fill(body), keep })
@@ -73,10 +73,10 @@ fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     text.lines().enumerate().map(|(n, l)| (n + 1, l)).filter(|(_, l)| !l.is_empty() && !l.starts_with('#'))
 }
 
-/// Sends all requests of `text` that write.
+/// Sends all write requests in `text`.
 ///
 /// # Errors
-/// With the number of the line that was refused.
+/// A request is rejected. The message has its line number.
 pub fn store(http: SocketAddr, text: &str) -> Result<()> {
     let mut known = BTreeMap::new();
     for (n, line) in lines(text) {
@@ -86,7 +86,7 @@ pub fn store(http: SocketAddr, text: &str) -> Result<()> {
             "GET" => continue,
             "WAIT" => {
                 let there = || {
-                    let Answer { status, body, .. } = call(http, "GET", &path, "", "");
+                    let HttpResponse { status, body, .. } = call(http, "GET", &path, "", "");
                     (status == 200 && !matches!(body.trim(), "null" | "[]")).then_some(())
                 };
                 wait_for(&format!("line {n}: {path}"), there)?;
@@ -94,60 +94,60 @@ pub fn store(http: SocketAddr, text: &str) -> Result<()> {
             }
             _ => {}
         }
-        let Answer { status, body: said, .. } = call(http, method, &path, &body, "");
-        ensure!(status == 200 && said.trim() != "false", "line {n}: {method} {path}: {status} {said}");
+        let HttpResponse { status, body: response, .. } = call(http, method, &path, &body, "");
+        ensure!(status == 200 && response.trim() != "false", "line {n}: {method} {path}: {status} {response}");
         if let Some(name) = keep {
-            let answer: Value = serde_json::from_str(&said).with_context(|| format!("line {n}: {said}"))?;
-            let id = answer["ID"].as_str().with_context(|| format!("line {n}: no ID in {said}"))?;
+            let answer: Value = serde_json::from_str(&response).with_context(|| format!("line {n}: {response}"))?;
+            let id = answer["ID"].as_str().with_context(|| format!("line {n}: no ID in {response}"))?;
             known.insert(format!("${name}"), id.to_owned());
         }
     }
     Ok(())
 }
 
-/// Answers to all requests of `text` that read; with `how` (such as `stale`) as one more parameter.
-pub fn answers(http: SocketAddr, text: &str, how: &str) -> Answers {
+/// Sends all read requests in `text` with the extra query parameter `param`, such as `stale`, and returns the responses.
+pub fn answers(http: SocketAddr, text: &str, param: &str) -> Answers {
     let reads = lines(text).filter_map(|(_, line)| line.strip_prefix("GET "));
-    reads.map(|path| (path.to_owned(), read(http, path, how))).collect()
+    reads.map(|path| (path.to_owned(), read(http, path, param))).collect()
 }
 
-fn read(http: SocketAddr, path: &str, how: &str) -> Said {
+fn read(http: SocketAddr, path: &str, param: &str) -> Said {
     let join = if path.contains('?') { '&' } else { '?' };
-    let full = if how.is_empty() { path.to_owned() } else { format!("{path}{join}{how}") };
-    let Answer { status, body, .. } = call(http, "GET", &full, "", "");
+    let full = if param.is_empty() { path.to_owned() } else { format!("{path}{join}{param}") };
+    let HttpResponse { status, body, .. } = call(http, "GET", &full, "", "");
     Said { status, body: serde_json::from_str(&body).unwrap_or(Value::String(body)) }
 }
 
-/// A recorded answer without a fault of its release: up to format 2, a token listing ignored its namespace.
+/// Corrects a recorded response for a bug in its release: up to format 2, a token listing ignored its namespace.
 fn corrected(path: &str, recorded: &Said) -> Said {
-    let mut said = recorded.clone();
-    if let (Some(query), Value::Array(tokens)) = (path.strip_prefix("/v1/acl/tokens"), &mut said.body) {
+    let mut response = recorded.clone();
+    if let (Some(query), Value::Array(tokens)) = (path.strip_prefix("/v1/acl/tokens"), &mut response.body) {
         tokens.retain(|token| token["Namespace"].as_str() == query.strip_prefix("?ns="));
     }
-    said
+    response
 }
 
-/// An answer without the rows that earlier releases lack: the keyrings of the partitions' gossip pools.
-fn without_additions(path: &str, mut said: Said) -> Said {
-    if let ("/v1/operator/keyring", Value::Array(pools)) = (path, &mut said.body) {
-        // An older client agent shows the partition among the messages.
+/// Removes the rows that earlier releases lack: the keyrings of the partitions' gossip pools.
+fn without_additions(path: &str, mut response: Said) -> Said {
+    if let ("/v1/operator/keyring", Value::Array(pools)) = (path, &mut response.body) {
+        // An older client agent reports the partition in `Messages`.
         pools.retain(|pool| pool["Partition"].is_null() && pool["Messages"]["(partition)"].is_null());
     }
-    said
+    response
 }
 
-/// Waits until this agent answers to each of `before` as was answered then, but for fields that are named in `except`.
+/// Waits until the agent's responses match `before`, ignoring the fields in `except`.
 ///
 /// # Errors
-/// When something is still different after a minute.
-pub fn wait_same(http: SocketAddr, before: &Answers, how: &str, except: &[&str]) -> Result<()> {
+/// A response still differs after a minute.
+pub fn wait_same(http: SocketAddr, before: &Answers, param: &str, except: &[&str]) -> Result<()> {
     let start = now();
     let mut open: BTreeSet<&String> = before.keys().collect();
     loop {
         let mut different = Vec::new();
         open.retain(|path| {
-            let [then, now] = [corrected(path, &before[*path]), read(http, path, how)]
-                .map(|said| without_additions(path, said));
+            let [then, now] = [corrected(path, &before[*path]), read(http, path, param)]
+                .map(|response| without_additions(path, response));
             let found = differences(path, &then, &now, except);
             different.extend(found.iter().take(3).cloned());
             !found.is_empty()
@@ -155,14 +155,14 @@ pub fn wait_same(http: SocketAddr, before: &Answers, how: &str, except: &[&str])
         if open.is_empty() {
             return Ok(());
         }
-        if start.elapsed() > PATIENCE {
+        if start.elapsed() > TIMEOUT {
             bail!("{} answers are not as they were:\n{}", open.len(), different.join("\n"));
         }
         thread::sleep(STEP);
     }
 }
 
-/// Where `now` lacks or changes what `before` had. Later versions may tell more, so new fields of an object are no difference.
+/// Lists the values of `before` that are missing or changed in `now`. Later releases may add fields, so those are ignored.
 pub fn differences(path: &str, before: &Said, now: &Said, except: &[&str]) -> Vec<String> {
     if before.status != now.status {
         return vec![format!("{path}: status {} was {}: {}", now.status, before.status, now.body)];
@@ -175,13 +175,13 @@ pub fn differences(path: &str, before: &Said, now: &Said, except: &[&str]) -> Ve
 fn compare(at: &str, before: &Value, now: &Value, except: &[&str], out: &mut Vec<String>) {
     match (before, now) {
         (Value::Object(before), Value::Object(now)) => {
-            let counts = |name: &str| !except.contains(&name) && !OF_THE_MOMENT.contains(&name);
+            let counts = |name: &str| !except.contains(&name) && !VOLATILE_FIELDS.contains(&name);
             for (name, was) in before.iter().filter(|(name, _)| counts(name)) {
                 compare(&format!("{at} .{name}"), was, now.get(name).unwrap_or(&Value::Null), except, out);
             }
         }
         (Value::Array(before), Value::Array(now)) => {
-            // A root that was replaced is forgotten some days later.
+            // A rotated-out root is pruned after some days.
             let lasts = |v: &&Value| v["Active"] != false;
             let (before, now): (Vec<_>, Vec<_>) =
                 (before.iter().filter(lasts).collect(), now.iter().filter(lasts).collect());
@@ -192,9 +192,9 @@ fn compare(at: &str, before: &Value, now: &Value, except: &[&str], out: &mut Vec
                 compare(&format!("{at} [{n}]"), was, is, except, out);
             }
         }
-        // Nothing was told as `null` here and as an empty list there.
+        // `null` and an empty list are equivalent.
         (Value::Null, Value::Array(now)) if now.is_empty() => {}
-        // Pruning a replaced root is a write to the CA, and the date decides whether it has happened.
+        // Pruning a rotated-out root writes to the CA, and whether it has happened depends on the date.
         // The index of an API gateway includes changes to its status, which the released versions left out.
         (Value::Number(before), Value::Number(now))
             if (at.starts_with("/v1/connect/ca/") || at.starts_with("/v1/config/api-gateway"))
@@ -211,19 +211,19 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn later_versions_may_tell_more_and_not_less() {
-        let said = |body| Said { status: 200, body };
-        let count = |before, now| differences("/", &said(before), &said(now), &["place"]).len();
+    fn later_releases_may_add_fields_but_not_remove_them() {
+        let response = |body| Said { status: 200, body };
+        let count = |before, now| differences("/", &response(before), &response(now), &["place"]).len();
         assert_eq!(count(json!({"a": [1]}), json!({"a": [1], "b": 2})), 0);
         assert_eq!(count(json!({"a": 1, "b": 2}), json!({"a": 1})), 1);
         assert_eq!(count(json!({"a": [1]}), json!({"a": [1, 2]})), 1);
         assert_eq!(count(json!([{"a": "x"}]), json!([{"a": "y"}])), 1);
         assert_eq!(count(json!({"place": 1, "LastContact": 2}), json!({"place": 3})), 0);
-        assert_eq!(differences("/", &said(json!(1)), &Said { status: 404, body: json!(1) }, &[]).len(), 1);
+        assert_eq!(differences("/", &response(json!(1)), &Said { status: 404, body: json!(1) }, &[]).len(), 1);
     }
 
     #[test]
-    fn lines_have_a_method_a_path_and_what_is_known() -> Result<()> {
+    fn request_lines_are_parsed_and_expanded() -> Result<()> {
         let known = BTreeMap::from([("$lock".to_owned(), "1-2".to_owned())]);
         let r = request(r#"PUT /v1/kv/a?acquire=$lock {"a": "$lock ${b}"} => next"#, &known)?;
         assert_eq!((r.method, &*r.path, r.keep), ("PUT", "/v1/kv/a?acquire=1-2", Some("next")));

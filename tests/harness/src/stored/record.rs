@@ -1,4 +1,4 @@
-//! Recordings of what one version of the program stored, and of what it answered then.
+//! Recordings of one release's stored data and its responses.
 
 use super::{
     AGENT, Answers, Datacenter, SERVERS, answers,
@@ -18,21 +18,21 @@ const DIRECTORIES: [&str; 2] = ["server", "client"];
 const ANSWERS: &str = "answers.json";
 const ARCHIVE: &str = "archive.snap";
 
-/// What is recorded beside the data.
+/// The version and responses that are recorded with the data.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Recorded {
-    /// What the program says of itself.
+    /// The version that the binary reports.
     pub version: String,
-    /// Answers of the server.
+    /// The server's responses.
     pub server: Answers,
-    /// Answers of the client agent about itself.
+    /// The responses of the client agent's local endpoints.
     pub client: Answers,
 }
 
-/// Has a program store some of everything and keeps it below `into`: data directories, a snapshot archive, and answers.
+/// Stores the sample data with `binary`, and saves the data directories, a snapshot archive and the responses under `into`.
 ///
 /// # Errors
-/// When the program does not take a request, or the system does not give what is needed.
+/// The binary rejects a request, or an I/O operation fails.
 pub fn record(binary: &Path, into: &Path) -> Result<()> {
     let dir = tempfile::Builder::new().prefix("record-").tempdir()?;
     configure(into, dir.path())?;
@@ -41,7 +41,7 @@ pub fn record(binary: &Path, into: &Path) -> Result<()> {
     let both = Datacenter::start(binary, dir.path())?;
     store(both.server(), SERVERS)?;
     both.wait_snapshot()?;
-    // These are entries of the log behind the snapshot: the client tells the server of its services.
+    // These writes, and the client's sync of its services, become log entries after the snapshot.
     store(both.server(), &extra)?;
     store(both.client(), AGENT)?;
     let recorded = Recorded {
@@ -72,10 +72,10 @@ pub fn configure(recording: &Path, dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Unpacks the data directories of a recording into `dir`; the recorded answers, and the archive's path.
+/// Unpacks the data directories of a recording into `dir`. Returns the recorded responses and the archive's path.
 ///
 /// # Errors
-/// When something is missing.
+/// A file is missing.
 pub fn unpack(from: &Path, dir: &Path) -> Result<(Recorded, PathBuf)> {
     for name in DIRECTORIES {
         run(Command::new("tar").arg("-xzf").arg(from.join(format!("{name}.tar.gz"))).arg("-C").arg(dir))?;

@@ -16,7 +16,7 @@ fn register(node: &Node, namespace: &str, name: &str) -> Result<()> {
     manage(node, "PUT", &format!("/v1/catalog/register?ns={namespace}"), &body).map(drop)
 }
 
-/// A token with a service identity in `namespace`: its accessor and its secret.
+/// Creates a token with a service identity in `namespace`, and returns its accessor and secret.
 fn identity(node: &Node, namespace: &str, service: &str) -> Result<(String, String)> {
     let body = json!({ "ServiceIdentities": [{ "ServiceName": service }] });
     let made = manage(node, "PUT", &format!("/v1/acl/token?ns={namespace}"), &body)?;
@@ -86,7 +86,8 @@ fn namespace_defaults_apply_to_its_tokens() -> Result<()> {
     ensure!(set("shop", &json!({ "RoleDefaults": [{ "Name": "reader" }] }), MANAGEMENT).status == 200);
     ensure!(sees(&web)?);
 
-    // The anonymous token gains nothing, even next to a token with the same links, and a management token loses nothing.
+    // Namespace defaults grant nothing to the anonymous token, even if another token has the same links, and take nothing from a
+    // management token.
     ensure!(set("default", &by_policy, MANAGEMENT).status == 200);
     let bare = manage(server, "PUT", "/v1/acl/token", &json!({}))?;
     ensure!(sees(bare["SecretID"].as_str().context("no secret")?)? && !sees("")?);

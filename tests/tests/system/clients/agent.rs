@@ -1,14 +1,14 @@
 //! One server with a few services.
 
 use anyhow::{Result, ensure};
-use harness::process::{Answer, Child, binary, call, clean_command, free_ports};
+use harness::process::{HttpResponse, Child, binary, call, clean_command, free_ports};
 use serde_json::Value;
 use std::{fs::File, net::SocketAddr, process::Stdio, time::Duration};
 
-/// Patience with anything that a process does; far more than it needs.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
+/// A generous timeout for anything that a process does.
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// What every test finds: two instances of `web`, `six` with an IPv6 address, and `broken`, whose check fails.
+/// The services of every test: two instances of `web`, `six` with an IPv6 address, and `broken`, whose check fails.
 const SERVICES: &str = r#"
 services {
   name = "web"
@@ -42,12 +42,12 @@ pub(crate) struct Agent {
     pub(crate) process: Child,
     pub(crate) http: SocketAddr,
     pub(crate) dns: u16,
-    /// Also for what a test needs.
+    /// The agent's directory, which tests may also use for their own files.
     pub(crate) dir: tempfile::TempDir,
 }
 
 impl Agent {
-    /// Started, leading, and with its services in the catalog. `more` is further configuration.
+    /// Starts the agent, and waits until it leads and its services are in the catalog. `more` is extra configuration.
     pub(crate) fn start(more: &str) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("clients-").tempdir()?;
         let ports = free_ports(6)?;
@@ -77,7 +77,7 @@ impl Agent {
             let named = ["web", "six", "broken"].iter().all(|name| services.body.contains(name));
             (named && nodes.body.contains("lan_ipv4")).then_some(())
         };
-        let up = agent.process.wait_until(PATIENCE, complete);
+        let up = agent.process.wait_until(WAIT_TIMEOUT, complete);
         ensure!(up.is_some(), "the agent did not come up:\n{}", agent.log());
         Ok(agent)
     }
@@ -89,15 +89,15 @@ impl Agent {
     /// Registers a service of this agent.
     pub(crate) fn register(&self, service: &Value) -> Result<()> {
         let body = service.to_string();
-        let Answer { status, body: text, .. } =
+        let HttpResponse { status, body: text, .. } =
             call(self.http, "PUT", "/v1/agent/service/register", &body, "");
         ensure!(status == 200, "{status} {text}");
         Ok(())
     }
 
-    /// And takes it away.
+    /// Deregisters a service of this agent.
     pub(crate) fn deregister(&self, id: &str) -> Result<()> {
-        let Answer { status, body, .. } =
+        let HttpResponse { status, body, .. } =
             call(self.http, "PUT", &format!("/v1/agent/service/deregister/{id}"), "", "");
         ensure!(status == 200, "{status} {body}");
         Ok(())

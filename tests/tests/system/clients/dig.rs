@@ -1,11 +1,11 @@
-//! `dig`, every record type.
+//! Queries every record type with `dig`.
 
 use super::agent::Agent;
 use anyhow::{Context, Result, ensure};
 use harness::tools::installed;
 use std::process::Command;
 
-/// What `dig` shows of an answer.
+/// A response, parsed from the output of `dig`.
 struct Reply {
     status: String,
     flags: String,
@@ -25,9 +25,10 @@ struct Row {
 impl Agent {
     fn dig(&self, arguments: &str) -> Result<Reply> {
         let mut command = Command::new("dig");
-        // Not what stands in somebody's .digrc.
+        // `-r` ignores the user's .digrc.
         command.args(["-r", "@127.0.0.1", "-p", &self.dns.to_string(), "+time=20", "+tries=2"]);
-        // Both use SO_REUSEPORT, so on the server's address dig could draw the server's port and read its own query.
+        // dig and the server both use SO_REUSEPORT, so on the server's address dig could bind the server's port and read its own
+        // query.
         command.args(["-b", "127.0.0.2"]);
         let ran = command.args(arguments.split_whitespace()).output()?;
         let text = String::from_utf8(ran.stdout)?;
@@ -60,7 +61,7 @@ impl Row {
 }
 
 impl Reply {
-    /// The data of answers of a kind, sorted.
+    /// Returns the sorted data of the answer records of one type.
     fn data(&self, kind: &str) -> Vec<&str> {
         data(&self.answer, kind)
     }
@@ -88,7 +89,7 @@ fn every_record_type() -> Result<()> {
         assert_eq!(ask("v2.web.service.dc1.consul A")?.data("A"), ["127.0.0.3"]);
         assert_eq!(ask("one.node.consul A")?.data("A"), ["127.0.0.1"]);
         assert_eq!(ask("7f000002.addr.consul A")?.data("A"), ["127.0.0.2"]);
-        // The question is answered in the case that it came in.
+        // The response preserves the query's letter case.
         assert_eq!(ask("WEB.Service.consul A")?.answer[0].name, "WEB.Service.consul.");
 
         assert_eq!(ask("six.service.consul AAAA")?.data("AAAA"), ["2001:db8::6"]);
@@ -145,7 +146,7 @@ fn sizes_and_extensions() -> Result<()> {
     let all = || agent.dig("+tcp many.service.consul SRV").ok().filter(|r| r.answer.len() == 60);
     harness::cluster::wait_for("all instances in DNS", all)?;
 
-    // Without EDNS a few answers; with it, what the client takes.
+    // Without EDNS, a response has only a few records. With EDNS, it fills the client's advertised size.
     let size = |reply: &Reply| -> Result<usize> {
         let size = reply.text.split_once(";; MSG SIZE  rcvd: ").context("no size")?.1;
         Ok(size.split_whitespace().next().unwrap_or_default().parse()?)
@@ -161,9 +162,9 @@ fn sizes_and_extensions() -> Result<()> {
     let whole = agent.dig("+notcp +ignore +bufsize=30000 many.service.consul SRV")?;
     assert_eq!((whole.answer.len(), whole.flags.as_str()), (60, "qr aa rd"), "{}", whole.text);
     assert!(whole.text.contains("; EDNS: version: 0, flags:; udp: 30000"), "{}", whole.text);
-    // dig itself turns to TCP when an answer is cut.
+    // dig retries over TCP when a response is truncated.
     assert_eq!(agent.dig("+noedns many.service.consul SRV")?.answer.len(), 60);
-    // The client's subnet comes back.
+    // The response echoes the EDNS client subnet.
     let subnet = agent.dig("+subnet=10.1.0.0/16 web.service.consul A")?;
     assert!(subnet.text.contains("CLIENT-SUBNET: 10.1.0.0/16"), "{}", subnet.text);
     Ok(())

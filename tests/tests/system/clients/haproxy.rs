@@ -1,6 +1,6 @@
 //! HAProxy with a `server-template` that it fills from SRV records.
 
-use super::agent::{Agent, PATIENCE};
+use super::agent::{Agent, WAIT_TIMEOUT};
 use anyhow::{Context, Result, ensure};
 use harness::process::{Child, call, free_ports};
 use harness::tools::installed;
@@ -36,7 +36,7 @@ impl Backend {
                 if stopped.load(Ordering::Relaxed) {
                     return;
                 }
-                // A client that goes away spoils only its own request.
+                // A client that disconnects affects only its own request.
                 let _ = stream.and_then(|stream| answer(stream, name));
             }
         });
@@ -47,7 +47,7 @@ impl Backend {
 impl Drop for Backend {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
-        // Wakes the thread; if that fails, it was awake.
+        // Wake the accept thread. If connecting fails, the thread is no longer blocked.
         let _ = TcpStream::connect(self.addr);
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
@@ -95,7 +95,7 @@ fn server_template() -> Result<()> {
     command.stdin(Stdio::null()).stdout(out.try_clone()?).stderr(out);
     let mut haproxy = Child::start(&mut command)?;
 
-    // Who answers a row of requests; nothing while HAProxy has no server.
+    // The backends that respond to a series of requests. Empty while HAProxy has no server.
     let answering = || -> BTreeSet<String> {
         let row = (0..6).map(|_| call(front, "GET", "/", "", ""));
         row.map(|a| if a.status == 200 { a.body } else { a.status.to_string() }).collect()
@@ -103,7 +103,7 @@ fn server_template() -> Result<()> {
     let mut becomes = |want: &[&str]| -> Result<()> {
         let want: BTreeSet<String> = want.iter().map(|&w| w.to_owned()).collect();
         let mut last = BTreeSet::new();
-        let reached = haproxy.wait_until(PATIENCE, || {
+        let reached = haproxy.wait_until(WAIT_TIMEOUT, || {
             last = answering();
             (last == want).then_some(())
         });

@@ -1,4 +1,4 @@
-//! Programs that people already use, against one server. A client that is not installed is skipped, and the test says so.
+//! Third-party clients against one server. A test reports a skip if its client is not installed.
 
 pub(crate) mod agent;
 mod dig;

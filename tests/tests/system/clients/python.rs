@@ -1,6 +1,6 @@
 //! py-consul.
 
-use super::agent::{Agent, PATIENCE};
+use super::agent::{Agent, WAIT_TIMEOUT};
 use anyhow::{Context, Result, ensure};
 use harness::{
     process::{Child, clean_command},
@@ -18,7 +18,7 @@ fn py_consul() -> Result<()> {
     let mut command = clean_command(&python);
     command.arg(script).arg(agent.http.port().to_string());
     command.stdin(Stdio::null()).stdout(out.try_clone()?).stderr(out);
-    let ended = Child::start(&mut command)?.wait_end(PATIENCE * 4);
+    let ended = Child::start(&mut command)?.wait_end(WAIT_TIMEOUT * 4);
     let text = std::fs::read_to_string(&log).unwrap_or_default();
     let status = ended.with_context(|| format!("the script does not end:\n{text}"))?;
     ensure!(status.success(), "the script failed:\n{text}\nThe agent says:\n{}", agent.log());

@@ -1,4 +1,4 @@
-//! A long line: what is sent to one address arrives at another one later, by TCP and UDP.
+//! A TCP and UDP relay that adds latency.
 
 use anyhow::Result;
 use std::{io, net::SocketAddr, time::Duration};
@@ -12,14 +12,14 @@ use tokio::{
 };
 
 const PACKET_MAX: usize = 64 << 10;
-/// Pieces on the line at once.
-const ON_THE_WAY: usize = 1024;
+/// Maximum number of chunks in flight.
+const IN_FLIGHT_MAX: usize = 1024;
 
-/// Ends with the value.
-pub struct Relay(#[expect(dead_code, reason = "its tasks live as long")] Runtime);
+/// A running relay, which stops on drop.
+pub struct Relay(#[expect(dead_code, reason = "it keeps the relay's tasks alive")] Runtime);
 
 impl Relay {
-    /// Passes what comes to `at` on to `to`, and answers back, each `delay` later.
+    /// Relays traffic from `at` to `to` and back, delaying each direction by `delay`.
     pub fn start(at: SocketAddr, to: SocketAddr, delay: Duration) -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let (tcp, udp) = runtime
@@ -37,11 +37,11 @@ impl Relay {
 }
 
 async fn packets(socket: UdpSocket, to: SocketAddr, delay: Duration) {
-    let (tx, mut rx) = mpsc::channel::<(Instant, Vec<u8>)>(ON_THE_WAY);
+    let (tx, mut rx) = mpsc::channel::<(Instant, Vec<u8>)>(IN_FLIGHT_MAX);
     let arrive = async {
         while let Some((at, packet)) = rx.recv().await {
             sleep_until(at).await;
-            // Like any packet it may be lost.
+            // A failed send is just packet loss.
             let _ = socket.send_to(&packet, to).await;
         }
     };
@@ -58,7 +58,7 @@ async fn packets(socket: UdpSocket, to: SocketAddr, delay: Duration) {
 
 async fn connection(here: TcpStream, to: SocketAddr, delay: Duration) {
     let Ok(there) = TcpStream::connect(to).await else { return };
-    // What is small must not wait for more.
+    // Disable Nagle's algorithm, which would delay small writes.
     if here.set_nodelay(true).is_err() || there.set_nodelay(true).is_err() {
         return;
     }
@@ -67,7 +67,7 @@ async fn connection(here: TcpStream, to: SocketAddr, delay: Duration) {
 }
 
 async fn pump(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, delay: Duration) {
-    let (tx, mut rx) = mpsc::channel::<(Instant, Vec<u8>)>(ON_THE_WAY);
+    let (tx, mut rx) = mpsc::channel::<(Instant, Vec<u8>)>(IN_FLIGHT_MAX);
     let arrive = async {
         while let Some((at, bytes)) = rx.recv().await {
             sleep_until(at).await;

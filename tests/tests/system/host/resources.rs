@@ -3,7 +3,7 @@
 use super::Agent;
 use anyhow::{Context, Result, ensure};
 use harness::{
-    cluster::ask_dns,
+    cluster::query_dns,
     process::{Child, binary, clean_command, free_ports, now},
     tools::{installed, skipped},
 };
@@ -18,7 +18,7 @@ use std::{
 
 /// A small file system at an agent's data directory, in a mount namespace of its own.
 struct Disk {
-    /// The process that keeps the namespace.
+    /// The process that keeps the mount namespace alive.
     _holder: Child,
     pid: String,
     at: String,
@@ -88,7 +88,7 @@ fn a_client_starts_on_a_full_or_read_only_disk_and_recovers() -> Result<()> {
         ensure!(checks(&agent).contains("passing"));
         ensure!(put(&agent, "maintenance?enable=true", "") == 500 && !checks(&agent).contains("maintenance"));
         ensure!(put(&agent, "check/pass/alive", "") == 200);
-        // Only a full disk lets the saved report be withdrawn.
+        // The saved check status can be deleted on a full disk, but not on a read-only one.
         ensure!(put(&agent, "check/warn/alive", "") == if is_full { 200 } else { 500 });
         ensure!(checks(&agent).contains("warning"));
 
@@ -147,12 +147,12 @@ fn listeners_pause_while_descriptors_are_exhausted_and_then_serve_again() -> Res
         logs(failure)?;
     }
 
-    // Noticing a changed TLS file takes seconds, in which a listener that does not pause would use a whole core.
+    // Detecting a changed TLS file takes seconds, during which an accept loop without backoff would use a whole core.
     let (begun, cpu) = (now(), cpu_time(&pid_file)?);
     fs::write(&ca, fs::read(&ca)?)?;
     logs("TLS files changed, but are not usable")?;
     ensure!(cpu_time(&pid_file)? - cpu < begun.elapsed() / 2, "it spins");
-    // DNS logs each failure, but only for debugging.
+    // DNS logs each failure, but only at debug level.
     let count = |failure| agent.log().matches(failure).count();
     ensure!(listeners[..4].iter().all(|(_, failure)| count(*failure) * 4 < count(listeners[4].1)));
 
@@ -160,7 +160,7 @@ fn listeners_pause_while_descriptors_are_exhausted_and_then_serve_again() -> Res
     logs("TLS files changed, taken over")?;
     agent.writes()?;
     agent
-        .wait("DNS", || ask_dns(agent.dns, "consul.service.consul").ok().filter(|found| !found.is_empty()))?;
+        .wait("DNS", || query_dns(agent.dns, "consul.service.consul").ok().filter(|found| !found.is_empty()))?;
     Ok(())
 }
 
@@ -177,7 +177,7 @@ fn an_agent_serves_and_exits_while_nobody_reads_its_output() -> Result<()> {
     let mut command = agent.command(&[], &["-log-level", "debug"])?;
     agent.process = Some(Child::start(command.stdout(output))?);
     agent.answers()?;
-    // Their log lines fill the pipe.
+    // The log lines of these long requests fill the pipe.
     let path = format!("/v1/agent/service/{}", "x".repeat(2000));
     for _ in 0..100 {
         ensure!(agent.call("GET", &path, "").status == 404);

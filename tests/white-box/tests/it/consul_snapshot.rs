@@ -13,26 +13,26 @@ const MANAGEMENT: &str = "11111111-2222-4333-8444-000000000001";
 const BAKER: &str = "11111111-2222-4333-8444-000000000002";
 
 /// Checks that a response has everything that Consul's had, except hashes. Times are compared in milliseconds.
-fn compare(place: &str, consul: &Value, ours: &Value) -> Result<()> {
+fn compare(path: &str, consul: &Value, ours: &Value) -> Result<()> {
     let time = |value: &Value| api::time::parse_rfc3339(value.as_str()?);
     match consul {
         Value::Object(fields) => fields
             .iter()
             .filter(|(key, _)| *key != "Hash")
-            .try_for_each(|(key, value)| compare(&format!("{place}.{key}"), value, &ours[key])),
+            .try_for_each(|(key, value)| compare(&format!("{path}.{key}"), value, &ours[key])),
         Value::Array(items) => {
-            let ours = ours.as_array().with_context(|| format!("{place}: {ours}"))?;
-            ensure!(items.len() == ours.len(), "{place}: {} items instead of {}", ours.len(), items.len());
-            let found = |item: &Value| ours.iter().any(|other| compare(place, item, other).is_ok());
+            let ours = ours.as_array().with_context(|| format!("{path}: {ours}"))?;
+            ensure!(items.len() == ours.len(), "{path}: {} items instead of {}", ours.len(), items.len());
+            let found = |item: &Value| ours.iter().any(|other| compare(path, item, other).is_ok());
             items
                 .iter()
                 .zip(ours)
                 .filter(|(item, _)| !found(item))
-                .try_for_each(|(a, b)| compare(place, a, b))
+                .try_for_each(|(a, b)| compare(path, a, b))
         }
         _ => {
             let same = consul == ours || time(consul).is_some_and(|at| time(ours) == Some(at));
-            ensure!(same, "{place}: {ours} instead of {consul}");
+            ensure!(same, "{path}: {ours} instead of {consul}");
             Ok(())
         }
     }
@@ -61,7 +61,7 @@ fn a_consul_snapshot_is_restored_only_whole_and_gives_consuls_responses() -> Res
         serde_json::from_str(&answer.body).with_context(|| format!("{path}: {answer:?}"))
     };
 
-    // The sample with a record of an unknown type, and the sample without its last bytes.
+    // Two variants of the sample: one with an unknown record type, and one truncated.
     let (sample, lossy, cut) =
         (fixtures.join("sample.snap"), cluster.dir().join("lossy"), cluster.dir().join("cut"));
     let (archive, mut state) = (std::fs::read(&sample)?, Vec::new());

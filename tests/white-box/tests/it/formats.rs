@@ -1,4 +1,5 @@
-//! What is stored and sent has the bytes that released versions know. The examples are many, so they are made here, where nothing is optimised.
+//! Stored and wire encodings match those of released versions. The many examples are generated in this crate, which compiles without
+//! optimisation.
 
 mod mixed;
 mod rpc;

@@ -1,8 +1,8 @@
-//! What `validate` says about recorded configurations, judged in this process.
+//! Runs `validate` in-process on the recorded configurations.
 
 use anyhow::{Result, bail};
 use config::{flags::AgentFlags, load};
-use harness::golden_config::{Case, Place, VERDICTS, judge, wanted};
+use harness::golden_config::{Case, CaseDir, VERDICTS, judge, wanted};
 
 #[test]
 fn recorded_verdicts() -> Result<()> {
@@ -13,10 +13,10 @@ fn recorded_verdicts() -> Result<()> {
     judge(VERDICTS, results)
 }
 
-/// Differences between what the case wants of `validate` and what comes out.
+/// Returns the differences between the expected and the actual result of `validate`.
 fn validate(case: &Case) -> Result<Vec<String>> {
     let text = format!("{:?}{:?}", case.files, case.args);
-    let place = Place::new(case, &text)?;
+    let place = CaseDir::new(case, &text)?;
     let (exit, text) = verdict(case, &place)?;
     let text = place.plain(&text);
     let mut out = Vec::new();
@@ -28,7 +28,7 @@ fn validate(case: &Case) -> Result<Vec<String>> {
     Ok(out)
 }
 
-fn verdict(case: &Case, place: &Place) -> Result<(i32, String)> {
+fn verdict(case: &Case, place: &CaseDir) -> Result<(i32, String)> {
     let mut flags =
         AgentFlags { config_paths: vec![place.conf().display().to_string()], ..AgentFlags::default() };
     let mut args = case.validate_args.iter();

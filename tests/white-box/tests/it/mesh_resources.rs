@@ -1,4 +1,4 @@
-//! What proxies are configured with: a record for each kind of setting, loaded by a real Envoy, and what holds for any entries.
+//! Generated proxy configuration: a golden file per kind of setting, validation by a real Envoy, and property tests.
 
 use anyhow::{Context, Result, ensure};
 use catalog::{ApplyCtx, ChangeSet, Store, run_query};
@@ -24,7 +24,7 @@ use types::{
 };
 
 const CLUSTER: &str = "11111111-2222-3333-4444-555555555555";
-/// Stands for the CAs of the host.
+/// A placeholder for the system CA bundle.
 const SYSTEM_ROOTS: &str = "SYSTEM ROOTS";
 
 fn dir() -> PathBuf {
@@ -76,7 +76,7 @@ impl World {
         Ok(())
     }
 
-    /// Answers whether the entry was taken.
+    /// Writes a config entry, and returns whether it was accepted.
     fn write(&mut self, entry: &Value) -> Result<bool> {
         let mut entry = api::entry::decode(entry).with_context(|| entry.to_string())?;
         entries::prepare(&mut entry).with_context(|| format!("{} {}", entry.kind().as_str(), entry.name))?;
@@ -95,7 +95,7 @@ impl World {
         self.register(other, id, address, sidecar)
     }
 
-    /// What everybody reaches.
+    /// Registers the upstream services that all cases share.
     fn neighbours(&mut self) -> Result<()> {
         self.sidecar(false, "db1", "db", "10.0.0.2", &json!({ "version": "v1" }))?;
         self.sidecar(false, "db2", "db", "10.0.0.3", &json!({ "version": "v2" }))?;
@@ -183,7 +183,7 @@ impl InputSource for World {
     }
 }
 
-/// Puts fields over those that are there.
+/// Merges the fields of `more` into `base`.
 fn overlay(base: &mut Value, more: &Value) {
     match (base, more) {
         (Value::Object(base), Value::Object(more)) => {
@@ -195,7 +195,7 @@ fn overlay(base: &mut Value, more: &Value) {
     }
 }
 
-/// The configuration that a case is about.
+/// Generates the proxy configuration of a case.
 fn made(case: &Value) -> Result<Resources> {
     let (world, id) = world_of(case)?;
     world.configured(id)
@@ -263,7 +263,7 @@ fn shown(resources: &Resources) -> Value {
     Value::Object(out)
 }
 
-/// Names that a resource refers to, by the kind of what they name.
+/// Collects the kind and name of every resource that `value` refers to.
 fn names(value: &Value, out: &mut BTreeSet<(Kind, String)>) {
     match value {
         Value::Object(fields) => {
@@ -299,7 +299,7 @@ fn names(value: &Value, out: &mut BTreeSet<(Kind, String)>) {
     }
 }
 
-/// Names that nothing stands for.
+/// Returns the references to resources that do not exist.
 fn missing(resources: &Resources) -> Vec<(Kind, String)> {
     let mut all = BTreeSet::new();
     for kind in Kind::ALL {
@@ -393,7 +393,7 @@ fn every_recorded_configuration_is_planned_for_the_built_in_proxy() -> Result<()
             "{name}: {:?} are missing",
             Vec::from_iter(wanted.difference(&keys))
         );
-        // Both kinds of proxy get the same listeners, unless a report says why not.
+        // Both kinds of proxy get the same listeners, unless the plan reports why one is missing.
         for (listener, _) in envoy.of_kind(Kind::Listener) {
             let is_closed = planned.reports().iter().any(|report| report.contains("it refuses all traffic"));
             ensure!(is_closed || planned.get(Kind::Listener, listener).is_some(), "{name} lacks {listener}");
@@ -402,11 +402,11 @@ fn every_recorded_configuration_is_planned_for_the_built_in_proxy() -> Result<()
     Ok(())
 }
 
-/// The smallest program that Envoy takes for a filter.
+/// The smallest Wasm module that Envoy accepts as a filter.
 const WASM: &[u8] = b"\0asm\x01\0\0\0\x01\x09\x02\x60\0\0\x60\x01\x7f\x01\x7f\x03\x03\x02\0\x01\x05\x03\x01\0\x01\
     \x07\x2d\x03\x06memory\x02\0\x17proxy_abi_version_0_2_1\0\0\x06malloc\0\x01\x0a\x09\x02\x02\0\x0b\x04\0\x41\0\x0b";
 
-/// Files that configurations name, in a directory that stands for `/etc`.
+/// Creates the files that configurations refer to, in a stand-in for `/etc`.
 fn files(dir: &Path) -> Result<()> {
     let own = rcgen::generate_simple_self_signed(["old.example.com".to_owned()])?;
     std::fs::write(dir.join("ca.pem"), own.cert.pem())?;
@@ -416,7 +416,7 @@ fn files(dir: &Path) -> Result<()> {
 }
 
 #[test]
-fn envoy_takes_recorded_configurations() -> Result<()> {
+fn envoy_accepts_recorded_configurations() -> Result<()> {
     let Some(envoy) = envoy() else { return Ok(()) };
     let scratch = tempfile::tempdir()?;
     files(scratch.path())?;
@@ -462,7 +462,7 @@ fn envoy_takes_recorded_configurations() -> Result<()> {
     Ok(())
 }
 
-/// An entry about one of a few services, which may be refused.
+/// Generates a possibly invalid entry for one of a few services.
 fn entry() -> impl Strategy<Value = Value> {
     let name = || prop::sample::select(vec!["db", "api", "web"]);
     let subset = || prop::sample::select(vec!["", "v1"]);
@@ -498,7 +498,7 @@ fn entry() -> impl Strategy<Value = Value> {
 }
 
 #[test]
-fn whatever_is_configured_is_there() -> Result<()> {
+fn every_referenced_resource_exists() -> Result<()> {
     let mut runner =
         TestRunner::new(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(300) });
     let gateway = json!({ "Kind": "ingress-gateway", "Name": "in", "Listeners": [{ "Port": 80, "Protocol": "tcp", "Services": [{ "Name": "db" }] }] });
@@ -517,7 +517,7 @@ fn whatever_is_configured_is_there() -> Result<()> {
             world.register(false, "web", "10.0.0.1", service).map_err(failed)?;
         }
         for entry in entries.iter().chain([&gateway]) {
-            // What is refused leaves everything as it was.
+            // A rejected entry leaves the state unchanged.
             let done = world.write(entry).unwrap_or(false);
             taken.insert(entry.to_string(), done);
         }
@@ -525,7 +525,7 @@ fn whatever_is_configured_is_there() -> Result<()> {
             let resources = world.configured(id).map_err(failed)?;
             let lost = missing(&resources);
             prop_assert!(lost.is_empty(), "{id}: nothing stands for {lost:?} with {taken:?}");
-            // The same state makes the same configuration.
+            // The same state yields the same configuration.
             prop_assert_eq!(resources.version(), world.configured(id).map_err(failed)?.version());
         }
         Ok(())
@@ -567,7 +567,7 @@ fn a_config_entry_lets_instances_be_dialed_by_ip() -> Result<()> {
     ensure!(world.write(&json!({ "Kind": "service-defaults", "Name": "db", "TransparentProxy": direct }))?);
     assert_eq!(dialed(&world)?, ["db 10.0.0.2", "db 10.0.0.3"]);
 
-    // Also an explicit upstream and the proxy's own service, but neither its own IP nor that of a terminating gateway.
+    // The dialable IPs include an explicit upstream's and the proxy's own service's, but not its own IP or a terminating gateway's.
     ensure!(
         world.write(
             &json!({ "Kind": "terminating-gateway", "Name": "out", "Services": [{ "Name": "old" }] })

@@ -1,7 +1,7 @@
 //! Clients gossip only within their partition.
 //!
-//! The default pool's bytes are those of earlier releases (`gossip/src/formats.txt`), so a bare gossip member with their tags
-//! stands in for a released agent.
+//! The default pool's wire format is the same as in earlier releases (`gossip/src/formats.txt`), so a bare gossip member with their
+//! tags stands in for a released agent.
 
 use anyhow::{Context, Result, ensure};
 use gossip_driver::{DriverConfig, GossipHandle, Key, Keyring, Pool};
@@ -90,7 +90,7 @@ fn clients_move_to_their_partitions_pool_and_stay_apart() -> Result<()> {
     for (name, disabled) in [("a", false), ("b", false), ("idle", false), ("quiet", true)] {
         send(&cluster.nodes[0], "PUT", "/v1/partition", &json!({ "Name": name, "DisableGossip": disabled }))?;
     }
-    // Its `dc` tag keeps it out of Raft and RPC.
+    // The simulated old server's `dc` tag keeps it out of Raft and RPC.
     let old_server =
         member(&rt, &cluster.nodes[0], None, "old", &[("role", "consul"), ("port", "1"), ("dc", "none")])?;
     for server in &cluster.nodes[..3] {
@@ -129,7 +129,7 @@ fn move_pools(rt: &Runtime, cluster: &Cluster, old_server: &GossipHandle) -> Res
     wait_health(server, "a", "released", "passing")?;
     rt.block_on(old_client.leave());
     wait_health(server, "a", "released", "")?;
-    // The leader has handled a later leave from the default pool, so it has seen those of the clients that moved.
+    // The leader has handled a later leave from the default pool, so it has also seen the leaves of the clients that moved.
     ensure!(wait_health(server, "a", "web", "passing")? == before, "the check changed during the move");
     ensure!(list(a, "/v1/session/list").len() == 1, "the session ended during the move");
     Ok(())
@@ -203,7 +203,7 @@ fn rotate_keys(cluster: &Cluster) -> Result<()> {
 }
 
 fn fail_and_rejoin(cluster: &mut Cluster) -> Result<()> {
-    // A server without the partitions' files gets the separate keys of `b` from the others.
+    // A server without the partitions' keyring files gets the separate keys of partition `b` from the other servers.
     let name = cluster.leader()?;
     let follower = cluster.nodes[1..3].iter_mut().find(|n| n.name != name).context("a follower")?;
     follower.kill();

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use grpc::{Client, Keepalive, ReceiveError};
 use harness::{
-    cluster::{Cluster, Node, PATIENCE, ask_dns, wait_for},
+    cluster::{Cluster, Node, WAIT_TIMEOUT, query_dns, wait_for},
     process::{binary, call, clean_command, free_ports},
 };
 use serde_json::{Value, json};
@@ -25,7 +25,7 @@ fn read(node: &Node, token: &str) -> u16 {
 /// The status code of a gRPC call without a token.
 #[tokio::main(flavor = "current_thread")]
 async fn grpc_code(server: SocketAddr) -> Option<i32> {
-    let keepalive = Keepalive { interval: PATIENCE, timeout: PATIENCE };
+    let keepalive = Keepalive { interval: WAIT_TIMEOUT, timeout: WAIT_TIMEOUT };
     let mut client = Client::new(tokio::net::TcpStream::connect(server).await.ok()?, keepalive).await.ok()?;
     let (sender, body) = grpc::channel();
     sender.send(()).await.ok()?;
@@ -57,7 +57,7 @@ fn a_noisy_client_is_refused_and_others_are_served() -> Result<()> {
     for secret in [NOISY, QUIET] {
         put("/v1/acl/token", json!({"SecretID": secret, "Policies": [{"Name": "app"}]})).context("token")?;
     }
-    let lookup = || ask_dns(server.dns(), "consul.service.consul").unwrap_or_default().len();
+    let lookup = || query_dns(server.dns(), "consul.service.consul").unwrap_or_default().len();
     wait_for("DNS", || (lookup() == 1).then_some(()))?;
 
     // One request in 100 s, so that no bucket refills during the test.

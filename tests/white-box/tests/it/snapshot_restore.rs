@@ -48,7 +48,7 @@ fn a_large_archive_with_a_wrong_checksum_at_its_end_changes_nothing() -> Result<
     cluster.start()?;
     cluster.wait_formed(1)?;
     let request = |line: &str, body: &[u8]| response(send(&cluster, line, body, body.len())?);
-    // More than the agent holds back.
+    // Write more data than the agent buffers before it forwards a restore.
     for key in 0..40 {
         ensure!(request(&format!("PUT /v1/kv/large/{key}"), &vec![key; 500 << 10])?.0 == "200");
     }

@@ -34,7 +34,7 @@ impl SlowAgent {
         tokio::time::sleep(Duration::from_millis(self.delays[turn])).await;
     }
 
-    /// Answers the first read of an input; a blocking one never ends.
+    /// Answers the first read of an input. Blocking reads never return.
     async fn read(&self, input: Input, min_index: u64) -> Option<InputValue> {
         if min_index > 0 {
             pending::<()>().await;

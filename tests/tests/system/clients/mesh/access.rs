@@ -5,7 +5,7 @@ mod model;
 mod random;
 
 use super::*;
-use crate::gateway::Anyone;
+use crate::gateway::AcceptAnyCert;
 use base64::{
     Engine as _,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
@@ -113,7 +113,7 @@ impl Caller {
             read(mesh, &format!("/v1/agent/connect/ca/leaf/{name}?ns={namespace}&partition={partition}"))?;
         let pem = |key: &str| leaf[key].as_str().unwrap_or_default().as_bytes();
         let chain = CertificateDer::pem_slice_iter(pem("CertPEM")).collect::<Result<_, _>>()?;
-        let tls = ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(Anyone));
+        let tls = ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyCert));
         let tls = tls.with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(pem("PrivateKeyPEM"))?)?;
         Ok(Self { service, tls: Arc::new(tls) })
     }
@@ -153,7 +153,7 @@ fn explain_and_topology_report_defaults_and_jwts() -> Result<()> {
             ("shop/cron", "/", true, "with a valid JWT"),
             ("shop/other", "/", default, "none is about"),
         ] {
-            let text = mesh.says(&["connect", "explain", "-path", path, source, "shop/api"])?;
+            let text = mesh.cli_output(&["connect", "explain", "-path", path, source, "shop/api"])?;
             ensure!(
                 text.lines()
                     .any(|line| line.contains(reason) && line.starts_with(if allowed { "ok" } else { "NO" })),

@@ -1,8 +1,8 @@
-//! What goes wrong under users, who should not notice.
+//! Faults that must not disrupt mesh traffic.
 
 use super::*;
 
-/// Three servers, the first of which leads; proxies belong to the second.
+/// Starts three servers. The first is the leader, and the second configures the proxies.
 fn three(envoy: &Path) -> Result<[Mesh; 3]> {
     let one = Mesh::start(envoy.to_owned(), "", "")?;
     let join = format!("retry_join = [\"127.0.0.1:{}\"]", one.lan);
@@ -14,7 +14,7 @@ fn three(envoy: &Path) -> Result<[Mesh; 3]> {
 }
 
 #[test]
-fn proxies_go_on_without_a_leader_and_after_their_own_death() -> Result<()> {
+fn proxies_survive_leader_loss_and_restarts() -> Result<()> {
     let Some(envoy) = envoy() else { return Ok(()) };
     let [mut one, mut two, _three] = three(&envoy)?;
     let to_db = free_ports(1)?[0];
@@ -67,15 +67,15 @@ fn a_storm_of_changes_ends_in_the_newest_state() -> Result<()> {
 }
 
 #[test]
-fn certificates_end_soon_and_no_connection_fails() -> Result<()> {
+fn short_lived_certificates_fail_no_connection() -> Result<()> {
     const ROOT: &str = "e0000000-0000-4000-8000-00000000000e";
     let Some(envoy) = envoy() else { return Ok(()) };
-    // Whoever renews them may do no more than the proxies may.
+    // Certificate renewal must work with no more permissions than the proxies have.
     let acl = format!(
         "acl {{ enabled = true default_policy = \"deny\" tokens {{ initial_management = \"{ROOT}\" }} }}\ndefault_intention_policy = \"allow\""
     );
     let mut mesh = Mesh::start(envoy, &acl, ROOT)?;
-    // They are valid for half a minute from now on: an authority dates them back by a minute.
+    // The CA backdates leaves by a minute, so a TTL of 90 s leaves 30 s of validity.
     let short = json!({ "Provider": "consul", "Config": { "LeafCertTTL": "90s", "SkipValidate": true } });
     mesh.put("/v1/connect/ca/configuration", &short)?;
     let to_db = free_ports(1)?[0];

@@ -1,4 +1,4 @@
-//! Proxies of the mesh, configured by an agent and judged by what reaches whom: real Envoys, and the built-in one.
+//! End-to-end traffic tests of real Envoys and the built-in proxy, configured by an agent.
 
 mod access;
 mod cases;
@@ -9,10 +9,10 @@ mod refusals;
 mod services;
 mod tokens;
 
-use super::agent::PATIENCE;
-use crate::files::Alone;
+use super::agent::WAIT_TIMEOUT;
+use crate::files::IsolatedProcess;
 use anyhow::{Context, Result, ensure};
-use harness::process::{Answer, Child, binary, call, clean_command, free_ports, now};
+use harness::process::{HttpResponse, Child, binary, call, clean_command, free_ports, now};
 use harness::tools::{client, envoy, installed, python, skipped};
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -27,21 +27,21 @@ use std::{
     time::Duration,
 };
 
-/// Patience with a change on its way to a proxy; far more than it needs.
+/// A generous timeout for a change to reach a proxy.
 const CHANGE: Duration = Duration::from_secs(30);
 
 fn local(port: u16) -> SocketAddr {
     ([127, 0, 0, 1], port).into()
 }
 
-/// An application: says its name, and who calls, to everybody.
+/// Starts an application that responds with its name and the caller's identity.
 fn application(name: &'static str) -> Result<u16> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let port = listener.local_addr()?.port();
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             thread::spawn(move || {
-                // A caller that goes away early shows in the test.
+                // Ignore early disconnects. The test detects any resulting failure.
                 let _ = answer(stream, name);
             });
         }
@@ -65,8 +65,8 @@ fn answer(stream: TcpStream, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// Says whether requests may pass: all but those for a secret.
-fn authority() -> Result<u16> {
+/// Starts an external authorizer that allows all requests except those for a secret.
+fn start_authorizer() -> Result<u16> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let port = listener.local_addr()?.port();
     thread::spawn(move || {
@@ -75,14 +75,14 @@ fn authority() -> Result<u16> {
             let length = stream.read(&mut head).unwrap_or(0);
             let secret = String::from_utf8_lossy(&head[..length]).contains("/secret");
             let status = if secret { "403 Forbidden" } else { "200 OK" };
-            // A caller that goes away early shows in the test.
+            // Ignore early disconnects. The test detects any resulting failure.
             let _ = write!(stream, "HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n");
         }
     });
     Ok(port)
 }
 
-/// An application that says again what it hears.
+/// Starts a TCP echo server.
 fn echo() -> Result<u16> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let port = listener.local_addr()?.port();
@@ -97,14 +97,14 @@ fn echo() -> Result<u16> {
     Ok(port)
 }
 
-/// Says a word on a connection, and whether it comes back.
-fn talks(mut stream: &TcpStream, word: &str) -> bool {
-    let mut heard = vec![0; word.len()];
-    let done = stream.write_all(word.as_bytes()).and_then(|()| stream.read_exact(&mut heard));
-    done.is_ok() && heard == word.as_bytes()
+/// Sends a word, and returns whether it is echoed.
+fn echoes(mut stream: &TcpStream, word: &str) -> bool {
+    let mut echoed = vec![0; word.len()];
+    let done = stream.write_all(word.as_bytes()).and_then(|()| stream.read_exact(&mut echoed));
+    done.is_ok() && echoed == word.as_bytes()
 }
 
-/// Asks by HTTP/1.1; status 0 when the connection ends without an answer.
+/// Sends an HTTP/1.1 GET. The status is 0 if the connection closes without a response.
 fn get(port: u16, path: &str, host: &str) -> (u16, String) {
     let ask = || -> Result<(u16, String)> {
         let mut stream = TcpStream::connect_timeout(&local(port), Duration::from_secs(5))?;
@@ -119,7 +119,7 @@ fn get(port: u16, path: &str, host: &str) -> (u16, String) {
     ask().unwrap_or_default()
 }
 
-/// An agent with proxies that run.
+/// An agent and its running proxies.
 struct Mesh {
     agent: Child,
     http: SocketAddr,
@@ -130,11 +130,11 @@ struct Mesh {
     dir: tempfile::TempDir,
     token: &'static str,
     proxies: Vec<(String, Child)>,
-    /// Ports of operators' interfaces.
+    /// The proxies' admin ports.
     admins: Vec<u16>,
 }
 
-/// The CA bundle of an agent's host, if a test puts one into its directory.
+/// The file that replaces the system CA bundle, if a test creates it in the agent's directory.
 const SYSTEM_ROOTS: &str = "system-roots.pem";
 
 fn start_agent(dir: &Path) -> Result<Child> {
@@ -157,7 +157,7 @@ impl Mesh {
         Self::launch(name, envoy, None, more, token)
     }
 
-    /// With `grpc_tls` it serves proxies on another port, too, over TLS.
+    /// Starts an agent. With `grpc_tls`, it also serves xDS over TLS on another port.
     fn launch(
         name: &str,
         envoy: PathBuf,
@@ -200,20 +200,20 @@ impl Mesh {
             let nodes = call(at, "GET", "/v1/catalog/nodes", "", token);
             (roots.body.contains("RootCert") && nodes.body.contains("\"Node\"")).then_some(())
         };
-        let up = self.agent.wait_until(PATIENCE, ready);
+        let up = self.agent.wait_until(WAIT_TIMEOUT, ready);
         ensure!(up.is_some(), "the agent did not come up:\n{}", self.log("log"));
         Ok(())
     }
 
-    /// Ends the agent as an operator does, and starts it again.
+    /// Stops the agent gracefully, and starts it again.
     fn restart(&mut self) -> Result<()> {
         self.agent.signal(Signal::TERM)?;
-        ensure!(self.agent.wait_end(PATIENCE).is_some(), "the agent does not end");
+        ensure!(self.agent.wait_end(WAIT_TIMEOUT).is_some(), "the agent does not end");
         self.agent = start_agent(self.dir.path())?;
         self.is_up()
     }
 
-    /// Waits until this many proxies have everything.
+    /// Waits until this many proxies are in sync.
     fn settled(&self, proxies: usize) -> Result<()> {
         let look = || call(self.http, "GET", "/v1/agent/connect/proxies", "", self.token).body;
         let current = |body: &String| body.matches("\"Current\":true").count() == proxies;
@@ -225,7 +225,7 @@ impl Mesh {
     }
 
     fn put(&self, path: &str, body: &Value) -> Result<()> {
-        let Answer { status, body: text, .. } = call(self.http, "PUT", path, &body.to_string(), self.token);
+        let HttpResponse { status, body: text, .. } = call(self.http, "PUT", path, &body.to_string(), self.token);
         ensure!(status == 200, "{path}: {status} {text}");
         Ok(())
     }
@@ -234,7 +234,7 @@ impl Mesh {
         self.put("/v1/config", &entry)
     }
 
-    /// A service with a sidecar, healthy at once.
+    /// Registers a service with a sidecar that is immediately healthy.
     fn register(&self, id: &str, name: &str, port: u16, meta: &Value, upstreams: &Value) -> Result<()> {
         let sidecar = json!({
             "Port": free_ports(1)?[0],
@@ -246,7 +246,7 @@ impl Mesh {
         self.put("/v1/agent/service/register", &service)
     }
 
-    /// Runs `connect envoy`, which becomes Envoy, until it is ready.
+    /// Starts `connect envoy`, which execs Envoy, and waits until it is ready.
     fn proxy(&mut self, name: &str, args: &[&str], token: &str) -> Result<()> {
         let admin = free_ports(1)?[0];
         let log = File::create(self.dir.path().join(name))?;
@@ -260,17 +260,17 @@ impl Mesh {
             "--log-level",
             "warning",
         ]);
-        // What is replaced is gone soon, with the connections that went through it.
+        // Drain replaced listeners and their connections quickly.
         command.args(["--drain-time-s", "1"]).args(parts.flatten());
         command.env("CONSUL_HTTP_ADDR", self.http.to_string()).env("CONSUL_HTTP_TOKEN", token);
         if !token.is_empty() {
-            // It may not ask the agent for its ports.
+            // The token is not allowed to read the agent's ports, so pass the gRPC address.
             command.env("CONSUL_GRPC_ADDR", &self.grpc);
         }
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let mut child = Child::start(&mut command)?;
         let ready = || (get(admin, "/ready", "x").0 == 200).then_some(());
-        let up = child.wait_until(PATIENCE, ready);
+        let up = child.wait_until(WAIT_TIMEOUT, ready);
         self.proxies.push((name.to_owned(), child));
         self.admins.push(admin);
         ensure!(
@@ -282,8 +282,8 @@ impl Mesh {
         Ok(())
     }
 
-    /// What a command says.
-    fn says(&self, args: &[&str]) -> Result<String> {
+    /// Runs a command and returns its output.
+    fn cli_output(&self, args: &[&str]) -> Result<String> {
         let mut command = clean_command(&binary()?);
         let done = command.args(args).env("CONSUL_HTTP_ADDR", self.http.to_string()).output()?;
         Ok(String::from_utf8([done.stdout, done.stderr].concat())?)
@@ -305,7 +305,7 @@ impl Mesh {
         Ok(())
     }
 
-    /// Waits until something holds, and says what there was instead.
+    /// Polls until a condition holds, or fails with the last observation.
     fn until<T: std::fmt::Debug>(
         &self,
         what: &str,
@@ -341,7 +341,7 @@ impl Mesh {
         }
     }
 
-    /// Waits for an answer of an application.
+    /// Waits until a request reaches the application `who`.
     fn reaches(&self, port: u16, path: &str, host: &str, who: &str) -> Result<()> {
         let answers =
             |(status, text): &(u16, String)| *status == 200 && text.contains(&format!("i am {who}\n"));

@@ -1,4 +1,4 @@
-//! Services of one namespace call those of another.
+//! Mesh traffic across namespaces and partitions.
 
 use super::*;
 
@@ -27,7 +27,7 @@ fn namespaces_call_each_other_as_intended() -> Result<()> {
         &json!([cart(to_cart), upstream("api", to_api)]),
     )?;
     register_in(&mesh, "shop", "cart", application("cart")?, &json!([]))?;
-    // Another one of the same name, which is allowed or denied for itself.
+    // A service of the same name in another namespace is authorized separately.
     register_in(&mesh, "shop", "web", application("web of the shop")?, &json!([cart(from_shop)]))?;
     for (namespace, id) in [("default", "web-default"), ("shop", "cart-shop"), ("shop", "web-shop")] {
         mesh.proxy(id, &["-namespace", namespace, "-sidecar-for", id], "")?;
@@ -35,7 +35,7 @@ fn namespaces_call_each_other_as_intended() -> Result<()> {
     mesh.reaches(to_cart, "/", "x", "cart")?;
     mesh.reaches(from_shop, "/", "x", "cart")?;
 
-    // The intentions for all namespaces decide where no other does.
+    // The `*/*` intention applies where no other matches.
     mesh.put("/v1/connect/intentions/exact?source=*/*&destination=*/*", &json!({ "Action": "deny" }))?;
     mesh.refuses(to_cart, "/", 0)?;
     mesh.refuses(from_shop, "/", 0)?;
@@ -63,7 +63,7 @@ fn namespaces_call_each_other_as_intended() -> Result<()> {
     mesh.reaches(to_cart, "/", "x", "cart")?;
     mesh.refuses(from_shop, "/", 0)?;
 
-    // A route leads from one namespace to the other; both speak HTTP by what their partition says.
+    // A route crosses namespaces. Both services get the HTTP protocol from their partition's proxy-defaults.
     mesh.config(json!({ "Kind": "proxy-defaults", "Name": "global", "Config": { "protocol": "http" } }))?;
     mesh.config(json!({ "Kind": "service-resolver", "Name": "api",
         "Redirect": { "Service": "cart", "Namespace": "shop" } }))?;
@@ -94,7 +94,7 @@ fn gateways_lead_to_services_of_other_namespaces() -> Result<()> {
     let service = json!({ "Name": "old", "Port": application("old of the shop")?, "Address": "127.0.0.1" });
     mesh.put("/v1/agent/service/register?ns=shop", &service)?;
 
-    // Two of one name stand behind one listener.
+    // Two services with the same name share one listener.
     let of_shop = |name: &str| json!({ "Name": name, "Namespace": "shop" });
     mesh.config(json!({ "Kind": "ingress-gateway", "Name": "in", "Listeners": [
         { "Port": http, "Protocol": "http", "Services": [{ "Name": "web", "Hosts": ["web.example"] },
@@ -125,7 +125,7 @@ fn gateways_lead_to_services_of_other_namespaces() -> Result<()> {
         mesh.until("each gets its share", || get(api, "/both/", "www.example"), is_it)?;
     }
 
-    // Callers name the service, and the gateway of another namespace stands for it.
+    // A terminating gateway in another namespace represents the service.
     mesh.config(json!({ "Kind": "terminating-gateway", "Name": "out", "Services": [of_shop("old")] }))?;
     let address = format!("127.0.0.1:{out_port}");
     mesh.proxy(
@@ -148,7 +148,7 @@ fn partitions_reach_each_other_through_gateways() -> Result<()> {
     one.put("/v1/partition", &json!({ "Name": "team" }))?;
     let join = format!("server = false\npartition = \"team\"\nretry_join = [\"127.0.0.1:{}\"]", one.lan);
     let mut two = Mesh::start_as("two", envoy, &join, "")?;
-    // Whatever is said to the agent of a partition, or by it, is about that one.
+    // Requests to a partition's agent, and its own requests, default to that partition.
     let first = one.http;
     let nodes = |of: &str| call(first, "GET", &format!("/v1/health/node/two?partition={of}"), "", "").body;
     let alive = |text: &String| text.contains(r#""Status":"passing""#) && text.contains("serfHealth");
@@ -167,11 +167,11 @@ fn partitions_reach_each_other_through_gateways() -> Result<()> {
     one.register("dashboard", "dashboard", application("dashboard")?, &no_meta(), &json!([far]))?;
     one.proxy("dashboard", &["-sidecar-for", "dashboard"], "")?;
     // A partition is closed to others until it exports something.
-    let explained = one.says(&["connect", "explain", "dashboard", "team/default/counting"])?;
+    let explained = one.cli_output(&["connect", "explain", "dashboard", "team/default/counting"])?;
     ensure!(explained.contains("team/default/counting is not exported to partition default"), "{explained}");
     one.refuses(ports[2], "/", 0)?;
-    two.says(&["services", "export", "-name", "counting", "-consumer-partitions", "default"])?;
-    let exported = one.says(&["services", "exported-services", "-partition", "team"])?;
+    two.cli_output(&["services", "export", "-name", "counting", "-consumer-partitions", "default"])?;
+    let exported = one.cli_output(&["services", "exported-services", "-partition", "team"])?;
     ensure!(exported.ends_with("counting  team       default                    default\n"), "{exported}");
     one.reaches(ports[2], "/", "x", "counting")?;
     let intention =
@@ -180,11 +180,11 @@ fn partitions_reach_each_other_through_gateways() -> Result<()> {
     one.refuses(ports[2], "/", 0)?;
     call(two.http, "DELETE", intention, "", "");
     one.reaches(ports[2], "/", "x", "counting")?;
-    // There is no other way.
+    // The gateway is the only path, so calls fail without it.
     two.proxies.retain(|(name, _)| name != "gateway");
     one.refuses(ports[2], "/", 0)?;
 
-    // An agent that left takes its node with it.
+    // An agent's node is deregistered when it leaves.
     two.agent.signal(Signal::TERM)?;
     one.until("the node is gone or critical", || nodes("team"), |text| !alive(text)).map(|_| ())
 }
@@ -223,7 +223,7 @@ fn built_in_proxies_run_without_a_client_agent() -> Result<()> {
     }
     mesh.reaches(ports[2], "/", "x", "db")?;
 
-    // The configuration has the private key, so reading the service is not enough.
+    // The configuration includes the private key, so `service:read` is not enough.
     let path = "/v1/agent/connect/configuration/proxy?node-name=virtual&ns=bank";
     let refused = call(mesh.http, "GET", path, "", &secret(1));
     ensure!(refused.status == 403 && refused.body.contains("service:write"), "{refused:?}");

@@ -1,4 +1,4 @@
-// What people do with the page, step by step, and what they see. Each step has a picture.
+// Drives the web UI step by step as a user would, and takes a screenshot of each step.
 import assert from 'node:assert/strict';
 import { readFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
@@ -11,24 +11,24 @@ import { outages } from './page/outages.mjs';
 import { peers } from './page/peers.mjs';
 
 const { BROWSER, PICTURES, OPEN, CLOSED, ROOT, CALL, STORE } = process.env;
-const PATIENCE = 30_000;
+const TIMEOUT = 30_000;
 const axe = await readFile(new URL('node_modules/axe-core/axe.min.js', import.meta.url), 'utf8');
 const answers = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
 const wish = async (what) => (console.log(what), answers.next());
 
 const browser = await puppeteer.launch({ executablePath: BROWSER, args: ['--disable-gpu', ...(process.getuid?.() === 0 ? ['--no-sandbox'] : [])] });
 const page = await browser.newPage();
-page.setDefaultTimeout(PATIENCE);
+page.setDefaultTimeout(TIMEOUT);
 await page.setViewport({ width: 1280, height: 800 });
 const faults = [];
 page.on('pageerror', (error) => faults.push(String(error)));
 page.on('console', (message) => message.type() === 'error' && !/Failed to load resource/.test(message.text()) && faults.push(message.text()));
-// The browser asks by itself before typed text is lost.
+// Accept the browser's prompt about unsaved input. Any other dialog means that an injected script ran.
 page.on('dialog', (dialog) => (dialog.type() === 'beforeunload' ? dialog.accept() : (faults.push(`a script ran: ${dialog.message()}`), dialog.dismiss())));
 
 const goto = (path, base = OPEN) => page.goto(new URL(`ui/dc1/${path}`, base), { waitUntil: 'domcontentloaded' });
 const text = () => page.$eval('body', (body) => body.innerText);
-/** Waits for a text, and says what there was instead. */
+/** Waits for a text, or fails with the actual content. */
 async function sees(wanted) {
   const fits = (pattern, flags) => new RegExp(pattern, flags).test(document.body?.innerText ?? '');
   const pattern = wanted instanceof RegExp ? wanted : new RegExp(wanted.replace(/[.*+?^${}()|[\]\\]/g, '\\$&'));
@@ -44,7 +44,7 @@ async function accessible(name) {
   const { violations } = await page.evaluate(() => axe.run(document, { runOnly: ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'best-practice'] }));
   assert.deepEqual(violations.map((v) => `${name}: ${v.id}: ${v.nodes.map((n) => n.html).slice(0, 3).join(' ')}`), []);
 }
-/** Checks the page dark and narrow, then light and wide. @param {string} name */
+/** Checks the page in dark mode on a narrow screen, then in light mode on a wide one. @param {string} name */
 async function everyLook(name) {
   for (const [value, width] of [['dark', 390], ['light', 1280]]) {
     await page.emulateMediaFeatures([{ name: 'prefers-color-scheme', value }, { name: 'prefers-reduced-motion', value: 'reduce' }]);
@@ -74,14 +74,14 @@ const put = async (path, body, base = OPEN, token = '') => {
 };
 const reached = () => fetch(CALL).then(() => true, () => false);
 async function until(what, holds) {
-  const end = Date.now() + PATIENCE;
+  const end = Date.now() + TIMEOUT;
   while (!(await holds())) {
     assert.ok(Date.now() < end, what);
     await new Promise((done) => setTimeout(done, 50));
   }
 }
 
-// Users' text is text, wherever it stands.
+// User-supplied text must be escaped everywhere.
 const evil = '<img src=x onerror=alert(1)>';
 await put('agent/service/register', { Name: evil, ID: evil, Tags: [evil], Meta: { note: evil }, Check: { Name: evil, TTL: '1h', Status: 'critical', Notes: evil } });
 const neighbour = (name, port, upstreams) => put('agent/service/register', { Name: name, Connect: { SidecarService: {
@@ -108,7 +108,7 @@ for (const [name, path, wanted] of [
 await goto('overview');
 await sees(/critical\s+(now|\d+ (second|minute|hour)s? ago)/);
 
-// Deny everything, see the blocked call in the picture of a service, allow it, and it passes.
+// Deny everything, find the blocked call in the service's topology, allow it, and check that it passes.
 await goto('intentions');
 await button('Deny by default');
 await page.locator('dialog .danger').click();
@@ -127,10 +127,10 @@ await accessible('allowed');
 
 await page.screenshot({ path: `${PICTURES}/topology.png`, clip: { x: 0, y: 0, width: 1280, height: 275 } });
 
-// Numbers of a store of metrics stand beside the calls, or why there are none.
+// The topology shows metrics for each call, or the reason why they are unavailable.
 await sees('Metrics unavailable: GET /v1/internal/ui/metrics-proxy');
 const asked = [];
-/** The value of the first of these words that a query has. */
+/** The mock returns the value of the first of these keys that the query contains. */
 let measured = { '%22403%22': 0, class: 0.05, quantile: 12, '': 2.5 };
 const store = createServer((request, answer) => {
   asked.push(request.url, request.headers['x-from']);
@@ -164,7 +164,7 @@ for (const [values, wanted] of [[{ '%22403%22': 1, class: 0, '': 2.5 }, '100.0 %
 assert.ok(asked.every((one) => one === 'praetor' || one.startsWith('/prometheus/api/v1/query')), asked.join());
 store.close();
 
-// Another changes a key meanwhile: nothing is lost.
+// A concurrent change of the key is not lost.
 await goto('kv/app/config/log/edit');
 await write('level = "mine"');
 await put('kv/app/config/log', 'level = "theirs"');
@@ -177,7 +177,7 @@ await button('Overwrite');
 await sees('Saved');
 assert.equal(await (await fetch(new URL('v1/kv/app/config/log?raw', OPEN))).text(), 'level = "mine"');
 
-// A deleted key comes back from its history.
+// A deleted key can be restored from its history.
 await put('kv-history/prefix/app/', '');
 await fetch(new URL('v1/kv/app/config/log', OPEN), { method: 'DELETE' });
 await goto('kv/app/config/log/edit');
@@ -189,7 +189,7 @@ await button('Revert to this version');
 await sees('Move or copy');
 assert.equal(await (await fetch(new URL('v1/kv/app/config/log?raw', OPEN))).text(), 'level = "mine"');
 
-// By the keyboard alone.
+// Keyboard-only navigation.
 await goto('services');
 await sees('7 services');
 await page.keyboard.press('/');
@@ -197,16 +197,16 @@ await page.keyboard.type('one');
 await page.keyboard.press('Enter');
 await sees('serfHealth');
 
-// Links of long ago, and the same page behind a proxy that gives it a path.
+// Legacy links work, and so does the UI behind a proxy that adds a path prefix.
 await page.goto(new URL('ui/#/dc1/nodes/one', OPEN));
 await sees('serfHealth');
 const below = await fetch(new URL('ui/v1/catalog/datacenters', OPEN));
 assert.deepEqual(await below.json(), ['dc1']);
-// Nobody writes from a page of somebody else.
+// Cross-origin writes are rejected.
 const foreign = await fetch(new URL('v1/kv/x', OPEN), { method: 'PUT', headers: { Origin: 'http://evil.example' }, body: 'x' });
 assert.equal(foreign.status, 403);
 
-// What changes is shown; an agent that is gone is told, and the page goes on when it is back.
+// The page updates live, reports an unreachable agent, and resumes when the agent is back.
 await goto('services');
 await sees('7 services');
 await put('agent/service/register', { Name: 'newcomer' });
@@ -248,7 +248,7 @@ await page.locator('.list input[type=search]').fill('many-9999');
 await sees(/1 of 10\d\d\d services/);
 await picture('many');
 
-// Dark, for those who like it.
+// Dark mode.
 await page.emulateMediaFeatures([{ name: 'prefers-color-scheme', value: 'dark' }]);
 for (const [path, wanted] of [['overview', /\d+ unhealthy/], ['services/web', 'web'], ['intentions', 'web']]) {
   await goto(path);
@@ -268,7 +268,7 @@ for (const [name, path, wanted] of [['narrow-services', 'services', 'services'],
 }
 await page.setViewport({ width: 1280, height: 800 });
 
-// Access control: nothing without a token, reading with one that may read, and no button that would fail.
+// ACLs: no data without a token, and a read-only token sees data but no button that would fail.
 await put('kv/app/secret', 'hidden', CLOSED, ROOT);
 await put('acl/policy', { Name: 'reader', Rules: 'key_prefix "app/" { policy = "list" } service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }' }, CLOSED, ROOT);
 const reader = await (await put('acl/token', { Description: 'reader', Policies: [{ Name: 'reader' }] }, CLOSED, ROOT)).json();
@@ -309,7 +309,7 @@ await page.locator('main button.main').click();
 await sees('made-here');
 assert.ok(!page.url().includes(ROOT));
 
-// Numbers by a script of the operator's own, which asks through the agent.
+// Metrics from an operator's custom provider script, which queries through the agent.
 await put('agent/service/register', { Name: 'till', Connect: { SidecarService: { Port: 1500, Proxy: { Upstreams: [{ DestinationName: 'bank', LocalBindPort: 1501 }] } } } }, CLOSED, ROOT);
 await goto('services/till', CLOSED);
 await sees('MONEY 3 coins of till in dc1');
@@ -318,7 +318,7 @@ await sees('Coins 5.0 a day');
 await picture('provider');
 await accessible('provider');
 
-// The button on a call changes the action and nothing else, also in a legacy intention.
+// The button on a call changes only the intention's action, also for a legacy intention.
 const legacy = { SourceName: 'orders', DestinationName: 'payments', Action: 'allow', Description: 'reviewed', Meta: { team: 'billing' } };
 const { ID } = await (await fetch(new URL('v1/connect/intentions', OPEN), { method: 'POST', body: JSON.stringify(legacy) })).json();
 await put('connect/intentions/exact?source=shop&destination=orders', { Action: 'allow', Description: 'reviewed' });
@@ -333,7 +333,7 @@ for (const [source, destination, id, meta] of [['orders', 'payments', ID, legacy
   await fetch(url, { method: 'DELETE' });
 }
 
-// A deleted token is reported, on a page that loads and on one with unsaved input, which survives the next login.
+// A deleted token is reported both on page load and on a page with unsaved input. That input survives the next login.
 for (const unsaved of [false, true]) {
   const token = await (await put('acl/token', { Description: 'short-lived', Policies: [{ Name: 'global-management' }] }, CLOSED, ROOT)).json();
   await goto('nodes', CLOSED);

@@ -1,11 +1,11 @@
-//! The web page in a real browser, as people use it.
+//! End-to-end tests of the web UI in a real browser.
 
 use super::*;
 use std::process::ChildStdin;
 
 const ROOT: &str = "e0000000-0000-4000-8000-00000000000e";
 
-/// The browser and the packages that steer it; `None`, said on stdout, where they cannot be had.
+/// Returns the browser and the packages that drive it. Reports a skip and returns `None` if they are unavailable.
 fn browser() -> Result<Option<(PathBuf, PathBuf)>> {
     let found = ["chromium", "chromium-browser", "google-chrome"].into_iter().find_map(|name| {
         let out = Command::new("sh").args(["-c", &format!("command -v {name}")]).output().ok()?;
@@ -21,7 +21,7 @@ fn browser() -> Result<Option<(PathBuf, PathBuf)>> {
     Ok(client("node").map(|dir| (browser, dir)))
 }
 
-/// Where the operator's own numbers are, in the form that Consul's page knows.
+/// A custom metrics provider that uses the provider API of Consul's UI.
 const PROVIDER: &str = r#"
 (function () {
   var word;
@@ -44,13 +44,13 @@ const PROVIDER: &str = r#"
   });
 })()"#;
 
-/// Does what the script cannot: it says `stop` and `start`, and waits for an answer.
+/// Handles the script's `stop` and `start` commands for the agent, and acknowledges each.
 #[allow(clippy::print_stdout, reason = "figures of the page stand in the test's output")]
 fn serve(mesh: &mut Mesh, line: &str, back: &mut ChildStdin) -> Result<()> {
     match line {
         "stop" => {
             mesh.agent.signal(Signal::TERM)?;
-            ensure!(mesh.agent.wait_end(PATIENCE).is_some(), "the agent does not end");
+            ensure!(mesh.agent.wait_end(WAIT_TIMEOUT).is_some(), "the agent does not end");
         }
         "start" => {
             mesh.agent = start_agent(mesh.dir.path())?;
@@ -83,7 +83,7 @@ fn the_graph_dashboards_and_alerts_work_with_prometheus() -> Result<()> {
 }
 
 #[test]
-fn people_use_the_page() -> Result<()> {
+fn the_ui_works_in_a_browser() -> Result<()> {
     let _permit = harness::load::deployment();
     let Some((browser, modules)) = browser()? else { return Ok(()) };
     let ports = free_ports(3)?;

@@ -1,4 +1,4 @@
-//! What proxies refuse, and who may come in meanwhile.
+//! Intentions stay enforced when a proxy rejects (NACKs) its configuration.
 
 use super::*;
 
@@ -7,7 +7,7 @@ const TOO_LARGE: &str = "/a{1000}b{1000}c{1000}";
 const REGEX_LIMIT: &str =
     "layered_runtime: {layers: [{name: test, static_layer: {re2.max_program_size.error_level: 2000}}]}";
 
-/// Two callers of `db`, which both reach it: `web` and `shop`.
+/// Starts `db` and two callers that can reach it, `web` and `shop`.
 fn callers(protocol: &str) -> Result<Option<(Mesh, [u16; 2])>> {
     let Some(envoy) = envoy() else { return Ok(None) };
     let mut mesh = Mesh::start(envoy, "default_intention_policy = \"deny\"", "")?;
@@ -33,7 +33,7 @@ fn intentions(sources: &Value) -> Value {
     json!({ "Kind": "service-intentions", "Name": "db", "Sources": sources })
 }
 
-/// What `db` lacks, once there is nothing on its way to any proxy.
+/// Returns the resources that the proxy of `db` has rejected, once no update is in flight to any proxy.
 fn refused(mesh: &Mesh) -> impl Fn() -> Vec<Value> {
     let (http, token) = (mesh.http, mesh.token);
     move || {
@@ -45,7 +45,7 @@ fn refused(mesh: &Mesh) -> impl Fn() -> Vec<Value> {
 }
 
 #[test]
-fn rules_that_a_proxy_refuses_let_nobody_in_who_is_denied() -> Result<()> {
+fn denials_hold_when_a_proxy_rejects_its_rules() -> Result<()> {
     let Some((mesh, [from_web, from_shop])) = callers("http")? else { return Ok(()) };
     let permission = json!({ "Action": "allow", "HTTP": { "PathRegex": TOO_LARGE } });
     let odd = json!({ "Name": "odd", "Permissions": [permission] });
@@ -54,7 +54,7 @@ fn rules_that_a_proxy_refuses_let_nobody_in_who_is_denied() -> Result<()> {
     mesh.reaches(from_shop, "/", "x", "db")?;
     mesh.until("the refusal is told", refused(&mesh), |all| all.iter().any(|r| r["Type"] == "route"))?;
 
-    // Also those who are denied while there is nothing new to refuse.
+    // A new denial also takes effect when the update has nothing new for the proxy to reject.
     mesh.config(intentions(&json!([allow("web"), odd])))?;
     mesh.refuses(from_shop, "/", 403)?;
     mesh.reaches(from_web, "/", "x", "db")?;
@@ -66,21 +66,21 @@ fn rules_that_a_proxy_refuses_let_nobody_in_who_is_denied() -> Result<()> {
 }
 
 #[test]
-fn a_listener_that_a_proxy_refuses_lets_nobody_in_who_is_denied() -> Result<()> {
+fn denials_hold_when_a_proxy_rejects_its_listener() -> Result<()> {
     let Some((mesh, [from_web, from_shop])) = callers("tcp")? else { return Ok(()) };
     let filter = json!({ "ResourceType": "listener", "TrafficDirection": "inbound" });
     let patch = json!({ "ResourceFilter": filter, "Op": "add", "Path": "/address/socket_address/address", "Value": "no address" });
     let wrong = json!({ "Name": "builtin/property-override", "Arguments": { "Patches": [patch] } });
     mesh.config(json!({ "Kind": "service-defaults", "Name": "db", "EnvoyExtensions": [wrong] }))?;
     mesh.until("the refusal is told", refused(&mesh), |all| all.iter().any(|r| r["Type"] == "listener"))?;
-    // The same callers may come in, so the old listener goes on.
+    // The allowed callers are unchanged, so the old listener keeps serving.
     mesh.reaches(from_web, "/", "x", "db")?;
 
     mesh.config(intentions(&json!([allow("shop")])))?;
     mesh.refuses(from_web, "/", 0)?;
     mesh.reaches(from_shop, "/", "x", "db")?;
 
-    // Right is what there was at first: there is hardly anything to send.
+    // Reverting restores the original configuration, so there is almost nothing to send.
     call(mesh.http, "DELETE", "/v1/config/service-defaults/db", "", "");
     mesh.config(intentions(&json!([allow("web"), allow("shop")])))?;
     mesh.reaches(from_web, "/", "x", "db")?;
@@ -89,11 +89,11 @@ fn a_listener_that_a_proxy_refuses_lets_nobody_in_who_is_denied() -> Result<()> 
 }
 
 #[test]
-fn changes_that_overtake_each_other_leave_no_cluster_waiting() -> Result<()> {
+fn rapid_changes_leave_no_cluster_warming() -> Result<()> {
     let Some((mesh, [from_web, _])) = callers("http")? else { return Ok(()) };
     mesh.register("backup", "backup", application("backup")?, &no_meta(), &json!([]))?;
     for change in 0..40 {
-        // Each makes clusters of other names and settings, while the proxy may still get ready for those before.
+        // Each change produces clusters with other names and settings, possibly while the previous ones are still warming.
         let timeout = json!({ "Defaults": { "ConnectTimeoutMs": 3000 + change } });
         let instead = json!({ "*": { "Service": "backup" } });
         match change % 4 {
@@ -101,7 +101,7 @@ fn changes_that_overtake_each_other_leave_no_cluster_waiting() -> Result<()> {
             2 => mesh.config(json!({ "Kind": "service-resolver", "Name": "db" }))?,
             _ => mesh.config(json!({ "Kind": "service-defaults", "Name": "web", "Protocol": "http", "UpstreamConfig": timeout }))?,
         }
-        // Some changes meet a proxy that is done, some do not.
+        // Let the proxy settle before some changes, but not before others.
         if change % 5 == 0 {
             mesh.reaches(from_web, "/", "x", "db")?;
         }

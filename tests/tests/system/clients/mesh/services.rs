@@ -1,4 +1,4 @@
-//! What users build: services that call each other, gateways, datacenters, and what they see of it.
+//! Common mesh setups: sidecars, gateways, multiple datacenters and diagnostics.
 
 use super::*;
 
@@ -27,7 +27,7 @@ fn sidecars_follow_intentions_and_chains() -> Result<()> {
     call(mesh.http, "DELETE", intention, "", "");
     mesh.reaches(to_db, "/", "x", "db")?;
 
-    // Requests can be looked at from now on, and are decided one by one, also on a connection that was there before.
+    // Once the protocol is HTTP, each request is authorized separately, even on an existing connection.
     let script = "function envoy_on_request(r) r:headers():add('x-script', 'ran') end";
     let lua = json!({ "Name": "builtin/lua", "Arguments": { "Listener": "inbound", "Script": script } });
     mesh.config(json!({ "Kind": "proxy-defaults", "Name": "global", "Config": { "protocol": "http" }, "EnvoyExtensions": [lua] }))?;
@@ -41,8 +41,8 @@ fn sidecars_follow_intentions_and_chains() -> Result<()> {
     mesh.refuses(to_db, "/x/../admin", 403)?;
     mesh.reaches(to_db, "/other", "x", "db")?;
 
-    // Another program is asked whether a request may pass.
-    let config = json!({ "HttpService": { "Target": { "URI": format!("localhost:{}", authority()?) } } });
+    // External authorization.
+    let config = json!({ "HttpService": { "Target": { "URI": format!("localhost:{}", start_authorizer()?) } } });
     let asks = json!({ "Name": "builtin/ext-authz", "Required": true, "Arguments": { "Config": config } });
     mesh.config(
         json!({ "Kind": "service-defaults", "Name": "db", "Protocol": "http", "EnvoyExtensions": [asks] }),
@@ -50,7 +50,7 @@ fn sidecars_follow_intentions_and_chains() -> Result<()> {
     mesh.refuses(to_db, "/secret", 403)?;
     mesh.reaches(to_db, "/other", "x", "db")?;
 
-    // The agent shows what its proxies are configured with, and tells of a change.
+    // The agent serves a proxy's configuration, and a blocking query on it returns after a change.
     let shown = |hash: &str| {
         let path = format!("/v1/agent/service/db-sidecar-proxy?wait=60s&hash={hash}");
         let answer: Value = serde_json::from_str(&call(mesh.http, "GET", &path, "", "").body)?;
@@ -70,7 +70,7 @@ fn sidecars_follow_intentions_and_chains() -> Result<()> {
     let all: Value = serde_json::from_str(&call(mesh.http, "GET", "/v1/agent/services", "", "").body)?;
     ensure!(all["db-sidecar-proxy"]["Proxy"] == waiting.0, "{all}");
 
-    // Two versions of a service: subsets, shares, a route by a parameter, and one that takes over for the other.
+    // Two versions of a service: subsets, splits, routing by query parameter, and failover.
     for (id, name) in [("api-1", "api v1"), ("api-2", "api v2")] {
         let meta = json!({ "version": id.replace("api-", "v") });
         mesh.register(id, "api", application(name)?, &meta, &json!([]))?;
@@ -104,7 +104,7 @@ fn sidecars_follow_intentions_and_chains() -> Result<()> {
 }
 
 #[test]
-fn gateways_lead_in_and_out() -> Result<()> {
+fn gateways_route_ingress_and_egress() -> Result<()> {
     let Some(envoy) = envoy() else { return Ok(()) };
     let mut mesh = Mesh::start(envoy, "", "")?;
     let ports = free_ports(5)?;
@@ -128,7 +128,7 @@ fn gateways_lead_in_and_out() -> Result<()> {
     let denied = |(status, _): &(u16, String)| *status == 403;
     mesh.until("the gateway is refused", || get(http, "/", "web.example"), denied)?;
 
-    // The same by an API gateway, whose routes are entries of their own: the more special one counts, and shares are shares.
+    // Repeat with an API gateway, whose routes are separate entries. The more specific route wins, and weights apply.
     let api = free_ports(3)?;
     let parents = |section: &str| json!([{ "Kind": "api-gateway", "Name": "api", "SectionName": section }]);
     let matches = |prefix: &str| json!([{ "Path": { "Match": "prefix", "Value": prefix } }]);
@@ -149,12 +149,12 @@ fn gateways_lead_in_and_out() -> Result<()> {
     mesh.reaches(api[1], "/", "x", "plain")?;
     let told = call(mesh.http, "GET", "/v1/config/http-route/www", "", "").body;
     ensure!(told.contains("successfully bound route"), "{told}");
-    // Requests of a service cannot be passed on as bytes.
+    // A TCP route cannot have an HTTP service as its backend.
     mesh.config(json!({ "Kind": "tcp-route", "Name": "blind", "Parents": parents("tcp"), "Services": [{ "Name": "web" }] }))?;
     let told = call(mesh.http, "GET", "/v1/config/tcp-route/blind", "", "").body;
     ensure!(told.contains("route protocol does not match targeted service protocol"), "{told}");
     mesh.reaches(api[1], "/", "x", "plain")?;
-    let explained = mesh.says(&["connect", "explain", "api", "plain"])?;
+    let explained = mesh.cli_output(&["connect", "explain", "api", "plain"])?;
     ensure!(explained.contains("its tcp-route raw leads there") && !explained.contains("NO"), "{explained}");
     let script = "function envoy_on_request(r) r:headers():add('x-script', 'ran') end";
     let lua = json!({ "Name": "builtin/lua", "Arguments": { "ProxyType": "api-gateway", "Listener": "outbound", "Script": script } });
@@ -164,7 +164,7 @@ fn gateways_lead_in_and_out() -> Result<()> {
     let ran = |(_, text): &(u16, String)| text.contains("x-script: ran");
     mesh.until("a script runs in the gateway", || get(api[0], "/", "www.example"), ran)?;
 
-    // A service without a sidecar, which the mesh reaches through a gateway that stands for it.
+    // A service without a sidecar, which the mesh reaches through a terminating gateway.
     let service = json!({ "Name": "old", "Port": application("old")?, "Address": "127.0.0.1" });
     mesh.put("/v1/agent/service/register", &service)?;
     mesh.config(json!({ "Kind": "terminating-gateway", "Name": "out", "Services": [{ "Name": "old" }] }))?;
@@ -192,15 +192,15 @@ fn connections_outlive_agents_and_certificates() -> Result<()> {
     let open = || -> Option<TcpStream> {
         let stream = TcpStream::connect_timeout(&local(to_db), Duration::from_secs(5)).ok()?;
         stream.set_read_timeout(Some(Duration::from_secs(10))).ok()?;
-        talks(&stream, "first").then_some(stream)
+        echoes(&stream, "first").then_some(stream)
     };
     let stream = mesh.until("a connection", open, Option::is_some)?.context("no connection")?;
 
     mesh.restart()?;
     mesh.settled(2)?;
-    ensure!(talks(&stream, "the agent is new"), "a restart of the agent ended a connection");
+    ensure!(echoes(&stream, "the agent is new"), "a restart of the agent ended a connection");
 
-    // A new root, so that every certificate is a new one.
+    // Rotate the root, so that every certificate is reissued.
     let certificates = || mesh.admins.iter().map(|admin| get(*admin, "/certs", "x").1).collect::<Vec<_>>();
     let before = certificates();
     let config = json!({ "Provider": "consul", "Config": { "PrivateKeyType": "ec", "PrivateKeyBits": 384 } });
@@ -222,8 +222,8 @@ fn connections_outlive_agents_and_certificates() -> Result<()> {
         all.filter(|text| text.lines().any(|l| l.contains("draining: ") && !l.ends_with(": 0"))).count()
     };
     mesh.until("everything that was replaced is gone", draining, |n| *n == 0)?;
-    ensure!(talks(&stream, "certificates are new"), "a new certificate ended a connection");
-    // Such a check fails after a start until somebody reports.
+    ensure!(echoes(&stream, "certificates are new"), "a new certificate ended a connection");
+    // After a restart, the TTL check is critical until it is updated.
     mesh.put("/v1/agent/check/pass/service:db-sidecar-proxy", &json!(null))?;
     mesh.until("a new connection", open, Option::is_some).map(|_| ())
 }
@@ -259,9 +259,9 @@ fn connections_need_no_envoy() -> Result<()> {
     mesh.refuses(ports[0], "/closed", 403)?;
     mesh.reaches(ports[0], "/open", "x", "db")?;
 
-    // Who asks for the configuration of a proxy that is not there hears so.
+    // A request for the configuration of an unknown proxy gets an error.
     let path = "/v1/agent/connect/configuration/nope?wait=1s";
-    let unknown = |answer: &Answer| answer.status == 404 && answer.body.contains("there is no proxy");
+    let unknown = |answer: &HttpResponse| answer.status == 404 && answer.body.contains("there is no proxy");
     ensure!(unknown(&call(mesh.http, "GET", path, "", "")), "an unknown proxy is not told of");
     Ok(())
 }
@@ -279,12 +279,12 @@ fn the_built_in_proxy_and_envoy_reach_each_other() -> Result<()> {
     mesh.reaches(ports[1], "/", "x", "a")
 }
 
-/// An address of the test's own network that is no part of the mesh.
+/// An address in the test's network that is outside the mesh.
 const OUTSIDE: &str = "192.0.2.7";
-/// An address of an instance that callers choose themselves.
-const CHOSEN: &str = "192.0.2.8";
+/// The address of an instance that callers dial directly.
+const DIALED_DIRECTLY: &str = "192.0.2.8";
 
-/// A page as another user than the proxy gets it, who knows nothing of the mesh.
+/// Fetches a page as a mesh-unaware application would, under a different user than the proxy's.
 fn visit(address: &str) -> String {
     let script =
         format!("exec 3<>/dev/tcp/{address}/80 && printf 'GET / HTTP/1.0\\r\\n\\r\\n' >&3 && cat <&3");
@@ -293,12 +293,12 @@ fn visit(address: &str) -> String {
     command.output().map(|out| String::from_utf8_lossy(&out.stdout).into_owned()).unwrap_or_default()
 }
 
-/// Answers at an address that belongs to nobody in the mesh.
+/// Starts a server at an address outside the mesh.
 fn outside(address: &str) -> Result<()> {
     let listener = TcpListener::bind(address)?;
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            // A caller that goes away early shows in the test.
+            // Ignore early disconnects. The test detects any resulting failure.
             let _ = answer(stream, "outside");
         }
     });
@@ -331,7 +331,7 @@ fn redirected(envoy: PathBuf) -> Result<()> {
     let reached = |text: &String| text.contains("i am db\n");
     mesh.until("a virtual address leads to the service", || visit(&address), reached)?;
 
-    // The same where there is only iptables.
+    // Repeat with only iptables available.
     let only = tempfile::tempdir()?;
     if installed("iptables", "--version") {
         for program in ["iptables", "iptables-restore"] {
@@ -339,7 +339,7 @@ fn redirected(envoy: PathBuf) -> Result<()> {
         }
         let deleted = Command::new("nft").args(["delete", "table", "ip", "consul_proxy"]).status()?;
         ensure!(deleted.success() && visit(&address).is_empty(), "there is another way to the service");
-        // Twice, because people do.
+        // Running the command twice must be harmless.
         redirect(Some(only.path()))?;
         redirect(Some(only.path()))?;
         mesh.until("iptables leads there, too", || visit(&address), reached)?;
@@ -347,7 +347,7 @@ fn redirected(envoy: PathBuf) -> Result<()> {
     mesh.put("/v1/connect/intentions/exact?source=web&destination=db", &json!({ "Action": "deny" }))?;
     mesh.until("an intention stops it", || visit(&address), String::is_empty)?;
 
-    // A service that is nothing but an address is reached through a gateway, and by the same rules.
+    // A destination that is defined only by its address is reached through a terminating gateway, subject to intentions.
     outside(&format!("{OUTSIDE}:80"))?;
     let destination = json!({ "Addresses": [OUTSIDE], "Port": 80 });
     mesh.config(
@@ -367,7 +367,7 @@ fn redirected(envoy: PathBuf) -> Result<()> {
     let again = |now: &(String, String)| through(now) && now.1 != before;
     mesh.until("a gateway for all services leads there, too", carried, again)?;
     mesh.put("/v1/connect/intentions/exact?source=web&destination=away", &json!({ "Action": "deny" }))?;
-    // Without a way of its own in the mesh, a connection goes where it was meant to, and the gateway does not see it.
+    // A connection that matches no mesh destination passes through to its original address, bypassing the gateway.
     let carried = || {
         let count = || get(admin, "/stats?filter=destination.*upstream_cx_total", "x").1;
         let before = count();
@@ -376,29 +376,29 @@ fn redirected(envoy: PathBuf) -> Result<()> {
     let around = |(page, same): &(String, bool)| page.contains("i am outside\n") && *same;
     mesh.until("an intention takes the gateway out of the way", carried, around)?;
 
-    // Callers of this one connect to an instance that they know, and the mesh secures that, too.
-    let sidecar = json!({ "Port": 80, "Address": CHOSEN, "Proxy": { "TransparentProxy": { "DialedDirectly": true } },
+    // Callers dial this service's instances directly, and the mesh still secures the connection.
+    let sidecar = json!({ "Port": 80, "Address": DIALED_DIRECTLY, "Proxy": { "TransparentProxy": { "DialedDirectly": true } },
         "Checks": [{ "Name": "none", "TTL": "1h", "Status": "passing" }] });
     let member =
         json!({ "Name": "member", "Port": application("member")?, "Connect": { "SidecarService": sidecar } });
     mesh.put("/v1/agent/service/register", &member)?;
     mesh.proxy("member", &["-sidecar-for", "member"], "")?;
     let known = |text: &String| text.contains("i am member\n");
-    mesh.until("an instance is reached by its own address", || visit(CHOSEN), known)?;
+    mesh.until("an instance is reached by its own address", || visit(DIALED_DIRECTLY), known)?;
     mesh.put("/v1/connect/intentions/exact?source=web&destination=member", &json!({ "Action": "deny" }))?;
-    mesh.until("an intention stops that, too", || visit(CHOSEN), String::is_empty).map(|_| ())
+    mesh.until("an intention stops that, too", || visit(DIALED_DIRECTLY), String::is_empty).map(|_| ())
 }
 
 #[test]
-fn redirected_connections_find_their_way() -> Result<()> {
+fn the_transparent_proxy_routes_redirected_connections() -> Result<()> {
     let Some(envoy) = envoy() else { return Ok(()) };
     if !installed("nft", "--version") {
         return Ok(());
     }
     let route = format!(
-        "ip route add 240.0.0.0/4 dev lo src 127.0.0.1 && ip addr add {OUTSIDE}/32 dev lo && ip addr add {CHOSEN}/32 dev lo"
+        "ip route add 240.0.0.0/4 dev lo src 127.0.0.1 && ip addr add {OUTSIDE}/32 dev lo && ip addr add {DIALED_DIRECTLY}/32 dev lo"
     );
-    let Some(alone) = Alone::start(Path::new("sleep"), &["600"], &route)? else {
+    let Some(alone) = IsolatedProcess::start(Path::new("sleep"), &["600"], &route)? else {
         return Ok(());
     };
     alone.within(|| Some(redirected(envoy))).context("the network cannot be entered")?
@@ -428,13 +428,13 @@ fn gateways_join_datacenters() -> Result<()> {
     two.refuses(ports[2], "/", 0)?;
     call(two.http, "DELETE", intention, "", "");
     two.reaches(ports[2], "/", "x", "counting")?;
-    // There is no other way.
+    // The gateway is the only path, so calls fail without it.
     one.proxies.retain(|(name, _)| name != "gateway");
     two.refuses(ports[2], "/", 0)
 }
 
 #[test]
-fn a_proxy_speaks_only_for_whom_its_token_may() -> Result<()> {
+fn a_proxy_gets_only_the_identities_its_token_allows() -> Result<()> {
     const ROOT: &str = "e0000000-0000-4000-8000-00000000000e";
     let Some(envoy) = envoy() else { return Ok(()) };
     let acl = format!(
@@ -458,7 +458,7 @@ fn a_proxy_speaks_only_for_whom_its_token_may() -> Result<()> {
     mesh.put("/v1/connect/intentions/exact?source=web&destination=db", &json!({ "Action": "allow" }))?;
     mesh.reaches(to_db, "/", "x", "db")?;
 
-    // A gateway is not given the certificate of a service that its token may not speak for, though the agent has it.
+    // A gateway does not get the certificate of a service that its token cannot represent, even if the agent has it cached.
     mesh.config(json!({ "Kind": "terminating-gateway", "Name": "out", "Services": [{ "Name": "db" }] }))?;
     let registration = json!({ "Kind": "terminating-gateway", "Name": "out", "Port": free_ports(1)?[0], "Address": "127.0.0.1" });
     mesh.put("/v1/agent/service/register", &registration)?;
@@ -470,7 +470,7 @@ fn a_proxy_speaks_only_for_whom_its_token_may() -> Result<()> {
         mesh.proxies.pop();
     }
 
-    // Another service's token gets nothing, and the agent says why.
+    // Another service's token gets no configuration, and the agent reports why.
     let log = File::create(mesh.dir.path().join("wrong"))?;
     let mut command = clean_command(&binary()?);
     command.args([
@@ -491,7 +491,7 @@ fn a_proxy_speaks_only_for_whom_its_token_may() -> Result<()> {
         let text = mesh.log("wrong");
         (text.contains("lacks permission") || text.contains("Permission denied")).then_some(())
     };
-    ensure!(wrong.wait_until(PATIENCE, refused).is_some(), "{}", mesh.log("wrong"));
+    ensure!(wrong.wait_until(WAIT_TIMEOUT, refused).is_some(), "{}", mesh.log("wrong"));
     Ok(())
 }
 
@@ -561,9 +561,9 @@ fn proxies_are_configured_over_tls() -> Result<()> {
     let mut mesh = Mesh::launch("one", envoy, Some(ports[0]), &tls, "")?;
     mesh.register("db", "db", application("db")?, &no_meta(), &json!([]))?;
     mesh.register("web", "web", application("web")?, &no_meta(), &json!([upstream("db", ports[1])]))?;
-    let (at, authority) = (format!("https://127.0.0.1:{}", ports[0]), cert.display().to_string());
+    let (at, ca_file) = (format!("https://127.0.0.1:{}", ports[0]), cert.display().to_string());
     for service in ["db", "web"] {
-        mesh.proxy(service, &["-sidecar-for", service, "-grpc-addr", &at, "-grpc-ca-file", &authority], "")?;
+        mesh.proxy(service, &["-sidecar-for", service, "-grpc-addr", &at, "-grpc-ca-file", &ca_file], "")?;
     }
     mesh.reaches(ports[1], "/", "x", "db")
 }
@@ -580,11 +580,11 @@ fn an_explanation_judges_the_service_that_answers() -> Result<()> {
     mesh.config(json!({ "Kind": "service-resolver", "Name": "db", "Redirect": { "Service": "newer" } }))?;
     let (explain, allow) = (["connect", "explain", "web", "db"], json!({ "Action": "allow" }));
     mesh.put("/v1/connect/intentions/exact?source=web&destination=db", &allow)?;
-    let says = || mesh.says(&explain).unwrap_or_default();
+    let cli_output = || mesh.cli_output(&explain).unwrap_or_default();
     let denied =
         |text: &String| text.contains("none is about web and newer, and what nobody allows is denied");
-    mesh.until("the redirect counts", says, denied)?;
+    mesh.until("the redirect counts", cli_output, denied)?;
     mesh.put("/v1/connect/intentions/exact?source=web&destination=newer", &allow)?;
     let allowed = |text: &String| text.contains("web => newer") && !text.contains("NO ");
-    mesh.until("the intention counts", says, allowed).map(|_| ())
+    mesh.until("the intention counts", cli_output, allowed).map(|_| ())
 }

@@ -1,4 +1,4 @@
-//! A running server beside agents of an earlier and of a later format, which the test plays on the RPC port.
+//! A running server with agents of an earlier and a later format, which the test simulates on the RPC port.
 
 use ::rpc::message::{Answer, Kind, PREFACE, Request, Response, put_frame, take_frame};
 use ::types::{
@@ -11,7 +11,7 @@ use ::types::{
 };
 use anyhow::{Context, Result, bail, ensure};
 use bytes::BytesMut;
-use harness::cluster::{Cluster, Node, PATIENCE, wait_for};
+use harness::cluster::{Cluster, Node, WAIT_TIMEOUT, wait_for};
 use serde_json::{Value, json};
 use std::{
     io::{Read, Write},
@@ -20,13 +20,13 @@ use std::{
 
 const RESOURCE: &str = "/api/multicluster/v2/exportedservices/databases";
 
-/// Sends one request as an agent that states `format`, or none. Returns the format of the answer, and the answer.
+/// Sends one request as an agent that advertises `format`, if any. Returns the response's format and the response.
 fn ask(server: &Node, format: Option<u8>, request: &Request) -> Result<(u8, Answer)> {
     let mut out = BytesMut::from(&PREFACE[..]);
     format.into_iter().for_each(|format| put_frame(&mut out, Kind::Request, 0, &[format]));
     put_frame(&mut out, Kind::Request, 1, &codec::encode(request)?);
     let mut stream = TcpStream::connect(server.rpc())?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
     stream.write_all(&out)?;
     let (mut received, mut chunk) = (BytesMut::new(), [0; 4096]);
     loop {
@@ -60,7 +60,7 @@ fn replicate(server: &Node, unknown: Unknown) -> Result<Answer> {
     submit(server, Command::ReplicateConfigEntries { set: vec![entry(unknown)], delete: Vec::new() })
 }
 
-/// The format of the answer, the unknown fields of the entry, and whether it is marked as restricted.
+/// Reads the entry. Returns the response's format, the entry's unknown fields, and whether it is marked as restricted.
 fn read(server: &Node, format: Option<u8>) -> Result<(u8, Unknown, bool)> {
     let web = Query::ConfigEntry {
         tenancy: Tenancy::default(),
@@ -165,7 +165,8 @@ fn an_older_agent_deletes_the_last_export_resource() -> Result<()> {
     for consumers in [json!([]), json!([{ "peer": "west" }])] {
         let body = json!({ "data": { "services": ["db"], "consumers": consumers } });
         assert_eq!(client.call("PUT", RESOURCE, &body.to_string()).status, 200);
-        // From a current agent, this is a rewrite of the entry.
+        // The write keeps the resource if it comes from a current agent, for which it is only a rewrite. From an older agent, it
+        // deletes it.
         for (format, status) in [(Some(FORMAT), 200), (None, 404)] {
             let command = Command::ConfigEntrySet {
                 entry: Box::new(without.clone()),

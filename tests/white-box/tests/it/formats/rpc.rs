@@ -1,11 +1,11 @@
-//! Requests to servers and their answers have the bytes that released versions know.
+//! The encodings of RPC requests and responses match those of released versions.
 
 use ::rpc::message::{Answer, Request};
 use exemplar::Book;
 
 #[test]
 fn requests_and_answers_keep_their_bytes() {
-    // What they hold of the crate `types` has its lines in `types.txt`.
+    // These payloads come from the crate `types`, and are recorded in `types.txt`.
     let held = ["Command", "CommandResponse", "Query", "QueryResult", "Consistency", "CaRequest", "CaAnswer"];
     let mut book = Book::open(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/formats/rpc.txt"))
         .without(&held)

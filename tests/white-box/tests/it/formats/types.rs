@@ -1,4 +1,4 @@
-//! Everything that is stored, in the Raft log and in snapshots, or asked of servers has the bytes that released versions know.
+//! The encodings of Raft log entries, snapshots and queries match those of released versions.
 
 use ::types::{
     ca::{CaAnswer, CaRequest},

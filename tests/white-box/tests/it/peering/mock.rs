@@ -1,10 +1,10 @@
-//! A dialer that breaks the rules.
+//! A mock dialer that violates the peering protocol.
 
 use super::{agent, datacenter, generate_token, register, wait_imported, wait_state};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use bytes::Bytes;
 use grpc::{Client, Keepalive, ReceiveError, Receiver, Sender};
-use harness::cluster::PATIENCE;
+use harness::cluster::WAIT_TIMEOUT;
 use peering::{
     Protocol, code,
     message::{
@@ -48,7 +48,7 @@ async fn offer(
     let message = Protocol::new(&Default::default()).send(kind, &id.into(), value);
     sender.send(message).await.map_err(|e| anyhow!("{e:?}"))?;
     loop {
-        let bytes = timeout(PATIENCE, receiver.next(usize::MAX)).await?.map_err(|e| anyhow!("{e:?}"))?;
+        let bytes = timeout(WAIT_TIMEOUT, receiver.next(usize::MAX)).await?.map_err(|e| anyhow!("{e:?}"))?;
         match Message::decode(bytes.context("the stream ended")?)?.payload {
             Some(Payload::Request(request)) if !request.nonce.is_empty() => {
                 return Ok(request.error.map(|error| error.message).unwrap_or_default());
@@ -72,7 +72,7 @@ async fn a_misbehaving_peer_is_refused() -> Result<()> {
     let token = Token::decode(&generate_token(&cluster, "mock")?).map_err(|e| anyhow!("{e}"))?;
     register(&cluster, "web", "critical")?;
     let (id, secret) = (token.peer_id.as_str(), token.secret.expose());
-    let keepalive = Keepalive { interval: PATIENCE, timeout: PATIENCE };
+    let keepalive = Keepalive { interval: WAIT_TIMEOUT, timeout: WAIT_TIMEOUT };
     let client = Client::new(TcpStream::connect((agent(&cluster).ip, port)).await?, keepalive).await;
     let client = &mut client.map_err(|e| anyhow!("{e:?}"))?;
 
@@ -96,7 +96,7 @@ async fn a_misbehaving_peer_is_refused() -> Result<()> {
     let stream = call(client, STREAM_RESOURCES, open(id, &response.stream_secret)).await;
     let mut stream = stream.map_err(|e| anyhow!("{e:?}"))?;
 
-    // Its rows have the names of local ones, and do not replace them.
+    // Imported rows with the same names as local ones do not replace them.
     ensure!(offer(&mut stream, Kind::Service, "web", web(80)).await?.is_empty());
     wait_imported(&cluster, "mock", "web", &["passing"])?;
     let local = agent(&cluster).get("/v1/health/service/web").context("no answer")?;
@@ -127,7 +127,7 @@ async fn a_misbehaving_peer_is_refused() -> Result<()> {
     let private = Request { url: "type.googleapis.com/acl.Tokens".into(), ..Request::default() };
     sender.send(Payload::Request(private).into()).await.map_err(|e| anyhow!("{e:?}"))?;
     let end = loop {
-        match timeout(PATIENCE, receiver.next(usize::MAX)).await? {
+        match timeout(WAIT_TIMEOUT, receiver.next(usize::MAX)).await? {
             Ok(Some(_heartbeat)) => {}
             end => break end,
         }
@@ -150,13 +150,13 @@ async fn the_peering_server_name_reaches_only_the_peering_service() -> Result<()
     let (token, foreign) = (decode(&cluster)?, decode(&other)?);
     let address = token.addresses[0].parse()?;
     let connect = async |roots| {
-        let stream = TokioNet.connect(None, address, PATIENCE).await?;
+        let stream = TokioNet.connect(None, address, WAIT_TIMEOUT).await?;
         tls::connect_peer(stream, &token.server_name, roots).await
     };
     let refusal = connect(&foreign.roots).await.err().context("another CA was accepted")?;
     ensure!(refusal.to_string().contains("not signed by the peer's CA"), "{refusal}");
 
-    let keepalive = Keepalive { interval: PATIENCE, timeout: PATIENCE };
+    let keepalive = Keepalive { interval: WAIT_TIMEOUT, timeout: WAIT_TIMEOUT };
     let health = async |client: &mut Client| {
         let (sender, body) = grpc::channel();
         sender.send(()).await.expect("room in the queue");

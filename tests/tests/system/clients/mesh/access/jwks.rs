@@ -1,4 +1,4 @@
-//! Where Envoy gets the keys of a jwt-provider.
+//! The JWKS sources of a jwt-provider, tested with Envoy.
 
 use super::*;
 use rustls::{ServerConfig, ServerConnection};

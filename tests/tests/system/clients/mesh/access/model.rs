@@ -141,7 +141,7 @@ fn satisfies(token: Option<Token>, jwt: &Value) -> bool {
         || token.is_some_and(|t| t.validity == Validity::Valid && providers.iter().any(|p| accepts(p, t)))
 }
 
-/// Whether a text passes the string matchers among the fields of a rule.
+/// Whether `text` satisfies the string matchers of a rule.
 fn text_matches(rule: &Value, text: &str) -> bool {
     let fold = |text: &str| if rule["IgnoreCase"] == true { text.to_lowercase() } else { text.to_owned() };
     rule.as_object().into_iter().flatten().all(|(kind, wanted)| {
@@ -168,7 +168,7 @@ fn matches(permission: &Value, request: &Request) -> bool {
         && list(&http["Header"]).iter().all(header)
 }
 
-/// Decides a request, or without one a connection. `entries` are that of the destination and that of `*`.
+/// Authorizes a request, or a connection if there is no request. `entries` are the intentions of the destination and of `*`.
 pub(super) fn allows(
     entries: [&Value; 2],
     default: bool,

@@ -47,7 +47,7 @@ fn run(mut mesh: Mesh, default: bool, random: &mut ChaCha8Rng) -> Result<()> {
     let rounds = std::env::var("PRAETOR_ROUNDS").map_or(Ok(ROUNDS), |rounds| rounds.parse())?;
     for round in 0..rounds {
         let [any, db, mut api] = ["*", "db", "api"].map(|name| model::entry(random, name, name == "api"));
-        // Under either default, one of these sources shows in Envoy's configuration.
+        // Under either default policy, one of these marker sources appears in Envoy's configuration.
         let marker = format!("round-{round}-");
         let markers =
             ["allow", "deny"].map(|action| json!({ "Name": format!("{marker}{action}"), "Action": action }));
@@ -87,7 +87,7 @@ fn run(mut mesh: Mesh, default: bool, random: &mut ChaCha8Rng) -> Result<()> {
     Ok(())
 }
 
-/// The answers of the check and authorize endpoints.
+/// The decisions of the check and authorize endpoints.
 fn reported(mesh: &Mesh, [partition, namespace, name]: Service, target: &str) -> Result<[Value; 2]> {
     let source = format!("{partition}/{namespace}/{}", encode_component(name));
     let check =

@@ -1,10 +1,10 @@
-// What people change with the page: nothing else is changed, and nobody's work is lost.
+// Editing in the UI changes nothing else, and never overwrites concurrent changes.
 import assert from 'node:assert/strict';
 import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
-/** @param {any} t the browser and what people do with it, as at the top of `page.mjs` */
+/** @param {any} t the browser and the helpers of `page.mjs` */
 export async function editing(t) {
   await oddKeys(t);
   await asTheyWere(t);
@@ -26,7 +26,7 @@ export async function editing(t) {
   await t.sees('Log in');
 }
 
-/** Writes keys as they are named, which a path cannot. */
+/** Writes keys in a transaction, which preserves names that a URL path would normalize. */
 const keys = ({ put }, values) => put('txn', Object.entries(values).map(([Key, text]) => ({ KV: { Verb: 'set', Key, Value: Buffer.from(text).toString('base64') } })));
 
 /** All keys and their values. */
@@ -36,10 +36,10 @@ async function stored({ OPEN }, below = '') {
   return Object.fromEntries(all.filter((e) => e.Key.startsWith(below)).map((e) => [e.Key, Buffer.from(e.Value ?? '', 'base64').toString()]));
 }
 
-/** Chooses what a dialog offers. */
+/** Confirms the open dialog. */
 const agree = ({ click }) => click('dialog .danger');
 
-/** Keys may have names that a server cleans out of paths. */
+/** Keys may have names that URL path cleaning would alter. */
 async function oddKeys(t) {
   const { page, goto, sees, click, button } = t;
   const before = await stored(t);
@@ -51,7 +51,7 @@ async function oddKeys(t) {
   for (const [links, key] of [[['/', 'odd'], '/odd'], [['odd/', '/', 'b'], 'odd//b'], [['odd/', '../', 'c'], 'odd/../c'], [['odd/', './', 'd'], 'odd/./d'], [['odd/', '(folder key)'], 'odd/'], [['odd line'], 'odd\nline'], [['..'], '..']]) {
     await open(...links);
     await sees('Save');
-    // Its address is its own, too.
+    // The key's URL also survives a reload.
     await page.reload({ waitUntil: 'domcontentloaded' });
     await sees('Save');
     const value = (await stored(t))[key];
@@ -73,7 +73,7 @@ async function oddKeys(t) {
   await sees('Save');
   assert.equal((await stored(t))['odd//new'], '');
 
-  // A folder goes with what is in it, and no other.
+  // Deleting a folder deletes its contents, and no other folder.
   await open('odd/', '/');
   await button('Delete folder');
   await sees('Delete 2 keys?');
@@ -87,7 +87,7 @@ async function oddKeys(t) {
   assert.deepEqual(await stored(t), { ...before, odd: 'plain', 'odd\nline': 'two edited', 'odd/': 'itself edited', 'odd/a': 'a', 'odd/../c': 'c edited', 'odd/./d': 'd edited' });
 }
 
-/** What is saved is what was there, but for what was edited. */
+/** Saving preserves everything that was not edited. */
 async function asTheyWere(t) {
   const { page, goto, sees, button, put, until, OPEN } = t;
   const json = async () => (await fetch(new URL('v1/kv/kept/ends', OPEN))).text();
@@ -107,7 +107,7 @@ async function asTheyWere(t) {
   await sees('✓ Saved');
   assert.equal((await stored(t))['kept/ends'], '\ufeffone\r\ntwo\nand a half\r\nthree\r\n');
 
-  // A time to live is set here, too.
+  // The editor can also set a TTL.
   await put('kv/kept/short', 'x');
   await goto('kv/kept/short/edit');
   await page.locator('input[name=ttl]').fill('1s');
@@ -116,13 +116,13 @@ async function asTheyWere(t) {
   await until('the key goes by itself', async () => !('kept/short' in (await stored(t))));
 }
 
-/** Keys go to files and come from them. */
+/** Keys can be downloaded to files and uploaded from them. */
 async function files(t) {
   const { page, goto, sees, button, put, until } = t;
   const dir = await mkdtemp(join(tmpdir(), 'keys-'));
   const client = await page.createCDPSession();
   await client.send('Browser.setDownloadBehavior', { behavior: 'allow', downloadPath: dir });
-  /** What a download has, as soon as it has something. */
+  /** Waits until a download is non-empty, and returns its content. */
   const loaded = async (name) => {
     let text = '';
     await until(`${name} is loaded`, async () => (text = await readFile(join(dir, name), 'utf8').catch(() => '')));
@@ -148,7 +148,7 @@ async function files(t) {
   await rm(dir, { recursive: true });
 }
 
-/** What somebody wrote meanwhile is not deleted unseen. */
+/** A delete does not silently discard a concurrent write. */
 async function deleted(t) {
   const { page, goto, sees, button, put } = t;
   await put('kv/gone/key', 'mine');
@@ -163,7 +163,7 @@ async function deleted(t) {
   await sees('No keys found');
   assert.ok(!('gone/key' in (await stored(t))));
 
-  // Nor is it replaced by a file.
+  // An upload does not silently overwrite a concurrent write either.
   await put('kv/gone/bytes', '\0');
   await goto('kv/gone/bytes/edit');
   await sees('Binary value, 1 byte.');
@@ -177,7 +177,7 @@ async function deleted(t) {
   await rm(dir, { recursive: true });
 }
 
-/** A file of keys is written as a whole or not at all, and overwrites nothing unasked. */
+/** An import is atomic, and overwrites nothing without confirmation. */
 async function imported(t) {
   const { page, goto, sees, button, put, until } = t;
   const dir = await mkdtemp(join(tmpdir(), 'keys-'));
@@ -200,7 +200,7 @@ async function imported(t) {
   await button('Cancel');
   await until('the question is gone', async () => !(await page.$('dialog')));
   assert.deepEqual(await stored(t, 'in/'), { 'in/7': 'old' });
-  // Another change comes between the question and its answer.
+  // A concurrent change happens while the confirmation dialog is open.
   await choose(all);
   await sees('Import 65 keys?');
   await put('kv/in/7', 'newer');
@@ -216,7 +216,7 @@ async function imported(t) {
   await rm(dir, { recursive: true });
 }
 
-/** A key gets another name, with all that it has, but never that of another. */
+/** Renaming a key keeps all its attributes, and never overwrites another key. */
 async function moved(t) {
   const { page, goto, sees, button, put, OPEN } = t;
   await put('kv/move/old?flags=9007199254740993', 'value');
@@ -244,7 +244,7 @@ async function moved(t) {
   assert.ok(!('move/newest' in (await stored(t))));
 }
 
-/** Holding Enter is no answer to what it asked for. */
+/** Holding Enter down does not confirm the dialog that it opened. */
 async function heldKey({ page, goto, sees, put, until, OPEN }) {
   await put('kv/held/key', 'x');
   await goto('kv/held/');
@@ -262,7 +262,7 @@ async function heldKey({ page, goto, sees, put, until, OPEN }) {
   assert.equal((await fetch(new URL('v1/kv/held/key', OPEN))).status, 200);
 }
 
-/** Nobody's decision about a call is replaced unseen. */
+/** An intention is never overwritten silently. */
 async function intentions(t) {
   const { page, goto, sees, button, put, accessible, OPEN } = t;
   const exact = 'connect/intentions/exact?source=till&destination=vault';
@@ -283,7 +283,7 @@ async function intentions(t) {
   await sees('Delete');
   assert.equal(await page.$eval('input[name=description]', (field) => field.value), 'by hand');
 
-  // Another intention for the same service is no conflict, this one is.
+  // A change to another intention of the same service is not a conflict, but a change to this intention is.
   await put('connect/intentions/exact?source=*&destination=vault', { Action: 'allow' });
   await page.locator('input[name=description]').fill('by the page');
   await button('Save');
@@ -331,7 +331,7 @@ async function allNamespaces(t) {
   await until('the entry is deleted with its last source', async () => (await entry()).status === 404);
 }
 
-/** Who may not read all keys is told that the file is no copy of all. */
+/** A user who cannot read all keys is warned that the export is incomplete. */
 async function partOfTheKeys(t) {
   const { sees, button, put, CLOSED, ROOT } = t;
   for (const key of ['part/open', 'part/closed']) await put(`kv/${key}`, 'x', CLOSED, ROOT);
@@ -341,7 +341,7 @@ async function partOfTheKeys(t) {
   await sees('only the keys your token can read');
 }
 
-/** A namespace is made once, and goes when it is empty. */
+/** A namespace cannot be created twice, and can be deleted once it is empty. */
 async function namespaces(t) {
   const { page, goto, sees, button, put, OPEN } = t;
   const Name = `desk-${Date.now()}`;
@@ -361,14 +361,14 @@ async function namespaces(t) {
   await page.waitForFunction((name) => !document.querySelector('main').innerText.includes(name), {}, Name);
 }
 
-/** Text that comes with events is text of any language. */
+/** Event payloads may contain non-ASCII text. */
 async function payload({ goto, sees, put }) {
   await put('event/fire/editing', 'größer');
   await goto('events');
   await sees('größer');
 }
 
-/** Logs in anew with a token that has these rules, and opens a page. */
+/** Logs in with a new token that has these rules, and opens a page. */
 async function loggedIn({ page, goto, sees, put, CLOSED, ROOT }, path, rules) {
   const Name = `editing-${Date.now()}`;
   await put('acl/policy', { Name, Rules: rules }, CLOSED, ROOT);
@@ -376,7 +376,7 @@ async function loggedIn({ page, goto, sees, put, CLOSED, ROOT }, path, rules) {
   await enter({ page, goto, sees, CLOSED }, path, SecretID);
 }
 
-/** Logs in anew, and opens a page. */
+/** Logs in with `secret`, and opens a page. */
 async function enter({ page, goto, sees, CLOSED }, path, secret) {
   await goto(path, CLOSED);
   await page.waitForSelector('.user button');
@@ -387,7 +387,7 @@ async function enter({ page, goto, sees, CLOSED }, path, secret) {
   await sees('Log out');
 }
 
-/** Who owns one service decides who may call it. */
+/** The owner of a single service can edit its intentions. */
 async function owner(t) {
   const { page, sees, button } = t;
   await loggedIn(t, 'intentions', 'service "shelf" { policy = "write" intentions = "write" }');
@@ -401,7 +401,7 @@ async function owner(t) {
   await sees('till → shelf');
 }
 
-/** Examples are no rules. */
+/** The example text in the policy form is not saved as rules. */
 async function policies(t) {
   const { sees, button, put, CLOSED, ROOT } = t;
   const { ID } = await (await put('acl/policy', { Name: `empty-${Date.now()}` }, CLOSED, ROOT)).json();
@@ -412,7 +412,7 @@ async function policies(t) {
   assert.equal((await now.json()).Rules, '');
 }
 
-/** What a token permits is to be seen, and stays when it is saved. */
+/** A token's identities are displayed, and are preserved when it is saved. */
 async function identities(t) {
   const { page, sees, button, put, CLOSED, ROOT } = t;
   const Description = `identities-${Date.now()}`;

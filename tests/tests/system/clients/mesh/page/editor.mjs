@@ -21,7 +21,7 @@ export async function editor({ page, goto, sees, click, button, put, write, ever
   const colours = await page.$$eval('.code >>> .cm-line span', (all) => all.map((span) => getComputedStyle(span).color));
   assert.ok(new Set(colours).size > 1, 'the policy lets the styles of the editor apply');
 
-  // A slash is text here, and not the shortcut of the search field.
+  // In the editor, a slash is typed as text and does not trigger the search shortcut.
   await click('.code >>> .cm-content');
   await page.keyboard.type('port: /');
   await sees('Line 3, column 1: Map keys must be unique');

@@ -77,13 +77,13 @@ async function repair(t) {
   await t.click('a[href$="/edit"]');
   await review(t, '"htp"', '"http"');
   await t.sees('1 problem resolved');
-  // This raises the route's index, but is no conflict.
+  // This write raises the route's index, but must not count as a conflict.
   await entry(t, 'api-gateway', 'door', { Listeners: [{ Name: 'http', Port: 8081, Protocol: 'http' }] });
   await save(t);
   await t.sees(/No problems found[^]*Bound: True/);
 }
 
-/** A plan writes nothing and is valid only for its text. A save overwrites nothing unseen. @param {Tools} t */
+/** A plan writes nothing and is valid only for its text. Saving never overwrites a concurrent change. @param {Tools} t */
 async function planned(t) {
   const path = 'service-intentions/basket';
   await open(t, `config-entries/${path}/edit`);
@@ -136,7 +136,7 @@ async function createAndDelete(t) {
   assert.match(await stored(t, 'service-defaults/new'), /not found/);
 }
 
-/** What failed or is hidden is not reported as fine. @param {Tools} t */
+/** Data that failed to load or is hidden is not reported as healthy. @param {Tools} t */
 async function unknown(t) {
   await played(t, (path) => path.startsWith('config-') && { status: 500, body: 'out of order' }, async () => {
     await open(t, 'overview');

@@ -1,10 +1,11 @@
-// What the page says when an agent or its cluster fails, when answers are slow or partial, and what it keeps of its reader's work.
+// The UI's behavior when the agent or cluster fails or responses are slow or partial, and how it preserves the user's work.
 import assert from 'node:assert/strict';
 
 const json = (body, status = 200, headers = {}) => ({ status, headers, contentType: 'application/json', body: JSON.stringify(body) });
 
 /**
- * Plays an agent that fails: `answer` gets the path of each request, that below `/v1/` if it is one of the API, and its query, and gives an answer, `'never'`, `'gone'`, or nothing for that of the real one.
+ * Simulates a failing agent. `answer` gets each request's path (relative to `/v1/` for the API) and query.
+ * It returns a response, `'never'`, `'gone'`, or nothing to use the real agent's response.
  */
 export async function played({ page }, answer, work) {
   const each = (request) => {
@@ -26,7 +27,7 @@ export async function played({ page }, answer, work) {
 
 const remove = (t, path, base = t.OPEN, token = '') => fetch(new URL(`v1/${path}`, base), { method: 'DELETE', headers: { 'X-Consul-Token': token } });
 
-/** A cluster without a leader is named, what was read before stays in sight as old, and the page goes on by itself. */
+/** Without a leader, the page reports it, keeps the earlier data marked as stale, and recovers automatically. */
 async function noLeader(t) {
   const leaderless = { status: 500, body: 'No cluster leader' };
   await t.goto('services');
@@ -43,7 +44,7 @@ async function noLeader(t) {
     await t.sees('live');
     await t.sees('changed');
   });
-  // A page that cannot even begin begins by itself later.
+  // A page whose initial load fails also recovers automatically.
   lost = true;
   await played(t, (path) => lost && path.startsWith('catalog/connect/') && leaderless, async () => {
     await t.goto('services/0-steady');
@@ -55,7 +56,7 @@ async function noLeader(t) {
   await t.sees('500 No path to datacenter');
 }
 
-/** An agent that hangs or is gone is told, also on pages that follow nothing, and so is a cluster without a leader. */
+/** A hung or unreachable agent and a missing leader are reported, even on pages without a blocking query. */
 async function silence(t) {
   let fails = true;
   await t.goto('services');
@@ -78,7 +79,7 @@ async function silence(t) {
       await t.sees('connected');
     });
   }
-  // What was clicked meanwhile is shown as soon as it can be.
+  // A page that was opened during the outage loads once the agent is back.
   fails = true;
   await played(t, () => fails && 'gone', async () => {
     await t.click('nav a[href$="/events"]');
@@ -89,7 +90,7 @@ async function silence(t) {
   });
 }
 
-/** A server that failed stands in the table of servers: the answer has the status of a refusal and is a report. */
+/** A failed server appears in the server table, although the health report comes with an error status. */
 async function failedServer(t) {
   const server = (name, more) => ({ Name: name, Address: `${name}.example:8300`, Healthy: true, SerfStatus: 'alive', Voter: true, Leader: false, ...more });
   const report = { Healthy: false, FailureTolerance: 0, Servers: [server('first', { Leader: true }), server('second', { Healthy: false, SerfStatus: 'failed' })] };
@@ -100,7 +101,7 @@ async function failedServer(t) {
   });
 }
 
-/** What is chosen at the top is where one is, however one came there. */
+/** The selectors in the header always match the current location. */
 async function whereOneIs(t) {
   await t.put('namespace', { Name: 'team' });
   const chosen = (wanted) => t.page.waitForFunction((name) => document.querySelector('select[name=Namespace]')?.value === name, {}, wanted);
@@ -116,7 +117,7 @@ async function whereOneIs(t) {
   await t.click('.logo');
   await chosen('team');
   await remove(t, 'namespace/team');
-  // Who logs in may choose at once.
+  // The selectors are available immediately after login.
   await t.put('namespace', { Name: 'team' }, t.CLOSED, t.ROOT);
   await as(t, '', 'services');
   await t.click('.user button');
@@ -127,7 +128,7 @@ async function whereOneIs(t) {
   await as(t, '', 'services');
 }
 
-/** Times go on although nothing changes. */
+/** Relative times keep updating while the data is unchanged. */
 async function timesGoOn(t) {
   const now = Date.now();
   const since = new Date(now - 2000).toISOString();
@@ -142,7 +143,7 @@ async function timesGoOn(t) {
   await t.page.removeScriptToEvaluateOnNewDocument(identifier);
 }
 
-/** A sidecar that fails makes its service fail on each page alike, and what is on a node counts for the node. */
+/** A failing sidecar makes its service unhealthy on every page, and a node's health includes its services. */
 async function oneHealth(t) {
   await t.put('agent/service/register', { Name: 'limping', Connect: { SidecarService: { Port: 1900, Checks: [{ Name: 'broken', TTL: '1h', Status: 'critical' }] } } });
   await t.goto('services?filter=limping');
@@ -157,7 +158,7 @@ async function oneHealth(t) {
   await t.put('agent/service/deregister/limping', '');
 }
 
-/** Browsers have six connections for all tabs of an agent: those that nobody sees hold none, and go on when they are seen again. */
+/** Browsers allow six connections per agent across all tabs. Hidden tabs release theirs, and resume when visible. */
 async function manyTabs(t) {
   const tabs = [];
   const blocking = new Set();
@@ -183,7 +184,7 @@ async function manyTabs(t) {
   await t.put('agent/service/deregister/0-meanwhile', '');
 }
 
-/** What changes elsewhere closes nothing that somebody reads, and takes the focus from nothing. */
+/** Live updates neither collapse expanded content nor move the focus. */
 async function keepsWhatIsRead(t) {
   const twin = (id) => t.put('agent/service/register', { Name: '0-twins', ID: id, Port: 80, Check: { CheckID: id, Name: `check of ${id}`, TTL: '1h', Status: 'passing' } });
   await twin('castor');
@@ -205,7 +206,7 @@ async function keepsWhatIsRead(t) {
   for (const id of ['castor', 'pollux', '0-new-one']) await t.put(`agent/service/deregister/${id}`, '');
 }
 
-/** Who comes back to a long list finds it where he left it. */
+/** Going back to a long list restores the scroll position. */
 async function comesBack(t) {
   const Services = Array.from({ length: 200 }, (_, i) => ({ Name: `long-${1000 + i}`, Instances: 1, Passing: 1 }));
   const top = () => t.page.$eval('.view', (list) => list.scrollTop);
@@ -221,7 +222,7 @@ async function comesBack(t) {
   });
 }
 
-/** With slow answers, the page that was left is not there to be used any more. */
+/** While a slow page loads, the previous page can no longer be used. */
 async function slow(t) {
   await t.put('kv/slow', 'x');
   await t.goto('kv/slow/edit');
@@ -242,7 +243,7 @@ async function slow(t) {
   await remove(t, 'kv/slow');
 }
 
-/** Text that is not saved is lost only by those who say so. */
+/** Unsaved text is discarded only after confirmation. */
 async function unsaved(t) {
   const text = () => t.page.$eval('input[name=description]', (field) => field.value);
   await t.goto('services');
@@ -263,7 +264,7 @@ async function unsaved(t) {
   await t.button('Leave');
   await t.sees('Deny by default');
   assert.ok(t.page.url().endsWith('/intentions'));
-  // What was saved is not asked about.
+  // There is no prompt after saving.
   await t.click('a[href$="/intentions/create"]');
   for (const end of ['source', 'destination']) await t.page.locator(`input[name=${end}]`).fill(`some-${end}`);
   await t.click('main button.main');
@@ -271,7 +272,7 @@ async function unsaved(t) {
   await remove(t, 'connect/intentions/exact?source=some-source&destination=some-destination');
 }
 
-/** The picture of a service names the intention that decides, also one about all. */
+/** A service's topology names the deciding intention, even a wildcard one. */
 async function reason(t) {
   const sidecar = (name, port, upstreams) => t.put('agent/service/register', { Name: name, Connect: { SidecarService: { Port: port, Proxy: { Upstreams: upstreams } } } });
   await sidecar('asks', 1910, [{ DestinationName: 'answers', LocalBindPort: 1911 }]);
@@ -291,7 +292,7 @@ async function reason(t) {
   for (const name of ['asks', 'answers']) await t.put(`agent/service/deregister/${name}`, '');
 }
 
-/** The field at the top finds keys and folders, whole or in part. */
+/** The search field finds keys and folders by full or partial name. */
 async function finds(t) {
   for (const key of ['lonely', 'deep/down/here']) await t.put(`kv/${key}`, 'x');
   for (const [text, end, wanted] of [['lonely', '/kv/lonely/edit', 'Save'], ['deep/down', '/kv/deep/down/', 'here'], ['deep/down/here', '/here/edit', 'Save'], ['down/he', '?deep=&filter=down%2Fhe', 'deep/down/here'], ['stead', '/services?filter=stead', '0-steady']]) {
@@ -306,7 +307,7 @@ async function finds(t) {
   for (const key of ['lonely', 'deep/down/here']) await remove(t, `kv/${key}`);
 }
 
-/** Single sign-on begins also where the page came by plain HTTP, by a name: browsers have fewer functions there. */
+/** Single sign-on also starts over plain HTTP on a host name, an insecure context with fewer browser APIs. */
 async function signsOn(t) {
   await as(t, '', 'services');
   await t.page.evaluate(() => Object.defineProperty(crypto, 'randomUUID', { value: undefined }));
@@ -321,7 +322,7 @@ async function signsOn(t) {
   assert.ok(begun);
 }
 
-/** Links that were made for Consul's page lead to the same things. */
+/** Links to Consul's UI open the equivalent pages. */
 async function links(t) {
   await t.put('agent/service/register', { Name: 'uneasy', Check: { Name: 'so-so', TTL: '1h', Status: 'warning' } });
   const names = () => t.page.$$eval('.rows strong a', (all) => all.map((one) => one.textContent));
@@ -363,7 +364,7 @@ export async function as(t, rules, path) {
   await t.goto(path, t.CLOSED);
 }
 
-/** Nobody is told that all is well who may not see whether it is. */
+/** A user who cannot read all health data is not told that everything is healthy. */
 async function partly(t) {
   await t.put('agent/service/register', { Name: 'ill', Check: { Name: 'down', TTL: '1h', Status: 'critical' } }, t.CLOSED, t.ROOT);
   await as(t, '', 'overview');
@@ -380,7 +381,7 @@ async function partly(t) {
 
 /**
  * Names begin with 0, so that lists show them without scrolling.
- * @param {object} t what `page.mjs` has at its top
+ * @param {object} t the helpers of `page.mjs`
  */
 export async function outages(t) {
   await t.put('agent/service/register', { Name: '0-steady' });

@@ -1,4 +1,4 @@
-// Two clusters are peered, inspected and separated from their pages.
+// Creates, inspects and deletes a peering through the UIs of both clusters.
 import assert from 'node:assert/strict';
 
 /** @param {Record<string, any>} t the browser, its helpers and both agents */
