@@ -1,5 +1,5 @@
 // @ts-check
-/** Addresses of pages: `[_partition/][~namespace/][:peer/]<datacenter>/<page>`, as Consul's page has them. */
+/** Page URLs, in the form of Consul's UI: `[_partition/][~namespace/][:peer/]<datacenter>/<page>`. */
 
 import { root, scope, settings } from './api.js';
 import { h } from './dom.js';
@@ -19,10 +19,10 @@ const decoded = (part) => {
   }
 };
 
-/** What follows the name of a service, if not one of its instances. */
+/** The tab names that may follow a service's name. Any other segment names an instance. */
 const PARTS = ['topology', 'instances', 'intentions', 'routing', 'tags', 'proxies', 'upstreams', 'services'];
 
-/** Where things are that have another place in Consul's page. @param {string[]} parts @returns {string | undefined} */
+/** Maps a path of Consul's UI to ours, if they differ. @param {string[]} parts @returns {string | undefined} */
 function moved([page, ...rest]) {
   if (page === 'settings' || page === 'setting') return 'services';
   if (page === 'routing-config' && rest[0]) return `services/${encode(rest[0])}/routing`;
@@ -32,10 +32,10 @@ function moved([page, ...rest]) {
   if (!PARTS.includes(part)) return `services/${encode(name)}/instances/${encode(part)}/${encode(more[0])}`;
 }
 
-/** Orders of lists by the fields that Consul's page names. @type {Record<string, string>} */
+/** Our sort orders, by the field names of Consul's UI. @type {Record<string, string>} */
 const ORDERS = { Status: 'health', Name: 'name', Node: 'name', Key: 'name', Kind: 'kind', SourceName: 'source', DestinationName: 'destination', Precedence: 'precedence', State: 'state' };
 
-/** Puts our name of an order into the address in place of `Name:desc`. */
+/** Rewrites a Consul sort parameter such as `Name:desc` in the URL to our name for it. */
 function order() {
   const query = new URLSearchParams(location.search);
   const [field, way] = (query.get('sort') || '').split(':');
@@ -46,9 +46,9 @@ function order() {
   history.replaceState(history.state, '', `${location.pathname}?${query}`);
 }
 
-/** Reads where the browser is. @returns {string[]} the page and what follows it */
+/** Parses the current URL. @returns {string[]} the page and the remaining path segments */
 export function parse() {
-  // Links that were made before 2018 have everything behind a `#/`.
+  // Links from before 2018 have the whole path after `#/`.
   if (location.hash.startsWith('#/')) history.replaceState(null, '', new URL(location.hash.slice(2), root));
   const parts = location.pathname.slice(root.pathname.length).split('/').map(decoded);
   [scope.partition, scope.namespace, scope.dc, scope.peer] = ['', '', '', ''];
@@ -69,10 +69,10 @@ export function parse() {
 
 /** @param {string} part */
 export const encode = (part) => encodeURIComponent(part);
-/** A key in an address keeps its slashes. @param {string} key */
+/** URL-encodes a key, keeping its slashes. @param {string} key */
 export const encodeKey = (key) => key.split('/').map(encode).join('/');
 
-/** @param {string} path a page and what follows, each part encoded @param {Partial<typeof scope>} [other] */
+/** @param {string} path a page's path, with each segment encoded @param {Partial<typeof scope>} [other] */
 export function href(path, other = {}) {
   const { dc, partition, namespace, peer } = { ...scope, peer: '', ...other };
   const owner = [partition && `_${partition}/`, namespace && `~${encode(namespace)}/`, peer && `:${encode(peer)}/`].filter(Boolean).join('');
@@ -82,7 +82,7 @@ export function href(path, other = {}) {
 /** @param {string} path @param {...Child} text */
 export const link = (path, ...text) => h('a', { href: href(path) }, ...text);
 
-/** Opens another page. @param {string} path @param {boolean} [instead] of this one */
+/** Navigates to a page. @param {string} path @param {boolean} [instead] replace the current history entry */
 export function go(path, instead = false) {
   history[instead ? 'replaceState' : 'pushState'](null, '', href(path));
   dispatchEvent(new PopStateEvent('popstate'));

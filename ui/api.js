@@ -1,17 +1,17 @@
 // @ts-check
 /**
- * Everything that the page asks of the agent.
+ * The UI's client for the agent's HTTP API.
  *
- * Addresses are relative to this file, so that the page works behind a proxy under any path.
+ * URLs are relative to this file, so that the UI works behind a proxy under any path.
  */
 
 import { Replica } from './replica.js';
 
-/** The place that the page is served at. */
+/** The URL at which the UI is served. */
 export const root = new URL('../../', import.meta.url);
 
 /**
- * @typedef {object} Settings what the agent says of itself when it serves the page
+ * @typedef {object} Settings the settings that the agent embeds in the page
  * @property {boolean} ACLsEnabled
  * @property {string} LocalDatacenter
  * @property {string} LocalPartition
@@ -21,16 +21,16 @@ export const root = new URL('../../', import.meta.url);
 /** @type {Settings} */
 export const settings = JSON.parse(document.querySelector('[data-consul-ui-config]')?.textContent || '{}');
 
-/** The datacenter, partition and namespace that is looked at; `''` for the agent's own. `peer` is set on the page of an imported service. */
+/** The selected datacenter, partition and namespace; `''` for the agent's own. `peer` is set on the page of an imported service. */
 export const scope = { dc: '', partition: '', namespace: '', peer: '' };
 
-/** An answer that is none, in words for people. */
+/** A failed request, with a message for the user. */
 export class Failure extends Error {
   /**
    * @param {string} what method and path
-   * @param {number} status 0 without an answer
+   * @param {number} status 0 without a response
    * @param {string} text
-   * @param {string} [grant] the rule that would permit what was refused
+   * @param {string} [grant] the ACL rule that would permit the request
    */
   constructor(what, status, text, grant = '') {
     super(`${what}: ${status ? `${status} ` : ''}${text}${grant && `\nRequired ACL rule: ${grant}`}`);
@@ -45,7 +45,7 @@ const TOKEN = 'consul:token';
 
 /** @typedef {{ SecretID: string, AccessorID: string, Description?: string, ExpirationTime?: string }} Login */
 
-/** @returns {Login | null} who is logged in: in this tab, or in all */
+/** @returns {Login | null} the current login, of this tab or of all tabs */
 export function login() {
   for (const storage of [sessionStorage, localStorage]) {
     try {
@@ -60,7 +60,7 @@ export function login() {
 
 /**
  * @param {Login | null} who
- * @param {boolean} [stay] also in other tabs, and after the browser was closed
+ * @param {boolean} [stay] persist across tabs and browser restarts
  */
 export function remember(who, stay = false) {
   sessionStorage.removeItem(TOKEN);
@@ -74,9 +74,9 @@ export function remember(who, stay = false) {
 export const events = new EventTarget();
 const changed = () => events.dispatchEvent(new Event('connection'));
 
-/** Since when the agent does not answer; 0 if it does. */
+/** The time at which the agent became unreachable; 0 while it is reachable. */
 let goneSince = 0;
-/** When it answered last. */
+/** The time of the agent's last response. */
 let heard = Date.now();
 
 /** @param {boolean} there */
@@ -85,32 +85,32 @@ function connection(there) {
   if (there) heard = Date.now();
   goneSince = there ? 0 : before || Date.now();
   if (goneSince === before) return;
-  // What waited at an agent that is gone may wait for ever.
+  // Restart the blocking queries, which may hang forever after an outage.
   if (there) interrupt();
   changed();
 }
 
 /**
- * @typedef {object} Followed a part of the page that `live` keeps true
- * @property {Failure | null} error what keeps it from that
- * @property {number} since when it was read; 0 as long as nothing was
+ * @typedef {object} Followed a watch that `live` keeps current
+ * @property {Failure | null} error why it is not current
+ * @property {number} since when it was read; 0 before the first read
  */
 /** @type {Set<Followed>} */
 const followed = new Set();
 
-/** What servers of a datacenter that answer for all of them said last, and when they did so without an error. @type {{ dc: string, error: Failure | null, heard: number }} */
+/** The last cluster-wide error of a datacenter, and the time of its last successful response. @type {{ dc: string, error: Failure | null, heard: number }} */
 let cluster = { dc: '', error: null, heard: Date.now() };
 
-/** Failures that are those of a datacenter and not of a question. */
+/** Errors that concern the whole datacenter rather than one request. */
 const LEADERLESS = /No cluster leader|No path to datacenter/i;
 
 /**
- * How true it is what the page shows.
+ * How current the displayed data is.
  * @typedef {object} Condition
- * @property {number} gone since when the agent does not answer; 0 if it does
- * @property {Failure | null} error what else keeps the page from being true
- * @property {number} old when the oldest part of what is no longer true was read; 0 if there is none
- * @property {'live' | 'loading…' | 'connected'} word for a page that is true; one that follows nothing is not live
+ * @property {number} gone when the agent became unreachable; 0 while it is reachable
+ * @property {Failure | null} error any other error that keeps the page from updating
+ * @property {number} old when the oldest stale data was read; 0 if there is none
+ * @property {'live' | 'loading…' | 'connected'} word the status label of a current page, which is live only if it has a watch
  */
 /** @returns {Condition} */
 export function condition() {
@@ -137,9 +137,9 @@ function reached(dc, error) {
  * @typedef {object} Question
  * @property {Record<string, string | undefined>} [params]
  * @property {string} [method]
- * @property {BodyInit | object} [body] objects go as JSON
+ * @property {BodyInit | object} [body] objects are sent as JSON
  * @property {AbortSignal} [signal]
- * @property {string} [token] instead of the one that is logged in
+ * @property {string} [token] overrides the login's token
  */
 
 /**
@@ -162,7 +162,7 @@ export async function ask(path, { params = {}, method = 'GET', body, signal, tok
     answer = await fetch(url, {
       method,
       signal,
-      // No page of another origin may say this of itself, so the agent knows ours by it.
+      // CSRF protection: a cross-origin page cannot set this header.
       headers: { ...(method !== 'GET' && { 'X-Requested-With': 'praetor' }), ...(secret && { 'X-Consul-Token': secret }) },
       body: plain ? /** @type {BodyInit | undefined} */ (body) : JSON.stringify(body),
       cache: 'no-store',
@@ -175,7 +175,7 @@ export async function ask(path, { params = {}, method = 'GET', body, signal, tok
   connection(true);
   const dc = url.searchParams.get('dc') || '';
   if (answer.headers.get('X-Consul-Knownleader') === 'true') reached(dc, null);
-  // Reports of something that is not healthy come with the status of a refusal, whose text is no JSON.
+  // Unhealthy reports and rate limit errors both use status 429, but only the reports are JSON.
   const report = answer.status === 429 && answer.headers.get('Content-Type')?.startsWith('application/json');
   if (!answer.ok && !report) {
     const why = JSON.parse(answer.headers.get('X-Praetor-Denied') || '{}');
@@ -219,13 +219,13 @@ async function hasExpired(secret) {
  * @param {string} path
  * @param {Record<string, string | undefined>} [params]
  * @param {AbortSignal} [signal]
- * @returns {Promise<any>} the answer as JSON
+ * @returns {Promise<any>} the parsed JSON response
  */
 export async function read(path, params, signal) {
   return parsed(path, await content(path, await ask(path, { params, signal }), signal));
 }
 
-/** What a token may not read is left out; what failed is not taken for nothing. @template T @param {Promise<T>} asked @param {T} nothing */
+/** Returns a fallback on a permanent error, such as an ACL denial. Transient errors are still thrown. @template T @param {Promise<T>} asked @param {T} nothing */
 export const optional = (asked, nothing) => asked.catch((error) => {
   if (passes(error)) throw error;
   return nothing;
@@ -246,7 +246,7 @@ function parsed(path, text) {
   try {
     return JSON.parse(text);
   } catch {
-    // A proxy that wants a login answers with its own page.
+    // An authenticating proxy may respond with its HTML login page.
     throw new Failure(`GET /v1/${path}`, 0, `response is not valid JSON: ${text.slice(0, 80)}`);
   }
 }
@@ -270,26 +270,26 @@ const visible = (signal) =>
     signal.addEventListener('abort', done, { once: true });
   });
 
-/** Ends the reads that `live` has under way, which then begin anew. */
+/** Aborts the pending reads of `live`, which then restart. */
 let turn = new AbortController();
 function interrupt() {
   turn.abort();
   turn = new AbortController();
 }
-// Browsers have six connections for all tabs of an agent, so those that nobody sees keep none.
+// Browsers allow six connections per agent across all tabs, so hidden tabs release theirs.
 document.addEventListener('visibilitychange', () => document.hidden && interrupt());
 
-/** Whether the same question may have another answer later. @param {unknown} error */
+/** Whether an error is transient, so that a retry may succeed. @param {unknown} error */
 export const passes = (error) => error instanceof Failure && (error.status < 400 || error.status >= 500 || error.status === 429);
 
 /**
- * Reads, and again whenever the answer changes. Waiting reads are compressed, which event streams are not, and a list of all services is long.
- * What fails meanwhile stands in `condition`. For a path below `changes/`, only the changes are read, and `tell` gets the whole listing.
+ * Watches a path with blocking queries. Unlike event streams they are compressed, which matters for long service lists.
+ * Failures are reported in `condition`. For a path below `changes/`, only the changes are read, and `tell` gets the whole listing.
  * @param {string} path
  * @param {Record<string, string | undefined>} params
- * @param {(value: any, filtered: boolean) => void} tell `filtered` says that the token may not see all that there is
- * @param {(error: Failure) => void} fail called when there is no use in trying again
- * @param {AbortSignal} signal ends it
+ * @param {(value: any, filtered: boolean) => void} tell receives each result; `filtered` means that ACLs hid some rows
+ * @param {(error: Failure) => void} fail called on a permanent error
+ * @param {AbortSignal} signal stops the watch
  */
 export async function live(path, params, tell, fail, signal) {
   /** @type {Followed} */
@@ -300,7 +300,7 @@ export async function live(path, params, tell, fail, signal) {
   signal.addEventListener('abort', leave, { once: true });
   let [index, last] = ['', ''];
   const replica = path.startsWith('changes/') ? new Replica() : null;
-  // Two may wait, which leaves connections to other windows; what else is followed is read now and then.
+  // Only two watches may block, which leaves connections for other windows. The rest poll.
   const waits = () => index && [...followed].indexOf(own) < 2;
   while (!signal.aborted) {
     if (document.hidden && index) await visible(signal);
@@ -315,12 +315,12 @@ export async function live(path, params, tell, fail, signal) {
       if (signal.aborted) return;
       const rows = replica?.apply(parsed(path, text), filtered);
       if (replica && rows) tell(rows, replica.filtered);
-      // An index also rises for what is not in the answer.
+      // The index can rise without a change in the response.
       if (!replica && last !== `${filtered}${text}`) tell(parsed(path, text), filtered);
       last = `${filtered}${text}`;
       [own.error, own.since] = [null, Date.now()];
       changed();
-      // A lower index is that of another state: an agent that was started anew, or a snapshot.
+      // A lower index means that the state was reset, by an agent restart or a snapshot restore.
       index = Number(next) < Number(index) ? '' : next;
       await pause(waits() ? 500 : 5000, signal);
     } catch (error) {
@@ -339,10 +339,10 @@ export async function live(path, params, tell, fail, signal) {
   }
 }
 
-/** Milliseconds without an answer after which the agent is asked whether it is there, and those that it has for that. */
+/** Milliseconds without a response before the agent is probed, and the probe's timeout. */
 const [SILENCE, LIMIT] = [4000, 4500];
 
-/** Work that is not begun again before it has ended. @param {() => Promise<unknown>} work */
+/** Wraps `work` so that it never runs concurrently with itself. @param {() => Promise<unknown>} work */
 function alone(work) {
   let busy = false;
   return async () => {
@@ -353,7 +353,7 @@ function alone(work) {
   };
 }
 
-/** The agent answers this by itself, whatever became of its cluster. @param {AbortSignal} signal */
+/** Probes the agent with a request that it answers locally, even if its cluster is down. @param {AbortSignal} signal */
 const greet = (signal) => ask('status/leader', { params: { dc: undefined, ns: undefined, partition: undefined }, signal });
 
 const alive = alone(async () => {
@@ -363,20 +363,20 @@ const alive = alone(async () => {
     await greet(first.signal).catch(() => {});
     clearTimeout(timer);
     if (!first.signal.aborted) return;
-    // Other windows may have all connections that the browser gives to an agent: this one has some to spare.
+    // Other windows may hold all other connections to the agent, so free this window's for the probe.
     interrupt();
   }
   await greet(AbortSignal.timeout(LIMIT));
 });
 
-/** Servers answer this only with a leader, and nobody needs a right for it, as there is no such service. */
+/** Probes for a leader. Reading a nonexistent service needs a leader, but no ACL permission. */
 const led = alone(async () => {
   const { dc } = scope;
-  // A proxy between answers for an agent that is gone.
+  // An intermediate proxy may return an error status when the agent is down.
   await ask('catalog/service/-', { signal: turn.signal }).catch((error) => passes(error) && error.status && reached(dc, error));
 });
 
-// A read that waits hears nothing of an agent that hangs or of a leader that is lost, and some pages read only once.
+// Probe periodically: a blocking query does not notice a hung agent or a lost leader, and some pages read only once.
 setInterval(() => {
   if (document.hidden) return;
   if (Date.now() - heard > SILENCE) alive();
@@ -387,7 +387,7 @@ setInterval(() => {
 const rights = new Map();
 
 /**
- * Whether the one who is logged in may do something. Without access control everybody may.
+ * Whether the current token has a permission. Always true without ACLs.
  * @param {string} resource
  * @param {'read' | 'write'} access
  * @param {string} [segment]
@@ -404,7 +404,7 @@ export function may(resource, access, segment = '') {
   return asked;
 }
 
-/** An agent that fails refuses nothing, so it is asked until it answers. @param {Question} question @returns {Promise<boolean>} */
+/** Checks a permission, retrying until the agent responds, since a failure is not a denial. @param {Question} question @returns {Promise<boolean>} */
 async function allowed(question) {
   try {
     return Boolean((await (await ask('internal/acl/authorize', question)).json())[0]?.Allow);

@@ -1,5 +1,5 @@
 // @ts-check
-/** Making elements, and the parts that all pages have in common. Text is always text: nothing here reads HTML. */
+/** DOM helpers and shared components. Strings are always inserted as text, never parsed as HTML. */
 
 /** @typedef {Node | string | number | null | undefined | false} One */
 /** @typedef {One | readonly Child[]} Child */
@@ -55,7 +55,7 @@ export function replace(into, ...children) {
   put(into, ...children);
 }
 
-/** Says that a form is saved, so that nobody is asked about what was typed there. @param {HTMLElement} note within the form */
+/** Marks a form as saved, so that leaving it does not prompt about unsaved input. @param {HTMLElement} note within the form */
 export function saved(note) {
   replace(note, h('p', null, '✓ Saved.'));
   note.dispatchEvent(new Event('saved', { bubbles: true }));
@@ -67,7 +67,7 @@ export const quantity = (n, plural) => `${n} ${n === 1 ? plural.replace(/(ie)?s\
 /** @param {string} status */
 export const worse = (status) => ({ passing: 0, warning: 1 })[status] ?? 2;
 
-/** Health as a sign and a word: colour alone says nothing. @param {string} status @param {string} [text] */
+/** Shows a health status as an icon and a word, so that it does not rely on colour. @param {string} status @param {string} [text] */
 export function mark(status, text = status) {
   const sign = { passing: '✓', warning: '!', none: '–' }[status] ?? '✕';
   return h(`span.mark.${status}`, null, h('span', { 'aria-hidden': 'true' }, sign), h('span.word', null, text));
@@ -78,7 +78,7 @@ export function copy(text, label = 'Copy') {
   const sign = () => svg('svg', { width: 14, height: 14, viewBox: '0 0 14 14', 'aria-hidden': 'true' }, svg('path', { d: 'M4.5 4.5v-3h8v8h-3M1.5 4.5h8v8h-8z', fill: 'none', stroke: 'currentColor' }));
   const button = h('button.quiet', { type: 'button', 'aria-label': `${label} ${text.length > 40 ? '' : text}`.trim(), click: copied }, sign());
   async function copied() {
-    // Browsers give a page that did not come by HTTPS no clipboard.
+    // The clipboard API is unavailable over plain HTTP.
     if (navigator.clipboard) await navigator.clipboard.writeText(text);
     else selected(text);
     replace(button, '✓');
@@ -87,7 +87,7 @@ export function copy(text, label = 'Copy') {
   return button;
 }
 
-/** @param {string} text copied the old way */
+/** @param {string} text to copy without the clipboard API */
 function selected(text) {
   const area = /** @type {HTMLTextAreaElement} */ (h('textarea', { 'aria-hidden': 'true' }));
   area.value = text;
@@ -98,16 +98,16 @@ function selected(text) {
   area.remove();
 }
 
-/** Gives the reader a file. @param {string} name @param {BlobPart} content */
+/** Downloads `content` as a file. @param {string} name @param {BlobPart} content */
 export function download(name, content) {
-  // Of any other type, browsers add an ending to the name.
+  // With any other MIME type, browsers append an extension to the name.
   const href = URL.createObjectURL(new Blob([content], { type: 'application/octet-stream' }));
   h('a', { href, download: name }).click();
-  // Browsers read it after the click.
+  // Browsers read the blob asynchronously after the click.
   setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }
 
-/** A time as people say it, with the exact one on hover. @param {string | number} when */
+/** Shows a relative time, with the exact time on hover. @param {string | number} when */
 export function time(when) {
   const date = new Date(when);
   const seconds = Math.round((date.getTime() - Date.now()) / 1000);
@@ -127,16 +127,16 @@ export function time(when) {
 /** @param {unknown} error */
 export const trouble = (error) => h('p.trouble', { role: 'alert' }, error instanceof Error ? error.message : String(error));
 
-// A key that is held is one press: it does not answer the question that it brought up.
+// Ignore key auto-repeat, so that holding a key does not confirm the dialog that it opened.
 document.addEventListener('keydown', (event) => {
   if (event.repeat && event.key === 'Enter' && event.target instanceof Element && event.target.closest('button, input')) event.preventDefault();
 });
 
 /**
- * What those see who were not the first to change something.
- * @param {string} what was changed @param {string} now what it is
- * @param {string} force names what is done all the same @param {() => Promise<unknown>} work
- * @param {() => void} take shows the page with what is stored
+ * The notice for an edit that conflicts with a concurrent change.
+ * @param {string} what the changed object @param {string} now its current version
+ * @param {string} force the label of the override button @param {() => Promise<unknown>} work
+ * @param {() => void} take reloads the page with the stored version
  */
 export function overtaken(what, now, force, work, take) {
   const note = h('div');
@@ -144,11 +144,11 @@ export function overtaken(what, now, force, work, take) {
     h('div.actions', null, h('button.danger', { type: 'button', click: guarded(note, work) }, force), h('button', { type: 'button', click: take }, 'Discard my changes')));
 }
 
-/** A listener that says in the page what went wrong. @param {Element} note @param {() => Promise<unknown>} work */
+/** Returns an event listener that runs `work` and shows any error in `note`. @param {Element} note @param {() => Promise<unknown>} work */
 export const guarded = (note, work) => () => work().catch((error) => replace(note, trouble(error)));
 
 /**
- * A question in front of the page.
+ * Opens a modal dialog.
  * @param {string} title
  * @param {(close: () => void) => Child[]} content
  */
@@ -164,7 +164,7 @@ export function dialog(title, content) {
 }
 
 /**
- * Asks before something is done that cannot be taken back.
+ * Asks for confirmation before an irreversible action.
  * @param {string} title @param {string} text @param {string} action @param {() => Promise<unknown>} work
  */
 export function confirmed(title, text, action, work) {
@@ -186,7 +186,7 @@ export function confirmed(title, text, action, work) {
 }
 
 /**
- * A field with its name.
+ * A labelled form field.
  * @param {string} label @param {HTMLElement} input @param {string} [hint]
  */
 export const field = (label, input, hint) =>
@@ -202,7 +202,7 @@ export const select = (name, options, chosen, more = {}) =>
     h('select', { name, ...more }, options.map(([value, text]) => h('option', { value, selected: value === chosen }, text)))
   );
 
-/** @param {Record<string, Child>} facts names and what they are; those without a value are left out */
+/** @param {Record<string, Child>} facts labels and values; empty values are omitted */
 export const facts = (facts) =>
   h('dl.facts', null, Object.entries(facts).flatMap(([name, value]) => (value === '' || value === null || value === undefined || value === false ? [] : [h('dt', null, name), h('dd', null, value)])));
 
@@ -215,7 +215,7 @@ export const table = (heads, rows, caption) =>
 /** A page's title with its actions. @param {string} title @param {...Child} actions */
 export const heading = (title, ...actions) => h('div.heading', null, h('h1', null, title), h('div.actions', null, actions));
 
-/** The tags and characters that fit into a table cell. */
+/** The maximum numbers of tags and characters in a table cell. */
 const [TAGS_MAX, TAGS_LENGTH_MAX] = [4, 24];
 
 /** The first tags on one line, and the count of the others. @param {string[]} all @param {string} address of the page that shows them all */

@@ -7,7 +7,7 @@
 
 /** @typedef {import('./editor-syntax.js').Mistake} Mistake */
 /** @typedef {{ kind: string, text: string, from: number, line: number }} Token `kind` is a highlighting tag */
-/** @typedef {{ comment: boolean, heredoc: string, nesting: string[] }} State what continues on the next line; `nesting` has the open quotes and braces of a string */
+/** @typedef {{ comment: boolean, heredoc: string, nesting: string[] }} State the state carried to the next line; `nesting` has the open quotes and braces of a string */
 
 /** @type {[string, RegExp][]} */
 const TOKENS = [
@@ -66,7 +66,7 @@ export function nextToken(line, at, state) {
   return ['punctuation', at + (matchAt(/[=!<>]=|=>/y, line, at) ? 2 : 1)];
 }
 
-/** @param {string} text @returns {Token[] | Mistake} the tokens without comments, or the one that does not end */
+/** @param {string} text @returns {Token[] | Mistake} the tokens without comments, or the unterminated token */
 function tokenize(text) {
   const state = startState();
   /** @type {Token[]} */

@@ -6,7 +6,7 @@ import { StreamLanguage, json, parseYaml, printParseErrorCode, visitJson, yaml }
 
 /** @typedef {{ from: number, message: string }} Mistake */
 
-/** Not `JSON.parse`, whose errors often lack a position. @param {string} text @returns {Mistake | undefined} */
+/** Finds the first JSON syntax error. `JSON.parse` is unsuitable, since its errors often lack a position. @param {string} text @returns {Mistake | undefined} */
 function checkJson(text) {
   /** @type {Mistake | undefined} */
   let first;
@@ -15,7 +15,7 @@ function checkJson(text) {
   return first;
 }
 
-/** The library finds duplicate keys in quadratic time. */
+/** Longer texts skip the duplicate key check, which takes quadratic time. */
 const UNIQUE_KEYS_LENGTH_MAX = 50_000;
 
 /** @param {string} text @returns {Mistake | undefined} */
@@ -40,7 +40,7 @@ export const FORMATS = new Map([
   ['HCL', { language: hcl.extension, check: checkHcl }],
 ]);
 
-/** The format of a value, by the ending of its name or else by its first lines. @param {string} name @param {string} text */
+/** Detects a value's format from its name's extension, or else from its first lines. @param {string} name @param {string} text */
 export function detect(name, text) {
   if (/\.json$/i.test(name)) return 'JSON';
   if (/\.ya?ml$/i.test(name)) return 'YAML';

@@ -59,7 +59,7 @@ export function mount(area, { label, readOnly = false, format, name }, signal) {
   const root = host.attachShadow({ mode: 'open' });
   const status = h('span', { role: 'status' });
   const language = new cm.Compartment();
-  // It belongs to no form, so a choice does not count as an unsaved change.
+  // The selector belongs to no form, so changing it does not count as an unsaved change.
   const chooser = select('format', ['Text', ...FORMATS.keys()].map((one) => [one, one]), format, { 'aria-label': 'Format', form: 'none', hidden: Boolean(format) });
   let timer = 0;
   const view = new cm.EditorView({
@@ -85,7 +85,7 @@ export function mount(area, { label, readOnly = false, format, name }, signal) {
 
   function refresh() {
     const detected = format ?? detect(name?.() ?? '', area.value);
-    // A mistake in the first line must not turn the check off.
+    // A syntax error in the first line defeats detection, and must not turn the check off.
     if (format || detected !== 'Text') chooser.value = detected;
     view.dispatch({ effects: language.reconfigure(FORMATS.get(chooser.value)?.language ?? []) });
     report(view, chooser.value, status);
@@ -102,7 +102,7 @@ export function mount(area, { label, readOnly = false, format, name }, signal) {
   return { node, refresh };
 }
 
-/** A page that the browser restores from its history keeps its unsaved text, although its signal was aborted. @param {cm.EditorView} view @param {Element} node */
+/** Destroys the editor only once its node is removed, so a page restored from history keeps unsaved text. @param {cm.EditorView} view @param {Element} node */
 function destroyWhenRemoved(view, node) {
   const observer = new MutationObserver(() => {
     if (node.isConnected) return;

@@ -8,8 +8,8 @@ import { h } from './dom.js';
  * @property {string} label
  * @property {string} text
  * @property {boolean} [readOnly]
- * @property {string} [format] if the user has no choice
- * @property {() => string} [name] whose ending suggests the format
+ * @property {string} [format] a fixed format that the user cannot change
+ * @property {() => string} [name] a name whose extension suggests the format
  */
 
 /**

@@ -50,7 +50,7 @@ export function label(entry) {
 export const inScope = ({ Kind, Namespace }) =>
   PARTITION_KINDS.includes(Kind) || ['*', scope.namespace.toLowerCase() || 'default'].includes(Namespace?.toLowerCase() || 'default');
 
-/** The namespace of an entry that names none. @param {string} kind */
+/** The default namespace for an entry of this kind. @param {string} kind */
 export const usualNamespace = (kind) => (PARTITION_KINDS.includes(kind) ? 'default' : scope.namespace || 'default');
 
 /** @param {Reference} entry @param {string} [page] such as `/edit` */
@@ -78,10 +78,10 @@ const parseExactly = (text) => JSON.parse(text, (key, value, /** @type {{ source
   throw new Error(`This browser would round the number in ${key}. Use a newer browser, or the praetor config command.`);
 });
 
-/** An entry without what the servers add. @param {Entry} entry @returns {Entry} */
+/** Strips the server-generated fields from an entry. @param {Entry} entry @returns {Entry} */
 function writable(entry) {
   const Meta = { ...entry.Meta };
-  // With this key, the servers would restore the fields that the user deleted.
+  // If this marker were kept, the servers would restore the fields that the user deleted.
   delete Meta['praetor-fields'];
   return { ...entry, Meta: Object.keys(Meta).length ? Meta : undefined, Status: undefined, Hash: undefined, CreateIndex: undefined, ModifyIndex: undefined };
 }

@@ -1,5 +1,5 @@
 // @ts-check
-/** What is wrong with config entries: the problems of `config check`, and the conditions of gateways and routes. */
+/** The status of config entries: the problems from `config check`, and the conditions of gateways and routes. */
 
 import { read } from './api.js';
 import { h, mark, table } from './dom.js';
@@ -7,7 +7,7 @@ import { h, mark, table } from './dom.js';
 /** @typedef {import('./entries.js').Entry} Entry */
 /** @typedef {import('./entries.js').Condition} Condition */
 /** @typedef {{ Problem: string, Entry: string, Field: string, Message: string }} Problem */
-/** @typedef {{ Problems?: Problem[], FilteredByACLs?: boolean, error?: string }} Checked without `Problems`, they are unknown */
+/** @typedef {{ Problems?: Problem[], FilteredByACLs?: boolean, error?: string }} Checked `Problems` is absent if they are unknown */
 
 /** Milliseconds between checks. Problems also depend on the catalog, and the endpoint does not block. */
 const CHECK_INTERVAL = 30_000;
@@ -34,7 +34,7 @@ export function checker(tell, signal) {
   return check;
 }
 
-/** Why there may be more problems than are shown. @param {Checked} checked */
+/** Explains why the list of problems may be incomplete. @param {Checked} checked */
 export const caveat = ({ error, FilteredByACLs }) =>
   (error ? h('p.trouble', { role: 'alert' }, `Problems are unknown. ${error}`) : FilteredByACLs && h('p.dim', null, 'ACLs hide some entries or services from your token, so there may be more problems.'));
 

@@ -40,7 +40,7 @@ function ranks(ids, links) {
   return columns;
 }
 
-/** Sorts a column by where its ties pull each slot, and moves overlapping slots apart as little as possible. @param {Slot[]} column @param {(slot: Slot) => Tie[]} ties */
+/** Sorts a column by the position of each slot's linked neighbours, and separates overlapping slots with minimal movement. @param {Slot[]} column @param {(slot: Slot) => Tie[]} ties */
 function settle(column, ties) {
   for (const slot of column) {
     const pulls = ties(slot).map(({ other, own, its }) => other.y + its - own);
@@ -118,7 +118,7 @@ export function layout(boxes, links) {
     links: paths.map(({ stops, backwards, link }) => {
       const points = stops.flatMap(({ slot: s, at }) => [[left(s.column), s.y + at], [right(s.column), s.y + at]]).slice(1, -1);
       const label = [points[1][0] + LABEL / 2, points[1][1]];
-      // A call of a service to itself turns round before its label.
+      // A self-loop turns around before its label.
       if (link.from === link.to) points.push([points[0][0], box(link.to).y + link.toY + 8]);
       return { points: backwards ? points.reverse() : points, label };
     }),

@@ -2,7 +2,7 @@
 /** Joins the configured mesh and its measured traffic into the nodes and edges of the service graph. Pure. */
 
 /** @typedef {import('./metrics.js').Traffic} Traffic */
-/** @typedef {{ namespace?: string, partition?: string, dc?: string, peer?: string, external?: string }} Place what differs from the graph's own */
+/** @typedef {{ namespace?: string, partition?: string, dc?: string, peer?: string, external?: string }} Place the parts of a service's location that differ from the graph's */
 /** @typedef {{ namespace: string, partition: string, dc: string }} Here */
 /** @typedef {{ fault?: string[], split?: string[], mirror?: string[] }} Marks */
 /** @typedef {{ Name: string, Instances: number, Passing: number }} Count */
@@ -19,9 +19,9 @@
 /** @typedef {{ id: string, name: string, place: Place, service?: import('./pages/services.js').Service, mtls: string, marks: Marks, versions: Version[], subsets: Map<string, string>, traffic?: Traffic }} Node */
 /** @typedef {{ from: string, fromVersion: string, to: string, toVersion: string, traffic?: Traffic, weight?: number, mirror?: number, fault?: string, denied?: boolean, implied?: boolean }} Edge */
 
-/** Most services and edges that are drawn. */
+/** The maximum numbers of services and edges drawn. */
 export const [NODES_MAX, EDGES_MAX] = [60, 150];
-/** Most edges that are drawn although only a wildcard intention or the default policy suggests them. */
+/** The maximum number of edges drawn that only a wildcard intention or the default policy implies. */
 const IMPLIED_MAX = 20;
 
 /** @param {string} name @param {Place} [place] */
@@ -33,14 +33,14 @@ export const active = (t) => Boolean(t?.rate || t?.bytes);
 /** The share of requests that fail. A proxy answers 403 to those that intentions deny. @param {Traffic | undefined} t */
 export const failures = (t) => Math.min(1, (t?.errors ?? 0) + (t?.forbidden ?? 0));
 
-/** Kiali's thresholds. @param {Traffic | undefined} t */
+/** Classifies the failure rate with Kiali's thresholds. @param {Traffic | undefined} t */
 export function severity(t) {
   const [errors, refused] = [failures(t), t?.refused ?? 0];
   if (!active(t)) return 'none';
   return errors >= 0.1 || refused >= 0.2 ? 'critical' : errors >= 0.001 || refused >= 0.1 ? 'warning' : 'passing';
 }
 
-/** Percentiles cannot be added, so the sum has the higher one. @param {Traffic | undefined} a @param {Traffic} b @returns {Traffic} */
+/** Sums two traffic measurements. Percentiles cannot be added, so the higher one is kept. @param {Traffic | undefined} a @param {Traffic} b @returns {Traffic} */
 export function add(a, b) {
   if (!a) return b;
   const [x, y] = [a.rate ?? 0, b.rate ?? 0];
@@ -54,7 +54,7 @@ const relative = (here, place) =>
   Object.fromEntries(Object.entries(place).filter(([key, name]) => name && name.toLowerCase() !== here[/** @type {keyof Here} */ (key)]?.toLowerCase()));
 
 /**
- * Reads a cluster's name. Its other labels cannot tell a subset from a partition.
+ * Parses an Envoy cluster name. The metric's other labels cannot distinguish a subset from a partition.
  * @param {string} target `[HASH~][SUBSET.]SERVICE.NAMESPACE[.PARTITION].DATACENTER.TYPE.TRUST_DOMAIN`
  * @returns {{ name: string, subset: string, place: Place } | undefined}
  */
@@ -200,7 +200,7 @@ function distances(edges, start) {
 }
 
 /**
- * Chooses what is drawn. Past the limits, the nearest edges stay, then the failing, then the busiest.
+ * Selects the edges to draw. Over the limits, it prefers the nearest, then the failing, then the busiest.
  * @param {ReturnType<typeof join>} graph
  * @param {{ idle: boolean, focus: string }} options `focus` is a service whose application is shown, or empty for all
  */

@@ -11,12 +11,12 @@ import { health } from './pages/services.js';
 /** @typedef {import('./graph-model.js').Node} Node */
 /** @typedef {import('./graph-model.js').Edge} Edge */
 
-/** Heights of a box's head, of each further line of its name and of each version, as in the style sheet. */
+/** Heights of a box's header, of each extra line of its name and of each version row, as in the style sheet. */
 const [HEAD, LINE, ROW] = [52, 20, 36];
 /** Widths of the narrowest box, of its padding, and of an icon with its gap. */
 const [BOX_MIN, PADDING, ICON] = [136, 18, 19];
 
-/** Name and path of each mark, on a grid of 14 by 14. @type {Record<string, [string, string]>} */
+/** The label and SVG path of each icon, on a 14 by 14 grid. @type {Record<string, [string, string]>} */
 const ICONS = {
   strict: ['strict mTLS', 'M2.5 6.5h9v6h-9zM4.5 6.5v-2.5a2.5 2.5 0 0 1 5 0v2.5M7 8.5v2'],
   permissive: ['permissive mTLS', 'M1 6.5h8v6h-8zM7 6.5v-2.5a2.75 2.75 0 0 1 5.5 0v1.5'],
@@ -38,7 +38,7 @@ export const where = (place) => [place.external && 'outside the mesh', place.pee
 const nameLines = ({ name }) => name.match(/.{1,22}(?:$|[-_. ])|.{22}/gsu) ?? [name];
 /** @param {Node} node */
 const headHeight = (node) => HEAD + (nameLines(node).length - 1) * LINE;
-/** A single version is named in the head. @param {Node} node */
+/** The version rows of a box. A single version is shown in the header instead. @param {Node} node */
 const rows = (node) => (node.versions.length > 1 ? node.versions : []);
 /** @param {Node} node @param {string} version */
 function port(node, version) {
@@ -50,7 +50,7 @@ const title = (node, version) => [node.name, version, where(node.place) && `(${w
 /** @param {number} share */
 const percent = (share) => `${(share * 100).toFixed(share < 0.1 ? 1 : 0)} %`;
 
-/** What the configuration says about an edge. @param {Edge} e */
+/** Describes an edge's configured policy. @param {Edge} e */
 const policy = (e) => [e.denied && 'denied', e.weight !== undefined && `${e.weight} % split`, e.mirror !== undefined && `${e.mirror} % mirrored`, e.fault && `fault: ${e.fault}`].filter(Boolean);
 /** @param {Edge} e */
 const traffic = ({ traffic: t }) => (t ? [shown(t), t.refused ? `${percent(t.refused)} 4xx` : ''].filter(Boolean).join(' · ') : '');

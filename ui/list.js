@@ -1,10 +1,10 @@
 // @ts-check
-/** A table that can be searched and sorted, and draws only the rows in sight. */
+/** A searchable, sortable table that renders only the visible rows. */
 
 import { h, input, put, quantity, replace, select } from './dom.js';
 
 /** @typedef {import('./dom.js').Child} Child */
-/** @typedef {{ title: string, width?: string }} Column those without a width share what is left */
+/** @typedef {{ title: string, width?: string }} Column columns without a width share the remaining space */
 
 /** The height of a row of one line in pixels, as in the style sheet. */
 const ROW_HEIGHT = 44;
@@ -18,11 +18,11 @@ const OVERSCAN = 240;
  * @property {(item: T) => string} key
  * @property {Column[]} columns
  * @property {(item: T) => Child[]} row one cell for each column
- * @property {(item: T) => string} text what is searched
+ * @property {(item: T) => string} text the searchable text of an item
  * @property {Record<string, (item: T, value: string) => boolean>} [words] `name:value` in the search
  * @property {Record<string, [string, string][]>} [filters] values to choose from, by one of the words
- * @property {Record<string, (a: T, b: T) => number>} orders the first one counts if nothing is chosen
- * @property {Child} [empty] what is said when there is nothing
+ * @property {Record<string, (a: T, b: T) => number>} orders the sort orders; the first is the default
+ * @property {Child} [empty] the message for an empty list
  */
 
 /** @param {Column} column */
@@ -33,7 +33,7 @@ function columnHead({ title, width = '' }) {
 }
 
 /**
- * Long text wraps, so rows differ in height. One that was never drawn counts as one line.
+ * Long text wraps, so rows differ in height. A row that was never rendered counts as one line.
  * @template T
  * @param {Rows<T>} rows
  */
@@ -54,7 +54,7 @@ function virtualTable({ name, columns, key, row }) {
     return index < 0 ? slots.length : index;
   }
 
-  /** Rows that stay keep their elements, and so the focus. @param {number} from @param {number} to */
+  /** Renders a range of rows. Rows that remain keep their elements, and so their focus. @param {number} from @param {number} to */
   function fill(from, to) {
     const focus = /** @type {HTMLElement | null} */ (document.activeElement);
     const before = drawn;
@@ -81,7 +81,7 @@ function virtualTable({ name, columns, key, row }) {
     sheet.style.padding = `${heightOf(slots.slice(0, from))}px 0 ${heightOf(slots.slice(to))}px`;
     const total = heightOf(slots);
     for (const slot of slots.slice(from, to)) slot.height = drawn.get(slot.id)?.node.getBoundingClientRect().height || slot.height;
-    // Rows that turn out taller than assumed must not move what is in sight.
+    // Rows that turn out taller than estimated must not shift the visible content.
     const shift = wasAtEnd ? heightOf(slots) - total : heightOf(above) - assumed;
     if (Math.abs(shift) >= 1) view.scrollTop = top + shift;
   }
@@ -102,7 +102,7 @@ function virtualTable({ name, columns, key, row }) {
 }
 
 /**
- * A searched, ordered list. What is chosen stands in the address.
+ * A list with search and sorting, whose settings are stored in the URL.
  * @template T
  * @param {Rows<T>} rows
  */
@@ -163,7 +163,7 @@ export function list(rows) {
   const node = h('section.list', null, h('div.bar', null, search, chosen, order, count), none, table.view);
   return {
     node,
-    /** @param {T[]} items @param {boolean} [filtered] there are more, which the reader may not see */
+    /** @param {T[]} items @param {boolean} [filtered] whether ACLs hid some items */
     show(items, filtered = false) {
       [all, loaded, hidden] = [items, true, filtered];
       choose();

@@ -1,15 +1,15 @@
 // @ts-check
-/** The frame around all pages: where one is, who one is, and whether the agent answers. */
+/** The application shell: navigation, login and connection status. */
 
 import { encode, encodeKey, go, href, link, parse } from './address.js';
 import { EXPIRED, Failure, ask, condition, events, expired, login, may, passes, read, remember, root, scope, settings } from './api.js';
 import { confirmed, dialog, field, h, input, replace, select, time, trouble } from './dom.js';
 
 /**
- * @typedef {object} Context what a page is made with
- * @property {string[]} rest what follows its name in the address
- * @property {AbortSignal} signal ends its reads
- * @property {() => void} again makes the page anew
+ * @typedef {object} Context the inputs of a page
+ * @property {string[]} rest the path segments after the page's name
+ * @property {AbortSignal} signal aborts the page's reads
+ * @property {() => void} again reloads the page
  */
 /** @typedef {{ title: string, node: Element, stop?: () => void }} Page */
 
@@ -45,7 +45,7 @@ let current = null;
 /** @type {(() => void) | undefined} */
 let stop;
 
-/** Fields that somebody changed, as the page fills some by itself. @type {WeakSet<EventTarget>} */
+/** The fields that the user has edited, as opposed to those that a page filled in. @type {WeakSet<EventTarget>} */
 const typed = new WeakSet();
 view.addEventListener('input', (event) => event.target && typed.add(event.target));
 view.addEventListener('saved', (event) => event.target instanceof Element && [...(event.target.closest('form')?.elements ?? [])].forEach((field) => typed.delete(field)));
@@ -57,11 +57,11 @@ function differs(field) {
   return field instanceof HTMLInputElement && (['checkbox', 'radio'].includes(field.type) ? field.checked !== field.defaultChecked : field.value !== field.defaultValue);
 }
 
-/** Whether something was typed that is not saved. Forms without a main button only ask. */
+/** Whether any form has unsaved input. Forms without a primary button only run queries, and do not count. */
 const unsaved = () => [...view.querySelectorAll('form')].some((form) =>
   form.querySelector('button.main') && [...form.elements].some((field) => typed.has(field) && differs(field)));
 
-/** Does what leaves this page; asks before if text would be lost. @param {() => unknown} work */
+/** Runs a navigation, asking for confirmation first if input would be lost. @param {() => unknown} work */
 function leave(work) {
   if (!unsaved()) return work();
   confirmed('Leave without saving?', 'Your unsaved changes will be lost.', 'Leave', async () => {
@@ -70,15 +70,15 @@ function leave(work) {
   });
 }
 
-/** The address of the page that is shown. */
+/** The URL of the displayed page. */
 let here = location.href;
-// Lists put into it what is chosen.
+// Lists store their filters in the URL, so track it after each input.
 for (const kind of ['input', 'change']) view.addEventListener(kind, () => (here = location.href));
 
-/** How far lists were scrolled, by address. @type {Map<string, number>} */
+/** The scroll positions of lists, by URL. @type {Map<string, number>} */
 const scrolled = new Map();
 
-/** Puts a list where its reader left it, as soon as it is long enough. */
+/** Restores a list's scroll position once enough rows have loaded. */
 function scrollBack() {
   const [list, top, end] = [view.querySelector('.view'), scrolled.get(here) || 0, Date.now() + 5000];
   const look = () => {
@@ -89,7 +89,7 @@ function scrollBack() {
   look();
 }
 
-/** @param {unknown} [retry] `true` leaves in sight why the page could not be shown */
+/** @param {unknown} [retry] `true` keeps the previous error visible */
 async function open(retry) {
   scrolled.set(here, view.querySelector('.view')?.scrollTop || 0);
   const parts = parse();
@@ -105,7 +105,7 @@ async function open(retry) {
   if (expired()) return showExpired();
   const page = pages[name];
   if (!page) return arrived(0), replace(view, h('h1', null, 'Page not found'), h('p', null, link('services', 'Services')));
-  // What is left can no longer be used, and what comes may take its time.
+  // Disable the old page while the new one loads.
   view.inert = retry !== true;
   const late = setTimeout(() => {
     if (retry === true) return;
@@ -129,7 +129,7 @@ async function open(retry) {
   }
 }
 
-/** Browsers do not fetch a module again that they could not fetch, and after an update of the agent it has another address. @returns {Promise<never>} */
+/** Handles a failed module import. Browsers never retry one, and an agent upgrade changes the module's URL. @returns {Promise<never>} */
 async function missing() {
   await ask('status/leader', { params: { dc: undefined, ns: undefined, partition: undefined } });
   if (performance.now() > 5000) location.reload();
@@ -166,7 +166,7 @@ function account() {
     : logIn));
 }
 
-/** Replaces the page, whose advice on permissions would mislead, with the way to log in again. */
+/** Replaces the page with a login prompt, since its permission errors would be misleading. */
 function showExpired() {
   current?.abort();
   arrived(0);
@@ -203,7 +203,7 @@ function ask_for_token() {
     }
     async function single() {
       try {
-        // Pages that came by plain HTTP have no `randomUUID`.
+        // `randomUUID` is unavailable over plain HTTP.
         const nonce = [...crypto.getRandomValues(new Uint8Array(16))].map((byte) => byte.toString(16).padStart(2, '0')).join('');
         const redirect = new URL('oidc/callback', root).href;
         const answer = await ask('acl/oidc/auth-url', { method: 'POST', body: { AuthMethod: method.value.trim(), RedirectURI: redirect, ClientNonce: nonce } });
@@ -221,7 +221,7 @@ function ask_for_token() {
   });
 }
 
-/** Comes back from a provider of single sign-on. */
+/** Completes a single sign-on login after the provider's redirect. */
 async function signedIn() {
   const begun = JSON.parse(sessionStorage.getItem('oidc') || 'null');
   const answer = new URLSearchParams(location.search);
@@ -241,16 +241,16 @@ async function signedIn() {
 }
 
 /**
- * What can be chosen at the top, and for whom and where that was asked.
+ * The cached options of the header's selectors, and the token and scope for which they were loaded.
  * @type {{ asked: string, datacenters: string[], partitions: string[], namespaces: string[] }}
  */
 let known = { asked: '', datacenters: [], partitions: [], namespaces: [] };
 
-/** Datacenters, and partitions and namespaces where there are any but the usual ones. @param {string} page that is open */
+/** Loads the selectors for datacenters, and for partitions and namespaces if non-default ones exist. @param {string} page the current page */
 async function owners(page) {
   choosers();
   const asked = [login()?.SecretID, scope.dc, scope.partition].join('\0');
-  // Those two pages change what there is.
+  // Bypass the cache on the two pages that create and delete these.
   if (asked === known.asked && !['namespaces', 'partitions'].includes(page)) return;
   const names = async (/** @type {string} */ path) => (await read(path).catch((error) => {
     if (passes(error)) throw error;
@@ -258,7 +258,7 @@ async function owners(page) {
   })).map((/** @type {{ Name: string }} */ one) => one.Name);
   const all = Promise.all([read('catalog/datacenters', { dc: '', ns: '', partition: '' }), names('partitions'), names('namespaces')]);
   const found = await all.catch(() => null);
-  // Whoever went on meanwhile has asked for himself; what failed is asked again with the next page.
+  // Drop the result if the token or scope has changed meanwhile. A failed load is retried on the next navigation.
   if (!found || asked !== [login()?.SecretID, scope.dc, scope.partition].join('\0')) return;
   known = { asked, datacenters: found[0], partitions: found[1], namespaces: found[2] };
   choosers();
@@ -294,7 +294,7 @@ function find(event) {
   if (text) leave(() => seek(text));
 }
 
-/** Opens what has this name: a node, a key or folder, or else the list that has something like it. @param {string} text */
+/** Opens the node, key or folder with this name, or else a list with partial matches. @param {string} text */
 async function seek(text) {
   const nothing = () => [];
   const [nodes, services, keys] = await Promise.all([
@@ -307,7 +307,7 @@ async function seek(text) {
   if (like) return go(`services?filter=${encode(text)}`);
   if (keys.includes(text) && !text.endsWith('/')) return go(`kv/${encodeKey(text)}/edit`);
   if (keys.includes(`${text}/`) || (text.endsWith('/') && keys.length)) return go(`kv/${encodeKey(text.replace(/\/?$/, '/'))}`);
-  // Somewhere below, if one may list that.
+  // Search all keys, if the token may list them.
   const all = /** @type {string[]} */ (await read('kv/', { keys: '' }).catch(nothing));
   if (all.some((key) => key.toLowerCase().includes(text.toLowerCase()))) return go(`kv?deep&filter=${encode(text)}`);
   // A token may read a key that it may not list.
@@ -343,12 +343,12 @@ document.addEventListener('keydown', (event) => {
 
 let failed = false;
 
-/** Says how true the page is; what is old stays in sight, and looks old. */
+/** Updates the connection status. Stale data stays visible, and is styled as stale. */
 function tick() {
   const { gone, error, old, word } = condition();
   const text = gone ? 'Agent unreachable' : error ? `${old ? 'stale; ' : ''}retrying` : word;
   if (state.firstChild?.textContent !== text) replace(state, h('span', null, text), waited);
-  // Not read out each second.
+  // A separate element, so that screen readers do not announce the counter every second.
   waited.textContent = gone ? ` for ${Math.round((Date.now() - gone) / 1000)} s; retrying` : '';
   const why = [expired() && EXPIRED, error && !gone && error.message, old && `Last updated at ${new Date(old).toLocaleTimeString()}.`].filter(Boolean).join('\n');
   if (outage.textContent !== why) outage.textContent = why;
@@ -358,13 +358,13 @@ function tick() {
   view.classList.toggle('reading', word === 'loading…');
   const over = failed && !gone && !error;
   failed = Boolean(gone || error);
-  // A page that reads only once says what failed, and reads again when that is over.
+  // A page that reads only once shows its error, and reloads when the outage ends.
   const touched = () => [...view.querySelectorAll('input, textarea, select')].some((field) => typed.has(field) && differs(field));
   if (over && view.querySelector('.trouble') && !touched()) open(true);
 }
 events.addEventListener('connection', tick);
 
-/** Lets the times that are shown go on. */
+/** Refreshes the displayed relative times. */
 function age() {
   for (const one of document.querySelectorAll('time[datetime]')) {
     const now = time(one.getAttribute('datetime') || '').textContent;
@@ -374,15 +374,15 @@ function age() {
 setInterval(() => document.hidden || (tick(), age()), 1000);
 tick();
 addEventListener('popstate', (event) => {
-  // A page that has saved goes on by itself.
+  // A synthetic event comes from a page that navigates after saving, so do not prompt.
   if (!event.isTrusted) return open();
   if (!unsaved()) return open().then(scrollBack);
-  // The browser has gone already.
+  // The browser has already changed the URL, so restore it while prompting.
   history.pushState(null, '', here);
   leave(() => history.back());
 });
 addEventListener('beforeunload', (event) => unsaved() && event.preventDefault());
-// Browsers keep a page that was left, with its open requests, and have six connections for all pages of an agent.
+// The back/forward cache keeps a page's requests open, and browsers allow only six connections per agent.
 addEventListener('pagehide', () => current?.abort());
 addEventListener('pageshow', (event) => event.persisted && !unsaved() && open());
 open();

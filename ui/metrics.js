@@ -1,23 +1,23 @@
 // @ts-check
-/** Traffic of the mesh as Envoys count it, asked of Prometheus through the agent, or as a script of the operator's own tells it. */
+/** Mesh traffic metrics: Envoy's statistics from Prometheus through the agent's metrics proxy, or from a custom provider. */
 
 import { read, scope, settings } from './api.js';
 import { failures } from './graph-model.js';
 
-/** @typedef {{ rate?: number, errors?: number, refused?: number, forbidden?: number, slow?: number, bytes?: number }} Traffic requests a second, shares of 5xx, 4xx and 403, 99th percentile in ms; bytes a second where there are no requests */
-/** @typedef {{ unitSuffix?: string, labels?: Record<string, string>, data?: Record<string, number>[] }} Series curves by their labels; `time` of each point in ms */
-/** @typedef {{ self: string, series: Series, made: Map<string, string>, got: Map<string, string> }} Numbers of a service, of the calls that it makes, and of those that it gets, in words */
+/** @typedef {{ rate?: number, errors?: number, refused?: number, forbidden?: number, slow?: number, bytes?: number }} Traffic requests per second, shares of 5xx, 4xx and 403, p99 in ms; bytes per second where there are no requests */
+/** @typedef {{ unitSuffix?: string, labels?: Record<string, string>, data?: Record<string, number>[] }} Series time series by label; `time` of each point in ms */
+/** @typedef {{ self: string, series: Series, made: Map<string, string>, got: Map<string, string> }} Numbers the formatted metrics of a service, its upstreams and its downstreams */
 
-/** Whether Prometheus can be asked. */
+/** Whether Prometheus can be queried. */
 export const measured = () => settings.UIConfig?.metrics_provider === 'prometheus' && Boolean(settings.UIConfig?.metrics_proxy_enabled);
-/** Whether there is anybody to ask about a service. */
+/** Whether any metrics provider is available. */
 export const known = () => measured() || !['', 'prometheus'].includes(settings.UIConfig?.metrics_provider ?? '');
 
-/** Whose page it is makes no difference to Prometheus. */
+/** Prometheus queries take no datacenter or tenancy parameters. */
 const ANYWHERE = { dc: undefined, ns: undefined, partition: undefined };
 const CLUSTERS = 'envoy_cluster_upstream';
 const ENDS = ['consul_source_service', 'consul_destination_service'];
-/** What a curve shows, and the distance of its points, seconds. */
+/** The time range of a chart and its step, in seconds. */
 const [SPAN, STEP] = [900, 15];
 
 /**
@@ -58,12 +58,12 @@ export async function around(service, protocol, signal) {
   return { self: shown(self.get(service)), series, made: words(made), got: words(got) };
 }
 
-/** Sums of momentary rates. @param {string[]} of selectors, any of which may match @param {string[]} by labels that tell calls apart */
+/** Builds PromQL sums of rates. @param {string[]} of selectors, any of which may match @param {string[]} by labels to group by */
 const sums = (of, by, window = '5m') => (/** @type {string} */ metric, more = '', also = '') =>
   `sum(${of.map((selector) => `rate(${metric}{${selector}${more}}[${window}])`).join(' or ')}) by (${also}${by})`;
 
 /**
- * @param {string[]} by labels that tell calls apart @param {string[]} of which calls @param {AbortSignal} signal
+ * @param {string[]} by labels to group by @param {string[]} of selectors of the calls @param {AbortSignal} signal
  * @param {{ family?: string, window?: string, refused?: boolean }} [options] the prefix of the metrics, and whether to ask for 4xx too
  * @returns {Promise<Map<string, Traffic>>}
  */
@@ -75,7 +75,7 @@ async function numbers(by, of, signal, { family = CLUSTERS, window, refused } = 
     errors: share(5),
     slow: `histogram_quantile(0.99, ${sum(`${family}_rq_time_bucket`, '', 'le,')})`,
     ...(refused && { refused: share(4) }),
-    // Only clusters count single status codes.
+    // Only cluster metrics count individual status codes.
     ...(family === CLUSTERS && { forbidden: `${sum(`${family}_rq`, ',envoy_response_code="403"')} / ${sum(`${family}_rq_xx`)}` }),
     ...(family === CLUSTERS && { bytes: `${sum(`${family}_cx_rx_bytes_total`)} + ${sum(`${family}_cx_tx_bytes_total`)}` }),
   };
@@ -92,7 +92,7 @@ async function numbers(by, of, signal, { family = CLUSTERS, window, refused } = 
   return out;
 }
 
-/** @param {string[]} of which calls @param {AbortSignal} signal @returns {Promise<Series>} */
+/** @param {string[]} of selectors of the calls @param {AbortSignal} signal @returns {Promise<Series>} */
 async function curve(of, signal) {
   const end = Math.floor(Date.now() / 1000);
   const query = sums(of, ['envoy_response_code'])(`${CLUSTERS}_rq`);
@@ -124,5 +124,5 @@ export function shown(t) {
   return [rate(t.rate), `${percent(failures(t))} errors${forbidden}`, t.slow !== undefined && `p99 ${Math.round(t.slow)} ms`].filter(Boolean).join(' · ');
 }
 
-/** Where the numbers of another datacenter are, nobody knows. */
+/** Whether a remote datacenter is selected, for which no metrics are available. */
 export const elsewhere = () => Boolean(scope.dc) && scope.dc !== settings.LocalDatacenter;

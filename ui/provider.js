@@ -1,5 +1,5 @@
 // @ts-check
-/** A provider of numbers that a script of the operator's own registers (`metrics_provider_files`), as Consul's page knows them. */
+/** Custom metrics providers from `metrics_provider_files`, with the provider API of Consul's UI. */
 
 import { login, root, scope, settings } from './api.js';
 
@@ -33,7 +33,7 @@ async function load() {
   });
   const provider = registered.get(name);
   if (!provider) throw new Error(`no script in ui_config.metrics_provider_files registers ${JSON.stringify(name)}`);
-  /** Asks the store of numbers through the agent. @param {string} path @param {RequestInit} [init] */
+  /** Queries the metrics backend through the agent's metrics proxy. @param {string} path @param {RequestInit} [init] */
   const through = (path, init = {}) => {
     const secret = login()?.SecretID;
     return fetch(new URL(`v1/internal/ui/metrics-proxy${path}`, root), { ...init, headers: { ...(secret ? { 'X-Consul-Token': secret } : {}), ...init.headers } });

@@ -4,7 +4,7 @@
 /** @typedef {string | { Node: { Node: string }, Service: { ID: string } }} Row a key or a service instance */
 /** @typedef {{ Epoch: string, Full: boolean, Changed: Row[], Deleted: (string | { Node: string, ServiceID: string })[] }} Changes */
 
-/** The catalog ignores the case of both. @param {string} node @param {string} id */
+/** An instance's key. The catalog compares node names and service IDs case-insensitively. @param {string} node @param {string} id */
 const instance = (node, id) => `${node}\0${id}`.toLowerCase();
 
 export class Replica {

@@ -1,5 +1,5 @@
 // @ts-check
-/** Tokens, policies, roles, and who may log in. */
+/** ACL tokens, policies, roles and auth methods. */
 
 import { encode, go, link } from '../address.js';
 import { ask, login, may, read, settings } from '../api.js';
@@ -12,7 +12,7 @@ const PARTS = { tokens: 'Tokens', policies: 'Policies', roles: 'Roles', 'auth-me
 const named = (/** @type {any[] | null | undefined} */ links) => (links || []).map((l) => l.Name || l.ServiceName || l.NodeName || l.TemplateName).join(', ');
 const byName = (/** @type {any} */ a, /** @type {any} */ b) => (a.Name < b.Name ? -1 : 1);
 
-/** When a token was made; some are there from the beginning. @param {any} token */
+/** A token's creation time. Built-in tokens have none. @param {any} token */
 const born = ({ CreateTime }) => CreateTime > '2000' && time(CreateTime);
 
 /** @type {Record<string, any>} */
@@ -58,10 +58,10 @@ async function all(part, signal) {
   return { title: PARTS[/** @type {keyof typeof PARTS} */ (part)], stop: rows.stop, node: h('div', null, heading('Access Controls', can && link(`acls/${part}/create`, 'Create')), tabs(part), rows.node) };
 }
 
-/** Names of policies or roles, written with commas. @param {string} text */
+/** Parses comma-separated policy or role names. @param {string} text */
 const links = (text) => text.split(',').map((name) => name.trim()).filter(Boolean).map((Name) => ({ Name }));
 
-/** What a token or role permits besides its policies and roles. Saving keeps it. @param {any} one */
+/** Shows the identities that a token or role has besides its policies and roles. Saving preserves them. @param {any} one */
 function identities(one) {
   /** @param {any[] | null | undefined} all @param {(one: any) => string} text */
   const lines = (all, text) => all?.length && h('ul', null, all.map((each) => h('li', null, text(each))));
@@ -72,7 +72,7 @@ function identities(one) {
   });
 }
 
-/** Asks which rule of a token decides about something. @param {string} accessor */
+/** A form that shows which of a token's rules decides an access. @param {string} accessor */
 function explain(accessor) {
   const kinds = ['key', 'service', 'node', 'session', 'event', 'query', 'agent', 'intention', 'acl', 'operator', 'keyring'];
   const [resource, access, segment, answer] = [select('resource', kinds.map((k) => [k, k])), select('access', [['read', 'read'], ['write', 'write'], ['list', 'list']]), input('segment', '', { placeholder: 'name' }), h('div', { 'aria-live': 'polite' })];
@@ -104,7 +104,7 @@ async function edit(part, id, { signal, again }) {
   const [name, description] = [input('name', old?.Name || '', { required: part !== 'tokens' }), input('description', old?.Description || '')];
   const [policies, roles] = [input('policies', named(old?.Policies)), input('roles', named(old?.Roles))];
   const rules = /** @type {HTMLTextAreaElement} */ (h('textarea', { rows: 16, spellcheck: 'false' }));
-  // An example is a start for new ones; a policy without rules has none until somebody writes them.
+  // Only a new policy starts with example rules. An existing policy without rules stays empty.
   rules.value = old ? old.Rules || '' : 'service_prefix "" {\n  policy = "read"\n}\n';
   /** @returns {Promise<unknown>} */
   async function save() {

@@ -1,5 +1,5 @@
 // @ts-check
-/** Creates, edits and deletes a config entry. Each change shows its plan first, and overwrites nobody else's. */
+/** Creates, edits and deletes a config entry. Each change shows its plan first, and never overwrites a concurrent one. */
 
 import { encode, go, href, link } from '../address.js';
 import { Failure } from '../api.js';
@@ -32,13 +32,13 @@ async function loadExisting(reference) {
 /** @param {Reference} reference */
 const exists = (reference) => [trouble(`Config entry ${label(reference)} already exists.`), h('a', { href: addressOf(reference) }, 'View entry')];
 
-/** The button that makes a change. @param {Change} change @param {string} action @param {HTMLElement} panel @param {Context} context */
+/** The button that applies a change. @param {Change} change @param {string} action @param {HTMLElement} panel @param {Context} context */
 function applyButton(change, action, panel, context) {
   const { reference, loaded, next } = change;
   const note = h('div');
   const button = h(next ? 'button.main' : 'button.danger', { type: 'button', click: apply }, action);
   async function apply() {
-    // Text that was typed during the write would be lost with the page.
+    // Disable the form, since text typed during the write would be lost on navigation.
     const form = panel.closest('form') ?? panel;
     form.inert = true;
     try {

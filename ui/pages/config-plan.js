@@ -59,7 +59,7 @@ function totals({ Calls, NewProblems, ResolvedProblems, Truncated, FilteredByACL
 /** @param {Plan} plan @returns {import('../dom.js').Child} */
 export function showPlan(plan) {
   const { Changes, Calls, NewProblems, ResolvedProblems } = plan;
-  // A refused change has no effects, which must not read as an all-clear.
+  // A rejected change has an empty list of effects, which must not look like a safe change.
   if (Changes.some((change) => change.Error)) return Changes.map(entryChange);
   return [
     totals(plan),

@@ -1,5 +1,5 @@
 // @ts-check
-/** The list of config entries, and one of them with its status and problems. */
+/** The list of config entries, and an entry's page with its status and problems. */
 
 import { encode, go, link } from '../address.js';
 import { live, may } from '../api.js';
@@ -121,7 +121,7 @@ function definition(reference, into, signal) {
     previous = new AbortController();
     const own = AbortSignal.any([signal, previous.signal]);
     try {
-      // The blocking query's copy has rounded numbers.
+      // Load the entry again, because 64-bit numbers are rounded in the blocking query's copy.
       const entry = await load(reference, { ns: reference.Namespace ?? '' });
       if (!entry) return;
       const text = toText(entry.Kind === 'inline-certificate' ? { ...entry, PrivateKey: '(hidden)' } : entry);

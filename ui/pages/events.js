@@ -1,5 +1,5 @@
 // @ts-check
-/** User events as they come. */
+/** A live list of user events. */
 
 import { live } from '../api.js';
 import { h, replace, table, trouble } from '../dom.js';

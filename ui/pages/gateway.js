@@ -21,7 +21,7 @@ export const GATEWAYS = ['api-gateway', 'ingress-gateway', 'terminating-gateway'
 /** @param {Child[] | null | undefined} items @param {string} none */
 const lines = (items, none) => (items?.length ? items.map((item) => h('div', null, item)) : h('span.dim', null, none));
 
-/** A reference, with the namespace of the entry that makes it if it names none. @param {Reference} reference @param {Entry} from @param {string} usualKind */
+/** Completes a reference. Its namespace defaults to that of the referring entry. @param {Reference} reference @param {Entry} from @param {string} usualKind */
 const resolve = (reference, from, usualKind) => ({ ...reference, Kind: reference.Kind || usualKind, Namespace: reference.Namespace || from.Namespace });
 
 /** @param {Reference} entry */
@@ -117,7 +117,7 @@ function describe(gateway, entries, seesRoutes) {
 }
 
 /**
- * Describes a gateway, and again whenever an entry changes. Routes may attach from any namespace.
+ * Renders a gateway, and updates it whenever an entry changes. Routes may attach from any namespace.
  * @param {Reference} reference @param {(content: Child, exists: boolean) => void} tell @param {AbortSignal} signal
  */
 export async function followGateway(reference, tell, signal) {

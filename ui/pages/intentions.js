@@ -1,5 +1,5 @@
 // @ts-check
-/** Who may call whom. */
+/** The list and editor of intentions. */
 
 import { encode, go, link } from '../address.js';
 import { Failure, ask, live, may, read, scope, settings } from '../api.js';
@@ -8,20 +8,20 @@ import { list } from '../list.js';
 
 /** @typedef {{ SourceName: string, SourceNS: string, SourcePartition?: string, SourcePeer?: string, SourceSamenessGroup?: string, DestinationNS?: string, DestinationName: string, Action: string, Permissions?: any[], Precedence: number, Description?: string }} Intention */
 /** @typedef {{ Name: string, Namespace?: string, Partition?: string, Peer?: string, SamenessGroup?: string }} Service */
-/** @typedef {Service & { Action?: string, Permissions?: any[], Description?: string, LegacyID?: string, LegacyMeta?: object }} Source as it stands in the entry of the destination */
+/** @typedef {Service & { Action?: string, Permissions?: any[], Description?: string, LegacyID?: string, LegacyMeta?: object }} Source a source in the destination's entry */
 /** @typedef {Service & { Kind: string, Sources: Source[], DryRunSources?: Source[], ModifyIndex: number }} Entry */
 
-/** The owner of names that say none. */
+/** The default namespace and partition for unqualified names. */
 const here = () => ({ Namespace: scope.namespace || 'default', Partition: scope.partition || settings.LocalPartition || 'default' });
 
-/** A service by `name`, `namespace/name`, `partition/namespace/name`, or with `peer:name/` or `sameness-group:name/` before it. @param {string} text @returns {Required<Service>} */
+/** Parses `name`, `namespace/name` or `partition/namespace/name`, or a name after `peer:name/` or `sameness-group:name/`. @param {string} text @returns {Required<Service>} */
 function service(text) {
   const [, Peer = '', SamenessGroup = '', path] = /^(?:peer:([^/]*)\/|sameness-group:([^/]*)\/)?(.*)$/s.exec(text.trim()) || [];
   const [Name, Namespace = here().Namespace, Partition = here().Partition] = path.split('/').reverse();
   return { Name, Namespace, Partition, Peer, SamenessGroup };
 }
 
-/** The shortest text for it. @param {Service} of */
+/** Formats a service as its shortest unambiguous name. @param {Service} of */
 function called({ Name, Namespace = 'default', Partition = 'default', Peer, SamenessGroup }) {
   const own = here();
   const prefix = Peer ? `peer:${Peer}/` : SamenessGroup ? `sameness-group:${SamenessGroup}/` : '';
@@ -44,11 +44,11 @@ export const from = (i) => called({ Name: i.SourceName, Namespace: i.SourceNS, P
 /** @param {Intention} i */
 export const destinationOf = (i) => (i.DestinationNS === '*' ? '*/*' : i.DestinationName);
 
-/** Entries are written in the primary datacenter, so they are compared with what is there. @param {Required<Service>} to */
+/** The query parameters for a destination's entry. Writes go to the primary datacenter, so check-and-set must read from there. @param {Required<Service>} to */
 const owner = (to) => ({ dc: settings.PrimaryDatacenter || undefined, ns: to.Namespace, partition: to.Partition });
 
 /**
- * All that may call a service, and which of them is meant.
+ * Loads a destination's intentions entry, and finds the source for `caller`.
  * @param {string} caller @param {string} to @param {AbortSignal} [signal]
  * @returns {Promise<{ entry: Entry, old: Source | null }>}
  */
@@ -72,10 +72,10 @@ async function stored(caller, to, signal) {
 const same = (a, b) => JSON.stringify(a) === JSON.stringify(b);
 
 /**
- * Changes one intention, if it still is what its reader saw, and none of the others that its destination has.
+ * Changes one intention, unless it was modified after the user loaded it. The destination's other intentions are preserved.
  * @param {string} caller @param {string} to @param {Source | null} seen
- * @param {Partial<Source> | null} next what it says from now on; `null` deletes it
- * @returns {Promise<{ now: Source | null } | null>} what it is instead of what was seen
+ * @param {Partial<Source> | null} next the new value; `null` deletes it
+ * @returns {Promise<{ now: Source | null } | null>} the conflicting version, if any
  */
 async function change(caller, to, seen, next) {
   const [source, destination] = [service(caller), service(to)];
@@ -88,7 +88,7 @@ async function change(caller, to, seen, next) {
     const Sources = !next ? others : old ? entry.Sources.map((s) => (s === old ? { ...old, ...next } : s)) : [...others, { ...fresh, ...next }];
     const params = { ...owner(destination), cas: String(entry.ModifyIndex) };
     const answer = await (Sources.length || entry.DryRunSources?.length
-      // The server makes the hash, which has more digits than a number of JavaScript.
+      // Omit the hash, which the server computes and a JavaScript number cannot hold exactly.
       ? ask('config', { method: 'PUT', params, body: { ...entry, Sources, Hash: undefined } })
       : ask(`config/service-intentions/${encode(destination.Name)}`, { method: 'DELETE', params }));
     if (await answer.json()) return null;
@@ -101,7 +101,7 @@ export async function setAction(caller, to, Action) {
   const { old } = await stored(caller, to);
   if (old?.Permissions) throw new Error(`${caller} → ${to} now has L7 permissions. Edit the intention instead.`);
   const body = { Action, Description: old?.Description };
-  // Only the endpoint by ID keeps the ID and metadata of a legacy intention.
+  // Only the by-ID endpoint preserves the ID and metadata of a legacy intention.
   await (old?.LegacyID
     ? ask(`connect/intentions/${old.LegacyID}`, { method: 'PUT', body: { ...body, SourceName: caller, ...(to === '*/*' ? { DestinationNS: '*', DestinationName: '*', SourceNS: old.Namespace, SourceName: old.Name } : { DestinationName: to }), Meta: old.LegacyMeta } })
     : ask('connect/intentions/exact', { method: 'PUT', params: { source: caller, destination: to }, body }));
@@ -147,7 +147,7 @@ const shownPermission = (permission) => JSON.stringify(permission, null, 2);
 /** @param {Source} source */
 const said = (source) => [source.Permissions ? shownPermission(source.Permissions) : source.Action, source.Description].filter(Boolean).join('\n');
 
-/** An intention as its reader may see it: who may not see all of a destination may see those of a source, also while the primary datacenter is away. @param {string} caller @param {string} to @param {AbortSignal} signal */
+/** Loads one intention. This also works if the token can read only the source's intentions, or the primary datacenter is down. @param {string} caller @param {string} to @param {AbortSignal} signal */
 async function seen(caller, to, signal) {
   try {
     return (await stored(caller, to, signal)).old;
@@ -174,9 +174,9 @@ async function edit({ signal, again }, id) {
   action.addEventListener('change', look);
   look();
   const description = input('description', old?.Description || '');
-  // Who may write for one service only may create its intentions: the server decides about what is typed.
+  // Always allow creating: a token may have write access to one service only, so the server authorizes the entered destination.
   const [note, can] = [h('div'), !old || (await may('intention', 'write', to))];
-  /** @param {Source | null} before @param {Partial<Source> | null} next @param {string} force what is done all the same */
+  /** @param {Source | null} before @param {Partial<Source> | null} next @param {string} force the label of the override button */
   async function save(before, next, force) {
     const other = await change(source.value, destination.value, before, next);
     if (!other || (!next && !other.now)) return go('intentions');

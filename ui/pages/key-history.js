@@ -7,7 +7,7 @@ import { dialog, guarded, h, quantity, replace, table, time } from '../dom.js';
 
 /** @typedef {{ Index: number, Deleted: boolean, Size: number, Time?: string, AccessorID?: string }} Version */
 
-/** The versions in the table. The command line lists all. */
+/** The maximum number of versions in the table. The CLI lists all. */
 const SHOWN = 100;
 
 /**

@@ -1,5 +1,5 @@
 // @ts-check
-/** Keys and values: a tree, a search below any folder, and an editor that overwrites nobody's change. */
+/** The KV pages: a tree, a recursive search, and an editor that never overwrites a concurrent change. */
 
 import { encode, encodeKey, go, link } from '../address.js';
 import { Failure, ask, live, may, read, scope, settings } from '../api.js';
@@ -15,7 +15,7 @@ const bytes = (base64) => Uint8Array.from(atob(base64 || ''), (c) => c.charCodeA
 /** @param {Uint8Array} value */
 const base64 = (value) => btoa(value.reduce((text, byte) => text + String.fromCharCode(byte), ''));
 
-/** @param {Uint8Array} value @returns {string | null} `null` for what is no text */
+/** @param {Uint8Array} value @returns {string | null} `null` for binary data */
 function text(value) {
   try {
     const found = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(value);
@@ -25,18 +25,18 @@ function text(value) {
   }
 }
 
-/** Names that no path can have: `//`, `.` and `..` are cleaned out of it, which makes it that of another key, and what cannot be printed is refused. */
+/** Keys that a URL path cannot express: path cleaning removes `//`, `.` and `..`, which yields another key, and unprintable characters are rejected. */
 const ODD = /(^|\/)(\/|\.\.?(\/|$))|(?! )[\p{C}\p{Z}]/u;
 
-/** The address of a page about a key or folder. @param {string} path */
+/** The URL of a key's or folder's page. @param {string} path */
 const at = (path) => (ODD.test(path) ? `kv?at=${encode(path)}` : `kv/${encodeKey(path)}`);
 
-/** Reads JSON with flags as text: they have 64 bits, of which a number keeps 53. @param {string} json @returns {any} */
+/** Parses JSON with flags as strings, since they have 64 bits and a number holds only 53. @param {string} json @returns {any} */
 const parsed = (json) => JSON.parse(json.replace(/"(flags)"\s*:\s*(\d+)(?=\s*[,}])/gi, '"$1":"$2"'));
-/** The other way round. @param {unknown} value @param {number} [indent] */
+/** Serializes JSON, turning string flags back into numbers. @param {unknown} value @param {number} [indent] */
 const written = (value, indent) => JSON.stringify(value, null, indent).replace(/"(flags)":( ?)"(\d+)"/gi, '"$1":$2$3');
 
-/** Does all of it or nothing, with keys of any name. @param {object[]} ops @returns {Promise<Entry[]>} */
+/** Runs a KV transaction, which is atomic and supports any key name. @param {object[]} ops @returns {Promise<Entry[]>} */
 async function transaction(ops) {
   try {
     const answer = await ask('txn', { method: 'PUT', body: written(ops.map((KV) => ({ KV }))) });
@@ -48,7 +48,7 @@ async function transaction(ops) {
   }
 }
 
-/** @template T @param {Promise<T>} asked @param {T} none what an answer of 404 means */
+/** @template T @param {Promise<T>} asked @param {T} none the result for a 404 */
 const found = (asked, none) => asked.catch((error) => {
   if (error instanceof Failure && error.status === 404) return none;
   throw error;
@@ -62,9 +62,9 @@ async function get(key, signal) {
 }
 
 /**
- * Writes a key that nobody changed since.
+ * Writes a key with check-and-set.
  * @param {string} key @param {Uint8Array<ArrayBuffer>} value @param {{ index: number, flags?: string, ttl?: string }} how
- * @returns {Promise<boolean>} whether it was as expected
+ * @returns {Promise<boolean>} whether the index matched
  */
 async function set(key, value, { index, flags = '0', ttl }) {
   if (!ODD.test(key)) {
@@ -75,7 +75,7 @@ async function set(key, value, { index, flags = '0', ttl }) {
   return unlessChanged(key, index, [{ Verb: 'cas', Key: key, Value: base64(value), Flags: flags, Index: index }]);
 }
 
-/** @param {string} key @param {number} index what it has to have for the operations @param {object[]} ops */
+/** @param {string} key @param {number} index the key's required `ModifyIndex` @param {object[]} ops */
 async function unlessChanged(key, index, ops) {
   try {
     await transaction(ops);
@@ -86,16 +86,16 @@ async function unlessChanged(key, index, ops) {
   }
 }
 
-/** The encoded prefix to list for a folder: a shorter one if no path can name it. @param {string} folder */
+/** The encoded prefix to list for a folder. It is shortened if a URL path cannot express the folder's name. @param {string} folder */
 const around = (folder) => encodeKey(ODD.test(folder) ? folder.slice(0, folder.search(ODD)) : folder);
 
-/** The names below a folder. @param {string[]} all the listing of `around` @param {string} folder @param {boolean} deep else subfolders stand for their keys */
+/** The names below a folder. @param {string[]} all the listing of `around` @param {string} folder @param {boolean} deep list keys recursively */
 function names(all, folder, deep) {
   const own = all.filter((key) => key.startsWith(folder));
   return deep ? own : [...new Set(own.map((key) => key.slice(0, key.indexOf('/', folder.length) + 1) || key))];
 }
 
-/** The folder that a folder or key is in. @param {string} path */
+/** The parent folder of a folder or key. @param {string} path */
 const above = (path) => path.slice(0, path.slice(0, -1).lastIndexOf('/') + 1);
 
 /** @param {string} key */
@@ -104,7 +104,7 @@ const crumbs = (key) => {
   return h('p.crumbs', null, link('kv', 'Key/Value'), parts.map((part, i) => [' / ', link(at(`${parts.slice(0, i + 1).join('/')}/`), part || '(empty)')]).flat());
 };
 
-/** A notice if the key or folder is replicated. Without one, the servers still refuse a write. @param {string} path @param {AbortSignal} signal */
+/** A notice if the key or folder is replicated. The servers reject writes even if the notice is missing. @param {string} path @param {AbortSignal} signal */
 async function replicaNotice(path, signal) {
   if ((scope.dc || settings.LocalDatacenter) === settings.PrimaryDatacenter) return null;
   /** @type {{ Prefix: string, LastSync?: string }[]} */
@@ -116,15 +116,15 @@ async function replicaNotice(path, signal) {
 /** @param {number} n */
 const counted = (n) => quantity(n, 'keys');
 
-/** A word for a shell. @param {string} text */
+/** Quotes a word for a shell. @param {string} text */
 const quoted = (text) => `'${text.replaceAll("'", "'\\''")}'`;
 
 /** @typedef {{ Verb: string, Key: string, Value: string, Flags: string, Index: number }} Write */
 
-/** What a transaction may have, with room for its frame: operations, and characters of JSON. */
+/** The limits of one transaction, with room for overhead: operations, and characters of JSON. */
 const [LOT, LOT_LENGTH] = [64, 500_000];
 
-/** The keys of a file that was exported, or what is wrong with it. @param {string} text @returns {Write[]} */
+/** Parses and validates an export file. @param {string} text @returns {Write[]} */
 function exported(text) {
   const all = parsed(text);
   if (!Array.isArray(all) || !all.length) throw new Error('Invalid import file: expected a non-empty JSON array of { "key", "flags", "value" }, as written by consul kv export.');
@@ -139,11 +139,11 @@ function exported(text) {
       throw wrong('has a value that is not base64');
     }
   });
-  // Of a key that is there twice, the last one counts.
+  // For a duplicate key, the last entry wins.
   return [...new Map(writes.map((write) => [write.Key, write])).values()];
 }
 
-/** What is written at once, by what is stored: a key that changes until it is written is not overwritten. @param {Write[]} writes */
+/** Splits writes into batches of check-and-set operations, so that a key changed before its write is not overwritten. @param {Write[]} writes */
 async function planned(writes) {
   /** @type {Write[][]} */
   const lots = [];
@@ -164,7 +164,7 @@ async function planned(writes) {
 /** @param {Write[]} lot */
 async function writeLot(lot) {
   const [{ Key, Value, Flags, Index }] = lot;
-  // A long value fits into no transaction.
+  // A large value does not fit in a transaction, so a single key is written directly.
   if (lot.length > 1 || ODD.test(Key)) await transaction(lot);
   else if (!(await set(Key, bytes(Value), { index: Index, flags: Flags }))) throw new Failure('PUT', 409, Key);
 }
@@ -194,16 +194,16 @@ async function tree(folder, { signal, again }) {
   const can = !replica && (await may('key', 'write', folder));
   const remove = guarded(note, async () => {
     const all = names(await found(read(`kv/${around(folder)}`, { keys: '' }), []), folder, true);
-    // The command takes a / off the front, and would delete more.
+    // Offer no command for unusual names: the CLI strips a leading slash, and would delete more.
     const command = ODD.test(folder) ? '' : ` CLI equivalent: consul kv delete -recurse ${quoted(folder)}`;
     const count = counted(all.length);
     confirmed(`Delete ${count}?`, `Everything under ${folder} will be deleted (${count}).${command}`, `Delete ${count}`, async () => {
-      // Not by a path: a redirect to a cleaned one would delete another folder.
+      // Use a transaction: with a URL path, a redirect to the cleaned path would delete another folder.
       await transaction([{ Verb: 'delete-tree', Key: folder }]);
       go(at(above(folder)));
     });
   });
-  /** The form of `consul kv export`. */
+  /** Exports in the format of `consul kv export`. */
   const save = guarded(note, async () => {
     const answer = await found(ask(`kv/${around(folder)}`, { params: { recurse: '' } }), null);
     const all = /** @type {Entry[]} */ (answer ? parsed(await answer.text()) : []).filter((e) => e.Key.startsWith(folder));
@@ -219,7 +219,7 @@ async function tree(folder, { signal, again }) {
     const [count, fresh] = [counted(all.length), counted(all.length - old)];
     confirmed(`Import ${count}?`, `${fresh} in ${chosen.name} ${all.length - old === 1 ? 'is' : 'are'} new. ${old ? `${counted(old)} will be overwritten.` : 'No keys will be overwritten.'}`, `Import ${count}`, async () => {
       try {
-        // Those that are written are not written again if the rest is tried anew.
+        // Remove each batch once it is written, so that a retry skips it.
         for (; lots.length; lots.shift()) await writeLot(lots[0]);
       } catch (error) {
         const done = all.length - lots.flat().length;
@@ -244,13 +244,13 @@ async function tree(folder, { signal, again }) {
 }
 
 /**
- * A field for a file, which may be chosen again after it was corrected.
+ * A file input that accepts the same file again, such as after a correction.
  * @param {Record<string, any>} props @param {Element} note @param {(file: File) => Promise<unknown>} work
  */
 function chooser(props, note, work) {
   const field = /** @type {HTMLInputElement} */ (h('input', { type: 'file', ...props, change: guarded(note, async () => {
     const file = field.files?.[0];
-    // Browsers say nothing when the same name is chosen twice.
+    // Browsers fire no change event when the same file is chosen twice.
     field.value = '';
     if (file) await work(file);
   }) }));
@@ -263,12 +263,12 @@ const dump = (value) => [...value.slice(0, 512)].map((b, i) => b.toString(16).pa
 const LIVES = 'The key expires this long after it is saved, for example 30s or 12h.';
 /** @param {string} [value] */
 const lifetime = (value) => input('ttl', value, { placeholder: 'No expiry', pattern: '([0-9]+(ms|s|m|h))+' });
-/** How long a key still lives; a write that does not say it makes it stay. @param {Entry} entry */
+/** A key's remaining TTL. A write without a TTL makes the key permanent. @param {Entry} entry */
 const left = ({ ExpirationTime }) => (ExpirationTime ? `${Math.max(1, Math.round((Date.parse(ExpirationTime) - Date.now()) / 1000))}s` : '');
 
 const ENDS = /\r\n|\r|\n/g;
 /**
- * A field for text knows one kind of line end. Lines before and after what was edited keep theirs, others get that of the first line.
+ * Restores the line endings that a text area normalizes. Lines outside the edit keep theirs, and the rest get the first line's.
  * @param {string} edited @param {string} stored
  */
 function withEnds(edited, stored) {
@@ -279,16 +279,16 @@ function withEnds(edited, stored) {
   while (tail < ends.length - head && now.at(-1 - tail) === old.at(-1 - tail)) tail++;
   const after = now.length - 1 - tail;
   const mended = now.map((line, i) => line + (i === now.length - 1 ? '' : i < head ? ends[i] : i >= after ? ends[ends.length - now.length + 1 + i] : ends[0] ?? '\n')).join('');
-  // A kept \r and a new \n after it would be one end.
+  // A preserved \r followed by a new \n would merge into one line ending.
   return mended.replace(ENDS, '\n') === edited ? mended : edited;
 }
 
-/** Moves or copies a key in one step: it is never missing, and overwrites no other. @param {Entry} entry */
+/** Moves or copies a key atomically, without overwriting another. @param {Entry} entry */
 function rename({ Key, Value, Flags, ModifyIndex: Index, Session, ExpirationTime }) {
   dialog('Move or copy', (close) => {
     const [name, note] = [input('to', Key, { required: true }), h('div')];
     const made = () => ({ Verb: 'cas', Key: name.value, Value: Value || '', Flags, Index: 0 });
-    /** @param {object[]} more what happens to the old one */
+    /** @param {object[]} more extra operations on the old key */
     const run = (...more) => guarded(note, async () => {
       await transaction([{ Verb: 'check-index', Key, Index }, made(), ...more]).catch(async (error) => {
         if (await get(name.value)) throw new Error(`Key ${name.value} already exists.`);
@@ -325,11 +325,11 @@ async function edit(key, { signal, again }) {
   async function save(value) {
     replace(note);
     const ttl = life.value === life.defaultValue ? left(entry) : life.value;
-    // What nobody edited is not written: a write may end a time to live.
+    // Skip the write if nothing was edited, since a write may clear the TTL.
     const same = entry.ModifyIndex && life.value === life.defaultValue && base64(value) === (entry.Value || '');
     const written = same ? (await get(key))?.ModifyIndex === entry.ModifyIndex : await set(key, value, { index: entry.ModifyIndex, flags: entry.Flags, ttl });
     const now = written && (await get(key));
-    // What somebody wrote right after is not what this editor shows.
+    // Adopt the stored version only if it has our value, since another client may have written right after us.
     if (now && (now.Value || '') === base64(value)) {
       unsaved = false;
       if (shown === null) return again();
@@ -340,7 +340,7 @@ async function edit(key, { signal, again }) {
     }
     await changed('Overwrite', () => save(value));
   }
-  /** Shows what somebody else made of the key. @param {string} force what is done all the same @param {() => Promise<unknown>} work */
+  /** Shows a conflicting change of the key. @param {string} force the label of the override button @param {() => Promise<unknown>} work */
   async function changed(force, work) {
     const now = await get(key);
     const theirs = now ? text(bytes(now.Value)) ?? '(binary data)' : '(the key was deleted)';
@@ -371,7 +371,7 @@ async function edit(key, { signal, again }) {
   };
 }
 
-/** @param {string} start of its name @param {AbortSignal} signal @param {HTMLElement} [why] one is to be created */
+/** @param {string} start the prefix of the new key @param {AbortSignal} signal @param {HTMLElement} [why] the reason to show for creating a key */
 async function create(start, signal, why) {
   const life = lifetime();
   const key = input('key', start, { required: true });
@@ -394,7 +394,7 @@ async function create(start, signal, why) {
 
 /** @param {import('../main.js').Context} context */
 export async function show(context) {
-  // Consul's page links to `folder//create` for a key in `folder/`.
+  // Consul's UI links to `folder//create` for a new key in `folder/`.
   const { rest } = context;
   const named = (rest.at(-1) === 'create' && rest.at(-2) === '' ? rest.filter((_, i) => i !== rest.length - 2) : rest).join('/');
   const path = new URLSearchParams(location.search).get('at') ?? named;

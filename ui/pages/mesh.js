@@ -93,7 +93,7 @@ export function show({ signal }) {
   }
 
   let polling = new AbortController();
-  /** Reads the traffic now and then at intervals, in place of any earlier loop. */
+  /** Reads the traffic immediately and then periodically, replacing any earlier polling loop. */
   async function poll() {
     polling.abort();
     polling = new AbortController();
@@ -105,7 +105,7 @@ export function show({ signal }) {
         replace(note);
       } catch (error) {
         if (own.aborted) return;
-        // Old numbers would pass for current ones.
+        // Clear the metrics, so that stale values do not look current.
         traffic = UNMEASURED;
         replace(note, trouble(`Metrics unavailable: ${error instanceof Error ? error.message : error}`));
       }

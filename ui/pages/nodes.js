@@ -1,5 +1,5 @@
 // @ts-check
-/** Nodes, and one of them with all that is on it. */
+/** The list of nodes, and a node's detail page. */
 
 import { encode, go, href, link, service } from '../address.js';
 import { ask, live, may, optional, read } from '../api.js';
@@ -33,7 +33,7 @@ function all(signal) {
   const show = () => rows.show(same(nodes.map((n) => ({ ...n, health: bad.get(n.Node) || 'passing' }))), part);
   const fail = (/** @type {unknown} */ error) => replace(note, trouble(error));
   live('catalog/nodes', {}, (found, filtered) => (([nodes, part] = [found, filtered]), show()), fail, signal);
-  // A node is as bad as the worst check on it, as on its own page.
+  // A node's status is that of its worst check, as on its detail page.
   live('internal/ui/failing', {}, (checks) => {
     bad = new Map();
     for (const c of checks) if (worse(c.Status) > worse(bad.get(c.Node) || 'passing')) bad.set(c.Node, c.Status);
@@ -44,7 +44,7 @@ function all(signal) {
 
 /** @typedef {{ ID: string, Service: string, Port?: number, Tags?: string[] }} Instance */
 
-/** A node of external services may have thousands. @returns {ReturnType<typeof list<Instance>>} */
+/** A virtualized list, since a node of external services may have thousands of instances. @returns {ReturnType<typeof list<Instance>>} */
 const instanceList = () => list({
   name: 'instances',
   key: (s) => s.ID,
@@ -54,7 +54,7 @@ const instanceList = () => list({
   orders: { service: (a, b) => (a.Service < b.Service ? -1 : 1), port: (a, b) => (a.Port ?? 0) - (b.Port ?? 0) },
 });
 
-/** Distance by coordinates, milliseconds. @param {any} a @param {any} b */
+/** The round-trip time in milliseconds, estimated from network coordinates. @param {any} a @param {any} b */
 function distance(a, b) {
   const flat = Math.sqrt(a.Vec.reduce((/** @type {number} */ sum, /** @type {number} */ x, /** @type {number} */ i) => sum + (x - b.Vec[i]) ** 2, 0)) + a.Height + b.Height;
   return 1000 * Math.max(flat + a.Adjustment + b.Adjustment, 0) || flat * 1000;

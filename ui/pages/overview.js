@@ -11,10 +11,10 @@ import { health, withSidecars } from './services.js';
 
 /** @typedef {{ Node: string, Name: string, Status: string, Output: string, ServiceID: string, ServiceName: string, Since: string }} Check */
 
-/** Who sees a part only must not take it for everything. */
+/** A warning that ACLs may hide part of the data. */
 const partly = () => (login() ? 'ACLs may hide some services and nodes from your token.' : 'You are not logged in, so ACLs may hide some services and nodes.');
 
-/** @param {Check[]} checks those that do not pass @param {boolean} all whether the reader sees every check */
+/** @param {Check[]} checks those that do not pass @param {boolean} all whether the token can read every check */
 function broken(checks, all) {
   const bad = [...checks].sort((a, b) => worse(b.Status) - worse(a.Status) || (a.Since < b.Since ? 1 : -1));
   if (!bad.length) return h('p', null, all ? mark('passing', 'All health checks are passing') : mark('none', `No visible health checks are failing. ${partly()}`));
@@ -38,7 +38,7 @@ function tile(title) {
 }
 /** @typedef {ReturnType<typeof tile>} Tile */
 
-/** @param {Tile} into @param {string[]} statuses @param {string} page @param {boolean} complete whether the reader sees everything */
+/** @param {Tile} into @param {string[]} statuses @param {string} page @param {boolean} complete whether the token can read everything */
 function showHealth(into, statuses, page, complete) {
   const failing = statuses.filter((status) => status !== 'passing');
   if (failing.length) into.show(statuses.length, failing.includes('critical') ? 'critical' : 'warning', `${failing.length} unhealthy`, `${page}?status=critical,warning`);
@@ -63,7 +63,7 @@ function showProblems(into, { Problems, FilteredByACLs }, everything) {
   else into.show(0, complete ? 'passing' : 'none', complete ? 'none found' : 'partial view', 'config-entries');
 }
 
-/** A node is as bad as the worst check on it. @param {{ Node: string }[]} nodes @param {Check[]} failing */
+/** Gives each node the status of its worst check. @param {{ Node: string }[]} nodes @param {Check[]} failing */
 function nodeStatuses(nodes, failing) {
   const worst = new Map();
   for (const check of failing) if (worst.get(check.Node) !== 'critical') worst.set(check.Node, check.Status);
@@ -74,7 +74,7 @@ function nodeStatuses(nodes, failing) {
 export async function show({ signal }) {
   const tiles = { servers: tile('Servers'), nodes: tile('Nodes'), services: tile('Services'), calls: tile('Mesh connections'), problems: tile('Config problems') };
   const [checks, raft, note] = [h('div'), h('div'), h('div')];
-  // Who has no token is not told by the answers that something was left out.
+  // Responses to anonymous requests do not indicate ACL filtering, so check the permissions.
   const everything = (await Promise.all([may('node', 'read'), may('service', 'read')])).every(Boolean);
   /** @type {{ failing?: Check[], complete?: boolean, nodes?: { Node: string }[], services?: import('./services.js').Service[] }} */
   const seen = {};

@@ -30,7 +30,7 @@ import { any, bothWays, linked, steady } from './services.js';
  * @property {Stream} StreamStatus
  */
 
-/** The state of a stream does not wake a blocking query, so these time out early. */
+/** A change of stream state does not wake a blocking query, so peering queries use a short wait. */
 export const POLL = { wait: '2s' };
 const NEEDS_WRITE = 'Managing peers requires peering = "write".';
 /** The health mark of each state, worst first. @type {Record<string, string>} */
@@ -170,7 +170,7 @@ async function one(name, tab, signal) {
       Metadata: Object.entries(p.Meta || {}).map(([key, value]) => `${key}=${value}`).join(', '), ID: p.ID,
     }), error && h('div.trouble', null, facts({ 'Last error': error.Message, Time: time(error.Time), Remedy: error.Remedy })));
     renew(body, section(p, tab));
-    // The buttons are kept while they mean the same, so that a refresh does not swallow a click.
+    // Keep the buttons unless their inputs change, so that a refresh does not swallow a click.
     const now = JSON.stringify([p.ID, p.PeerID, p.Meta, p.State === 'DELETING']);
     if (can && now !== offered) replace(buttons, actions(p));
     offered = now;

@@ -1,5 +1,5 @@
 // @ts-check
-/** One service: its instances, who calls it, its rules and routes. */
+/** A service's detail page: instances, topology, intentions and routing. */
 
 import { encode, go, href, link, node, service } from '../address.js';
 import { live, may, optional, read, scope, settings } from '../api.js';
@@ -13,17 +13,17 @@ import { inactivePeers } from './services.js';
 /** @typedef {{ CheckID: string, Name: string, Status: string, Output: string, Notes: string, Type: string, ServiceID: string }} Check */
 /** @typedef {{ Node: { Node: string, Address: string }, Service: any, Checks: Check[] }} Instance */
 
-/** How often numbers are looked at, ms. */
+/** The metrics polling interval in ms. */
 export const LOOK = 15_000;
 
 /**
- * Draws anew, but leaves what did not change, so that what its reader opened, marked or has in focus stays so.
- * @param {Element} into @param {...import('../dom.js').Child} children those with a `data-key` are known by it wherever they stand
+ * Re-renders in place, keeping unchanged nodes so that expanded sections, selection and focus survive.
+ * @param {Element} into @param {...import('../dom.js').Child} children matched by `data-key`, if they have one, regardless of position
  */
 export function renew(into, ...children) {
   const focus = /** @type {HTMLElement | null} */ (document.activeElement);
   merge(into, h('div', null, ...children));
-  // What moves loses it.
+  // Moving an element drops its focus, so restore it.
   if (focus !== document.activeElement && into.contains(focus)) focus?.focus({ preventScroll: true });
 }
 
@@ -51,17 +51,17 @@ function merge(into, from) {
   }
 }
 
-/** Makes a node what another one is, if it can be. @param {Node} old @param {Node} next */
+/** Updates `old` in place to match `next`, if possible. @param {Node} old @param {Node} next */
 function renewed(old, next) {
   if (old instanceof Text && next instanceof Text) {
     if (old.data !== next.data) old.data = next.data;
     return true;
   }
-  // What a button does may have changed with what stands around it.
+  // Never reuse a button, since its handler may capture changed data.
   if (!(old instanceof HTMLElement && next instanceof HTMLElement) || old.localName !== next.localName || old.localName === 'button') return false;
-  // What begins to fail opens; all else is as open as its reader left it.
+  // Expand a section when it starts failing. Otherwise keep the user's choice.
   if (old instanceof HTMLDetailsElement && next.dataset.fails && !old.dataset.fails) old.open ||= next.hasAttribute('open');
-  // Numbers of the same calls are put in later, and stay until then.
+  // Metrics are filled in later, so keep the old values of the same calls until then.
   const counted = ['traffic', 'self'].some((name) => name in next.dataset && old.dataset[name] === next.dataset[name]);
   for (const { name } of [...old.attributes]) if (name !== 'open' && !next.hasAttribute(name)) old.removeAttribute(name);
   for (const { name, value } of next.attributes) if (name !== 'open' && old.getAttribute(name) !== value) old.setAttribute(name, value);
@@ -78,14 +78,14 @@ export const outputs = (checks) =>
     h('li', { 'data-key': `${c.ServiceID}/${c.CheckID}` }, mark(c.Status), h('strong', null, c.Name), h('span.dim', null, [c.Type, c.CheckID].filter(Boolean).join(' · ')),
       c.Notes && h('p', null, c.Notes), c.Output && h('pre', { tabindex: '0', 'aria-label': `Output of ${c.Name}` }, c.Output), c.Output && copy(c.Output, 'Copy output'))));
 
-/** An instance of the mesh is as bad as its sidecar. @param {Instance[]} rows @param {Instance[]} proxies */
+/** Adds each sidecar's checks to its instance, so that a failing sidecar makes the instance fail. @param {Instance[]} rows @param {Instance[]} proxies */
 const withSidecars = (rows, proxies) => rows.map((row) => {
   const own = proxies.filter((p) => p.Service.Kind === 'connect-proxy' && p.Node.Node === row.Node.Node && p.Service.Proxy?.DestinationServiceID === row.Service.ID);
-  // Those of the node are on both.
+  // Skip the node checks, which the instance already has.
   return { ...row, Checks: [...row.Checks, ...own.flatMap((p) => p.Checks.filter((c) => c.ServiceID))] };
 });
 
-/** Where something listens; not everything has a port. @param {string} address @param {number} [port] */
+/** Formats an address with an optional port. @param {string} address @param {number} [port] */
 export const at = (address, port) => (!port ? address : address.includes(':') ? `[${address}]:${port}` : `${address}:${port}`);
 
 /** @param {Instance} row */
@@ -103,21 +103,21 @@ function instances(rows, name) {
 }
 
 /**
- * The intention that decides about a call; `''` if none does.
+ * The intention that decides a call; `''` if none matches.
  * @param {{ Source: string, Destination: string }} call
  * @returns {Promise<string>}
  */
 async function deciding({ Source, Destination }) {
   const found = await read('connect/intentions/match', { by: 'destination', name: Destination });
-  // The first that fits counts.
+  // The first match has the highest precedence.
   const rule = (Object.values(found)[0] || []).find((/** @type {any} */ i) =>
     !i.SourcePeer && i.SourcePartition === i.DestinationPartition && ['*', scope.namespace || 'default'].includes(i.SourceNS) && ['*', Source.toLowerCase()].includes(i.SourceName.toLowerCase()));
   return rule ? `${rule.SourceName} → ${rule.DestinationName}` : '';
 }
 
 /**
- * A call in the mesh and what may be done about it.
- * @param {{ Source: string, Destination: string, Allowed?: boolean, ByRequests?: boolean, Intention?: string }} call without `Intention`, that is asked for when it is needed
+ * Renders a mesh call with the control to allow or deny it.
+ * @param {{ Source: string, Destination: string, Allowed?: boolean, ByRequests?: boolean, Intention?: string }} call a missing `Intention` is loaded on demand
  * @param {() => void} done
  */
 export function decision(call, done) {
@@ -142,10 +142,10 @@ export function decision(call, done) {
   return button;
 }
 
-/** Most services on each side of a topology. */
+/** The maximum number of services on each side of a topology. */
 const NEIGHBOURS_MAX = 75;
 
-/** Past the limit, denied connections stay, then registered ones. @param {any[]} all */
+/** Truncates to the limit, preferring denied connections, then registered ones. @param {any[]} all */
 function neighbours(all) {
   const rank = (/** @type {any} */ other) => (!other.Intention.Allowed ? 0 : other.Source === 'proxy-registration' ? 1 : 2);
   return all.length > NEIGHBOURS_MAX ? [...all].sort((a, b) => rank(a) - rank(b)).slice(0, NEIGHBOURS_MAX) : all;
@@ -199,7 +199,7 @@ function routing(chain) {
       n.Resolver.Failover && h('div', null, 'Failover: ', n.Resolver.Failover.Targets.map(target).join(', '))))));
 }
 
-/** Curves of the last minutes, one for each label. @param {import('../metrics.js').Series} series */
+/** Charts of the last minutes, with one line per label. @param {import('../metrics.js').Series} series */
 function curves({ data = [], labels = {}, unitSuffix = '' }) {
   const names = Object.keys(labels).filter((label) => label !== 'Total');
   if (data.length < 2 || !names.length) return null;
@@ -214,7 +214,7 @@ function curves({ data = [], labels = {}, unitSuffix = '' }) {
     names.map((label, i) => svg('polyline', { class: `curve-${i}`, points: line(label) }, svg('title', null, labels[label])))), h('figcaption.dim', null, text));
 }
 
-/** Puts the traffic beside each call. @param {string} name @param {string} protocol @param {Element} body @param {Element} note @param {AbortSignal} signal */
+/** Shows the traffic metrics beside each call. @param {string} name @param {string} protocol @param {Element} body @param {Element} note @param {AbortSignal} signal */
 async function numbers(name, protocol, body, note, signal) {
   try {
     const { self, series, made, got } = await around(name, protocol, signal);
@@ -231,7 +231,7 @@ async function numbers(name, protocol, body, note, signal) {
 }
 
 /**
- * Proxies of a service, and what this agent knows of those that it configures.
+ * Lists a service's proxies, with the status of those that this agent configures.
  * @param {Instance[]} rows @param {any[]} known
  */
 function proxies(rows, known) {

@@ -1,5 +1,5 @@
 // @ts-check
-/** The list of services, and one of them. */
+/** The list of services, and the entry to a service's page. */
 
 import { encode, href, service } from '../address.js';
 import { live, scope } from '../api.js';
@@ -7,7 +7,7 @@ import { h, mark, replace, tagLine, trouble, worse } from '../dom.js';
 import { list } from '../list.js';
 
 /**
- * @typedef {object} Service a line of the catalog
+ * @typedef {object} Service a row of the service list
  * @property {string} Name
  * @property {string} [Kind]
  * @property {number} Instances
@@ -20,12 +20,12 @@ import { list } from '../list.js';
  * @property {boolean} [Stale] the peering is not active, so its health is not known
  */
 
-/** An instance is as bad as its worst check. @param {Service} s */
+/** A service's health, counting each instance by its worst check. @param {Service} s */
 export const health = (s) =>
   !s.Instances || s.Stale ? 'none' : s.Passing === s.Instances ? 'passing' : s.Passing + (s.Warning || 0) === s.Instances ? 'warning' : 'critical';
 
 /**
- * Gives what did not change as the object that it was: its row then stays, with the focus.
+ * Reuses the previous object for each unchanged item, so that its row and focus are kept.
  * @template T
  * @param {(item: T) => string} key
  */
@@ -44,7 +44,7 @@ export function steady(key) {
 }
 
 /**
- * Filters of a list, with what a link asks for beyond the usual: several values, or a filter that is not offered.
+ * Extends a list's filters with any extras in the URL: multiple values, or a filter that is not normally offered.
  * @param {Record<string, [string, string][]>} filters
  */
 export function linked(filters) {
@@ -56,10 +56,10 @@ export function linked(filters) {
   return /** @type {typeof filters} */ (Object.fromEntries(more.filter(([, values]) => values.length)));
 }
 
-/** Fits if one of several values does. @template T @param {(item: T, value: string) => boolean} fits */
+/** Extends a filter to match any of several values. @template T @param {(item: T, value: string) => boolean} fits */
 export const any = (fits) => (/** @type {T} */ item, /** @type {string} */ values) => values.split(',').some((value) => fits(item, value));
 
-/** The same orders, and each from its end. @template T @param {Record<string, (a: T, b: T) => number>} orders */
+/** Adds the reverse of each sort order. @template T @param {Record<string, (a: T, b: T) => number>} orders */
 export const bothWays = (orders) =>
   ({ ...orders, ...Object.fromEntries(Object.entries(orders).map(([name, order]) => [`${name} backwards`, (/** @type {T} */ a, /** @type {T} */ b) => order(b, a)])) });
 
@@ -67,7 +67,7 @@ export const bothWays = (orders) =>
 const SIDECAR = /-sidecar-proxy$/;
 
 /**
- * Counts instances with a sidecar that fails as failing, as callers in the mesh do not reach them.
+ * Counts an instance with a failing sidecar as failing, since mesh callers cannot reach it.
  * @template {Service} S
  * @param {S[]} services @param {Failing[]} failing
  * @returns {S[]}
@@ -92,7 +92,7 @@ export function withSidecars(services, failing) {
 }
 
 /**
- * Services and calls of the mesh with the health that all pages show, again whenever something changes.
+ * Watches the mesh's services and calls, with the same health as on other pages.
  * @template {{ Services: Service[] }} M
  * @param {(mesh: M, filtered: boolean) => void} tell @param {(error: unknown) => void} fail @param {AbortSignal} signal
  * @param {Record<string, string>} [params]
@@ -108,7 +108,7 @@ export function mesh(tell, fail, signal, params = {}) {
 }
 
 /**
- * Services imported from peers, again whenever something changes.
+ * Watches the services imported from peers.
  * @param {(services: Service[]) => void} tell @param {(error: unknown) => void} fail @param {AbortSignal} signal
  */
 function imported(tell, fail, signal) {
