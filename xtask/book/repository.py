@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 ADDED = {"SECURITY.md": ("Security policy", "security-policy.md"), "CHANGELOG.md": ("Changelog", "changelog.md")}
-"""The title and the place in the site of each file that becomes a chapter."""
-# Code comes first, so that what looks like a link in it stays.
+"""The title and site path of each file that becomes a chapter."""
+# Match code first, so that link syntax inside code is left alone.
 LINK = re.compile(r"```.*?```|`[^`\n]*`|\[(?P<text>[^\]]*)\]\((?![a-z]+:|#)(?P<path>[^)#\s]+)(?P<anchor>#[^)]*)?\)", re.DOTALL)
 DOTTED_KEY = re.compile(r"^\| `(\w+(?:\.\w+)+)`", re.MULTILINE)
 
@@ -36,7 +36,7 @@ def chapters(items: list[Any]) -> Iterator[Chapter]:
 
 
 def relink(content: str, source: str, place: str) -> str:
-    """Adapts the links of the repository's file `source` to its `place` in the site."""
+    """Rewrites the links in the repository file `source` for its site path `place`."""
 
     def replace(link: re.Match[str]) -> str:
         if link["path"] is None:

@@ -16,7 +16,7 @@ use std::{
     process::Command,
 };
 
-/// Most modules allowed in one cycle.
+/// The maximum number of modules in one cycle.
 const MODULES_MAX: usize = 8;
 
 /// Modules that import each other, as indexes into [`Graph::files`].

@@ -1,7 +1,7 @@
 //! `cargo xtask package`: a tarball and a Debian package of `praetor` and `praetor-k8s`.
 //!
-//! Needs GNU tar, gzip, readelf (binutils) and dpkg-deb (dpkg) besides what the program itself needs. The same program and the same
-//! commit give the same bytes: owners are root, names are sorted, and times are those of the commit (or `SOURCE_DATE_EPOCH`).
+//! Needs GNU tar, gzip, readelf (binutils) and dpkg-deb (dpkg). The output is reproducible for a given binary and commit: files are
+//! owned by root, sorted by name, and dated by the commit (or `SOURCE_DATE_EPOCH`).
 
 mod archive;
 mod build;
@@ -37,7 +37,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const BINARIES: [&str; 2] = ["praetor", K8S];
 const K8S: &str = "praetor-k8s";
 
-/// What was asked for.
+/// The command line.
 #[derive(Debug)]
 pub(crate) struct Options {
     profile: String,
@@ -46,10 +46,10 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// Reads the arguments after `package`.
+    /// Parses the arguments after `package`.
     ///
     /// # Errors
-    /// Arguments that are not known, or lack their value.
+    /// An argument is unknown or lacks its value.
     pub(crate) fn parse(mut args: impl Iterator<Item = String>) -> Result<Self> {
         let mut options = Self { profile: "release".to_owned(), program: None, out: None };
         while let Some(name) = args.next() {
@@ -67,25 +67,25 @@ impl Options {
     }
 }
 
-/// What the packages of one target are made of.
+/// The inputs of one target's packages.
 struct Parts<'a> {
-    /// Workspace.
+    /// The workspace root.
     root: &'a Path,
     target: Target,
-    /// Name and address.
+    /// The maintainer's name and email address.
     maintainer: &'a str,
     /// The binaries by their installed names. The first is `praetor`.
     programs: Vec<(&'static str, PathBuf)>,
     /// A build that runs on this host, to generate man pages and completion scripts.
     generator: &'a Path,
-    /// Licences of the libraries within.
+    /// The licences of the bundled libraries.
     notices: String,
-    /// Seconds since 1970 that every file carries.
+    /// The modification time of every file, in Unix seconds.
     time: u64,
 }
 
 impl Parts<'_> {
-    /// What the binaries of a Linux target need together.
+    /// The combined runtime requirements of a Linux target's binaries.
     fn needs(&self) -> Result<Program> {
         let mut all = Program { target: self.target, glibc: None, libgcc: false };
         for (_, path) in &self.programs {
@@ -98,10 +98,10 @@ impl Parts<'_> {
     }
 }
 
-/// Makes both packages.
+/// Builds both packages.
 ///
 /// # Errors
-/// A tool is missing or fails, or the program is none that can be packaged.
+/// A tool is missing or fails, or the binary cannot be packaged.
 #[expect(clippy::print_stderr, reason = "standard output lists the packages")]
 pub(crate) fn package(root: &Path, options: Options) -> Result<()> {
     let maintainer = &debian::maintainer(root)?;
@@ -141,11 +141,11 @@ fn commit_time(root: &Path) -> Result<u64> {
         return text.parse().with_context(|| format!("SOURCE_DATE_EPOCH is no number of seconds: {text}"));
     }
     let text = output(Command::new("git").args(["log", "-1", "--format=%ct"]).current_dir(root))
-        .context("without a git checkout SOURCE_DATE_EPOCH must say what time the files carry")?;
+        .context("outside a git checkout, set SOURCE_DATE_EPOCH for the file timestamps")?;
     Ok(text.trim().parse()?)
 }
 
-/// Standard output of a command that must work.
+/// Runs a command that must succeed, and returns its stdout.
 fn output(command: &mut Command) -> Result<String> {
     let name = command.get_program().to_string_lossy().into_owned();
     let out = command.output().with_context(|| format!("{name} cannot be run; is it installed?"))?;
@@ -163,7 +163,7 @@ fn entries(directory: &Path) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// A directory that becomes a package: an empty one, whatever was there.
+/// A package's staging directory, which is emptied on creation.
 struct Tree(PathBuf);
 
 impl Tree {

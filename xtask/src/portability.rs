@@ -1,17 +1,17 @@
-//! Keeps the interfaces of single operating systems in the `platform` crate.
+//! Confines OS-specific APIs to the `platform` crate.
 
 use std::path::Path;
 
-/// That crate, and what runs only on Linux.
+/// The `platform` crate, and code that runs only on Linux.
 const EXEMPT: [&str; 6] = ["crates/base/platform", "crates/k8s", "bench", "fuzz", "jepsen-lite", "xtask"];
 
-/// Each counts at the start of a word.
+/// OS-specific API names, each matched at the start of a word.
 const INTERFACES: &str = r#"std::os os::unix os::linux os::fd os::windows os::{ rustix:: nix:: libc:: windows_sys:: sysinfo::
     signal::unix signal::windows net::unix net::windows net::Unix process_group( set_reuse "/proc/ "/sys/ "/bin/sh"#;
 
 const CONDITIONS: [&str; 5] = ["unix", "windows", "target_os", "target_family", "target_env"];
 
-/// The lines of a source file that use such an interface, or are compiled for one system. Tests may do both.
+/// Reports the lines of a source file that use an OS-specific API or `cfg`. Tests are exempt.
 pub(crate) fn problems(file: &Path, text: &str) -> Vec<String> {
     let is_test = file.iter().any(|part| ["tests", "tests.rs", "benches"].iter().any(|name| part == *name));
     if is_test || EXEMPT.iter().any(|directory| file.starts_with(directory)) {

@@ -1,13 +1,13 @@
 //! Keeps the version the same in the crates, the chart, the manual and the changelog.
 //!
-//! The image tag follows from it. If a release kept the version of an earlier one, `helm upgrade` would replace no pod.
+//! The image tag derives from the version. If a release kept the version of an earlier one, `helm upgrade` would replace no pod.
 
 use anyhow::{Result, ensure};
 use std::{fs, path::Path};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The files that state the version, each with the text that holds it.
-const PLACES: [(&str, &str); 5] = [
+const VERSIONED_FILES: [(&str, &str); 5] = [
     ("packaging/chart/Chart.yaml", "\nversion: VERSION\n"),
     ("packaging/chart/Chart.yaml", "\nappVersion: VERSION\n"),
     ("docs/how-to/install.md", "praetor-VERSION-linux"),
@@ -16,14 +16,14 @@ const PLACES: [(&str, &str); 5] = [
 ];
 
 pub(crate) fn check(root: &Path) -> Result<()> {
-    for (file, text) in PLACES {
+    for (file, text) in VERSIONED_FILES {
         let text = text.replace("VERSION", VERSION);
         ensure!(fs::read_to_string(root.join(file))?.contains(&text), "{file} lacks {:?}", text.trim());
     }
     changelog(&fs::read_to_string(root.join("CHANGELOG.md"))?, VERSION)
 }
 
-/// The first section must be that of `version`, and no other.
+/// Checks that the changelog's first section, and only that one, is for `version`.
 fn changelog(text: &str, version: &str) -> Result<()> {
     let mut versions = text.lines().filter_map(|line| line.strip_prefix("## ")?.split(' ').next());
     ensure!(versions.next() == Some(version), "CHANGELOG.md must start with the section `## {version}`");

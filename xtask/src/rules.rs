@@ -1,4 +1,4 @@
-//! Rules that the compiler does not know: which crate may depend on which, that pure crates stay pure, and that the tree is tidy.
+//! Workspace rules that the compiler cannot enforce: allowed dependencies, the purity of core crates, and source conventions.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -8,7 +8,7 @@ use std::{
     process::Command,
 };
 
-/// Crates without tokio, sockets, clock, OS randomness or environment, and what of ours each may name.
+/// Core crates (no tokio, sockets, clock, OS randomness or environment), each with its allowed workspace dependencies.
 const PURE: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("faults", &[]),
@@ -41,7 +41,7 @@ const PURE: &[(&str, &[&str])] = &[
     ("consul-snapshot", &["types", "acl", "api", "catalog", "connect-ca", "entries"]),
 ];
 
-/// Shells, and what of ours each may name besides `platform`.
+/// Shell crates, each with its allowed workspace dependencies besides `platform`.
 const SHELLS: &[(&str, &[&str])] = &[
     ("platform", &[]),
     ("runtime", &[]),
@@ -208,16 +208,16 @@ const SHELLS: &[(&str, &[&str])] = &[
     ("workspace-hack", &[]),
 ];
 
-/// Those that put the others together or look at them from outside, and may name any.
+/// The composition root and the test tools, which may depend on any crate.
 const TOP: &[&str] = &["praetor", "white-box-tests", "praetor-fuzz", "bench", "jepsen-lite"];
 
 /// The group of crates that depend on no other group.
 const BASE: &str = "crates/base";
 
-/// Programs that are not the agent.
+/// Crates that are not part of the agent.
 const OUTSIDE: &[&str] = &["bench", "jepsen-lite", "xtask", "workspace-hack"];
 
-/// Libraries that only these crates may name.
+/// Third-party libraries, each with the only crates that may depend on it.
 const WRAPPED: &[(&str, &[&str])] = &[
     ("openraft", &["raft"]),
     ("foca", &["gossip"]),
@@ -229,10 +229,10 @@ const WRAPPED: &[(&str, &[&str])] = &[
     ("k8s-openapi", &["k8s-core", "praetor-k8s", "auto-join", "workspace-hack"]),
 ];
 
-/// Looks at everything and prints what is wrong.
+/// Checks all rules and prints the violations.
 ///
 /// # Errors
-/// Something is.
+/// A rule is violated.
 pub(crate) fn check(root: &Path) -> Result<()> {
     let (deps, base) = dependencies(root)?;
     let mut problems = direction(&deps);
@@ -301,7 +301,7 @@ fn direction(deps: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
     for name in deps.keys().filter(|name| !TOP.contains(&name.as_str())) {
         if !PURE.iter().chain(SHELLS).any(|(listed, _)| listed == name) {
             problems.push(format!(
-                "crate {name} is in no rule: list it in {} with the crates that it may name",
+                "crate {name} is in no rule: list it in {} with its allowed dependencies",
                 file!()
             ));
         }
@@ -309,14 +309,14 @@ fn direction(deps: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
     for (library, owners) in WRAPPED {
         for (name, has) in deps {
             if has.contains(*library) && !owners.contains(&name.as_str()) {
-                problems.push(format!("only {owners:?} may name {library}, {name} does"));
+                problems.push(format!("only {owners:?} may depend on {library}, but {name} does"));
             }
         }
     }
     problems
 }
 
-/// Crates of the agent that log without a name in its log count as libraries there, and nobody sees what they say at INFO.
+/// Reports agent crates that log but have no logger name. They would be treated as libraries, whose INFO messages are hidden.
 fn log_names(root: &Path, deps: &BTreeMap<String, BTreeSet<String>>) -> Result<Vec<String>> {
     const FILE: &str = "crates/base/telemetry/src/logs/names.rs";
     let names = std::fs::read_to_string(root.join(FILE)).context(FILE)?;
@@ -328,24 +328,24 @@ fn log_names(root: &Path, deps: &BTreeMap<String, BTreeSet<String>>) -> Result<V
 fn tidy(root: &Path) -> Result<Vec<String>> {
     let mut problems = Vec::new();
     let out = Command::new("git").args(["ls-files"]).current_dir(root).output()?;
-    // Outside a git checkout there is no list of files, and nothing to be tidy about.
+    // Outside a git checkout the file list is empty, so nothing is checked.
     for file in String::from_utf8_lossy(&out.stdout).lines().map(PathBuf::from) {
         let path = root.join(&file);
         let Ok(text) = std::fs::read_to_string(&path) else { continue };
         let shown = file.display();
         if file.extension().is_some_and(|e| e == "rs") {
             if file.ends_with("lib.rs") && !text.starts_with("//!") {
-                problems.push(format!("{shown}: a crate opens with what it owns and refuses"));
+                problems.push(format!("{shown}: a crate must start with a doc comment on its responsibilities"));
             }
             if file.starts_with("catalog/src/store") && names_the_store(&text) {
-                problems.push(format!("{shown}: a table knows neither the store nor other tables"));
+                problems.push(format!("{shown}: a table must not refer to the store or to other tables"));
             }
             problems.extend(crate::portability::problems(&file, &text));
             if text.lines().count() > 1000 {
                 problems.push(format!("{shown}: more than 1000 lines"));
             }
         }
-        // What is a workspace of its own (`bench/log`) cannot have the lints of this one.
+        // A separate workspace (`bench/log`) cannot inherit this workspace's lints.
         if !text.contains("\n[workspace]")
             && file.file_name().is_some_and(|n| n == "Cargo.toml")
             && text.contains("[package]")
@@ -357,7 +357,7 @@ fn tidy(root: &Path) -> Result<Vec<String>> {
     Ok(problems)
 }
 
-/// Whether the code of a table reaches for what stands above it.
+/// Whether a table's code refers to the store that contains it.
 fn names_the_store(text: &str) -> bool {
     let word = |c: char| c.is_alphanumeric() || c == '_';
     text.split(|c| !word(c)).any(|w| w == "Store") || text.contains("store::")

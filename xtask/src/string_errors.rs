@@ -13,7 +13,7 @@ use syn::{
     visit::{self, Visit},
 };
 
-/// The number of such functions in the workspace. It may only fall.
+/// The number of public functions with a `String` error in the workspace. It may only decrease.
 const FUNCTIONS_MAX: usize = 79;
 
 /// Checks the crates of the workspace.
@@ -53,7 +53,7 @@ fn functions(files: &[(PathBuf, syn::File)]) -> Vec<String> {
         items.visit_file(file);
         all.push((path, items));
     }
-    // Imports are not resolved: an alias is that of the same file, or else of any file in the crate.
+    // Imports are not resolved: an alias is looked up in the same file, and then anywhere in the crate.
     let mut of_crate = Aliases::new();
     for (name, is_string) in all.iter().flat_map(|(_, items)| &items.aliases) {
         *of_crate.entry(name.clone()).or_default() |= *is_string;

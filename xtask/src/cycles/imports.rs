@@ -142,7 +142,7 @@ impl Tree {
                 _ => match self.lookup(at, name, is_prefix || index + 1 < path.len(), active) {
                     Some(found) => found,
                     None if index == 0 || self.modules[at].aliases.contains_key(name) => return None,
-                    // The module has this name without declaring it, so a macro defines it.
+                    // The name is not declared in the module, so assume that a macro defines it.
                     None => Target::Item { file: self.modules[at].file, name },
                 },
             };
@@ -190,7 +190,7 @@ impl Module {
                 return group.items.iter().for_each(|tree| self.add_use(tree, path.clone(), is_reexport));
             }
             UseTree::Glob(_) => {
-                // Counts when the glob imports the variants of an enum.
+                // Record the path as a use too, for a glob that imports an enum's variants.
                 self.paths.extend((!is_reexport).then(|| path.clone()));
                 return self.globs.push(path);
             }

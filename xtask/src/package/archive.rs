@@ -1,4 +1,4 @@
-//! The tarball, or for Windows the zip file: one directory with the programs and what a system needs to run them.
+//! The tarball, or the zip file for Windows: one directory with the binaries and their support files.
 
 use super::{Parts, Tree, output, share, target::System};
 use anyhow::Result;
@@ -45,7 +45,7 @@ fn zip(out: &Path, name: &str, time: u64) -> Result<PathBuf> {
 
 fn tarball(out: &Path, name: &str, time: u64) -> Result<PathBuf> {
     let file = out.join(format!("{name}.tar.gz"));
-    // Whoever tells Debian's tools to compress little has no need of a small tarball either.
+    // Use dpkg-deb's compression level for the tarball too.
     let level = std::env::var("DPKG_DEB_COMPRESSOR_LEVEL").unwrap_or_else(|_not_given| "9".to_owned());
     output(
         Command::new("tar")

@@ -15,10 +15,10 @@ use std::{
 
 /// `build.rustflags` of `.cargo/config.toml`, with which the product is tested.
 const TESTED_FLAGS: [&str; 2] = ["--cfg", "tokio_unstable"];
-/// What that file adds for Linux on x86-64.
+/// The flags that `.cargo/config.toml` adds for Linux on x86-64.
 const DIRECT_CALLS: [&str; 2] = ["-Crelro-level=partial", "-Clink-arg=-Wl,-z,now"];
 
-/// Builds the program and answers where it is.
+/// Builds the binary and returns its path.
 pub(super) fn build(root: &Path, profile: &str) -> Result<PathBuf> {
     Ok(binaries(root, profile, &["praetor"])?.join("praetor"))
 }
@@ -28,7 +28,7 @@ pub(super) fn binaries(root: &Path, profile: &str, names: &[&str]) -> Result<Pat
     build_with(|| Command::new(cargo()), root, profile, names, None)
 }
 
-/// The same for all binaries of a target. Zig provides the C libraries of Linux, and MinGW those of Windows.
+/// Builds all binaries of a target and returns their directory. Zig provides the C libraries for Linux, and MinGW for Windows.
 pub(super) fn for_target(root: &Path, profile: &str, target: Target) -> Result<PathBuf> {
     build_with(|| Command::new(cargo()), root, profile, target.binaries(), Some(target))
         .with_context(|| format!("{}; docs/how-to/install.md lists the tools", target.triple()))
@@ -41,7 +41,7 @@ fn build_with(
     names: &[&str],
     target: Option<Target>,
 ) -> Result<PathBuf> {
-    // The variable overrides every other source of flags, so the user's settings do not change the package.
+    // Flags in the environment override all other sources, so the user's settings do not change the package.
     let mut flags = TESTED_FLAGS.map(str::to_owned).to_vec();
     let is_host_amd64 = cfg!(all(target_os = "linux", target_arch = "x86_64"));
     if target.map_or(is_host_amd64, |target| target.is_linux() && target.architecture == "x86_64") {
@@ -62,7 +62,7 @@ fn build_with(
         .args(["--locked", "--message-format=json-render-diagnostics", "--profile", profile])
         .args(names.iter().flat_map(|name| ["--package", name, "--bin", name]))
         .env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"))
-        // mimalloc embeds `__DATE__`. The commit's time would not do, because cargo keeps the objects of an earlier commit.
+        // mimalloc embeds `__DATE__`. Use a constant, not the commit time, because cargo reuses objects built for earlier commits.
         .env("SOURCE_DATE_EPOCH", "0")
         .envs(revision(root)?)
         .current_dir(root)
@@ -79,7 +79,8 @@ pub(super) fn cargo() -> OsString {
     std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into())
 }
 
-/// This machine's source directories, which panic messages would name, and their replacements. For rustc, the last match wins.
+/// Maps this machine's source directories, which would appear in panic messages, to their replacements. For rustc, the last match
+/// wins.
 fn prefixes(root: &Path, mut cargo: Command) -> Result<BTreeMap<PathBuf, String>> {
     let metadata = output(cargo.args(["metadata", "--locked", "--format-version=1"]).current_dir(root))?;
     let metadata: Value = serde_json::from_str(&metadata)?;

@@ -26,14 +26,14 @@ pub(super) fn make(parts: &Parts<'_>, out: &Path) -> Result<PathBuf> {
             .arg(&tree.0)
             .arg(&file)
             .env("SOURCE_DATE_EPOCH", parts.time.to_string())
-            // The number of threads would show in the result.
+            // The thread count would affect the compressed bytes.
             .env("DPKG_DEB_THREADS_MAX", "1"),
     )?;
     fs::remove_dir_all(&tree.0)?;
     Ok(file)
 }
 
-/// The files of this package and of the RPM.
+/// Installs the files that the Debian package and the RPM share.
 pub(super) fn install(parts: &Parts<'_>, tree: &Tree, zsh_dir: &str) -> Result<()> {
     let packaging = parts.root.join("packaging");
     for (name, path) in &parts.programs {
@@ -43,7 +43,7 @@ pub(super) fn install(parts: &Parts<'_>, tree: &Tree, zsh_dir: &str) -> Result<(
         tree.copy(&format!("usr/lib/systemd/system/{unit}"), 0o644, &packaging.join(unit))?;
     }
     tree.copy("etc/praetor.d/praetor.hcl", 0o640, &packaging.join("praetor.hcl"))?;
-    // Configurations hold keys and tokens.
+    // Restrict access, since configuration files hold keys and tokens.
     fs::set_permissions(tree.0.join("etc/praetor.d"), std::os::unix::fs::PermissionsExt::from_mode(0o750))?;
     for file in ["README.md", "CHANGELOG.md"] {
         tree.copy(&format!("usr/share/doc/praetor/{file}"), 0o644, &parts.root.join(file))?;
@@ -120,7 +120,7 @@ fn copyright(parts: &Parts<'_>) -> Result<String> {
     Ok(text)
 }
 
-/// Size of all files below, in KiB, each rounded up.
+/// The total size of the files under `dir`, each rounded up to whole KiB.
 fn du(dir: &Path) -> Result<u64> {
     let mut sum = 1;
     for entry in fs::read_dir(dir)? {

@@ -74,9 +74,9 @@ pub(crate) fn build(root: &Path, options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// Writes the files and prints their checksums. After a failure there are none.
+/// Writes the release files and prints their checksums. A failure leaves no files.
 pub(crate) fn dist(root: &Path, options: &Options) -> Result<()> {
-    // These come first, because the builds take hours.
+    // Check these inputs first, because the builds take hours.
     let (maintainer, time) = (&debian::maintainer(root)?, commit_time(root)?);
     let tools = |target: &Target| match target.system {
         System::Glibc => &["apt-get", "dpkg-deb", "readelf", "rpmbuild"][..],

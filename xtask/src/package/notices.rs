@@ -1,4 +1,4 @@
-//! Names and licences of the libraries that are within the program, as those licences ask for.
+//! The third-party licence notices that the bundled libraries require.
 
 use super::{build::cargo, output, target::Target};
 use anyhow::{Context, Result};
@@ -10,13 +10,13 @@ use std::{
     process::Command,
 };
 
-/// A library, and the texts that come with it.
+/// A library and its licence texts.
 struct Library {
     title: String,
     texts: BTreeSet<String>,
 }
 
-/// One text for all libraries of the programs; each licence once, after the libraries that it belongs to.
+/// Builds the notices for all libraries in `programs`. Each licence appears once, after the libraries that use it.
 pub(super) fn collect(root: &Path, target: Target, programs: &[&str]) -> Result<String> {
     let mut text = render(crates(root, target, programs)?.iter().map(library).collect::<Result<_>>()?);
     if programs.contains(&"praetor") {
@@ -29,33 +29,33 @@ pub(super) fn of_web_ui(root: &Path) -> Result<String> {
     fs::read_to_string(root.join("ui/vendor/LICENSES.txt")).context("licences of the web UI")
 }
 
-/// Cargo's metadata of the third-party crates within the programs.
+/// Returns cargo's metadata for the third-party crates linked into `programs`.
 pub(super) fn crates(root: &Path, target: Target, programs: &[&str]) -> Result<Vec<Value>> {
     let run =
         |line: String| output(Command::new(cargo()).args(line.split(' ')).arg("--locked").current_dir(root));
     let triple = target.triple();
-    // The graph of `cargo metadata` also has what the features of tests add.
+    // Use `cargo tree`, since the graph of `cargo metadata` includes dependencies enabled by test features.
     let tree = run(format!(
         "tree --color=never --edges=normal --prefix=none --target={triple} -p {}",
         programs.join(" -p ")
     ))?;
-    let within: BTreeSet<Vec<&str>> = tree.lines().map(|line| line.split(' ').take(2).collect()).collect();
+    let linked: BTreeSet<Vec<&str>> = tree.lines().map(|line| line.split(' ').take(2).collect()).collect();
     let metadata: Value =
         serde_json::from_str(&run(format!("metadata --format-version=1 --filter-platform={triple}"))?)?;
-    let is_within = |package: &&Value| {
+    let is_linked = |package: &&Value| {
         let field = |name: &str| package[name].as_str().unwrap_or_default();
-        // What has no source is ours.
+        // Workspace crates have no `source`.
         !field("source").is_empty()
-            && within.contains(&[field("name"), &format!("v{}", field("version"))][..])
+            && linked.contains(&[field("name"), &format!("v{}", field("version"))][..])
     };
-    Ok(metadata["packages"].as_array().context("packages")?.iter().filter(is_within).cloned().collect())
+    Ok(metadata["packages"].as_array().context("packages")?.iter().filter(is_linked).cloned().collect())
 }
 
 fn library(package: &Value) -> Result<Library> {
     let field = |name: &str| package[name].as_str().unwrap_or_default();
     let dir = Path::new(field("manifest_path")).parent().context("a manifest without a directory")?;
     let mut texts = BTreeSet::new();
-    for entry in fs::read_dir(dir).with_context(|| format!("sources of {} are not there", field("name")))? {
+    for entry in fs::read_dir(dir).with_context(|| format!("cannot read the sources of {}", field("name")))? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().to_uppercase();
         let is_notice =
@@ -69,7 +69,7 @@ fn library(package: &Value) -> Result<Library> {
     Ok(Library { title, texts })
 }
 
-/// Each text once, with all libraries that have it, however it is wrapped and indented there.
+/// Groups the libraries by licence text, ignoring whitespace differences.
 fn render(mut libraries: Vec<Library>) -> String {
     libraries.sort_by(|a, b| a.title.cmp(&b.title));
     let mut texts: BTreeMap<String, (Vec<&str>, &str)> = BTreeMap::new();
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_that_many_share_stands_once() {
+    fn a_shared_licence_text_appears_once() {
         let library =
             |title: &str, text: &str| Library { title: title.into(), texts: [text.to_owned()].into() };
         let text = render(vec![library("b", "M\n IT"), library("c", "other"), library("a", "M IT")]);

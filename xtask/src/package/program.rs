@@ -1,4 +1,4 @@
-//! What a program needs of the system that it runs on, read from the program itself.
+//! Reads a binary's runtime requirements from its ELF data.
 
 use super::{
     output,
@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use std::{fmt, path::Path, process::Command};
 
 /// Libraries that every Linux with glibc has.
-const EVERYWHERE: [&str; 7] = [
+const SYSTEM_LIBRARIES: [&str; 7] = [
     "libc.so.6",
     "libm.so.6",
     "libdl.so.2",
@@ -22,9 +22,9 @@ const EVERYWHERE: [&str; 7] = [
 #[derive(Debug)]
 pub(super) struct Program {
     pub(super) target: Target,
-    /// The oldest glibc that has all it calls; `None` if it is static.
+    /// The minimum glibc version; `None` for a static binary.
     pub(super) glibc: Option<Glibc>,
-    /// Whether it needs the compiler's library.
+    /// Whether the binary needs libgcc.
     pub(super) libgcc: bool,
 }
 
@@ -50,7 +50,7 @@ impl Program {
         Self::from_facts(&facts).with_context(|| format!("{} cannot be packaged", path.display()))
     }
 
-    /// From the words of `readelf`.
+    /// Parses the output of `readelf`.
     fn from_facts(facts: &str) -> Result<Self> {
         let machine = facts.lines().find_map(|l| l.trim().strip_prefix("Machine:")).map(str::trim);
         let architecture = match machine {
@@ -59,7 +59,7 @@ impl Program {
             other => bail!("it is for another kind of machine: {}", other.unwrap_or("none")),
         };
         let libraries: Vec<_> = needed(facts).collect();
-        if let Some(foreign) = libraries.iter().find(|l| !EVERYWHERE.contains(l)) {
+        if let Some(foreign) = libraries.iter().find(|l| !SYSTEM_LIBRARIES.contains(l)) {
             bail!("it needs the library {foreign}, which not every system has");
         }
         let versions = facts.split("Name: GLIBC_").skip(1).filter_map(|text| {
@@ -67,7 +67,7 @@ impl Program {
             Some(Glibc(numbers.next()?.ok()?, numbers.next()?.ok()?))
         });
         let glibc = versions.max();
-        ensure!(glibc.is_some() || libraries.is_empty(), "it does not say which glibc it needs");
+        ensure!(glibc.is_some() || libraries.is_empty(), "the binary names no glibc version");
         let system = if glibc.is_some() { System::Glibc } else { System::Musl };
         Ok(Self {
             target: Target { system, architecture },
@@ -98,7 +98,7 @@ mod tests {
 ";
 
     #[test]
-    fn the_newest_version_counts_and_foreign_libraries_are_refused() {
+    fn the_newest_glibc_is_required_and_other_libraries_are_rejected() {
         let read = Program::from_facts;
         let program = read(FACTS).unwrap();
         assert_eq!(

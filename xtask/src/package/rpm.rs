@@ -50,7 +50,7 @@ pub(super) fn make(parts: &Parts<'_>, out: &Path) -> Result<PathBuf> {
             )
             .arg(parts.root.join("packaging/rpm/praetor.spec"))
             .env("SOURCE_DATE_EPOCH", parts.time.to_string())
-            // It would read the user's macros.
+            // Keep rpmbuild from reading the user's macros.
             .env("HOME", scratch.path()),
     )?;
     fs::copy(scratch.path().join("RPMS").join(&name), out.join(&name))?;

@@ -4,9 +4,9 @@ use super::{Tree, output};
 use anyhow::Result;
 use std::{fs, os::unix::process::CommandExt as _, path::Path, process::Command};
 
-/// Installs both under `prefix`. Debian's zsh and upstream's search different directories, so the caller names `zsh_dir`.
+/// Installs man pages and completion scripts under `prefix`. `zsh_dir` differs between Debian's zsh and upstream's.
 pub(super) fn install(program: &Path, tree: &Tree, prefix: &str, zsh_dir: &str) -> Result<()> {
-    // A script completes the name that the program was invoked by.
+    // A completion script is generated for the name under which the binary was invoked.
     let praetor = || {
         let mut command = Command::new(program);
         command.arg0("praetor");

@@ -16,7 +16,7 @@ pub(super) enum System {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Target {
     pub(super) system: System,
-    /// As Rust and Linux name it.
+    /// The architecture as Rust and Linux name it.
     pub(super) architecture: &'static str,
 }
 
@@ -33,7 +33,7 @@ impl Target {
     pub(super) fn parse(triple: &str) -> Result<Self> {
         let found = Self::ALL.into_iter().find(|target| target.triple() == triple);
         found.with_context(|| {
-            format!("unknown target {triple}; there are: {}", Self::ALL.map(Self::triple).join(", "))
+            format!("unknown target {triple}; valid targets: {}", Self::ALL.map(Self::triple).join(", "))
         })
     }
 
@@ -47,7 +47,7 @@ impl Target {
         format!("{}-{rest}", self.architecture)
     }
 
-    /// The name of its archive, without the extension.
+    /// The archive's file name, without the extension.
     pub(super) fn stem(self) -> String {
         let system = match self.system {
             System::Glibc => "linux",

@@ -75,7 +75,7 @@ impl<'a> Archive<'a> {
         self.store(&file, media_type)
     }
 
-    /// Makes the layers so far the image for an architecture.
+    /// Finishes one architecture's image from the layers added so far.
     pub(super) fn end_image(&mut self, architecture: &'static str, created: u64) -> Result<()> {
         let created = output(Command::new("date").args(["-u", &format!("--date=@{created}"), "+%FT%TZ"]))?;
         let config = self.store_json(
@@ -90,7 +90,7 @@ impl<'a> Archive<'a> {
         Ok(())
     }
 
-    /// Writes the archive. A Docker that keeps only one architecture loads the first.
+    /// Writes the archive. Docker without multi-platform support loads the first architecture.
     pub(super) fn finish(self, tag: &str) -> Result<PathBuf> {
         let first = self.images.first().context("there is no image")?;
         let layers = Vec::from_iter(first.layers.iter().map(path_of));
@@ -104,7 +104,7 @@ impl<'a> Archive<'a> {
         Ok(file)
     }
 
-    /// `tag` has no registry, so it gets the prefix with which the kubelet asks for it.
+    /// Writes the OCI index. `tag` has no registry, so it gets the default prefix that the kubelet uses.
     fn write_index(&self, tag: &str) -> Result<()> {
         let index =
             |manifests: &[Value]| json!({ "schemaVersion": 2, "mediaType": INDEX, "manifests": manifests });

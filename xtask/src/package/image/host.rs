@@ -35,16 +35,16 @@ const EXTENSIONS: [&str; 10] =
 /// The public CAs. The host's own bundle is not used, because it includes private CAs.
 const CA_DIRECTORY: &str = "/usr/share/ca-certificates/mozilla";
 
-/// The packages that a system needs for the image.
+/// The Debian packages that the image takes files from.
 pub(super) fn packages() -> Vec<&'static str> {
     PROGRAMS.iter().map(|(package, _)| *package).chain(["base-files", "ca-certificates"]).collect()
 }
 
-/// The directory in which a system is installed. All other paths here are as that system sees them.
+/// The root directory of a Debian system. Other paths in this module are relative to it.
 struct Root(PathBuf);
 
 impl Root {
-    /// Where a file is on this host. A link to an absolute path, such as the loader's, stays within the system.
+    /// Resolves a file to its host path. Absolute symlinks, such as the loader's, are resolved within the root.
     fn find(&self, file: impl AsRef<Path>) -> PathBuf {
         let within = |file: &Path| self.0.join(file.strip_prefix("/").unwrap_or(file));
         let path = within(file.as_ref());
@@ -106,7 +106,7 @@ impl Tools {
         needed(facts).map(locate).chain(loader).collect()
     }
 
-    /// Copies the tools into the tree, together with the libraries that they and the host's files `others` load.
+    /// Copies the tools into the tree, with the shared libraries that they and the host binaries in `others` need.
     pub(super) fn install(&self, tree: &Tree, others: &[PathBuf]) -> Result<()> {
         let mut files = BTreeSet::from_iter(self.files.clone());
         let mut pending =
