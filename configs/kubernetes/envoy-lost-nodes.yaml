@@ -10,9 +10,9 @@ spec:
       # Failed connections, resets and timeouts count. 5xx responses do not.
       maxFailures: 0
       consecutiveLocalFailures: 2
-      # The default of 10 ejects none of fewer than ten pods.
+      # The default of 10% ejects nothing if there are fewer than ten pods.
       maxEjectionPercent: 67
-      # Longer than Kubernetes takes to notice.
+      # Longer than Kubernetes takes to detect a lost node.
       baseEjectionTime: 90s
     tcpKeepalive:
       time: 15s

@@ -85,7 +85,7 @@ global:
       secretKey: null
     # In the primary datacenter: create the token that secondaries replicate with.
     createReplicationToken: false
-    # In a secondary datacenter: that token.
+    # In a secondary datacenter: the replication token from the primary.
     replicationToken:
       secretName: null
       secretKey: null
@@ -342,7 +342,7 @@ connectInject:
 
   # Inject pods that have no consul.hashicorp.com/connect-inject annotation, in namespaces that have no connect-inject label.
   default: false
-  # The webhook is called only for namespaces that pass all three. The deny list wins.
+  # The webhook is called only for namespaces that pass all three of these filters. The deny list wins.
   k8sAllowNamespaces: ["*"]
   k8sDenyNamespaces: []
   namespaceSelector: |
@@ -358,7 +358,7 @@ connectInject:
     # Use a Consul namespace per Kubernetes namespace. Default: true, but false in files written for charts before 1.0.
     mirroringK8S: null
     mirroringK8SPrefix: ""
-    # The one namespace without mirroring.
+    # The Consul namespace of all services if mirroring is off.
     consulDestinationNamespace: default
   consulNode:
     # Metadata for the catalog nodes of mesh pods.
@@ -388,7 +388,7 @@ connectInject:
     logLevel: null
     resources:
       requests: {cpu: 10m, memory: 32Mi}
-    # The most pods of the priority class system-node-critical in the namespace.
+    # The maximum number of pods of the priority class system-node-critical in the namespace.
     resourceQuota:
       pods: 5000
     # Default: all taints.
@@ -422,7 +422,7 @@ connectInject:
     lifecycle:
       defaultEnabled: true
       defaultEnableShutdownDrainListeners: true
-      # While this is 30, a native sidecar, whose application has already exited, waits only 1 s.
+      # At the default of 30, a native sidecar waits only 1 s, because its application has already exited.
       defaultShutdownGracePeriodSeconds: 30
       defaultStartupGracePeriodSeconds: 0
       defaultGracefulPort: 20600
@@ -432,7 +432,7 @@ connectInject:
       defaultAppShutdownDelaySeconds: 5
       # Use native sidecars. Default: on Kubernetes 1.29 and later.
       defaultEnableConsulDataplaneAsSidecar: null
-      # Their startup probe.
+      # The startup probe of native sidecars.
       defaultSidecarInitialProbeCheckDelaySeconds: 0
       defaultSidecarProbePeriodSeconds: 1
       defaultSidecarProbeFailureThreshold: 300
@@ -460,7 +460,7 @@ connectInject:
     # HTTPRoutes and GRPCRoutes whose parent is a Service. They name no controller, so this also applies those written for another mesh.
     meshRoutes:
       enabled: false
-      # Also those outside the Service's namespace. Any namespace can then add routes for its own callers to any service's router.
+      # Also apply routes outside the Service's namespace. Any namespace can then add routes for its own callers to any service's router.
       consumerRoutes: false
     # GatewayClass `consul`, which the controller creates once the Gateway API's CRDs are installed.
     managedGatewayClass:
@@ -515,10 +515,10 @@ syncCatalog:
     consulDestinationNamespace: default
   # The node that holds the synced services.
   consulNodeName: k8s-sync
-  # Name them <consulPrefix><Service>-<namespace>.
+  # Synced services are named <consulPrefix><Service>-<namespace>.
   consulPrefix: null
   addK8SNamespaceSuffix: true
-  # Their tag. Default: k8s.
+  # The tag of synced services. Default: k8s.
   k8sTag: null
   # The prefix of the ExternalName Services.
   k8sPrefix: null
@@ -531,7 +531,7 @@ syncCatalog:
     # Register a Service at the host of its Ingress, or with loadBalancerIPs at the Ingress's addresses.
     enabled: false
     loadBalancerIPs: false
-  # The period of the full comparison. Default: 30s.
+  # The interval of the full resync. Default: 30s.
   consulWriteInterval: null
   # A token, if you manage ACLs yourself.
   aclSyncToken:
@@ -555,7 +555,7 @@ meshGateway:
   logLevel: ""
   replicas: 1
   consulServiceName: mesh-gateway
-  # The address that others dial.
+  # The address that remote gateways and proxies dial.
   wanAddress:
     # Service, NodeIP, NodeName or Static.
     source: Service

@@ -6,7 +6,7 @@ metadata:
   name: bookshop
   labels: {connect-inject: enabled}
 ---
-# With ACLs, the annotation says which service this account's pods are.
+# With ACLs, the annotation names the service that this account's pods run as.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

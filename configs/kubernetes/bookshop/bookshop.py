@@ -14,9 +14,9 @@ import urllib.parse
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
-# Passed on with each call, so that routes can match the user and spans join into one trace.
+# Headers propagated with each call, so that routes can match the user and spans join into one trace.
 PROPAGATED = ("end-user", "traceparent", "tracestate", "x-request-id")
-# Seconds that frontpage waits for each of its two attempts. Both together are shorter than what reviews v2 allows ratings.
+# Timeout in seconds of each of frontpage's two attempts. Their sum is less than the timeout of reviews v2 for ratings.
 PAGE_TIMEOUT = 3
 RATINGS_TIMEOUT = {"v2": 10, "v3": 2.5}
 STAR_COLORS = {"v2": "black", "v3": "red"}
@@ -39,7 +39,7 @@ def fetch(address: str, path: str, headers: dict[str, str], timeout: float) -> A
 
 
 def reviews(args: argparse.Namespace, headers: dict[str, str]) -> dict[str, Any]:
-    """The reviews, from v2 on with a rating."""
+    """Returns the reviews, with a rating in v2 and later."""
     found = {"version": args.version, "reviews": REVIEWS}
     if args.version in RATINGS_TIMEOUT:
         found["rating"] = fetch(args.ratings, "/ratings", headers, RATINGS_TIMEOUT[args.version])

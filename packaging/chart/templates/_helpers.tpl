@@ -1,4 +1,4 @@
-{{/* Text blocks in values files call these two. */}}
+{{/* Text blocks in values files call these two templates. */}}
 {{- define "consul.name" -}}consul{{- end -}}
 {{- define "consul.chart" -}}consul-helm{{- end -}}
 

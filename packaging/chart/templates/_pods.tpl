@@ -7,11 +7,11 @@ metadata:
   annotations: {{- include "consul.merged" (dict "root" .root "values" $annotations) | fromJson | toYaml | nindent 4 }}
 {{- end -}}
 
-{{/* (dict root account settings): the fields of a pod's spec that say where and as whom it runs. */}}
+{{/* (dict root account settings): the scheduling and identity fields of a pod's spec. */}}
 {{- define "consul.podSpec" -}}
 {{- $global := .root.Values.global -}}
 serviceAccountName: {{ include "consul.fullname" .root }}-{{ .account }}
-{{- /* Variables such as CONSUL_DNS_PORT would be taken for settings. */}}
+{{- /* Variables such as CONSUL_DNS_PORT would be mistaken for settings. */}}
 enableServiceLinks: false
 {{- with $global.imagePullSecrets }}
 imagePullSecrets: {{ toJson . }}
@@ -121,7 +121,7 @@ resources: {{ toJson $resources }}
 
 {{/*
 (dict root component job plan hook? annotations? securityContext? logLevel?): a Job that runs `praetor-k8s setup JOB`.
-Helm recreates its hooks, and they fail at once, so that it reports them. The pod stays for `kubectl logs`.
+Helm recreates hook Jobs. They fail without retrying, so that Helm reports the failure. The pod stays for `kubectl logs`.
 Any other Job is applied over its predecessor and is immutable, so its name changes with its contents and with each revision.
 */}}
 {{- define "consul.job" -}}
@@ -170,7 +170,7 @@ spec:
               value: {{ toJson $job | quote }}
       {{- if and $d.caCert (or .plan.servers .plan.external) }}
           volumeMounts: {{- include "consul.caMount" $d | nindent 12 }}
-      {{- /* The first job reports a missing Secret. The others wait for it, because rendered manifests start all jobs at once. */}}
+      {{- /* The first job reports a missing Secret. The others wait for the Secret, because rendered manifests start all jobs at once. */}}
       volumes: {{- include "consul.caVolume" (dict "caCert" $d.caCert "optional" (eq .job "prepare")) | nindent 8 }}
       {{- end }}
 {{- end -}}

@@ -64,7 +64,7 @@
     {{- include "consul.extraMounts" $own.extraVolumes | replace "name: userconfig-" "name: snapshot-user-" | nindent 4 }}
 {{- end -}}
 
-{{/* Its volumes. Their names differ from the server's, because both may mount one Secret. */}}
+{{/* The snapshot agent's volumes. Their names differ from the server's, because both may mount one Secret. */}}
 {{- define "consul.snapshotVolumes" -}}
 {{- $d := include "consul.derived" . | fromJson -}}
 - {name: snapshot-tmp, emptyDir: {}}
@@ -79,7 +79,7 @@
 {{- include "consul.extraVolumes" .Values.server.snapshotAgent.extraVolumes | replace "- name: userconfig-" "- name: snapshot-user-" }}
 {{- end -}}
 
-{{/* Keeps the server running for up to 15 s while the snapshot agent, which needs it for that, releases its lock and deregisters. */}}
+{{/* Keeps the server running for up to 15 s so that the snapshot agent can release its lock and deregister. */}}
 {{- define "consul.snapshotPreStop" -}}
 timeout 15 sh -c 'while curl -s --noproxy "*" -o /dev/null http://127.0.0.1:9501/metrics; do sleep 0.2; done'
 {{- end -}}

@@ -5,7 +5,7 @@
 {{- $namespace := $c.namespace | default .Release.Namespace }}
 {{- $metadata := printf "%s\n  namespace: %q" (include "consul.metadata" $this) $namespace }}
 {{- $log := include "consul.log" (dict "root" . "logLevel" $c.logLevel) | fromJson }}
-{{- /* The agent uses no Kubernetes API. The account is what a security policy grants its privileges to. */}}
+{{- /* The agent uses no Kubernetes API. The account exists so that a security policy can grant it privileges. */}}
 apiVersion: v1
 kind: ServiceAccount
 {{ $metadata }}

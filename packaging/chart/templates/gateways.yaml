@@ -33,7 +33,7 @@
 {{- if not (has $proxy (list "auto" "envoy" "built-in")) }}
   {{- fail (printf "the annotation consul.hashicorp.com/mesh-proxy of gateway %s must be auto, envoy or built-in" .name) }}
 {{- end }}
-{{- /* An earlier image refuses the field. */}}
+{{- /* Omit the default, because older images reject this field. */}}
 {{- if ne $proxy "auto" }}{{ $_ := set $sidecar "meshProxy" $proxy }}{{ end }}
 {{- if $d.acls }}{{ $_ := set $sidecar "login" (dict "method" (printf "%s-k8s-component-auth-method" $d.full)) }}{{ end }}
 {{- if and $g.metrics.enabled $g.metrics.enableGatewayMetrics }}
@@ -72,7 +72,7 @@ spec:
   template:
     {{- $settings := set (deepCopy .) "securityContext" (dict "runAsNonRoot" true "runAsUser" 100 "runAsGroup" 1000 "fsGroup" 1000) }}
     {{- if and $privileged (not .hostNetwork) }}
-      {{- /* A capability would not reach a process that is not root. */}}
+      {{- /* Use a sysctl, because a non-root process would not receive an added capability. */}}
       {{- $_ := set $settings.securityContext "sysctls" (list (dict "name" "net.ipv4.ip_unprivileged_port_start" "value" "0")) }}
     {{- end }}
     {{- include "consul.podMetadata" (dict "root" $ "component" .kind "settings" . "labels" $labels "annotations" $annotations) | nindent 4 }}
