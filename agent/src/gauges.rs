@@ -174,9 +174,10 @@ impl Gauges {
             gauges.healthy.set(bool_value(report.healthy));
             gauges.tolerance.set(report.failure_tolerance as f64);
             let status = report.upgrade.map(|upgrade| upgrade.status);
-            gauges
-                .upgrading
-                .set(bool_value(!matches!(status, None | Some(UpgradeStatus::Idle | UpgradeStatus::Disabled))));
+            gauges.upgrading.set(bool_value(!matches!(
+                status,
+                None | Some(UpgradeStatus::Idle | UpgradeStatus::Disabled)
+            )));
         }
     }
 }

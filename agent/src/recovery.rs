@@ -48,7 +48,9 @@ pub fn recover_from_peers_json(data: &DataDir, id: ServerId) -> Result<bool, Str
     let known = recovery::inspect(id, &storage).map_err(|e| recovery_error(e.to_string()))?;
     let servers = peers::parse(text.as_bytes(), &known.membership.servers).map_err(&recovery_error)?;
     if !servers.iter().any(|s| s.id == id) {
-        return Err(recovery_error(format!("it does not name this server, {id}; name it, or do not start it again")));
+        return Err(recovery_error(format!(
+            "it does not name this server, {id}; name it, or do not start it again"
+        )));
     }
     let done = recovery::rewrite(id, &storage, &servers).map_err(|e| recovery_error(e.to_string()))?;
     std::fs::remove_file(&path).map_err(|e| {
@@ -119,10 +121,9 @@ pub fn server_record(data_dir: &Path) -> Result<ServerRecord, String> {
 pub fn recover(data_dir: &Path, plan: &RecoveryPlan) -> Result<(), String> {
     let (_lock, id, storage) = open(data_dir)?;
     let servers = plan.servers.iter().map(|s| {
-        let addr: SocketAddr = s
-            .address
-            .parse()
-            .map_err(|_e| format!("{:?} is not a valid server address; write it as 10.0.0.1:8300", s.address))?;
+        let addr: SocketAddr = s.address.parse().map_err(|_e| {
+            format!("{:?} is not a valid server address; write it as 10.0.0.1:8300", s.address)
+        })?;
         let id = s.id.parse().map_err(|e| format!("{:?}: {e}", s.id))?;
         Ok(Server { id, peer: Peer { name: types::Str::from(s.name.as_str()), addr }, voter: s.voter })
     });

@@ -180,7 +180,8 @@ fn prepare(job: Job) -> Result<(Process, Option<tempfile::TempPath>), String> {
     let shell = std::env::var_os("SHELL");
     match (job.script.filter(|s| !s.is_empty()), job.args.split_first()) {
         (Some(script), _) => {
-            let script = STANDARD.decode(script).map_err(|e| format!("the script is not valid base64: {e}"))?;
+            let script =
+                STANDARD.decode(script).map_err(|e| format!("the script is not valid base64: {e}"))?;
             let write = || -> std::io::Result<tempfile::TempPath> {
                 let mut file = tempfile::Builder::new()
                     .prefix("rexec")
@@ -225,8 +226,11 @@ async fn store_output(results: &ResultWriter<'_>, output: &mut Output, program: 
         let exited = !matches!(program.try_wait(), Ok(None));
         if exited {
             // A background process may hold the pipe open. Only reading has a timeout: slow writes must not lose output.
-            let _ =
-                tokio::time::timeout(DRAIN_TIMEOUT, (&mut *output).take(PIPE_BYTES_MAX).read_to_end(&mut part)).await;
+            let _ = tokio::time::timeout(
+                DRAIN_TIMEOUT,
+                (&mut *output).take(PIPE_BYTES_MAX).read_to_end(&mut part),
+            )
+            .await;
         }
         for chunk in part.chunks(PART_BYTES) {
             let written = results.put(&format!("out/{number:05x}"), Bytes::copy_from_slice(chunk)).await;

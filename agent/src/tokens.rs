@@ -151,7 +151,8 @@ fn read(path: &Path) -> io::Result<Vec<(Kind, &'static str, SecretToken)>> {
     if let Some(old) = found.remove("agent_master") {
         found.entry("agent_recovery".to_owned()).or_insert(old);
     }
-    let lookup = |(kind, name): (Kind, &'static str)| found.get(name).map(|t| (kind, name, SecretToken::new(t)));
+    let lookup =
+        |(kind, name): (Kind, &'static str)| found.get(name).map(|t| (kind, name, SecretToken::new(t)));
     Ok(KINDS.into_iter().filter_map(lookup).collect())
 }
 

@@ -152,7 +152,12 @@ impl Store {
     }
 
     /// Updates the node's session checks that track this session's name. They pass while a session of that name exists.
-    fn update_session_checks(&mut self, ctx: &ApplyCtx, session: &Session, changes: &mut ChangeSet) -> Vec<Broken> {
+    fn update_session_checks(
+        &mut self,
+        ctx: &ApplyCtx,
+        session: &Session,
+        changes: &mut ChangeSet,
+    ) -> Vec<Broken> {
         let nodes = Scope::local(&session.tenancy).of_nodes();
         let node = session.node.folded();
         let Some(row) = self.catalog.nodes.get(&nodes).and_then(|t| t.rows.get(&node)) else {
@@ -164,8 +169,12 @@ impl Store {
                     .as_ref()
                     .is_some_and(|d| !d.session_name.is_empty() && d.session_name == session.name)
         };
-        let session_checks: Vec<(RowKey, Arc<HealthCheck>)> =
-            row.checks.iter().filter(|(_, c)| tracks_session(c)).map(|(k, c)| (k.clone(), c.clone())).collect();
+        let session_checks: Vec<(RowKey, Arc<HealthCheck>)> = row
+            .checks
+            .iter()
+            .filter(|(_, c)| tracks_session(c))
+            .map(|(k, c)| (k.clone(), c.clone()))
+            .collect();
         if session_checks.is_empty() {
             return Vec::new();
         }

@@ -38,7 +38,7 @@ use crate::{
     packet::{Item, Packet},
     queue::Queue,
     rng::FocaRng,
-    roster::{Roster, Notification},
+    roster::{Notification, Roster},
     seal::{OVERHEAD, Seal},
     sink::Sink,
     suspicion::Suspicion,

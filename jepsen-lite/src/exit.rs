@@ -38,7 +38,9 @@ pub fn code(goal: Goal, conclusions: &[Conclusion]) -> u8 {
         Goal::Guarantees if any(&[Conclusion::Violation, Conclusion::Inconclusive]) => FAILURE,
         Goal::Guarantees if skipped(&[Conclusion::Interrupted]) => NOT_TRIED,
         Goal::Fault if any(&[Conclusion::Violation]) => FAILURE,
-        Goal::Fault if skipped(&[Conclusion::Inconclusive, Conclusion::Skipped, Conclusion::Interrupted]) => NOT_TRIED,
+        Goal::Fault if skipped(&[Conclusion::Inconclusive, Conclusion::Skipped, Conclusion::Interrupted]) => {
+            NOT_TRIED
+        }
         Goal::AllFaults if any(&[Conclusion::Passed, Conclusion::Inconclusive]) => FAILURE,
         Goal::AllFaults if skipped(&[Conclusion::Skipped, Conclusion::Interrupted]) => NOT_TRIED,
         _ => SUCCESS,
@@ -48,8 +50,8 @@ pub fn code(goal: Goal, conclusions: &[Conclusion]) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use Goal::*;
     use Conclusion::*;
+    use Goal::*;
 
     #[test]
     fn success_requires_a_completed_run() {

@@ -5,10 +5,10 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, Parser, Subcommand};
 use faults::Fault;
 use jepsen_lite::{
-    attack::{Capabilities, Attempt, attack},
+    attack::{Attempt, Capabilities, attack},
     catches,
     cluster::Setup,
-    exit::{self, Goal, Conclusion},
+    exit::{self, Conclusion, Goal},
     nemesis::{Mix, Nemesis},
     peering, report,
     run::Plan,
@@ -221,7 +221,9 @@ fn main() -> ExitCode {
     let done = match &flags.other {
         None => sweep(&flags),
         Some(Action::Peering { time, binary, seed, keep }) => peered(binary.clone(), *time, *seed, *keep),
-        Some(Action::Scenario { names, time, binary, keep }) => scenarios(names, binary.clone(), *time, *keep),
+        Some(Action::Scenario { names, time, binary, keep }) => {
+            scenarios(names, binary.clone(), *time, *keep)
+        }
         Some(Action::Soak(flags)) => soak(flags),
         Some(Action::Record { from, into }) => harness::stored::record(from, into).map(|()| 0),
         Some(Action::Upgrade { from, to, orders, keep, verbose }) => {
@@ -348,7 +350,10 @@ fn upgrades(from: &Path, to: Option<&Path>, orders: usize, keep: bool, verbose: 
             release.binary.display()
         );
     }
-    println!("an election takes {:.2} s at most with the configured timeouts", upgrade::election().as_secs_f64());
+    println!(
+        "an election takes {:.2} s at most with the configured timeouts",
+        upgrade::election().as_secs_f64()
+    );
     println!("{}", upgrade::HEAD);
     let mut conclusions = Vec::new();
     for (n, order) in upgrade::ORDERS.into_iter().take(orders).enumerate() {
@@ -416,7 +421,8 @@ fn soak(flags: &SoakFlags) -> Result<u8> {
     let seed = flags.seed.unwrap_or_else(rand::random);
     let dir = tempfile::Builder::new().prefix("soak-").disable_cleanup(flags.keep).tempdir()?;
     let (capabilities, ours) = (Capabilities::probe(dir.path()), is_ours(&binary)?);
-    let setup = Setup { ours, spaces: capabilities.net.is_none(), seed, ..Setup::new(binary, dir.path().to_owned()) };
+    let setup =
+        Setup { ours, spaces: capabilities.net.is_none(), seed, ..Setup::new(binary, dir.path().to_owned()) };
     let setup = if flags.single_datacenter { setup } else { setup.with_secondary() };
     let setup = capabilities.equip(&setup, &mix).map_err(|unsupported| anyhow::Error::msg(unsupported.0))?;
     println!("{} | {} servers | --seed {seed}", setup.binary.display(), setup.servers);
@@ -516,7 +522,9 @@ fn sweep(flags: &Flags) -> Result<u8> {
             ..Setup::new(binary.clone(), dir.path().join(format!("{n}-{name}")))
         };
         match &task.work {
-            Work::Scenario(name) => conclusions.push(scenario(*name, &setup(name.name()), OBSERVE, &capabilities)),
+            Work::Scenario(name) => {
+                conclusions.push(scenario(*name, &setup(name.name()), OBSERVE, &capabilities))
+            }
             Work::Attack(workload, nemesis) => {
                 let mut setup = setup(&format!("{}-{nemesis}", workload.name()));
                 if flags.federated || workload.is_global() {

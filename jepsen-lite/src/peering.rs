@@ -2,7 +2,7 @@
 
 use crate::{
     client::{Client, Done},
-    cluster::{Cluster, TIMEOUT, Setup, eventually},
+    cluster::{Cluster, Setup, TIMEOUT, eventually},
     net::Net,
 };
 use anyhow::{Context, Result, anyhow, bail, ensure};

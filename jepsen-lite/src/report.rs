@@ -35,7 +35,11 @@ pub fn text(o: &Outcomes, fault: Option<Fault>) -> String {
     broken(&o.broken).iter().for_each(|text| append(text));
     if !o.passed() {
         let n = o.broken.len();
-        append(&format!("{n} violations, {} undecided keys; faults: {}", o.undecided, format_events(&o.events)));
+        append(&format!(
+            "{n} violations, {} undecided keys; faults: {}",
+            o.undecided,
+            format_events(&o.events)
+        ));
     }
     out
 }

@@ -7,7 +7,7 @@ use crate::{
     nemesis::{Attack, Mix},
     ops::Op,
     state,
-    workload::{Violation, Checked, Shared, Worker, Workload},
+    workload::{Checked, Shared, Violation, Worker, Workload},
 };
 use anyhow::Result;
 use std::{
@@ -202,9 +202,8 @@ pub fn run(
                 Ok(Err(e)) => failures.push(format!("client {id} could not begin: {e:#}")),
                 Err(_panic) => {
                     whole = false;
-                    failures.push(format!(
-                        "client {id} panicked; its history is lost, so nothing is checked"
-                    ));
+                    failures
+                        .push(format!("client {id} panicked; its history is lost, so nothing is checked"));
                 }
             }
         }
@@ -330,11 +329,20 @@ mod tests {
         assert_eq!(classify(outcomes()), (Conclusion::Passed, "ok"));
         assert_eq!(classify(Outcomes { broken: broken(), ..outcomes() }), (Conclusion::Violation, "FAILED"));
         assert_eq!(classify(Outcomes { findings: text(), ..outcomes() }), (Conclusion::Violation, "FAILED"));
-        assert_eq!(classify(Outcomes { failures: text(), ..outcomes() }), (Conclusion::Inconclusive, "FAILED"));
-        assert_eq!(classify(Outcomes { undecided: 1, ..outcomes() }), (Conclusion::Inconclusive, "undecided"));
+        assert_eq!(
+            classify(Outcomes { failures: text(), ..outcomes() }),
+            (Conclusion::Inconclusive, "FAILED")
+        );
+        assert_eq!(
+            classify(Outcomes { undecided: 1, ..outcomes() }),
+            (Conclusion::Inconclusive, "undecided")
+        );
         let interrupted = || Outcomes { interrupted: true, ..outcomes() };
         assert_eq!(classify(interrupted()), (Conclusion::Interrupted, "interrupted"));
-        assert_eq!(classify(Outcomes { broken: broken(), ..interrupted() }), (Conclusion::Violation, "FAILED"));
+        assert_eq!(
+            classify(Outcomes { broken: broken(), ..interrupted() }),
+            (Conclusion::Violation, "FAILED")
+        );
     }
 
     #[test]
@@ -369,8 +377,12 @@ mod tests {
             Call { client: 0, key, op, outcome, start: 0, end: 1, server: 1, note }
         };
         assert_eq!(unanswered(&[read("a", Outcome::Ok)]), None);
-        let message = unanswered(&[read("a", Outcome::Ok), read("b", Outcome::Fail), read("c", Outcome::Fail)]);
-        assert_eq!(message.as_deref(), Some("2 of 3 final reads got no response; b on server 2: out of time"));
+        let message =
+            unanswered(&[read("a", Outcome::Ok), read("b", Outcome::Fail), read("c", Outcome::Fail)]);
+        assert_eq!(
+            message.as_deref(),
+            Some("2 of 3 final reads got no response; b on server 2: out of time")
+        );
         let keys = |n: usize| (0..n).map(|k| read(&k.to_string(), Outcome::Ok)).collect::<Vec<_>>();
         assert!(time_of_last_reads(&keys(1000), 3) > time_of_last_reads(&keys(10), 3));
     }

@@ -6,7 +6,7 @@ mod silent_host;
 
 use crate::{
     client::{Client, Done},
-    cluster::{Cluster, TIMEOUT, Server, Setup, eventually},
+    cluster::{Cluster, Server, Setup, TIMEOUT, eventually},
     net::Net,
     state,
 };

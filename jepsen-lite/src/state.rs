@@ -2,7 +2,7 @@
 
 use crate::{
     client::{Client, Reply},
-    cluster::{Cluster, TIMEOUT, Server},
+    cluster::{Cluster, Server, TIMEOUT},
 };
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use flate2::read::GzDecoder;

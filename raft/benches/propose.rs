@@ -69,10 +69,9 @@ async fn main() {
     config.multiplier = 1;
     let tasks = Tasks::new(Shutdown::new());
     let seed = RngSeed::fixed(1);
-    let raft =
-        RaftHandle::start(config, Arc::new(Stub), Arc::new(Stub), Arc::new(SystemClock), seed, tasks)
-            .await
-            .unwrap();
+    let raft = RaftHandle::start(config, Arc::new(Stub), Arc::new(Stub), Arc::new(SystemClock), seed, tasks)
+        .await
+        .unwrap();
     raft.bootstrap(BTreeMap::from([(ServerId(1), me)])).await.unwrap();
     raft.status().wait_for(raft::RaftStatus::is_leader).await.unwrap();
     for (proposers, each) in [(1, 3000), (64, 2000), (256, 1000)] {

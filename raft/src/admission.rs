@@ -80,12 +80,15 @@ impl Shared {
         }
         if leads {
             self.askers.lock().insert(id, requested_at);
-            let acked =
-                !counts || timeout(self.confirm_limit, self.await_acks(requested_at, &others)).await == Ok(true);
+            let acked = !counts
+                || timeout(self.confirm_limit, self.await_acks(requested_at, &others)).await == Ok(true);
             // Acknowledgements from all other voters are as strong as a quorum, unless some of them have also lost their state.
-            let needs_majority = !alone && (!counts || others.iter().any(|id| self.has_requested_since(requested_at, id)));
+            let needs_majority =
+                !alone && (!counts || others.iter().any(|id| self.has_requested_since(requested_at, id)));
             if !acked || (needs_majority && self.confirm_leader().await.is_err()) {
-                return Response::Failed("the other voters have not confirmed this server's leadership yet".into());
+                return Response::Failed(
+                    "the other voters have not confirmed this server's leadership yet".into(),
+                );
             }
             // Reset the requester's progress. Otherwise its old match index would still count, and openraft would treat the shorter
             // log as a bug.

@@ -41,7 +41,10 @@ impl Shared {
             };
         // Answer identity requests unless the identities conflict, because their sender decides based on the response.
         let is_identity_request = matches!(request, Request::Identify | Request::ProposeIdentity { .. });
-        if related || (is_identity_request && ours.zip(theirs).is_none()) || faults::on(Fault::ForeignClusterAccepted) {
+        if related
+            || (is_identity_request && ours.zip(theirs).is_none())
+            || faults::on(Fault::ForeignClusterAccepted)
+        {
             return None;
         }
         self.cluster.refused(from, theirs);

@@ -37,8 +37,10 @@ pub(crate) fn is_only_voter(
     snapshot: Option<&SnapshotMeta>,
 ) -> io::Result<bool> {
     let snapshot_index = snapshot.and_then(|meta| meta.last_log_id).map(|id| id.index);
-    let last =
-        found.entries.iter().rfind(|entry| entry.kind == MEMBERSHIP && Some(entry.pos.index) > snapshot_index);
+    let last = found
+        .entries
+        .iter()
+        .rfind(|entry| entry.kind == MEMBERSHIP && Some(entry.pos.index) > snapshot_index);
     let entry =
         last.map(|entry| decode(entry.pos, entry.kind, segments.read(&entry.place)?.into())).transpose()?;
     let members = match entry.as_ref().map(|entry| &entry.payload) {

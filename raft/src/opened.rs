@@ -69,7 +69,8 @@ impl Opened {
         let lost =
             lost_log::missing(end_marker.read().map_err(io)?, segments.end().map_err(io)?, newest.is_some());
         if let Some(what) = lost.clone() {
-            let last = found.entries.back().map_or(snapshot_index, |entry| entry.pos.index.max(snapshot_index));
+            let last =
+                found.entries.back().map_or(snapshot_index, |entry| entry.pos.index.max(snapshot_index));
             if lost_log::is_only_voter(config, &segments, &found, newest.as_ref().map(|(meta, ..)| meta))
                 .map_err(io)?
             {
@@ -112,7 +113,8 @@ impl Opened {
         let wal = Wal::start(segments, &found, &storage.driver, placed, tasks).map_err(io)?;
         // A leader's snapshot is saved before conflicting entries are removed, and a power failure may have come in between. Those
         // entries were never committed, and openraft would refuse to start with them.
-        if let Some(snapshot_end) = newest.as_ref().and_then(|(meta, ..)| meta.last_log_id.as_ref()).map(position)
+        if let Some(snapshot_end) =
+            newest.as_ref().and_then(|(meta, ..)| meta.last_log_id.as_ref()).map(position)
             && found.contradicts(snapshot_end)
         {
             wal.truncate(snapshot_end.index);

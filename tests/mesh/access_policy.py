@@ -138,7 +138,7 @@ def conditions(dc: Datacenter, port: int, application_port: int) -> None:
     for flags, says in (
         ((), "permission 1 allows it depending on -source-ip"),
         (("-source-ip=127.0.1.1",), "permission 1 allows GET /ip"),
-        (("-source-ip=127.0.1.2",), "no permission is about GET /ip"),
+        (("-source-ip=127.0.1.2",), "no permission matches GET /ip"),
     ):
         text = explain(dc, "-path=/ip", *flags, "web", "api")
         assert says in text, text

@@ -335,7 +335,8 @@ fn tidy(root: &Path) -> Result<Vec<String>> {
         let shown = file.display();
         if file.extension().is_some_and(|e| e == "rs") {
             if file.ends_with("lib.rs") && !text.starts_with("//!") {
-                problems.push(format!("{shown}: a crate must start with a doc comment on its responsibilities"));
+                problems
+                    .push(format!("{shown}: a crate must start with a doc comment on its responsibilities"));
             }
             if file.starts_with("catalog/src/store") && names_the_store(&text) {
                 problems.push(format!("{shown}: a table must not refer to the store or to other tables"));

@@ -315,7 +315,9 @@ impl Nemesis {
             return;
         }
         let mut stopped = Vec::new();
-        for (at, agent) in servers.iter().map(|at| (*at, world.unplug(*at, HostState::Gone))).collect::<Vec<_>>() {
+        for (at, agent) in
+            servers.iter().map(|at| (*at, world.unplug(*at, HostState::Gone))).collect::<Vec<_>>()
+        {
             let agent = agent.expect("all vote");
             let status = agent.raft().expect("a server").status_now();
             stopped.push(((status.last_log_term, status.last_log), at, status.membership));

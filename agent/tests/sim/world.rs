@@ -164,7 +164,12 @@ impl World {
         let listed = if founders == 1 && at == 0 { usize::MAX } else { founders };
         let (lan, wan) = (addresses(datacenter, listed), addresses(PRIMARY, self.shape.servers));
         let (address_index, settings, files, clock) = self.host(at, |host| {
-            (host.address_index, host.settings(&self.shape, &lan, &wan), host.files.clone(), host.clock.clone())
+            (
+                host.address_index,
+                host.settings(&self.shape, &lan, &wan),
+                host.files.clone(),
+                host.clock.clone(),
+            )
         });
         // A restart ends file descriptor exhaustion.
         files.change(|disk| disk.lacks_descriptors = false);
@@ -298,7 +303,11 @@ impl World {
     /// Crashes a host. Unsynced writes are lost or torn.
     pub fn crash(&self, at: usize, how: HostState, rng: &mut impl RngCore) {
         let Some(agent) = self.unplug(at, how) else { return };
-        self.note(&format!("crash {}{}", self.name(at), if how == HostState::Silent { " silently" } else { "" }));
+        self.note(&format!(
+            "crash {}{}",
+            self.name(at),
+            if how == HostState::Silent { " silently" } else { "" }
+        ));
         self.host(at, |host| {
             let old = host.files.clone();
             host.files = old.crash(rng);

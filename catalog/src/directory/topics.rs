@@ -5,7 +5,7 @@ use crate::{
     scope::Scope,
     store::{
         Store,
-        entries::{intention_keys, has_derived_status},
+        entries::{has_derived_status, intention_keys},
         nodes::read::may_be_node_id,
     },
     topic::{AclTopic, CheckState, TableTopic, Topic},
@@ -226,10 +226,12 @@ pub fn topics_of(query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
             }
             topics
         }
-        Query::AllNamespaces { partition, query } => match with_tenancy(query, &Tenancy::new(partition, "")) {
-            Some(query) => topics_of(&query, narrowed).into_iter().flat_map(in_any_namespace).collect(),
-            None => topics_of(query, narrowed),
-        },
+        Query::AllNamespaces { partition, query } => {
+            match with_tenancy(query, &Tenancy::new(partition, "")) {
+                Some(query) => topics_of(&query, narrowed).into_iter().flat_map(in_any_namespace).collect(),
+                None => topics_of(query, narrowed),
+            }
+        }
         Query::GatewayServices { tenancy, .. } => SmallVec::from_vec(gateway_services(tenancy).to_vec()),
         Query::Failing { tenancy } => CheckState::FAILING
             .map(|state| Topic::CheckState(Scope::local(tenancy), state))

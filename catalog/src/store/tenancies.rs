@@ -101,7 +101,8 @@ impl TenancyTable {
     }
 
     pub fn partition(&self, name: &str) -> Option<Arc<Partition>> {
-        let always = || Arc::new(Partition { name: Str::new(name), index: IMPLICIT_INDEX, ..Partition::default() });
+        let always =
+            || Arc::new(Partition { name: Str::new(name), index: IMPLICIT_INDEX, ..Partition::default() });
         self.partitions.get(name).cloned().or_else(|| (name == DEFAULT).then(always))
     }
     pub fn partitions(&self) -> Vec<Arc<Partition>> {

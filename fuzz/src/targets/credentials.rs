@@ -6,7 +6,7 @@ use crate::{
 };
 use auth_methods::{AutoConfigAuthorizer, Deps, Logins};
 use base64::Engine as _;
-use cloud_credentials::{FetchResponse, Fetch, FetchError};
+use cloud_credentials::{Fetch, FetchError, FetchResponse};
 use jwks::{Algorithm, BASE64, Key, Signed};
 use proxy_core::{
     admit::Arrival,

@@ -435,7 +435,8 @@ impl Driver {
             };
             match driver.exchange_or(id.addr(), &body, timeout, unreachable).await {
                 Ok(response) => {
-                    if let Err(error) = driver.with_core(|core, now| core.ping_answered(now, number, &response))
+                    if let Err(error) =
+                        driver.with_core(|core, now| core.ping_answered(now, number, &response))
                     {
                         tracing::debug!(to = %id.addr(), %error, "probe over a stream failed");
                     }

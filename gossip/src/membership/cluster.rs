@@ -124,7 +124,12 @@ impl Core {
     }
 
     /// The locally known cluster ID of `datacenter`, if it differs from `theirs`.
-    fn conflicting_cluster(&self, datacenter: &Str, theirs: ClusterId, newer: &[SyncEntry<'_>]) -> Option<ClusterId> {
+    fn conflicting_cluster(
+        &self,
+        datacenter: &Str,
+        theirs: ClusterId,
+        newer: &[SyncEntry<'_>],
+    ) -> Option<ClusterId> {
         if *datacenter == self.meta.datacenter() {
             return self.cluster().filter(|ours| *ours != theirs);
         }

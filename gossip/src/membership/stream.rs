@@ -171,7 +171,11 @@ impl Core {
                 // Build the response before merging, so that it does not echo the peer's entries.
                 let response = self.state(false, self.entries_beyond(now, &entries));
                 let is_stranger = entries.first().is_some_and(|peer| !self.is_active(&peer.id));
-                self.merge(now, &entries, Some(if is_stranger { Via::Introduction } else { Via::Incidental }));
+                self.merge(
+                    now,
+                    &entries,
+                    Some(if is_stranger { Via::Introduction } else { Via::Incidental }),
+                );
                 self.catch_up(clock, &events, false);
                 response
             }
@@ -210,7 +214,9 @@ impl Core {
             && !self.roster.knows(&peer.id)
             && !faults::on(Fault::ForeignClusterAccepted)
         {
-            return Some(StreamMessage::Refused { why: "another member has this address".to_owned() }.encode());
+            return Some(
+                StreamMessage::Refused { why: "another member has this address".to_owned() }.encode(),
+            );
         }
         let knows_clusters = peer.format() >= CLUSTER_FORMAT;
         match self.check_cluster(now, entries, join) {

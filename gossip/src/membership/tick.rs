@@ -45,7 +45,8 @@ impl Core {
         }
         self.send_nacks(now);
         if due(self.tick_deadline()) {
-            let late = now.saturating_sub(self.next_tick.max(self.next_suspicion_check)) > self.timing.probe_timeout;
+            let late =
+                now.saturating_sub(self.next_tick.max(self.next_suspicion_check)) > self.timing.probe_timeout;
             self.next_tick = now + self.timing.gossip_interval;
             self.check_suspicions(now, late);
             self.request_records(now);

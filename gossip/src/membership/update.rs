@@ -167,7 +167,8 @@ impl Core {
                 }
             }
         }
-        self.next_suspicion_check = self.suspicions.values().map(Suspicion::due).min().unwrap_or(Duration::MAX);
+        self.next_suspicion_check =
+            self.suspicions.values().map(Suspicion::due).min().unwrap_or(Duration::MAX);
     }
 
     /// Whether suspecting `id` more likely indicates a local fault: packets arrive, but our probes fail and no member confirms. The

@@ -13,7 +13,9 @@ pub fn panics(log: &str) -> impl Iterator<Item = &str> {
 /// Returns the message of an openraft panic caused by conflicting logs.
 pub fn contradiction(log: &str) -> Option<&str> {
     let mut lines = log.lines();
-    let compares = |location: &str| location.contains("/openraft-") && CONSENSUS_MODULES.iter().any(|part| location.contains(part));
+    let compares = |location: &str| {
+        location.contains("/openraft-") && CONSENSUS_MODULES.iter().any(|part| location.contains(part))
+    };
     lines.find(|l| l.split_once(" panicked at ").is_some_and(|(_, location)| compares(location)))?;
     // The panic message is on the line after the location.
     lines.next()

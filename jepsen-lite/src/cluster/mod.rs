@@ -320,7 +320,9 @@ impl Cluster {
             let mut client = Client::new(server.http(), Duration::from_millis(500));
             let Ok((Some(address), _)) = client.send("GET", "/v1/status/leader", "").read() else { continue };
             let address = address.as_str().unwrap_or_default().to_owned();
-            let is = |s: &Server| SocketAddr::from((s.endpoints.http.ip(), s.endpoints.rpc)).to_string() == address;
+            let is = |s: &Server| {
+                SocketAddr::from((s.endpoints.http.ip(), s.endpoints.rpc)).to_string() == address
+            };
             if let Some(n) = self.servers.iter().position(is) {
                 votes[n] += 1;
             }

@@ -3,7 +3,7 @@
 use super::{Nemesis, STEP, processes::Processes, replay::Replay};
 use crate::{
     client::{Client, Done, Reply},
-    cluster::{Cluster, TIMEOUT, Server},
+    cluster::{Cluster, Server, TIMEOUT},
     net::Rules,
 };
 use anyhow::{Context, Result, ensure};

@@ -4,7 +4,7 @@
 
 use crate::{
     client::{Client, Done},
-    cluster::{Cluster, TIMEOUT, Server, eventually},
+    cluster::{Cluster, Server, TIMEOUT, eventually},
 };
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use rand::distr::{Alphanumeric, SampleString};

@@ -7,7 +7,7 @@ pub mod trend;
 
 use crate::{
     attack::{DEFAULT_MULTIPLIER, with_cluster},
-    cluster::{Cluster, TIMEOUT, Setup, Usage, eventually},
+    cluster::{Cluster, Setup, TIMEOUT, Usage, eventually},
     exit::Conclusion,
     nemesis::Mix,
     report,
@@ -112,7 +112,10 @@ impl Soak<'_> {
                 samples.push(usage);
             }
         }
-        let failed = conclusions.iter().filter(|c| matches!(c, Conclusion::Violation | Conclusion::Inconclusive)).count();
+        let failed = conclusions
+            .iter()
+            .filter(|c| matches!(c, Conclusion::Violation | Conclusion::Inconclusive))
+            .count();
         (self.print)(format!(
             "{} rounds in {} s, {failed} failed; {operations} operations, {faults} faults",
             conclusions.len(),

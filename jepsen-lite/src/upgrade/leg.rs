@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     client::Client,
-    cluster::{Cluster, TIMEOUT, Server},
+    cluster::{Cluster, Server, TIMEOUT},
     history::{self, Call, Outcome},
     ops::Op,
     run::{StopOnDrop, is_write, time_of_last_reads, unanswered},
@@ -84,7 +84,8 @@ impl Leg<'_> {
             }
             for agent in self.cluster.agents() {
                 let ended = agent.take_ended();
-                row.failures.extend(ended.map(|status| format!("{} exited unexpectedly: {status}", agent.name)));
+                row.failures
+                    .extend(ended.map(|status| format!("{} exited unexpectedly: {status}", agent.name)));
             }
             thread::sleep(REST);
             drop((stops, stop_traffic));

@@ -7,7 +7,7 @@ use super::{
     data::{Entry, Expected, get},
     echo::{self, Echo},
 };
-use crate::cluster::{Cluster, TIMEOUT, Server, eventually};
+use crate::cluster::{Cluster, Server, TIMEOUT, eventually};
 use anyhow::{Context, Result, ensure};
 use harness::{
     process::{Child, call, clean_command, free_ports},

@@ -24,7 +24,8 @@ impl Release {
     pub fn of(binary: &Path) -> Result<Self> {
         let implements = |command: [&str; 2]| {
             let command_line = || format!("{} {} -help", binary.display(), command.join(" "));
-            let help = clean_command(binary).args(command).arg("-help").output().with_context(command_line)?;
+            let help =
+                clean_command(binary).args(command).arg("-help").output().with_context(command_line)?;
             ensure!(help.status.success(), "{}: {}", command_line(), help.status);
             Ok(!String::from_utf8_lossy(&help.stdout).contains("known but not built yet"))
         };

@@ -7,7 +7,7 @@ use super::{
     mesh::Caller,
     tagged_entries::{self, NAME},
 };
-use crate::cluster::{Cluster, TIMEOUT, Server, eventually};
+use crate::cluster::{Cluster, Server, TIMEOUT, eventually};
 use anyhow::{Context, Result, bail, ensure};
 use harness::{
     process::call,

@@ -91,8 +91,7 @@ pub(super) fn check_keys<M: Model<Op = Op>>(
             Verdict::Undecided => out.undecided.push(key),
             Verdict::Not => {
                 let small = shrink(model, &calls);
-                let what =
-                    "not linearizable: no order of these calls explains their results".into();
+                let what = "not linearizable: no order of these calls explains their results".into();
                 out.broken.push(Violation { key, what, calls: small.calls, of });
             }
         }

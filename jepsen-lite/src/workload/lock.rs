@@ -1,6 +1,6 @@
 //! Locks: a client acquires a lock and makes guarded writes. It then releases the lock, destroys its session or lets it expire.
 
-use super::{Violation, Checked, Worker, Workload, check_keys, worker};
+use super::{Checked, Violation, Worker, Workload, check_keys, worker};
 use crate::{
     client::{Done, Reply},
     history::{Call, Outcome, by_key},

@@ -12,7 +12,7 @@ mod token;
 mod watch;
 mod worker;
 
-pub use interface::{Violation, Checked, Workload};
+pub use interface::{Checked, Violation, Workload};
 pub use token::acl_settings;
 pub use worker::{Shared, Worker};
 

@@ -2,7 +2,7 @@
 //!
 //! A deleted object must never reappear, and all servers must converge. Each object is created once, so its number identifies it.
 
-use super::{Violation, Checked, Worker, Workload};
+use super::{Checked, Violation, Worker, Workload};
 use crate::{
     cluster::{MANAGEMENT, TIMEOUT},
     history::{Call, Outcome, by_key},

@@ -1,6 +1,6 @@
 //! Grow-only sets of unique keys under a prefix.
 
-use super::{Violation, Checked, Worker, Workload};
+use super::{Checked, Violation, Worker, Workload};
 use crate::{
     history::{Call, Outcome, by_key},
     ops::Op,

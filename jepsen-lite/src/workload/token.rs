@@ -1,6 +1,6 @@
 //! Token revocation: clients write with tokens that any client may delete at any time, through any server.
 
-use super::{Violation, Checked, Worker, Workload};
+use super::{Checked, Violation, Worker, Workload};
 use crate::{
     client::{Done, Reply},
     cluster::MANAGEMENT,

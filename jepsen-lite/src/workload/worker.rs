@@ -138,7 +138,12 @@ impl<'a> Worker<'a> {
     }
 
     /// Sends a request, and records the result of `interpret` in the history.
-    pub fn call(&mut self, key: &str, request: (&str, &str, &str), interpret: impl FnOnce(Reply) -> CallRecord) -> CallRecord {
+    pub fn call(
+        &mut self,
+        key: &str,
+        request: (&str, &str, &str),
+        interpret: impl FnOnce(Reply) -> CallRecord,
+    ) -> CallRecord {
         self.call_for(key, request, Duration::ZERO, |reply, _epoch| interpret(reply))
     }
 
@@ -187,7 +192,12 @@ impl<'a> Worker<'a> {
     }
 
     /// Sends and records a write whose response is `true` or `false`.
-    pub fn write(&mut self, key: &str, request: (&str, &str, &str), op: impl FnOnce(bool) -> Op) -> CallRecord {
+    pub fn write(
+        &mut self,
+        key: &str,
+        request: (&str, &str, &str),
+        op: impl FnOnce(bool) -> Op,
+    ) -> CallRecord {
         self.call(key, request, |reply| match reply.done() {
             Done::Yes(text) => (op(text != "false"), Outcome::Ok, String::new()),
             Done::No(status, text) => (op(true), Outcome::Fail, format!("{status}: {text}")),

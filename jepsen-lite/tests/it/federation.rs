@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use harness::{process::binary, tools::skipped};
 use jepsen_lite::{
-    attack::{Capabilities, Attempt, attack},
+    attack::{Attempt, Capabilities, attack},
     cluster::Setup,
     nemesis::Mix,
     report,
@@ -19,7 +19,9 @@ fn the_secondary_converges_after_kills_and_partitions() -> Result<()> {
     let (workload, mix) = (workload::of("replication")?[0], Mix::of("kill+partition")?);
     let (plan, capabilities) = (Plan::new(Duration::from_secs(8), seed), Capabilities::probe(dir.path()));
     match attack(&setup, workload, &mix, &plan, &capabilities, false, &|| false)? {
-        Attempt::Done(outcomes) => ensure!(outcomes.passed(), "seed {seed}: {}", report::text(&outcomes, None)),
+        Attempt::Done(outcomes) => {
+            ensure!(outcomes.passed(), "seed {seed}: {}", report::text(&outcomes, None))
+        }
         Attempt::Skipped(why) => {
             skipped(&why);
         }

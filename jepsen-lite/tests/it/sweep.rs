@@ -5,7 +5,7 @@
 use anyhow::{Context, Result, anyhow, ensure};
 use harness::tools::skipped;
 use jepsen_lite::{
-    attack::{Capabilities, Attempt, attack},
+    attack::{Attempt, Capabilities, attack},
     cluster::Setup,
     nemesis::Nemesis,
     report,

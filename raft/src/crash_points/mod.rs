@@ -177,7 +177,10 @@ impl Run {
         self.model.check_state(applied.as_ref(), &self.server.published.store.load())?;
         let saved = self.server.log.read_committed().await.map_err(|e| e.to_string())?;
         if saved > self.model.committed {
-            return Err(format!("the saved commit {saved:?} is ahead of the actual {:?}", self.model.committed));
+            return Err(format!(
+                "the saved commit {saved:?} is ahead of the actual {:?}",
+                self.model.committed
+            ));
         }
         if let Some(committed) = self.model.committed.filter(|id| applied.is_none_or(|a| a < *id)) {
             Action::Commit(committed).run(&mut self.server).await.map_err(|e| e.to_string())?;

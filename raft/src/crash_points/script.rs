@@ -278,7 +278,9 @@ impl Action {
         let mut next = model.clone();
         let disk_state: &mut DiskState = &mut next.disk_state;
         match self {
-            Self::Append(entries) => disk_state.log.extend(entries.iter().map(|e| (e.log_id.index, e.clone()))),
+            Self::Append(entries) => {
+                disk_state.log.extend(entries.iter().map(|e| (e.log_id.index, e.clone())))
+            }
             Self::Vote(vote) => disk_state.vote = Some(*vote),
             Self::Truncate(last) => {
                 let from = last.map_or(0, |id| id.index + 1);

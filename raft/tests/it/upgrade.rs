@@ -80,9 +80,16 @@ pub async fn start_with(
     let tasks = Tasks::new(Shutdown::new());
     let seed = RngSeed::fixed(n.into());
     let clock = Arc::new(SystemClock);
-    let handle =
-        RaftHandle::start_on(config, storage, Arc::new(net.clone()), Arc::new(NoopObserver), clock, seed, tasks)
-            .await?;
+    let handle = RaftHandle::start_on(
+        config,
+        storage,
+        Arc::new(net.clone()),
+        Arc::new(NoopObserver),
+        clock,
+        seed,
+        tasks,
+    )
+    .await?;
     net.0.lock().insert(id, handle.clone());
     Ok(handle)
 }

@@ -119,10 +119,14 @@ fn a_watch_calls_its_child_on_every_change() -> Result<()> {
     let (seen, called) = (cluster.dir().join("seen"), cluster.dir().join("indexes"));
     let script = "cat >> seen; echo $CONSUL_INDEX >> indexes";
     let mut watch = Child::start(&mut command(&cluster, &["watch", "-type", "key", "-key", "w", script])?)?;
-    watch.wait_until(WAIT_TIMEOUT, || text(&seen).contains("null").then_some(())).context("the first call")?;
+    watch
+        .wait_until(WAIT_TIMEOUT, || text(&seen).contains("null").then_some(()))
+        .context("the first call")?;
     for (n, value) in [(2, "one"), (3, "two")] {
         ensure!(cluster.nodes[0].call("PUT", "/v1/kv/w", value).status == 200);
-        watch.wait_until(WAIT_TIMEOUT, || (lines(&called) == n).then_some(())).context("a call for a change")?;
+        watch
+            .wait_until(WAIT_TIMEOUT, || (lines(&called) == n).then_some(()))
+            .context("a call for a change")?;
     }
     ensure!(text(&seen).lines().last().is_some_and(|l| l.contains(r#""Value":"dHdv""#)), "{}", text(&seen));
     watch.signal(Signal::INT)?;
@@ -195,10 +199,16 @@ fn exec_runs_where_it_is_permitted() -> Result<()> {
         }
         ensure!(printed.contains(&format!("==> {node}: finished with exit code 0")), "{printed}");
     }
-    ensure!(code == Some(0) && printed.contains("2 / 2 node(s) completed / acknowledged"), "{code:?} {printed}");
+    ensure!(
+        code == Some(0) && printed.contains("2 / 2 node(s) completed / acknowledged"),
+        "{code:?} {printed}"
+    );
 
     let (code, printed) = run(&["-node", "client2", "-shell=false", "/bin/sh", "-c", "exit 7"])?;
-    ensure!(code == Some(2) && printed.contains("==> client2: finished with exit code 7"), "{code:?} {printed}");
+    ensure!(
+        code == Some(2) && printed.contains("==> client2: finished with exit code 7"),
+        "{code:?} {printed}"
+    );
     ensure!(!printed.contains("client1"), "{printed}");
     let (code, printed) = run(&["-node", "client1", "-shell=false", "/no/such/program"])?;
     ensure!(code == Some(2) && printed.contains("cannot start /no/such/program"), "{code:?} {printed}");

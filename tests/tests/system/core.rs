@@ -194,7 +194,11 @@ fn a_read_is_followed_by_events_and_resumed() -> Result<()> {
     ensure!(nothing == "null", "{nothing}");
     // Executing a prepared query has no index to block on.
     let bad = server.call("GET", "/v1/query/a/execute?watch=sse", "");
-    ensure!(bad.status == 400 && bad.body.contains("does not support executing prepared queries"), "{}", bad.body);
+    ensure!(
+        bad.status == 400 && bad.body.contains("does not support executing prepared queries"),
+        "{}",
+        bad.body
+    );
     Ok(())
 }
 

@@ -185,8 +185,9 @@ fn shared(world: &World) -> Result<()> {
     // The refusal of `serfHealth` on an external node is recognized after it crossed datacenters.
     let (server, own) = (world.of("dc1-s1")?, "?dc=dc2&ns=sessions");
     server.put("/v1/namespace", r#"{"Name": "sessions"}"#)?;
-    world
-        .with_logs(wait_for("the namespace in dc2", || world.of("dc2-s1").ok()?.get("/v1/namespace/sessions")))?;
+    world.with_logs(wait_for("the namespace in dc2", || {
+        world.of("dc2-s1").ok()?.get("/v1/namespace/sessions")
+    }))?;
     let node = r#"{"Node": "external", "Address": "10.9.9.8", "Check": {"Name": "c", "Status": "passing"}}"#;
     world.of("dc2-s1")?.put("/v1/catalog/register", node)?;
     server.put(&format!("/v1/session/create{own}"), r#"{"Node": "external", "Checks": ["c"]}"#)?;
@@ -559,7 +560,7 @@ fn misconfigurations(world: &mut World) -> Result<()> {
             "tls { defaults { verify_incoming = false verify_outgoing = false cert_file = \"\" } internal_rpc { verify_server_hostname = false } }",
             "needs ca_file (or ca_path), cert_file and key_file",
         ),
-        ("node_name = \"a.b\"", "has a dot"),
+        ("node_name = \"a.b\"", "must not contain a dot"),
         ("retry_join_wan = [\"127.0.0.1\"]", "incompatible"),
     ] {
         let args = ["-hcl".to_owned(), more.to_owned(), "-hcl".to_owned(), gateways.to_owned()];

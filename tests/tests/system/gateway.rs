@@ -4,7 +4,7 @@
 use anyhow::{Context, Result, ensure};
 use harness::{
     cluster::wait_for,
-    process::{HttpResponse, Child, binary, call, clean_command, free_ports, now},
+    process::{Child, HttpResponse, binary, call, clean_command, free_ports, now},
     tools::has_ipv6,
 };
 use rustix::process::Signal;
@@ -206,7 +206,8 @@ fn tls_server(name: &'static str) -> Result<(u16, CertificateDer<'static>)> {
 
 /// Opens a TLS connection to `name` through the gateway. The client accepts and retains any certificate.
 fn tls_client(gateway: SocketAddr, name: &str) -> Result<StreamOwned<ClientConnection, TcpStream>> {
-    let config = ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyCert));
+    let config =
+        ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyCert));
     let config = Arc::new(config.with_no_client_auth());
     let stream = TcpStream::connect_timeout(&gateway, WAIT_TIMEOUT)?;
     stream.set_read_timeout(Some(WAIT_TIMEOUT))?;

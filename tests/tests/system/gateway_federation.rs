@@ -4,7 +4,7 @@
 use anyhow::{Context, Result, ensure};
 use harness::{
     cluster::wait_for,
-    process::{HttpResponse, Child, binary, call, clean_command, free_ports},
+    process::{Child, HttpResponse, binary, call, clean_command, free_ports},
 };
 use serde_json::{Value, json};
 use std::{

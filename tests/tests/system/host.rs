@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use harness::tools::skipped;
 use harness::{
     cluster::{WAIT_TIMEOUT, query_dns, wait_for},
-    process::{HttpResponse, Child, binary, call, clean_command, free_ports},
+    process::{Child, HttpResponse, binary, call, clean_command, free_ports},
 };
 use rustix::process::Signal;
 use std::{
@@ -99,7 +99,10 @@ impl Agent {
 
     fn ends(&mut self) -> Result<Option<i32>> {
         let process = self.process.as_mut().context("not running")?;
-        Ok(process.wait_end(WAIT_TIMEOUT).with_context(|| format!("it does not end:\n{}", self.log()))?.code())
+        Ok(process
+            .wait_end(WAIT_TIMEOUT)
+            .with_context(|| format!("it does not end:\n{}", self.log()))?
+            .code())
     }
 }
 

@@ -77,7 +77,7 @@ fn a_replaced_machine_is_served_at_its_new_address_alone() -> Result<()> {
             let node = c.node(name)?;
             if node.runs() {
                 wait_for("the conflict in the log", || {
-                    node.log().contains("two living members claim one name").then_some(())
+                    node.log().contains("two live members claim the same name").then_some(())
                 })?;
             }
         }
@@ -153,7 +153,7 @@ fn a_clone_leaves_the_originals_services_intact() -> Result<()> {
         wait_for("the log of every agent", logged).with_context(|| cluster.logs())?;
     }
     let log = cluster.node("client2")?.log();
-    ensure!(log.contains("nothing is registered from here"), "{log}");
+    ensure!(log.contains("syncing is suspended"), "{log}");
     ensure!(addresses(cluster.node("server1")?, "api.service.consul") == Some(vec!["127.0.0.4".to_owned()]));
     wait_names(&cluster, &["client1", "server1", "server2", "server3"])?;
 
@@ -168,8 +168,7 @@ fn a_clone_with_the_same_name_waits_for_the_original_to_end() -> Result<()> {
     copy(&cluster.node("client1")?.data_dir(), &cluster.node("client2")?.data_dir())?;
     arguments(cluster.node_mut("client2")?, &["-node", "client1"]);
     cluster.node_mut("client2")?.start()?;
-    let waits =
-        || cluster.node("client2").ok()?.log().contains("nothing is registered from here").then_some(());
+    let waits = || cluster.node("client2").ok()?.log().contains("syncing is suspended").then_some(());
     wait_for("the clone to stop registering", waits).with_context(|| cluster.logs())?;
     wait_dns(&cluster, "api.service.consul", &["127.0.0.4"])?;
 

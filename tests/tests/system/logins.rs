@@ -7,7 +7,7 @@ use base64::{
 };
 use harness::{
     cluster::{Cluster, Node, WAIT_TIMEOUT, wait_for},
-    process::{HttpResponse, Child, binary, call, clean_command, free_ports},
+    process::{Child, HttpResponse, binary, call, clean_command, free_ports},
 };
 use ring::{
     rand::SystemRandom,

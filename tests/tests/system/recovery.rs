@@ -71,7 +71,7 @@ fn operator_recover_makes_the_last_server_the_datacenter() -> Result<()> {
     let done = command(&["operator", "recover", "-data-dir", &dir, "-yes"])?.output()?;
     let (out, err) = (String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
     ensure!(done.status.success(), "{out}{err}");
-    ensure!(out.contains("wants 2 of 3 voters") && out.contains("Recovered."), "{out}");
+    ensure!(out.contains("needs 2 of 3 voters") && out.contains("Recovered."), "{out}");
     comes_back(&mut cluster)
 }
 

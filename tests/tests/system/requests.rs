@@ -91,7 +91,10 @@ fn commands_follow_redirects_and_escape_names() -> Result<()> {
         let got = command(&moved, "", &["kv", "get", "moved"])?;
         ensure!(got == value, "{status}: {got}");
         let refused = command(&moved, "secret-token", &["kv", "put", "moved", "no"])?;
-        ensure!(refused.contains("the token is for another address") && !refused.contains("secret-token"), "{refused}");
+        ensure!(
+            refused.contains("the token is for another address") && !refused.contains("secret-token"),
+            "{refused}"
+        );
         ensure!(run(&["kv", "get", "moved"])? == value, "it was written without a token");
     }
     // Following a 303 would turn the write into a GET, so the CLI reports it as an error.

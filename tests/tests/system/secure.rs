@@ -108,7 +108,8 @@ fn a_secure_datacenter_is_made_and_grows() -> Result<()> {
     agents.push(start(&dir.join("web-2"))?);
     agents.push(start(&dir.join("server-4"))?);
     wait_for("six members", || (nodes(&dir)? == 6).then_some(())).with_context(logs)?;
-    let peers = || printed(&operate(&dir, "operator raft list-peers").ok()?).contains("server-4").then_some(());
+    let peers =
+        || printed(&operate(&dir, "operator raft list-peers").ok()?).contains("server-4").then_some(());
     wait_for("a fourth Raft peer", peers).with_context(logs)?;
     let log = fs::read_to_string(dir.join("server-4/log.txt"))?;
     ensure!(!log.contains("failed to bootstrap"), "{log}");
@@ -125,7 +126,11 @@ fn a_secure_datacenter_is_made_and_grows() -> Result<()> {
     let gone = operate(&dir, &format!("acl token delete -id {accessor}"))?;
     ensure!(gone.status.success(), "{}", printed(&gone));
     let refused = put()?;
-    ensure!(!refused.status.success() && printed(&refused).contains("ACL not found"), "{}", printed(&refused));
+    ensure!(
+        !refused.status.success() && printed(&refused).contains("ACL not found"),
+        "{}",
+        printed(&refused)
+    );
     Ok(())
 }
 
@@ -137,13 +142,13 @@ fn invalid_input_is_rejected_before_files_are_created() -> Result<()> {
     for (args, text) in [
         (&["secure"][..], "Missing DIRECTORY argument"),
         (&["secure", path], "Must name the servers"),
-        (&["secure", "-server", "10.0.0.1:8300", path], "is no address"),
+        (&["secure", "-server", "10.0.0.1:8300", path], "is not a valid address"),
         (
             &["secure", "-server", "10.0.0.1", "-server", "10.0.0.1", path],
             "Two agents have the address 10.0.0.1",
         ),
         (&["secure", "-server", "10.0.0.1", "-client", "a", "-client", "A", path], "Two agents are named A"),
-        (&["secure", "-server", "10.0.0.1", "-dc", "a b", path], "is no name"),
+        (&["secure", "-server", "10.0.0.1", "-dc", "a b", path], "is not a valid name"),
         (&["secure", "-add-client", "web-1", path], "There is no datacenter.json"),
     ] {
         let output = praetor(args)?;

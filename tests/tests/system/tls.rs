@@ -228,7 +228,7 @@ fn a_datacenter_over_tls_refuses_others_and_takes_new_certificates() -> Result<(
 
     // Install the correct certificate while the server is running.
     certificates.install("server3", "ca", &["-server"])?;
-    wait_logged(&cluster, &["TLS files changed, taken over", "server.dc1.consul"])?;
+    wait_logged(&cluster, &["TLS files changed, reloaded them", "server.dc1.consul"])?;
     let took = cluster.wait_formed(4)?;
     println!("with the right certificate server3 belongs to it after {took:?}");
 

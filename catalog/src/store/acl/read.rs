@@ -124,7 +124,8 @@ impl AclTable {
     pub fn resolve(&self, token: Arc<AclToken>) -> Resolved {
         let roles: Vec<_> = token.roles.iter().filter_map(|link| self.role(&link.id)).cloned().collect();
         let role_policies = roles.iter().flat_map(|role| &role.grants.policies);
-        let ids: BTreeSet<&Str> = token.grants.policies.iter().chain(role_policies).map(|link| &link.id).collect();
+        let ids: BTreeSet<&Str> =
+            token.grants.policies.iter().chain(role_policies).map(|link| &link.id).collect();
         let policies = ids.into_iter().filter_map(|id| self.policy(id)).collect();
         Resolved { token, roles, policies }
     }

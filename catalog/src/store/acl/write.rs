@@ -149,7 +149,9 @@ impl AclTable {
                 }
                 let is_issued_by_method = |t: &AclToken| match t.auth_method_namespace.as_str() {
                     "" => is_this_method(&t.tenancy, &t.auth_method),
-                    namespace => is_this_method(&Tenancy::new(t.tenancy.partition(), namespace), &t.auth_method),
+                    namespace => {
+                        is_this_method(&Tenancy::new(t.tenancy.partition(), namespace), &t.auth_method)
+                    }
                 };
                 let tokens = self.tokens.values().filter(|t| is_issued_by_method(t));
                 let tokens: Vec<Str> = tokens.map(|t| t.accessor.clone()).collect();
@@ -313,7 +315,13 @@ impl AclTable {
         Ok(())
     }
 
-    fn set_policy(&mut self, index: u64, policy: &AclPolicy, create: bool, changes: &mut ChangeSet) -> WriteResult {
+    fn set_policy(
+        &mut self,
+        index: u64,
+        policy: &AclPolicy,
+        create: bool,
+        changes: &mut ChangeSet,
+    ) -> WriteResult {
         let stored = self.policy(&policy.id);
         if stored.is_none() && !create {
             return reject(format!("cannot find policy {}", policy.id));
@@ -368,7 +376,8 @@ impl AclTable {
         if self.role_named(&row.tenancy, &row.name).is_some_and(|r| r.id != row.id) {
             return reject(format!("Invalid Role: A Role with Name {:?} already exists", row.name.as_str()));
         }
-        let missing_id_error = |id: &str| format!("Failed to apply role upsert request: No such policy with ID: {id}");
+        let missing_id_error =
+            |id: &str| format!("Failed to apply role upsert request: No such policy with ID: {id}");
         self.link_policies(&row.tenancy.clone(), &mut row.grants.policies, missing_id_error)?;
         deduplicate(&mut row.grants.policies, rules);
         row.index = RaftIndex { create: stored.map_or(index, |r| r.index.create), modify: index };
@@ -391,7 +400,13 @@ impl AclTable {
         Ok(())
     }
 
-    fn set_rule(&mut self, index: u64, rule: &BindingRule, create: bool, changes: &mut ChangeSet) -> WriteResult {
+    fn set_rule(
+        &mut self,
+        index: u64,
+        rule: &BindingRule,
+        create: bool,
+        changes: &mut ChangeSet,
+    ) -> WriteResult {
         let stored = self.rule(&rule.id);
         if stored.is_none() && !create {
             return reject(format!("cannot find binding rule {}", rule.id));

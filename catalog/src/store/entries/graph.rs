@@ -31,7 +31,8 @@ type ServiceKey = (Tenancy, Str);
 /// Validates everything that depends on the entry at `key`, ignoring other tenancies. The two tables differ only in that entry.
 pub(super) fn check_alone(before: &EntryTable, after: &EntryTable, key: &EntryKey, rules: Rules) -> Checked {
     let owner = Tenancy::default();
-    let checker = GraphChecker { tables: vec![(owner.clone(), after)], view: View::alone(after, &owner).by(rules) };
+    let checker =
+        GraphChecker { tables: vec![(owner.clone(), after)], view: View::alone(after, &owner).by(rules) };
     checker.check(before, after, &owner, key)
 }
 
@@ -115,9 +116,10 @@ pub(crate) fn check_exports(
     let checker = GraphChecker { tables, view: View::new(&after, owner) };
     let services = match of_service {
         true => checker.affected((owner.clone(), key.name.clone())),
-        false => {
-            checker.governed_by(owner).flat_map(|(other_owner, table)| all_services(&checker.view, other_owner, table)).collect()
-        }
+        false => checker
+            .governed_by(owner)
+            .flat_map(|(other_owner, table)| all_services(&checker.view, other_owner, table))
+            .collect(),
     };
     let (mut old, mut new) = (ExportValidator::default(), ExportValidator::default());
     for (owner, service) in &services {
@@ -171,7 +173,10 @@ fn all_services(view: &View<'_>, owner: &Tenancy, table: &EntryTable) -> BTreeSe
     for entry in table.list(Some(EntryKind::IngressGateway)) {
         if let EntryBody::IngressGateway(b) = &entry.body {
             out.extend(
-                b.listeners.iter().flat_map(|l| &l.services).filter_map(|s| resolve_service(view, owner, &s.name)),
+                b.listeners
+                    .iter()
+                    .flat_map(|l| &l.services)
+                    .filter_map(|s| resolve_service(view, owner, &s.name)),
             );
         }
     }
@@ -250,7 +255,9 @@ impl<'a> GraphChecker<'a> {
 
     /// The tables to which `owner`'s partition-wide entries apply.
     fn governed_by(&self, owner: &Tenancy) -> impl Iterator<Item = &(Tenancy, &'a EntryTable)> {
-        self.tables.iter().filter(move |(other_owner, _)| other_owner == owner || other_owner.node_scope() == *owner)
+        self.tables
+            .iter()
+            .filter(move |(other_owner, _)| other_owner == owner || other_owner.node_scope() == *owner)
     }
 
     /// Rejects permissive mTLS unless the `mesh` entry allows it.
@@ -308,7 +315,10 @@ impl<'a> GraphChecker<'a> {
                 } else {
                     vec![from.clone()]
                 };
-                if gateways.iter().any(|other_owner| other_owner == owner || other_owner.node_scope() == *owner) {
+                if gateways
+                    .iter()
+                    .any(|other_owner| other_owner == owner || other_owner.node_scope() == *owner)
+                {
                     return Err(format!(
                         "cannot delete jwt provider config entry referenced by an {}. Provider name: {}, entry name: {}",
                         entry.kind(),

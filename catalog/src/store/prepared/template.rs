@@ -208,9 +208,11 @@ fn interpolate(text: &str, values: &Values<'_>) -> Result<String, TemplateError>
             closing(rest).ok_or_else(|| fault(0, "expected \"}\" after the expression".to_owned(), false))?;
         let inner = &rest[..close];
         let offset = inner.len() - inner.trim_start().len();
-        let value = evaluate(inner.trim(), values).map_err(|(what, is_semantic)| fault(offset, what, is_semantic))?;
+        let value =
+            evaluate(inner.trim(), values).map_err(|(what, is_semantic)| fault(offset, what, is_semantic))?;
         let left = values.left.get().checked_sub(value.len());
-        let too_long = || fault(offset, format!("the result would be more than {RENDERED_BYTES_MAX} bytes"), true);
+        let too_long =
+            || fault(offset, format!("the result would be more than {RENDERED_BYTES_MAX} bytes"), true);
         values.left.set(left.ok_or_else(too_long)?);
         out.push_str(value);
         at = open + 2 + close + 1;

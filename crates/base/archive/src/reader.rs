@@ -169,8 +169,8 @@ fn checksummed<T>(
 }
 
 fn verify(list: &[u8], files: &[(&'static str, String)]) -> Result<(), ArchiveError> {
-    let text =
-        std::str::from_utf8(list).map_err(|e| ArchiveError::Sums(format!("{SUMS} is not valid UTF-8: {e}")))?;
+    let text = std::str::from_utf8(list)
+        .map_err(|e| ArchiveError::Sums(format!("{SUMS} is not valid UTF-8: {e}")))?;
     let lines: Vec<(&str, &str)> = text.lines().filter_map(|l| l.split_once("  ")).collect();
     if let Some((_, name)) = lines.iter().find(|(_, n)| !files.iter().any(|(f, _)| f == n)) {
         return Err(ArchiveError::Sums(format!("list missing hash for {name:?}")));

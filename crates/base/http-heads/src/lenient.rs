@@ -153,7 +153,8 @@ pub(super) fn reduce(head: &[u8]) -> (Vec<u8>, Odd) {
     let lines = unfolded(lines.take_while(|l| !l.is_empty()));
     odd.has_folded_framing =
         lines.iter().any(|line| matches!(line, Cow::Owned(joined) if mentions_framing(joined)));
-    let strips_headers = (lines.len() > HEADERS_PLAIN || head.len() > BYTES_PLAIN) && lines.len() <= HEADERS_MAX;
+    let strips_headers =
+        (lines.len() > HEADERS_PLAIN || head.len() > BYTES_PLAIN) && lines.len() <= HEADERS_MAX;
     for (at, line) in lines.into_iter().enumerate() {
         if strips_headers
             && (at >= HEADERS_KEPT || line.len() > KEPT_HEADER_BYTES_MAX)

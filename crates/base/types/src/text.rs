@@ -148,13 +148,19 @@ mod tests {
             let e = decode(&bytes).unwrap_err();
             assert_eq!((e.line, e.column, &e.why), (3, 5, &ErrorKind::Byte(0xe9)));
             let message = e.to_string();
-            assert!(message.starts_with("line 3, column 5: byte 0xE9 ") && !message.contains("Caf"), "{message}");
+            assert!(
+                message.starts_with("line 3, column 5: byte 0xE9 ") && !message.contains("Caf"),
+                "{message}"
+            );
         }
         assert_eq!(
             decode(b"\xff\xfea\0\n\0\0\xd8").unwrap_err(),
             NotText { line: 2, column: 1, why: ErrorKind::Utf16 }
         );
-        assert_eq!(decode(b"\xfe\xff\0a\0").unwrap_err(), NotText { line: 1, column: 2, why: ErrorKind::Utf16 });
+        assert_eq!(
+            decode(b"\xfe\xff\0a\0").unwrap_err(),
+            NotText { line: 1, column: 2, why: ErrorKind::Utf16 }
+        );
         assert_eq!(decode(b"\xff\xfe\0\0a\0\0\0").unwrap_err().why, ErrorKind::Utf32);
         assert_eq!(utf8(b"\xef\xbb\xbfa\r\n"), Ok("\u{feff}a\r\n"), "as it is");
     }

@@ -6,7 +6,7 @@ use crate::{
     gce,
     kubernetes::Pod,
 };
-use cloud_credentials::{FetchResponse, Fetch, FetchError, Request};
+use cloud_credentials::{Fetch, FetchError, FetchResponse, Request};
 use config::auto_join::Query;
 use parking_lot::Mutex;
 use runtime::{BoxFuture, TestClock};
@@ -27,7 +27,9 @@ impl Fetch for Script {
     fn fetch(&self, request: Request) -> BoxFuture<'_, Result<FetchResponse, FetchError>> {
         self.requests.lock().push(request);
         match self.responses.lock().pop_front() {
-            Some((status, body)) => Box::pin(async move { Ok(FetchResponse { status, body, ..FetchResponse::default() }) }),
+            Some((status, body)) => {
+                Box::pin(async move { Ok(FetchResponse { status, body, ..FetchResponse::default() }) })
+            }
             None => Box::pin(std::future::pending()),
         }
     }

@@ -236,12 +236,13 @@ impl Dialer {
             Ok(Err(Refused::Io(e)))
                 if matches!(e.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) =>
             {
-                let why =
-                    "the gateway closed the connection: it has no route for that server name, or the server is down";
+                let why = "the gateway closed the connection: it has no route for that server name, or the server is down";
                 Err(io::Error::other(why).into())
             }
             Ok(done) => done,
-            Err(_elapsed) => Err(io::Error::other("connected to the gateway, but the server behind it timed out").into()),
+            Err(_elapsed) => {
+                Err(io::Error::other("connected to the gateway, but the server behind it timed out").into())
+            }
         }
     }
 

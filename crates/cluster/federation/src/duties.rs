@@ -3,7 +3,7 @@
 use crate::{
     acl::AclReplicator,
     prefixes,
-    replicate::{Kind, same_instances, published},
+    replicate::{Kind, published, same_instances},
     status::Status,
     tenancies::TenancyReplicator,
 };
@@ -201,7 +201,9 @@ impl Duties {
         })?;
         if changed {
             // A failure may leave the changes partly applied, so the next round does a full comparison.
-            self.apply_remote(kind, &response.result, tenancies).await.inspect_err(|_error| primary.failed())?;
+            self.apply_remote(kind, &response.result, tenancies)
+                .await
+                .inspect_err(|_error| primary.failed())?;
         }
         Ok(response.meta.index)
     }

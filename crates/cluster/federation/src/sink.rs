@@ -1,6 +1,6 @@
 //! Gossip that arrives on the server port because it came through a mesh gateway.
 
-use crate::packets::{self, PING, Frame};
+use crate::packets::{self, Frame, PING};
 use bytes::{Bytes, BytesMut};
 use rpc::TunnelSink;
 use runtime::{BoxFuture, Stream};

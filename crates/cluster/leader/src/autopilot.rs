@@ -344,8 +344,9 @@ fn removal(
     let decidable = lost <= voters.saturating_sub(1) / 2;
     // A server whose address another live server has taken cannot return, so remove it even if dead server cleanup is off.
     let replaced = |s: &RaftServer| {
-        let at_its_place =
-            |(id, seen): (&ServerId, &GossipServer)| *id != s.id && is_alive(seen.status) && seen.addr == s.addr;
+        let at_its_place = |(id, seen): (&ServerId, &GossipServer)| {
+            *id != s.id && is_alive(seen.status) && seen.addr == s.addr
+        };
         !status(s).is_some_and(is_alive) && gossip.iter().any(at_its_place)
     };
     let now_client = |s: &RaftServer| {

@@ -70,7 +70,8 @@ impl<'a> Claims<'a> {
         let mut new_names = Vec::new();
         for (name, gone) in nodes {
             let reaped = if let Gone::Reaped(id) = gone { Some(id.as_str()) } else { None };
-            let dead = self.names.get(name).into_iter().flatten().filter(|m| !is_live(m)).map(|m| m.tag("id"));
+            let dead =
+                self.names.get(name).into_iter().flatten().filter(|m| !is_live(m)).map(|m| m.tag("id"));
             let found = dead.chain(reaped).flat_map(|id| self.others(id, name));
             new_names.extend(found.map(|m| fold(&m.name)));
         }
@@ -99,7 +100,9 @@ impl<'a> Claims<'a> {
                 Gone::Reaped(id) => rows.node.as_ref().is_some_and(|n| has_id(n, id)),
                 Gone::Missing => true,
             };
-            return (may_deregister && !self.is_renamed(name, rows)).then(|| deregister(rows, own_node)).flatten();
+            return (may_deregister && !self.is_renamed(name, rows))
+                .then(|| deregister(rows, own_node))
+                .flatten();
         };
         if !is_live(member) {
             let moves = self.is_renamed(name, rows);

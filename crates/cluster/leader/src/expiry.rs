@@ -162,11 +162,7 @@ impl Expiry<'_> {
     }
 
     /// Expires the sessions and keys that are due. Returns whether anything was written.
-    async fn expire_due(
-        &self,
-        timers: &mut Timers,
-        deadlines: &Deadlines,
-    ) -> Result<bool, RequestError> {
+    async fn expire_due(&self, timers: &mut Timers, deadlines: &Deadlines) -> Result<bool, RequestError> {
         let now_ms = self.clock.unix_ms();
         let keys: Vec<_> = deadlines.keys.iter().take_while(|(_, _, at)| *at <= now_ms).cloned().collect();
         let sessions = timers.due(Instant::now(), self.renewals);

@@ -1,7 +1,7 @@
 //! Tracks how long each server has been healthy.
 
 use crate::{
-    autopilot::{MembershipView, GossipServer},
+    autopilot::{GossipServer, MembershipView},
     membership::ServerId,
     upgrade::{TOLERANT, Version},
 };
@@ -36,7 +36,11 @@ pub struct Stability {
 }
 
 /// Whether a server of the configuration is alive and keeps up with the log.
-pub(crate) fn is_healthy(view: &MembershipView<'_>, gossip: &BTreeMap<ServerId, GossipServer>, id: ServerId) -> bool {
+pub(crate) fn is_healthy(
+    view: &MembershipView<'_>,
+    gossip: &BTreeMap<ServerId, GossipServer>,
+    id: ServerId,
+) -> bool {
     let alive = gossip.get(&id).is_some_and(|g| g.status == MemberStatus::Alive);
     let caught_up = view.health.get(&id).is_some_and(|h| {
         h.last_contact <= Duration::from_nanos(view.config.last_contact_threshold_ns)

@@ -176,8 +176,10 @@ mod tests {
     fn a_write_waits_for_the_oldest_server_also_when_it_is_down() {
         let formats = Formats::default();
         let all = || (1..=3).map(|n: u128| (n, Str::from(format!("s{n}"))));
-        formats
-            .update(&[server(1, Some("2"), MemberStatus::Alive), server(2, None, MemberStatus::Failed)], "dc1");
+        formats.update(
+            &[server(1, Some("2"), MemberStatus::Alive), server(2, None, MemberStatus::Failed)],
+            "dc1",
+        );
         let why = formats.refuse(2, all()).unwrap();
         assert!(why.contains("server \"s2\" (version 1.21.4:praetor010) understands 1"), "{why}");
         assert_eq!(formats.refuse_now(2), None, "nobody sends it anything");

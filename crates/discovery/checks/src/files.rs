@@ -116,7 +116,9 @@ fn replace(next: &mut Registry, files: &FileDefinitions, now_ms: u64) -> Result<
 async fn restore(inner: &Arc<Inner>, persistence: &Persistence) -> Result<(), LocalError> {
     let store = &persistence.store;
     for (path, mut p) in store.services().await.map_err(unreadable)? {
-        let Some(path) = move_to_partition(inner, path, &mut p.service.tenancy, &p.service.id).await else { continue };
+        let Some(path) = move_to_partition(inner, path, &mut p.service.tenancy, &p.service.id).await else {
+            continue;
+        };
         let result = inner.change(|r| r.restore_service(p));
         finish_restore(inner, &path, result).await;
     }
@@ -165,7 +167,12 @@ async fn restore_reports(inner: &Arc<Inner>, persistence: &Persistence) -> Resul
 
 /// Moves a persisted registration into the agent's current partition, and renames its file to match. Returns `None` if the ID is
 /// already in use there.
-async fn move_to_partition(inner: &Arc<Inner>, path: PathBuf, tenancy: &mut Tenancy, id: &str) -> Option<PathBuf> {
+async fn move_to_partition(
+    inner: &Arc<Inner>,
+    path: PathBuf,
+    tenancy: &mut Tenancy,
+    id: &str,
+) -> Option<PathBuf> {
     *tenancy = inner.registry.lock().settings().node.tenancy.named("", tenancy.namespace());
     let new_path = path.with_file_name(file_name(&Key::new(tenancy, id)));
     if new_path == path {

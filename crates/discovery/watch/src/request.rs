@@ -106,7 +106,8 @@ mod tests {
             assert_eq!(request_for(params, &start), expected);
         }
         assert_eq!(request_for(json!({"type": "nodes"}), &Position::Index(7)), "/v1/catalog/nodes?index=7");
-        let hashed = request_for(json!({"type": "agent_service", "service_id": "w"}), &Position::Hash("ab".into()));
+        let hashed =
+            request_for(json!({"type": "agent_service", "service_id": "w"}), &Position::Hash("ab".into()));
         assert_eq!(hashed, "/v1/agent/service/w?hash=ab");
     }
 }

@@ -49,7 +49,10 @@ impl Ask {
         let Some(location) = location.filter(|l| follow && !l.is_empty()) else { return Ok(None) };
         let location = location.split('#').next().unwrap_or_default();
         let next = self.resolve(settings, location)?;
-        if next.place != self.place && !settings.is_anonymous() && !may_forward_credentials(&self.place, &next.place) {
+        if next.place != self.place
+            && !settings.is_anonymous()
+            && !may_forward_credentials(&self.place, &next.place)
+        {
             return Err(format!(
                 "not following the redirect to {}: the token is for another address",
                 next.place.shown()

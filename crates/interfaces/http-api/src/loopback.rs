@@ -87,7 +87,8 @@ impl Loopback {
             let index = header("x-consul-index").and_then(|v| v.parse().ok()).unwrap_or(0);
             let hash = header("x-consul-contenthash").map(str::to_owned);
             let status = response.status().as_u16();
-            let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await.map_err(text)?;
+            let body =
+                Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await.map_err(text)?;
             Ok(LoopbackAnswer { status, index, hash, body: body.to_bytes() })
         };
         // Drive the client and server sides in this future, so that dropping it cancels both. The connection closes only after the

@@ -69,7 +69,10 @@ pub(crate) fn stream(ctx: &Ctx<'_>, mut plan: Read) -> Result<Reply, HttpError> 
 /// Starts a stream of user events. It first replays the retained events after the ID `after`, or all of them if that ID is unknown.
 pub(crate) fn user_events(ctx: &Ctx<'_>, name: Str, after: Str) -> Reply {
     let token = ctx.token();
-    open(ctx, |server, events| async move { stream_user_events(&server, &name, after, &token, &events).await })
+    open(
+        ctx,
+        |server, events| async move { stream_user_events(&server, &name, after, &token, &events).await },
+    )
 }
 
 /// The error for a `watch` value other than `sse`.

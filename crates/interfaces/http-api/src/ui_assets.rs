@@ -142,8 +142,7 @@ async fn providers(files: &[PathBuf], gzip: bool) -> Reply {
             Ok(script) => text.extend([script.as_str(), "\n;\n"]),
             Err(error) => {
                 tracing::warn!(path = %path.display(), %error, "failed to read a file of ui_config.metrics_provider_files");
-                let text =
-                    "the agent cannot read a file of ui_config.metrics_provider_files; see its log\n";
+                let text = "the agent cannot read a file of ui_config.metrics_provider_files; see its log\n";
                 return Reply::new(StatusCode::INTERNAL_SERVER_ERROR, Content::Text, text);
             }
         }

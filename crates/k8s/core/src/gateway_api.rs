@@ -49,7 +49,7 @@ mod workload;
 pub use changes::Change;
 pub use class::CONTROLLER;
 pub use decode::DecodeError;
-pub use endpoints::{Impact, Endpoints, WatchedEndpoints, PodSummary, Slice};
+pub use endpoints::{Endpoints, Impact, PodSummary, Slice, WatchedEndpoints};
 pub use entry::{decode_entry, encode_entry};
 pub use keys::{ENTRY_KINDS, EntryKey, Key, Kind, MANAGED_LABEL, MeshName, Target};
 pub use object::Object;

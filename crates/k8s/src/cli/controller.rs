@@ -37,6 +37,7 @@ async fn read(cluster: &Cluster, install: &Install, path: &str) -> Option<BTreeS
         let (_, body) = response.ok().filter(|(status, _)| status.is_success())?;
         serde_json::from_slice(&body).ok()
     };
-    let responses: FuturesUnordered<_> = replicas.iter().filter(|pod| pods::is_ready(pod)).map(request).collect();
+    let responses: FuturesUnordered<_> =
+        replicas.iter().filter(|pod| pods::is_ready(pod)).map(request).collect();
     responses.filter_map(ready).next().await
 }

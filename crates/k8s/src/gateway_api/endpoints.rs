@@ -9,7 +9,7 @@ use futures_util::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
-use k8s_core::gateway_api::{Impact, Endpoints, WatchedEndpoints, PodSummary, Slice};
+use k8s_core::gateway_api::{Endpoints, Impact, PodSummary, Slice, WatchedEndpoints};
 use k8s_openapi::api::{core::v1::Pod, discovery::v1::EndpointSlice};
 use kube::{Api, Client};
 use std::sync::Arc;
@@ -29,7 +29,9 @@ impl Event {
     pub(super) fn impact(self, watched_endpoints: &WatchedEndpoints) -> Option<Impact> {
         match self {
             Self::Pod(update) => impact("pods", update, |pod| watched_endpoints.of_pod(pod)),
-            Self::Slice(update) => impact("endpointslices", update, |slice| watched_endpoints.of_slice(slice)),
+            Self::Slice(update) => {
+                impact("endpointslices", update, |slice| watched_endpoints.of_slice(slice))
+            }
         }
     }
 }

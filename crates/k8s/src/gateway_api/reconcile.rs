@@ -10,7 +10,7 @@ use api_client::Path;
 use k8s_core::{
     crd::Crd,
     gateway_api::{
-        Change, ENTRY_KINDS, EntryKey, WatchedEndpoints, Key, OWNER_META, Plan, Release, Snapshot, Target,
+        Change, ENTRY_KINDS, EntryKey, Key, OWNER_META, Plan, Release, Snapshot, Target, WatchedEndpoints,
         decode_entry, encode_entry, plan,
     },
 };

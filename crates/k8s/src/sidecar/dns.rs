@@ -140,7 +140,9 @@ impl Resolver {
 
     async fn resolve(&self, query: &Query) -> Vec<u8> {
         let response = match query.for_servers {
-            true => timeout(SERVERS_TIMEOUT, self.query_servers(query)).await.unwrap_or_else(|e| Err(e.into())),
+            true => {
+                timeout(SERVERS_TIMEOUT, self.query_servers(query)).await.unwrap_or_else(|e| Err(e.into()))
+            }
             false => self.forward(query).await,
         };
         response.unwrap_or_else(|error| {

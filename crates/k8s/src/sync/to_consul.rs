@@ -3,7 +3,7 @@
 //! A change in the cluster is compared with a cached copy of the node. The copy is read again at every interval and after
 //! every failure, which repairs external changes.
 
-use super::{DEBOUNCE, watch_kind, poller, when};
+use super::{DEBOUNCE, poller, watch_kind, when};
 use crate::{
     component::Context,
     consul::{Consul, TIMEOUT},

@@ -1,6 +1,6 @@
 //! Keeps an ExternalName Service for each catalog service.
 
-use super::{DEBOUNCE, watch_kind, poller};
+use super::{DEBOUNCE, poller, watch_kind};
 use crate::{component::Context, watch_cache::Cache};
 use futures_util::{StreamExt as _, stream};
 use k8s_core::sync::{

@@ -31,7 +31,9 @@ pub fn run(
     filter: Filter<'_>,
 ) -> Result<FilteredResult, RequestError> {
     if !query.listing.has_changes() {
-        return Err(RequestError::Refused("change queries support only listings of keys and service instances".into()));
+        return Err(RequestError::Refused(
+            "change queries support only listings of keys and service instances".into(),
+        ));
     }
     let exports = authorize(store, caller, &query.listing)?;
     let epoch = epoch(store, caller);

@@ -296,7 +296,12 @@ impl Reader<'_> {
     }
 
     /// Parses `partition "p" { … }` and `namespace "n" { … }` blocks.
-    fn tenancy_blocks(&mut self, member: &Member, is_partition: bool, is_prefix: bool) -> Result<(), RulesError> {
+    fn tenancy_blocks(
+        &mut self,
+        member: &Member,
+        is_partition: bool,
+        is_prefix: bool,
+    ) -> Result<(), RulesError> {
         self.out.has_tenancy_blocks = true;
         if self.tenancy.namespace() != "default" {
             return Err(RulesError::Namespace(format!(

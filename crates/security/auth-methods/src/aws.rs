@@ -135,11 +135,13 @@ pub(crate) async fn identify(s: &Settings, bearer: &str, fetch: &dyn Fetch) -> R
         if text(found, id_name) != id {
             return Err("unique id mismatch in login token".to_owned());
         }
-        principal = Principal::read(text(found, "Arn")).ok_or("the IAM response does not identify the caller")?;
+        principal =
+            Principal::read(text(found, "Arn")).ok_or("the IAM response does not identify the caller")?;
         identity.texts.insert(Str::new_static("entity_path"), Str::new(principal.path()));
         for tag in find(found, &["Tags"]).iter().flat_map(|tags| tags.children()) {
             // Expose only the tags listed in `IAMEntityTags`.
-            if let Some(value) = identity.texts.get_mut(format!("entity_tags.{}", text(tag, "Key")).as_str()) {
+            if let Some(value) = identity.texts.get_mut(format!("entity_tags.{}", text(tag, "Key")).as_str())
+            {
                 *value = Str::new(text(tag, "Value"));
                 identity
                     .lists

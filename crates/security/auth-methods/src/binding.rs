@@ -58,7 +58,8 @@ pub(crate) fn check(rule: &BindingRule, method: &Method) -> Result<(), String> {
 /// Whether a selector matches an identity. A selector that references an unknown attribute never matches.
 pub(crate) fn selector_matches(selector: &str, identity: &Identity) -> bool {
     selector.is_empty()
-        || Filter::over_names(selector, |name| identity.shape(name)).is_ok_and(|filter| filter.matches(identity))
+        || Filter::over_names(selector, |name| identity.shape(name))
+            .is_ok_and(|filter| filter.matches(identity))
 }
 
 impl Bindings {

@@ -80,7 +80,9 @@ impl Mappings {
         // For selectors such as `"nomad_service" in value`: the names of the claims that are present.
         for (group, mappings) in [("value", &self.values), ("list", &self.lists)] {
             let present = mappings.iter().filter(|(claim, _)| find(claims, claim).is_some());
-            attributes.lists.insert(Str::new_static(group), present.map(|(_, name)| Str::new(name)).collect());
+            attributes
+                .lists
+                .insert(Str::new_static(group), present.map(|(_, name)| Str::new(name)).collect());
         }
         Ok(attributes)
     }

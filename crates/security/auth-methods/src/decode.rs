@@ -47,7 +47,9 @@ impl Slot<'_> {
                 **to = items.iter().map(one).collect::<Result<_, String>>()?;
             }
             (Self::Text(_) | Self::Secret(_), _) => return Err(type_error(name, "a string", value)),
-            (Self::Flag(_) | Self::OptionalFlag(_), _) => return Err(type_error(name, "true or false", value)),
+            (Self::Flag(_) | Self::OptionalFlag(_), _) => {
+                return Err(type_error(name, "true or false", value));
+            }
             (Self::Whole(_), _) => return Err(type_error(name, "a whole number", value)),
             (Self::Duration(_), _) => return Err(type_error(name, "a duration such as \"30s\"", value)),
             (Self::Texts(_), _) => return Err(type_error(name, "a list of strings", value)),

@@ -72,7 +72,8 @@ impl Documents {
                         return Ok(cached.document.clone());
                     }
                     let refreshed = timeout(REFRESH_TIMEOUT, self.download(endpoint)).await;
-                    match refreshed.unwrap_or_else(|_elapsed| Err(format!("{} timed out", shown(&endpoint.url))))
+                    match refreshed
+                        .unwrap_or_else(|_elapsed| Err(format!("{} timed out", shown(&endpoint.url))))
                     {
                         Ok(document) => document,
                         Err(error) => {

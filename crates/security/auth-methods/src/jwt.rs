@@ -88,7 +88,8 @@ impl<'a> Parts<'a> {
         };
         let message = &text[..head.len() + 1 + claims.len()];
         let head = part(head).ok_or_else(|| parse_error("its header is not a base64-encoded JSON object"))?;
-        let claims = part(claims).ok_or_else(|| parse_error("its claims are not a base64-encoded JSON object"))?;
+        let claims =
+            part(claims).ok_or_else(|| parse_error("its claims are not a base64-encoded JSON object"))?;
         let signature = BASE64.decode(signature).map_err(|_e| parse_error("its signature is not base64"))?;
         Ok(Self { message, head, claims, signature })
     }

@@ -1,7 +1,7 @@
 //! The `kubernetes` auth method, which verifies service account tokens with the `TokenReview` API.
 
 use crate::{Identity, jwt::Parts, method::Kubernetes};
-use cloud_credentials::{FetchResponse, Fetch, Request, quoted};
+use cloud_credentials::{Fetch, FetchResponse, Request, quoted};
 use serde_json::{Value, json};
 use types::Str;
 
@@ -46,7 +46,8 @@ pub(crate) async fn identify(
     let name_override = found["metadata"]["annotations"][ANNOTATION].as_str().filter(|name| !name.is_empty());
     let uid = status["user"]["uid"].as_str().unwrap_or_default();
     let attributes = [("namespace", namespace), ("name", name_override.unwrap_or(account)), ("uid", uid)];
-    let texts = attributes.map(|(name, value)| (Str::from(format!("serviceaccount.{name}")), Str::new(value)));
+    let texts =
+        attributes.map(|(name, value)| (Str::from(format!("serviceaccount.{name}")), Str::new(value)));
     let bound = method.map_namespaces.then(|| format!("{}{namespace}", method.namespace_prefix));
     Ok((Identity { texts: texts.into(), ..Identity::default() }, bound))
 }

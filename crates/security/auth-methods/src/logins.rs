@@ -105,7 +105,9 @@ fn unexpected() -> RequestError {
 
 async fn with_provider_timeout<T>(call: impl Future<Output = Result<T, String>>) -> Result<T, RequestError> {
     let result = timeout(PROVIDER_TIMEOUT, call).await;
-    result.unwrap_or_else(|_elapsed| Err(format!("no response within {} s", PROVIDER_TIMEOUT.as_secs()))).map_err(refused)
+    result
+        .unwrap_or_else(|_elapsed| Err(format!("no response within {} s", PROVIDER_TIMEOUT.as_secs())))
+        .map_err(refused)
 }
 
 impl Logins {
@@ -170,7 +172,9 @@ impl Logins {
         }
         let bad = |e: String| format!("Invalid Auth Method: {e}");
         match Method::read(method).map_err(refused)? {
-            Method::Jwt(jwt) => with_provider_timeout(async { self.documents.check(&jwt.source).await.map_err(bad) }).await,
+            Method::Jwt(jwt) => {
+                with_provider_timeout(async { self.documents.check(&jwt.source).await.map_err(bad) }).await
+            }
             Method::Oidc(oidc) => {
                 let source = KeySource::Provider(oidc.provider.clone());
                 with_provider_timeout(async { self.documents.check(&source).await.map_err(bad) }).await
@@ -187,8 +191,12 @@ impl Logins {
         let (bearer, fetch) = (login.bearer.expose(), self.documents.fetch());
         let (identity, namespace) = match Method::read(&method).map_err(refused)? {
             Method::Jwt(jwt) => (self.verify_jwt(&jwt, bearer).await?, None),
-            Method::Kubernetes(settings) => with_provider_timeout(kubernetes::identify(&settings, bearer, fetch)).await?,
-            Method::Aws(settings) => (with_provider_timeout(aws::identify(&settings, bearer, fetch)).await?, None),
+            Method::Kubernetes(settings) => {
+                with_provider_timeout(kubernetes::identify(&settings, bearer, fetch)).await?
+            }
+            Method::Aws(settings) => {
+                (with_provider_timeout(aws::identify(&settings, bearer, fetch)).await?, None)
+            }
             Method::Oidc(_) => {
                 let text = format!(
                     "auth method {:?} is of type \"oidc\": log in with a browser",
@@ -233,17 +241,24 @@ impl Logins {
             meta: start.meta,
         };
         let (name, now_ms) = (full_name(&method), self.clock.unix_ms());
-        let url = with_provider_timeout(oidc::begin(&oidc, &name, &pending, &self.documents, random, now_ms)).await?;
+        let url = with_provider_timeout(oidc::begin(&oidc, &name, &pending, &self.documents, random, now_ms))
+            .await?;
         Ok(LoginAnswer::Url(url.into()))
     }
 
-    async fn oidc_callback(&self, state: &dyn State, callback: OidcReturn) -> Result<LoginAnswer, RequestError> {
+    async fn oidc_callback(
+        &self,
+        state: &dyn State,
+        callback: OidcReturn,
+    ) -> Result<LoginAnswer, RequestError> {
         let method = existing(state, &callback.tenancy, &callback.method).await?;
         let oidc = oidc_settings(&method)?;
         let (name, now_ms) = (full_name(&method), self.clock.unix_ms());
-        let mut pending = oidc::resume(&oidc, &name, callback.state.expose(), callback.client_nonce.expose(), now_ms)
-            .map_err(refused)?;
-        let verification = oidc::identify(&oidc, &pending, callback.code.expose(), &self.documents, self.now_s());
+        let mut pending =
+            oidc::resume(&oidc, &name, callback.state.expose(), callback.client_nonce.expose(), now_ms)
+                .map_err(refused)?;
+        let verification =
+            oidc::identify(&oidc, &pending, callback.code.expose(), &self.documents, self.now_s());
         let identity = with_provider_timeout(verification).await?;
         pending.meta.extend(callback.meta);
         let description = description_with_meta("token created via OIDC login", &pending.meta);
@@ -305,8 +320,10 @@ impl Logins {
             return Err(unexpected());
         };
         // The token may already have been deleted together with its auth method.
-        let created =
-            created.into_iter().next().ok_or_else(|| RequestError::PermissionDenied("ACL not found".into()))?;
+        let created = created
+            .into_iter()
+            .next()
+            .ok_or_else(|| RequestError::PermissionDenied("ACL not found".into()))?;
         tracing::debug!(auth_method = %method.name, accessor = %created.accessor, "login succeeded");
         Ok(LoginAnswer::Token(created))
     }
@@ -389,10 +406,12 @@ async fn token_tenancy(
 ) -> Result<Tenancy, RequestError> {
     let namespace = match namespace {
         Some(namespace) => namespace,
-        None => match method.namespace_rules.iter().find(|(selector, _)| selector_matches(selector, identity)) {
-            Some((_, template)) => fill(template, &identity.texts).map_err(refused)?,
-            None => return Ok(method.tenancy.clone()),
-        },
+        None => {
+            match method.namespace_rules.iter().find(|(selector, _)| selector_matches(selector, identity)) {
+                Some((_, template)) => fill(template, &identity.texts).map_err(refused)?,
+                None => return Ok(method.tenancy.clone()),
+            }
+        }
     };
     let tenancy = Tenancy::new(method.tenancy.partition(), &namespace);
     // Writes reject such methods, but earlier releases stored them.

@@ -153,7 +153,9 @@ impl Method {
         let config = method.config.as_ref().map_or(Value::Null, |config| config.to_json());
         let read = match method.kind.as_str() {
             "jwt" => Jwt::read(&config).map(|jwt| Self::Jwt(Box::new(jwt))),
-            "oidc" => decode_jwt_config(&config).and_then(RawJwtConfig::oidc).map(|oidc| Self::Oidc(Box::new(oidc))),
+            "oidc" => {
+                decode_jwt_config(&config).and_then(RawJwtConfig::oidc).map(|oidc| Self::Oidc(Box::new(oidc)))
+            }
             "kubernetes" => kubernetes(&config).map(Self::Kubernetes),
             "aws-iam" => aws::Settings::read(&config).map(|aws| Self::Aws(Box::new(aws))),
             other => Err(format!("unknown Type {other:?}")),

@@ -120,7 +120,8 @@ pub(crate) async fn begin(
     }
     let provider = documents.provider(&oidc.provider, PROVIDER_AGE).await?;
     let endpoint = provider["authorization_endpoint"].as_str().unwrap_or_default();
-    let mut url = Url::parse(endpoint).map_err(|_e| "the discovery document has no authorization_endpoint")?;
+    let mut url =
+        Url::parse(endpoint).map_err(|_e| "the discovery document has no authorization_endpoint")?;
     let state = StateCipher::new(oidc, method).and_then(|cipher| cipher.encrypt(pending, random, now_ms));
     let state = state.ok_or("Meta and ClientNonce are too long for the OAuth state")?;
     let scopes =
@@ -156,7 +157,8 @@ pub(crate) fn resume(
     client_nonce: &str,
     now_ms: u64,
 ) -> Result<PendingLogin, String> {
-    let pending = StateCipher::new(oidc, method).and_then(|cipher| cipher.decrypt(state, now_ms)).ok_or(NO_STATE)?;
+    let pending =
+        StateCipher::new(oidc, method).and_then(|cipher| cipher.decrypt(state, now_ms)).ok_or(NO_STATE)?;
     if pending.client_nonce != client_nonce {
         return Err("the client nonce does not match the one that started the login".to_owned());
     }
@@ -222,7 +224,12 @@ pub(crate) async fn identify(
 }
 
 /// Builds the token request for an authorization code.
-fn exchange_request(oidc: &Oidc, pending: &PendingLogin, code: &str, provider: &Value) -> Result<Request, String> {
+fn exchange_request(
+    oidc: &Oidc,
+    pending: &PendingLogin,
+    code: &str,
+    provider: &Value,
+) -> Result<Request, String> {
     let url = provider["token_endpoint"].as_str().ok_or("the discovery document has no token_endpoint")?;
     let mut form = form_urlencoded::Serializer::new(String::new());
     form.append_pair("grant_type", "authorization_code")
@@ -238,7 +245,9 @@ fn exchange_request(oidc: &Oidc, pending: &PendingLogin, code: &str, provider: &
     let secret = oidc.client_secret.expose();
     // `client_secret_basic` is the default if the provider lists no authentication methods.
     let auth_methods = provider["token_endpoint_auth_methods_supported"].as_array();
-    if auth_methods.is_none_or(|auth_methods| auth_methods.iter().any(|auth_method| auth_method == "client_secret_basic")) {
+    if auth_methods.is_none_or(|auth_methods| {
+        auth_methods.iter().any(|auth_method| auth_method == "client_secret_basic")
+    }) {
         let encoded = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
         let pair = format!("{}:{}", encoded(&oidc.client_id), encoded(secret));
         headers.push(("Authorization".to_owned(), format!("Basic {}", STANDARD.encode(pair))));
@@ -265,8 +274,12 @@ async fn exchange(
     if response.status != 200 {
         let error_body = read.unwrap_or_default();
         let text = |name: &str| quoted(error_body[name].as_str().unwrap_or_default());
-        let message =
-            format!("the provider returned status {} {} {}", response.status, text("error"), text("error_description"));
+        let message = format!(
+            "the provider returned status {} {} {}",
+            response.status,
+            text("error"),
+            text("error_description")
+        );
         return Err(failed(message.trim_end().to_owned()));
     }
     // Do not include the body in the error, because it may contain tokens.

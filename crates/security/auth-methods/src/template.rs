@@ -32,8 +32,9 @@ pub(crate) fn fill(template: &str, variables: &Map) -> Result<String, String> {
         if name.is_empty() || !name.bytes().all(is_name) {
             return Err(error_at(blanks.min(end), "expected the name of a variable"));
         }
-        let value =
-            variables.get(name).ok_or_else(|| error_at(blanks, &format!("unknown variable accessed: {name}")))?;
+        let value = variables
+            .get(name)
+            .ok_or_else(|| error_at(blanks, &format!("unknown variable accessed: {name}")))?;
         out.push_str(&value.to_lowercase());
         rest = &after[end + 1..];
     }

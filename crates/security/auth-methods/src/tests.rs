@@ -2,8 +2,8 @@
 
 mod auto_config;
 mod aws;
+mod kubernetes_and_aws;
 mod logins;
 mod methods;
-mod kubernetes_and_aws;
 mod support;
 mod tokens;

@@ -240,7 +240,9 @@ impl CertificateAuthority {
             (cert.key_id().to_owned(), settings.state(&cert.pem()))
         } else {
             let key = runtime::beside(kind.rsa, move || new_key(kind)).await.map_err(refused)?;
-            let pem = self.request_intermediate(intermediate_csr(&key, id, &self.name_id()).map_err(refused)?).await?;
+            let pem = self
+                .request_intermediate(intermediate_csr(&key, id, &self.name_id()).map_err(refused)?)
+                .await?;
             let now = unix_s(&*self.clock);
             let (signer, state) =
                 take_intermediate(&pem, &key, &trust_domain(id), &root.root_cert, now).map_err(refused)?;

@@ -248,11 +248,12 @@ impl CertificateAuthority {
         }
         let (leaf, index) = if let Some(vault) = &vault {
             let ttl = ttl_within(&signer, settings.leaf_ttl, now);
-            let leaf =
-                self.vault.open(vault).sign_leaf(&signer, (text, &csr), &id, ttl).await.map_err(|reason| {
+            let leaf = self.vault.open(vault).sign_leaf(&signer, (text, &csr), &id, ttl).await.map_err(
+                |reason| {
                     self.check_vault.notify_one();
                     refused(format!("cannot sign the certificate: {reason}"))
-                })?;
+                },
+            )?;
             // Vault chose the serial number, but blocking queries need a new index.
             (leaf, self.serial().await?.0)
         } else {

@@ -35,8 +35,12 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// Initial and maximum exponential backoff after a failure.
 const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 /// Timing of the watch on the CA roots.
-const ROOTS: Pace =
-    Pace { wait: Duration::from_secs(300), pause: BACKOFF.0, pause_max: BACKOFF.1, gap: Duration::from_secs(1) };
+const ROOTS: Pace = Pace {
+    wait: Duration::from_secs(300),
+    pause: BACKOFF.0,
+    pause_max: BACKOFF.1,
+    gap: Duration::from_secs(1),
+};
 
 /// The dependencies of `Leaves`.
 pub struct LeavesDeps {

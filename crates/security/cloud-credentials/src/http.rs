@@ -1,6 +1,6 @@
 //! HTTP requests to identity providers and cloud APIs.
 
-use crate::fetch::{FetchResponse, Fetch, FetchError, Request};
+use crate::fetch::{Fetch, FetchError, FetchResponse, Request};
 use outbound::{Client, Environment};
 use runtime::BoxFuture;
 use std::time::Duration;

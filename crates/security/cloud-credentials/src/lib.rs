@@ -9,5 +9,5 @@ pub mod causes;
 mod fetch;
 mod http;
 
-pub use fetch::{FetchResponse, Fetch, FetchError, Request, quoted};
+pub use fetch::{Fetch, FetchError, FetchResponse, Request, quoted};
 pub use http::HttpFetch;

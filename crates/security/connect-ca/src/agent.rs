@@ -223,8 +223,8 @@ fn base_params(key: &KeyPair, now: i64, days: i64, serial: u128) -> Result<Certi
 }
 
 fn issued(cert: &rcgen::Certificate, key: &KeyPair) -> Result<Issued, CaError> {
-    let key_pem = key_text::write(key)
-        .ok_or_else(|| CaError::Config("agent keys must use the curve P-256".into()))?;
+    let key_pem =
+        key_text::write(key).ok_or_else(|| CaError::Config("agent keys must use the curve P-256".into()))?;
     Ok(Issued { cert_pem: key_text::pem("CERTIFICATE", cert.der()), key_pem: SecretToken::new(key_pem) })
 }
 

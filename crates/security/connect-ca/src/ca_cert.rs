@@ -35,9 +35,7 @@ impl CaCert {
         let der = der(cert_pem)?;
         let facts = CertFacts::read(&der).map_err(|e| CaError::Config(e.to_string()))?;
         if !facts.is_ca {
-            return Err(CaError::Config(
-                "cannot use the CA: its certificate is not a CA certificate".into(),
-            ));
+            return Err(CaError::Config("cannot use the CA: its certificate is not a CA certificate".into()));
         }
         let path_len =
             parse(&der)?.basic_constraints().ok().flatten().and_then(|c| c.value.path_len_constraint);

@@ -144,7 +144,8 @@ impl Csr {
         let info = &csr.certification_request_info;
         let key = PublicKey::read(&info.subject_pki).ok_or(CsrError::Key)?;
         csr.verify_signature().map_err(|_signature| CsrError::Signature)?;
-        let subject = name(&info.subject).map_err(|_name| bad("its subject uses an unsupported string type"))?;
+        let subject =
+            name(&info.subject).map_err(|_name| bad("its subject uses an unsupported string type"))?;
         let (mut uris, mut dns_names, mut addresses) = (Vec::new(), Vec::new(), Vec::new());
         let (mut count, mut verbatim) = (0, true);
         for extension in csr.requested_extensions().into_iter().flatten() {

@@ -53,7 +53,9 @@ pub(crate) fn own(
     key: &SecretToken,
     provider: &CryptoProvider,
 ) -> Result<LocalIdentity, LoadError> {
-    let fail = |e: &str| ErrorContext(SOURCE).plain(format!("the certificate issued by the servers is not usable: {e}"));
+    let fail = |e: &str| {
+        ErrorContext(SOURCE).plain(format!("the certificate issued by the servers is not usable: {e}"))
+    };
     let chain: Vec<_> = CertificateDer::pem_slice_iter(chain.as_bytes())
         .collect::<Result<_, _>>()
         .map_err(|e| fail(&e.to_string()))?;

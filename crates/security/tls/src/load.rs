@@ -180,7 +180,10 @@ pub(crate) fn certified(
     key: Arc<dyn SigningKey>,
 ) -> Result<CertifiedKey, Error> {
     let first = chain.first().ok_or(Error::NoCertificatesPresented)?;
-    if key.public_key().is_some_and(|own| lenient::public_key(first).is_ok_and(|certified_key| own != certified_key)) {
+    if key
+        .public_key()
+        .is_some_and(|own| lenient::public_key(first).is_ok_and(|certified_key| own != certified_key))
+    {
         return Err(InconsistentKeys::KeyMismatch.into());
     }
     Ok(CertifiedKey::new(chain, key))

@@ -20,9 +20,7 @@ pub(crate) fn gateway_failure(e: &io::Error) -> Option<&'static str> {
         Some(Error::AlertReceived(AlertDescription::UnrecognisedName)) => {
             Some("it has no route for that server name")
         }
-        Some(Error::AlertReceived(AlertDescription::InternalError)) => {
-            Some("it cannot reach its upstream")
-        }
+        Some(Error::AlertReceived(AlertDescription::InternalError)) => Some("it cannot reach its upstream"),
         _ => None,
     }
 }
@@ -56,9 +54,7 @@ fn certificate(e: &CertificateError) -> String {
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
             "it is not valid yet (or a clock is wrong)".to_owned()
         }
-        CertificateError::UnknownIssuer => {
-            "it is not signed by a CA in ca_file or ca_path".to_owned()
-        }
+        CertificateError::UnknownIssuer => "it is not signed by a CA in ca_file or ca_path".to_owned(),
         CertificateError::BadSignature => "its signature does not match our CA".to_owned(),
         CertificateError::NotValidForName => "it is not valid for the requested name".to_owned(),
         CertificateError::NotValidForNameContext { expected, presented } => format!(
@@ -83,11 +79,11 @@ fn plain_names(presented: &[String]) -> String {
 
 fn alert_text(alert: AlertDescription) -> String {
     match alert {
-        AlertDescription::UnknownCA => {
-            "it is not signed by a CA that the other side trusts".to_owned()
-        }
+        AlertDescription::UnknownCA => "it is not signed by a CA that the other side trusts".to_owned(),
         AlertDescription::CertificateExpired => "it has expired, or is not valid yet".to_owned(),
-        AlertDescription::CertificateRequired => "a client certificate is required, and we presented none".to_owned(),
+        AlertDescription::CertificateRequired => {
+            "a client certificate is required, and we presented none".to_owned()
+        }
         AlertDescription::BadCertificate => {
             "it does not carry the name or the role that is needed".to_owned()
         }

@@ -21,7 +21,7 @@ use crate::{
     report::Call,
 };
 use budget::Budget;
-use callers::{Callers, Upstream, CallMode};
+use callers::{CallMode, Callers, Upstream};
 use outcomes::Side;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -122,7 +122,12 @@ impl Comparison<'_> {
                 let version = &self.versions[i];
                 Side {
                     version,
-                    rules: tables[i].of(self.callers[i].call_mode(source, upstream), version, source, upstream),
+                    rules: tables[i].of(
+                        self.callers[i].call_mode(source, upstream),
+                        version,
+                        source,
+                        upstream,
+                    ),
                 }
             });
             outcomes::compare(source, &upstream.to_string(), sides, &self.budget)

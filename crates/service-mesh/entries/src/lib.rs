@@ -92,8 +92,9 @@ pub fn read_bootstrap(value: &serde_json::Value) -> Result<(ConfigEntry, Vec<Str
     entry.meta.remove(api::entry::older_clients::FIELDS_KEY);
     finish(&mut entry)?;
     if let Err(error) = check_values(&entry.body) {
-        warnings
-            .push(format!("{error}; proxies cannot use this value, so correct it before the entry is created"));
+        warnings.push(format!(
+            "{error}; proxies cannot use this value, so correct it before the entry is created"
+        ));
     }
     Ok((entry, warnings))
 }

@@ -109,7 +109,9 @@ impl Reader {
             let (number, raw) = next(&mut bytes)?;
             let Some(field) = message.fields.iter().find(|f| f.number == number) else { continue };
             if let Kind::Map(types) = &field.kind {
-                let Raw::Bytes(entry) = raw else { return Err(DecodeError("invalid wire type for a map entry")) };
+                let Raw::Bytes(entry) = raw else {
+                    return Err(DecodeError("invalid wire type for a map entry"));
+                };
                 let (key, value) = self.entry(&types.0, &types.1, entry)?;
                 let map = out.entry(field.name).or_insert_with(|| json!({}));
                 if let Json::Object(map) = map {
@@ -163,7 +165,8 @@ impl Reader {
         #[allow(clippy::cast_possible_truncation, reason = "32-bit values are read into a u64")]
         Ok(match (kind, raw) {
             (Kind::String, Raw::Bytes(bytes)) => {
-                let text = std::str::from_utf8(bytes).map_err(|_e| DecodeError("invalid UTF-8 in a string field"))?;
+                let text = std::str::from_utf8(bytes)
+                    .map_err(|_e| DecodeError("invalid UTF-8 in a string field"))?;
                 text.into()
             }
             (Kind::Bytes, Raw::Bytes(bytes)) => STANDARD.encode(bytes).into(),

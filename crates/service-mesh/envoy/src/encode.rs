@@ -75,7 +75,11 @@ impl Writer {
     }
 
     /// Writes a length-delimited field.
-    fn length_delimited(&mut self, number: u32, write: impl FnOnce(&mut Self) -> EncodeResult) -> EncodeResult {
+    fn length_delimited(
+        &mut self,
+        number: u32,
+        write: impl FnOnce(&mut Self) -> EncodeResult,
+    ) -> EncodeResult {
         self.tag(number, WireType::LengthDelimited);
         let begin = self.out.len();
         write(self)?;
@@ -96,7 +100,10 @@ impl Writer {
                 // A top-level message may name its own type, as Consul's escape hatches do.
                 let named = value.get("@type").and_then(Json::as_str).filter(|_| self.depth == 1);
                 if named.is_some_and(|url| url.rsplit('/').next() != Some(message.name)) {
-                    return Err(within("@type", encode_error(format!("expected {TYPE_PREFIX}{}", message.name))));
+                    return Err(within(
+                        "@type",
+                        encode_error(format!("expected {TYPE_PREFIX}{}", message.name)),
+                    ));
                 }
                 self.fields(message, object(value)?, named.map(|_| "@type"))
             }
@@ -213,7 +220,8 @@ impl Writer {
     }
 
     fn any(&mut self, fields: &Map<String, Json>) -> EncodeResult {
-        let url = fields.get("@type").and_then(Json::as_str).ok_or_else(|| encode_error("\"@type\" is missing"))?;
+        let url =
+            fields.get("@type").and_then(Json::as_str).ok_or_else(|| encode_error("\"@type\" is missing"))?;
         let name = url.rsplit('/').next().unwrap_or(url);
         let at = self.schema.find(name).ok_or_else(|| EncodeError {
             unknown_type: true,
@@ -298,7 +306,9 @@ impl Writer {
                 self.length_delimited(5, |w| fields.iter().try_for_each(|(key, value)| w.entry(key, value)))?;
             }
             Json::Array(all) => {
-                self.length_delimited(6, |w| all.iter().try_for_each(|v| w.length_delimited(1, |w| w.value(v))))?;
+                self.length_delimited(6, |w| {
+                    all.iter().try_for_each(|v| w.length_delimited(1, |w| w.value(v)))
+                })?;
             }
         }
         self.depth -= 1;

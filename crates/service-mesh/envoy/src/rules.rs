@@ -2,7 +2,7 @@
 
 use crate::{
     EncodeError, TYPE_PREFIX, decode, encode,
-    encode::{short, within, encode_error},
+    encode::{encode_error, short, within},
     schema::{Field, Form, Kind, Message, schema},
 };
 use serde_json::Value as Json;
@@ -80,7 +80,11 @@ fn field(message: &Message, field: &Field, parent: &Json) -> Checked {
         let members = message.fields.iter().filter(|f| rule(f, "choice") == Some(choice));
         let names: Vec<&str> = members.map(|f| f.name).collect();
         let chosen = names.iter().any(|name| parent.get(name).is_some());
-        return if chosen { Ok(()) } else { Err(encode_error(format!("one of {} is required", names.join(", ")))) };
+        return if chosen {
+            Ok(())
+        } else {
+            Err(encode_error(format!("one of {} is required", names.join(", "))))
+        };
     }
     match field.kind {
         _ if rule(field, "optional").is_some() => Ok(()),

@@ -73,8 +73,11 @@ impl Agent {
     /// Registers the gateway if the agent does not have it.
     async fn restore(&self) -> Result<(), ClientError> {
         let path = Path::of("/v1/agent/service/", &self.plan.id);
-        let response =
-            self.api.client().call(Method::GET, path, &self.api.client().tenancy(), "", REQUEST_TIMEOUT).await?;
+        let response = self
+            .api
+            .client()
+            .call(Method::GET, path, &self.api.client().tenancy(), "", REQUEST_TIMEOUT)
+            .await?;
         if response.status != 404 {
             return require_ok(response).map(drop);
         }
@@ -88,7 +91,12 @@ impl Agent {
         let Some(body) = &self.plan.registration else { return Ok(()) };
         let query = self.api.client().tenancy();
         let body = body.to_string();
-        require_ok(self.api.client().call(Method::PUT, "/v1/agent/service/register", &query, body, REQUEST_TIMEOUT).await?)?;
+        require_ok(
+            self.api
+                .client()
+                .call(Method::PUT, "/v1/agent/service/register", &query, body, REQUEST_TIMEOUT)
+                .await?,
+        )?;
         self.registered.store(true, Relaxed);
         Ok(())
     }
@@ -99,7 +107,12 @@ impl Agent {
             return Ok(false);
         }
         let path = Path::of("/v1/agent/service/deregister/", &self.plan.id);
-        require_ok(self.api.client().call(Method::PUT, path, &self.api.client().tenancy(), "", REQUEST_TIMEOUT).await?)?;
+        require_ok(
+            self.api
+                .client()
+                .call(Method::PUT, path, &self.api.client().tenancy(), "", REQUEST_TIMEOUT)
+                .await?,
+        )?;
         Ok(true)
     }
 }
@@ -107,9 +120,10 @@ impl Agent {
 fn require_ok(response: ApiResponse) -> Result<ApiResponse, ClientError> {
     match response.status {
         200 => Ok(response),
-        status => {
-            Err(ClientError::Status { status, body: String::from_utf8_lossy(&response.body).trim().to_owned() })
-        }
+        status => Err(ClientError::Status {
+            status,
+            body: String::from_utf8_lossy(&response.body).trim().to_owned(),
+        }),
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! It forwards no traffic itself, and parses no command line. Start with [`run`].
 
+mod address;
 mod admin;
 mod api;
 mod catalog;
@@ -9,7 +10,6 @@ mod keeper;
 mod limits;
 mod metrics;
 mod overrides;
-mod address;
 mod plan;
 mod routes;
 mod run;
@@ -18,8 +18,8 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub use limits::limits;
 pub use address::bindable;
+pub use limits::limits;
 pub use plan::{Plan, Registration};
 pub use run::run;
 

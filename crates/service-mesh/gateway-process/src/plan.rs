@@ -100,8 +100,8 @@ impl Plan {
         service: Option<&str>,
         interfaces: &[IfAddr],
     ) -> Result<Self, String> {
-        let all: BTreeMap<String, Registered> =
-            serde_json::from_slice(response).map_err(|e| format!("cannot decode the agent's services: {e}"))?;
+        let all: BTreeMap<String, Registered> = serde_json::from_slice(response)
+            .map_err(|e| format!("cannot decode the agent's services: {e}"))?;
         let mut found =
             all.into_values().filter(|s| s.kind == KIND && service.is_none_or(|name| s.service == name));
         let hint = "register one with -register";

@@ -115,7 +115,8 @@ impl Table {
             if inputs.expose_servers {
                 // If no gateway advertises server routing, use them all: older gateways may not set the flag.
                 let any_serves_servers = gateways.iter().any(|g| g.serves_servers);
-                let host_ports = gateways.iter().filter(|g| g.serves_servers || !any_serves_servers).map(|g| &g.host_port);
+                let host_ports =
+                    gateways.iter().filter(|g| g.serves_servers || !any_serves_servers).map(|g| &g.host_port);
                 out.add(format!("server.{datacenter}.{domain}"), Kind::RemoteServer, host_ports);
             }
         }

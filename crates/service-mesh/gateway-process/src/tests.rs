@@ -7,7 +7,7 @@ use crate::{
     metrics::Metrics,
     overrides::Overrides,
     routes::Kind,
-    table::{HostPort, RemoteGateway, Server, Table, RoutingInputs},
+    table::{HostPort, RemoteGateway, RoutingInputs, Server, Table},
 };
 use proxy::{Context, HostNetwork, Limits, Proxy};
 use proxy_plan::{Resource, Update};
@@ -108,7 +108,8 @@ pub fn host_port(addr: SocketAddr) -> HostPort {
 /// Routes: `server.dc2.consul` to `backends`, `<name>.server.dc1.consul` to each of `servers`.
 pub fn table(backends: &[SocketAddr], servers: &[(&str, SocketAddr)]) -> Table {
     let gateways = backends.iter().map(|a| RemoteGateway { host_port: host_port(*a), serves_servers: true });
-    let server = |(node, addr): &(&str, SocketAddr)| Server { node: (*node).to_owned(), host_port: host_port(*addr) };
+    let server =
+        |(node, addr): &(&str, SocketAddr)| Server { node: (*node).to_owned(), host_port: host_port(*addr) };
     Table::new(&RoutingInputs {
         datacenter: "dc1".to_owned(),
         domain: "consul".to_owned(),

@@ -1,6 +1,6 @@
 //! Forwards data in both directions between two sockets, including half-closes.
 
-use crate::pipes::{PooledPipe, Pipes};
+use crate::pipes::{Pipes, PooledPipe};
 use std::{io, net::Shutdown, pin::pin};
 use tokio::{io::Interest, net::TcpStream};
 

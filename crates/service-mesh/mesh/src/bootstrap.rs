@@ -293,7 +293,9 @@ impl Bootstrap<'_> {
             let address = match scheme {
                 "udp" => {
                     let at: Result<SocketAddr, _> = rest.parse();
-                    socket(at.map_err(|_e| format!("{key} {text:?} is not a valid address: write udp://ip:port"))?)
+                    socket(at.map_err(|_e| {
+                        format!("{key} {text:?} is not a valid address: write udp://ip:port")
+                    })?)
                 }
                 "unix" if key == "envoy_dogstatsd_url" => json!({ "pipe": { "path": rest } }),
                 other => return Err(format!("unsupported address protocol {other:?} for {name} sink")),

@@ -3,7 +3,7 @@
 pub(crate) use crate::plan::clusters::name;
 
 use crate::{
-    endpoints::{self, Endpoint, AddressScope, Resolve},
+    endpoints::{self, AddressScope, Endpoint, Resolve},
     escape_hatches,
     function::Function,
     http::{self, sees_requests},

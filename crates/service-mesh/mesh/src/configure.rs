@@ -89,7 +89,8 @@ fn registered(inputs: &Inputs<'_>, proxy: &Proxy) -> Option<Arc<NodeService>> {
             _ => Vec::new(),
         });
         let rows: Vec<_> = rows.collect();
-        let merged = service_config::merge::merged(&service_config::View::new(&rows, &proxy.tenancy), registration);
+        let merged =
+            service_config::merge::merged(&service_config::View::new(&rows, &proxy.tenancy), registration);
         return Some(merged.map_or_else(|| registration.clone(), Arc::new));
     }
     let (tenancy, node) = (proxy.tenancy.clone(), proxy.node.clone());

@@ -132,7 +132,11 @@ fn named_side(extension: &EnvoyExtension) -> Side {
 
 impl Extensions {
     /// Parses the extensions whose version constraints match this proxy.
-    pub(crate) fn new(list: &[EnvoyExtension], version: Option<Version>, scope: &ExtensionContext<'_>) -> Self {
+    pub(crate) fn new(
+        list: &[EnvoyExtension],
+        version: Option<Version>,
+        scope: &ExtensionContext<'_>,
+    ) -> Self {
         let mut clusters = Vec::new();
         let each = list.iter().filter(|e| fits(e, version)).map(|e| Extension {
             name: e.name.to_string(),
@@ -452,7 +456,8 @@ mod tests {
     #[test]
     fn deprecated_fields_go_to_older_envoys_only() {
         let tenancy = &Tenancy::default();
-        let scope = ExtensionContext { proxy: "connect-proxy", tenancy, datacenter: "dc1", trust_domain: "x" };
+        let scope =
+            ExtensionContext { proxy: "connect-proxy", tenancy, datacenter: "dc1", trust_domain: "x" };
         let wasm =
             json!({ "PluginConfig": { "VmConfig": { "Code": { "Local": { "Filename": "/a.wasm" } } } } });
         let otel = json!({ "Config": { "GrpcService": { "Target": { "URI": "127.0.0.1:4317" } } } });
@@ -511,7 +516,8 @@ mod tests {
             ("envoy.filters.http.ext_authz", "envoy.filters.network.ext_authz")
         );
         let code = json!({ "Code": { "Local": { "Filename": "/a.wasm" } }, "Configuration": "x" });
-        let seen = filter_names("builtin/wasm", &json!({ "PluginConfig": { "Name": "w", "VmConfig": code } }));
+        let seen =
+            filter_names("builtin/wasm", &json!({ "PluginConfig": { "Name": "w", "VmConfig": code } }));
         assert_eq!(seen.0[1], "envoy.filters.http.wasm");
         let arguments = json!({ "Config": { "GrpcService": { "Target": { "URI": "127.0.0.1:4317" } }, "Body": "%PATH%", "Attributes": { "a": "b" } } });
         let seen = filter_names("builtin/otel-access-logging", &arguments);

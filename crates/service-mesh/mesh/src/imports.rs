@@ -1,7 +1,7 @@
 //! Services imported from peers: their endpoints, and validation of peer-supplied catalog data.
 
 use crate::{
-    endpoints::{self, Endpoint, AddressScope},
+    endpoints::{self, AddressScope, Endpoint},
     input::Inputs,
     peers::{self, Peer},
 };

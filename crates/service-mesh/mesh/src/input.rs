@@ -139,7 +139,13 @@ pub(crate) struct Inputs<'a> {
 
 impl<'a> Inputs<'a> {
     pub(crate) fn new(source: &'a dyn InputSource, version: Option<Version>) -> Self {
-        Self { source, dependencies: RefCell::default(), version, locality: Locality::default(), is_on_ipv6: false }
+        Self {
+            source,
+            dependencies: RefCell::default(),
+            version,
+            locality: Locality::default(),
+            is_on_ipv6: false,
+        }
     }
     /// Takes the proxy's locality from its registration, else from its node in the catalog.
     pub(crate) fn locate(&mut self, proxy: &Proxy, service: &NodeService) {

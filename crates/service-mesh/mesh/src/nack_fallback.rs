@@ -299,7 +299,8 @@ mod tests {
     #[test]
     fn user_supplied_conditions_are_dropped_first() {
         let regex = json!({ "url_path": { "path": { "safe_regex": { "regex": "/\\p{Nope}" } } } });
-        let (new, previous) = (routes(&rules(&regex, &["web"]), "1s"), routes(&rules(&regex, &["shop"]), "2s"));
+        let (new, previous) =
+            (routes(&rules(&regex, &["web"]), "1s"), routes(&rules(&regex, &["shop"]), "2s"));
         assert_ne!(new.guard(), previous.guard());
         let offers = fallbacks(Kind::Route, "r", &new, Some(&previous));
         let texts: Vec<String> =

@@ -6,7 +6,7 @@
 use crate::{
     kind::Kind,
     resources::{Resource, Resources, digest},
-    session::{RequestOutcome, Request},
+    session::{Request, RequestOutcome},
 };
 use std::{collections::HashMap, sync::Arc};
 use types::Str;
@@ -152,7 +152,10 @@ mod tests {
     #[test]
     fn changes_wait_for_the_answer_and_a_rejected_response_is_not_repeated() {
         let mut session = PlanSession::default();
-        session.handle_request(Request { has: [("cluster/old".into(), "1".into())].into(), ..Request::default() });
+        session.handle_request(Request {
+            has: [("cluster/old".into(), "1".into())].into(),
+            ..Request::default()
+        });
         let first = session.next(&clusters(&[("a", "1s"), ("b", "1s"), ("c", "1s")])).unwrap();
         assert_eq!(shown(&first), "+cluster/a +cluster/b +cluster/c -cluster/old");
 
@@ -160,7 +163,10 @@ mod tests {
         later.report(Kind::Listener, "l", "closed".into());
         session.changed();
         assert_eq!(session.next(&later), None);
-        assert_eq!(session.handle_request(answer(&first, Some("bad"))), RequestOutcome::Refused("bad".into()));
+        assert_eq!(
+            session.handle_request(answer(&first, Some("bad"))),
+            RequestOutcome::Refused("bad".into())
+        );
         let second = session.next(&later).unwrap();
         assert_eq!(shown(&second), "+cluster/b +report/refused -cluster/c");
         assert_eq!(second.changed[1].1.bytes, br#"["(l): closed"]"#);

@@ -177,7 +177,9 @@ impl Resources {
                     continue;
                 }
                 let same_may = match (self.listener_guard(old), earlier.listener_guard(old)) {
-                    (None, None) => self.failed_guards.get(&key).is_none_or(|guard| guard == resource.guard()),
+                    (None, None) => {
+                        self.failed_guards.get(&key).is_none_or(|guard| guard == resource.guard())
+                    }
                     (new, old) => new == old,
                 };
                 if same_may {

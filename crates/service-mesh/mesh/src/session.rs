@@ -161,7 +161,8 @@ impl Channel {
         let alone = response.changed.len() + response.removed.len() == 1;
         for (name, resource) in response.changed {
             let previous = self.has.get(&name);
-            let has_same_rules = previous.is_some_and(|previous| guard_of(&previous.version) == resource.guard());
+            let has_same_rules =
+                previous.is_some_and(|previous| guard_of(&previous.version) == resource.guard());
             if let Some(left) = self.fallbacks.get_mut(&name) {
                 left.pop_front();
             } else if !resource.guard().is_empty() && !has_same_rules {
@@ -203,7 +204,8 @@ impl Session {
         let first = !channel.open;
         if first {
             channel.open = true;
-            channel.is_wildcard = request.subscribe.is_empty() || request.subscribe.iter().any(|name| name == "*");
+            channel.is_wildcard =
+                request.subscribe.is_empty() || request.subscribe.iter().any(|name| name == "*");
             channel.is_initialized = !request.has.is_empty();
             let has = request.has.into_iter();
             channel.has = has.map(|(name, version)| (name, HeldResource { version, full: None })).collect();
@@ -301,7 +303,8 @@ impl Session {
             channel.fallbacks.clear();
             let wanted = |name: &Str| channel.is_wildcard || channel.names.contains(name);
             let differs = |name: &Str, version: &Str| {
-                channel.has.get(name).is_none_or(|previous| previous.version != *version) || channel.due.contains(name)
+                channel.has.get(name).is_none_or(|previous| previous.version != *version)
+                    || channel.due.contains(name)
             };
             let found = resources.of_kind(kind).filter(|(name, _)| wanted(name));
             let offers = found.filter_map(|(name, r)| Some((name, channel.offer(resources, name, r)?)));

@@ -287,8 +287,7 @@ impl Upstreams<'_> {
             })
             .collect();
         let names: Vec<String> = names.into_iter().collect();
-        let here =
-            found.datacenter == self.clusters.agent.datacenter.as_str() || found.datacenter.is_empty();
+        let here = found.datacenter == self.clusters.agent.datacenter.as_str() || found.datacenter.is_empty();
         let from = if here { AddressScope::Lan } else { AddressScope::Wan };
         let endpoints = endpoints::of_rows(&nodes, from, false);
         let protocol = settings.text("protocol").to_lowercase();

@@ -273,7 +273,11 @@ impl<'a> Rules<'a> {
             Filter::CalleeFault(at) => {
                 let fault = found.host.and_then(|(_, host)| host.callee_faults.get(*at as usize));
                 let requested = request.head.headers.get(FAULT_HEADER);
-                inject(fault.copied().filter(|fault| requested.is_some_and(|requested| *requested == fault.label())))
+                inject(
+                    fault
+                        .copied()
+                        .filter(|fault| requested.is_some_and(|requested| *requested == fault.label())),
+                )
             }
             Filter::Jwt(_) if route.is_some_and(|route| route.skip_jwt) => Ok(()),
             Filter::Jwt(settings) => {

@@ -13,7 +13,7 @@ mod slot;
 
 pub use cluster::HostStatus;
 pub(crate) use {
-    call::{UpstreamResponse, Call, fetch},
+    call::{Call, UpstreamResponse, fetch},
     cluster::Cluster,
     failure::Failure,
     http1::Wire,

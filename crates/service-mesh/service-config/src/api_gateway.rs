@@ -128,7 +128,9 @@ pub fn is_attached(
     (owner, gateway): (&Tenancy, &str),
     listener: &ApiGatewayListener,
 ) -> bool {
-    parents.iter().any(|parent| refers_to_listener(parent, gateway, listener) && parent.owner(route) == *owner)
+    parents
+        .iter()
+        .any(|parent| refers_to_listener(parent, gateway, listener) && parent.owner(route) == *owner)
 }
 
 fn refers_to_listener(parent: &ResourceReference, gateway: &str, listener: &ApiGatewayListener) -> bool {
@@ -198,7 +200,9 @@ impl<'a> Bindings<'a> {
     pub fn status(&self, entry: &ConfigEntry) -> EntryStatus {
         let conditions = match &entry.body {
             EntryBody::ApiGateway(body) => self.gateway_conditions(&entry.name, body),
-            _ => Route::of(entry).map(|route| self.route_conditions(&route, &providers(entry))).unwrap_or_default(),
+            _ => Route::of(entry)
+                .map(|route| self.route_conditions(&route, &providers(entry)))
+                .unwrap_or_default(),
         };
         EntryStatus { conditions, unknown: Default::default() }
     }
@@ -237,7 +241,11 @@ impl<'a> Bindings<'a> {
     }
 
     /// Returns the name of the listener's first certificate that does not exist.
-    fn missing_certificate<'l>(&self, gateway: &Tenancy, listener: &'l ApiGatewayListener) -> Option<&'l Str> {
+    fn missing_certificate<'l>(
+        &self,
+        gateway: &Tenancy,
+        listener: &'l ApiGatewayListener,
+    ) -> Option<&'l Str> {
         let kind = |text: &str| {
             if text == FILES { EntryKind::FileSystemCertificate } else { EntryKind::InlineCertificate }
         };
@@ -321,15 +329,16 @@ impl<'a> Bindings<'a> {
             gateway.listeners.iter().map(|listener| (&listener.name, listener)).collect();
         let (no_resource, here) = (ResourceReference::default(), self.view.tenancy());
         let no_provider = |listener| self.missing_provider(here, jwt::of_listener(listener));
-        let mut out = vec![if listeners.values().any(|listener| self.missing_certificate(here, listener).is_some()) {
-            let text = "gateway references invalid certificates";
-            condition("Accepted", false, "InvalidCertificates", text, no_resource)
-        } else if listeners.values().copied().any(|listener| no_provider(listener).is_some()) {
-            let text = "gateway references invalid JWT providers";
-            condition("Accepted", false, "InvalidJWTProviders", text, no_resource)
-        } else {
-            condition("Accepted", true, "Accepted", "gateway is valid", no_resource)
-        }];
+        let mut out =
+            vec![if listeners.values().any(|listener| self.missing_certificate(here, listener).is_some()) {
+                let text = "gateway references invalid certificates";
+                condition("Accepted", false, "InvalidCertificates", text, no_resource)
+            } else if listeners.values().copied().any(|listener| no_provider(listener).is_some()) {
+                let text = "gateway references invalid JWT providers";
+                condition("Accepted", false, "InvalidJWTProviders", text, no_resource)
+            } else {
+                condition("Accepted", true, "Accepted", "gateway is valid", no_resource)
+            }];
         for (section, listener) in &listeners {
             let resource = reference(GATEWAY, name, section);
             out.push(match self.contested_name(name, gateway, listener) {

@@ -186,7 +186,8 @@ fn fill_upstream(
     }
     let mode = |s: Option<&UpstreamSettings>| s.map(|s| s.mesh_gateway.mode.clone()).unwrap_or_default();
     let own_mode = upstream.mesh_gateway.mode.clone();
-    let modes = [own_mode, mode(named_override), registered.clone(), mode(upstream_defaults), effective.clone()];
+    let modes =
+        [own_mode, mode(named_override), registered.clone(), mode(upstream_defaults), effective.clone()];
     if let Some(mode) = modes.into_iter().find(|mode| !mode.is_empty()) {
         if upstream.centrally_configured {
             out.insert("mesh_gateway".into(), json!({ "Mode": mode.as_str() }));

@@ -5,7 +5,7 @@ use crate::{
     status::Refused,
     watches::{Subscriber, Subscription},
 };
-use mesh::{InputValue, Input, InputSource, Proxy, Resources, configure};
+use mesh::{Input, InputSource, InputValue, Proxy, Resources, configure};
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
 use types::{RequestError, SecretToken, Str};
@@ -150,7 +150,9 @@ impl ProxySnapshot {
                     self.inputs.0.insert(subscription.input(), (subscription, Some(Instant::now())));
                 }
             }
-            if let Some(why) = configured.config_error.as_ref().filter(|why| self.config_error.as_ref() != Some(*why)) {
+            if let Some(why) =
+                configured.config_error.as_ref().filter(|why| self.config_error.as_ref() != Some(*why))
+            {
                 tracing::warn!(proxy = %proxy.id, "a proxy gets no configuration: {why}");
             }
             (self.service, self.config_error) = (configured.service, configured.config_error);

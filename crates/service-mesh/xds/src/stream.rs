@@ -7,7 +7,7 @@ use crate::{
     status::{Entry, ProxyStatus, Refused},
     wire::{self, Message, Node},
 };
-use mesh::{RequestOutcome, Kind, PlanSession, Proxy, ProxyKind, Request, Resources, Session};
+use mesh::{Kind, PlanSession, Proxy, ProxyKind, Request, RequestOutcome, Resources, Session};
 use proxy_plan::xds::DeltaDiscoveryResponse;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -40,7 +40,9 @@ impl Protocol {
     fn handle(&mut self, type_url: &str, request: Request) -> Option<RequestOutcome> {
         match self {
             Self::Envoy(session) => Some(session.handle_request(Kind::of_url(type_url)?, request)),
-            Self::Plans(session) => (type_url == proxy_plan::TYPE_URL).then(|| session.handle_request(request)),
+            Self::Plans(session) => {
+                (type_url == proxy_plan::TYPE_URL).then(|| session.handle_request(request))
+            }
         }
     }
 

@@ -1,7 +1,7 @@
 //! Watches on the inputs of proxy configurations, shared by all proxies with the same token and input.
 
 use crate::{Agent, watch_tasks::WatchTasks};
-use mesh::{InputValue, Input};
+use mesh::{Input, InputValue};
 use parking_lot::Mutex;
 use rpc::{Pace, Poller, Reader, Replica};
 use runtime::Tasks;

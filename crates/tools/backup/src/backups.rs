@@ -137,8 +137,7 @@ impl<'a> Backups<'a> {
     }
 
     async fn scan(&self, destination: &Destination) {
-        if let Err(error) = within(BACKUP_TIMEOUT, destination.scan(&self.config.scratch, self.clock)).await
-        {
+        if let Err(error) = within(BACKUP_TIMEOUT, destination.scan(&self.config.scratch, self.clock)).await {
             tracing::warn!(destination = destination.label, error, "cannot find the last backup");
         }
     }

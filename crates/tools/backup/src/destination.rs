@@ -246,7 +246,10 @@ mod tests {
 
         let restarted = destination(dir);
         restarted.scan(dir, &SystemClock).await.unwrap();
-        assert_eq!(restarted.status.lock().last_good, Some(VerifiedBackup { taken_ms: 1, size: good.len() as u64 }));
+        assert_eq!(
+            restarted.status.lock().last_good,
+            Some(VerifiedBackup { taken_ms: 1, size: good.len() as u64 })
+        );
         restarted.save(&snapshot(dir, 3).await, 2, &async || true).await.unwrap();
         assert_eq!(names(dir), [name(1), name(2), name(3)]);
     }

@@ -148,7 +148,11 @@ async fn put(
 ) -> Result<(), ClientError> {
     let mut query = client.tenancy();
     query.extend(option.map(|name| (name, "true".to_owned())));
-    client.call(Method::PUT, path, &query, body.to_string(), API_TIMEOUT).await.and_then(ApiResponse::ok).map(drop)
+    client
+        .call(Method::PUT, path, &query, body.to_string(), API_TIMEOUT)
+        .await
+        .and_then(ApiResponse::ok)
+        .map(drop)
 }
 
 #[cfg(test)]

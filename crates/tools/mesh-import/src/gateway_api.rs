@@ -168,9 +168,10 @@ impl<'a> Routes<'_, '_, 'a> {
                 listener.protocol.is_none()
                     || (listener.serves(protocol) && is_meant && self.admits(&listener.field, object))
             });
-        let attached = attached
-            .take_while(|_| object.reserve(1, host_bytes))
-            .map(|(listener_index, listener)| (listener_index, common_hosts(&listener.hosts_for(&object.namespace), hosts)));
+        let attached =
+            attached.take_while(|_| object.reserve(1, host_bytes)).map(|(listener_index, listener)| {
+                (listener_index, common_hosts(&listener.hosts_for(&object.namespace), hosts))
+            });
         let mut attached: Vec<_> = attached.filter(|(_, hosts)| !hosts.is_empty()).collect();
         if attached.is_empty() {
             parent.lost(format!("no listener of Gateway {name} accepts it"));
@@ -195,18 +196,23 @@ impl<'a> Routes<'_, '_, 'a> {
             && (!redirects || listeners.len() == 1 || listeners.iter().all(|l| matches!(l.port(), 80 | 443)))
             && attached.len() == listeners.len()
             && attached.iter().all(|(listener_index, hosts)| {
-                *hosts == attached[0].1 && listeners[*listener_index].entry.hostname == listeners[0].entry.hostname
+                *hosts == attached[0].1
+                    && listeners[*listener_index].entry.hostname == listeners[0].entry.hostname
             });
         attached.truncate(if is_whole { 1 } else { usize::MAX });
         let at = |listener_index: usize| {
             let mut routes = routes.clone();
-            routes.iter_mut().for_each(|route| rule::derive_redirect_port(route, listeners[listener_index].port()));
+            routes
+                .iter_mut()
+                .for_each(|route| rule::derive_redirect_port(route, listeners[listener_index].port()));
             routes
         };
         attached
             .into_iter()
             .take_while(|_| routes.iter().all(|route| route.reserve(2)))
-            .map(|(listener_index, hosts)| Binding::new(index, (!is_whole).then_some(listener_index), hosts, at(listener_index)))
+            .map(|(listener_index, hosts)| {
+                Binding::new(index, (!is_whole).then_some(listener_index), hosts, at(listener_index))
+            })
             .collect()
     }
 

@@ -156,7 +156,8 @@ pub(crate) fn read(
 fn duplicate(earlier: &Object, last: &Object) -> Note {
     let same = ["spec", "data", "stringData"].iter().all(|key| earlier.body.peek(key) == last.body.peek(key));
     let level = if same || Source::of_group(&last.group).is_none() { Level::Ignored } else { Level::Lost };
-    let text = format!("duplicate: the definition at {} replaces that at {}", last.location, earlier.location);
+    let text =
+        format!("duplicate: the definition at {} replaces that at {}", last.location, earlier.location);
     Note { object: last.title(), namespace: last.namespace.clone(), ..Note::general(level, text) }
 }
 
@@ -208,7 +209,12 @@ impl Found<'_> {
                     return self.skip(location, &node);
                 }
                 let namespace = or(text(&node, &["metadata", "namespace"]), DEFAULT);
-                self.objects.push(Object::new([group, &kind, &namespace, &name], location, node, self.budget));
+                self.objects.push(Object::new(
+                    [group, &kind, &namespace, &name],
+                    location,
+                    node,
+                    self.budget,
+                ));
             }
         }
     }

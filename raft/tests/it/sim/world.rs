@@ -1,7 +1,7 @@
 //! The simulated servers, clients and faults.
 
 use super::{
-    check::{Done, StateObserver, Event, Journal, REGISTER, get},
+    check::{Done, Event, Journal, REGISTER, StateObserver, get},
     net::{Interface, Net},
 };
 use parking_lot::Mutex;

@@ -1,7 +1,7 @@
 //! One agent of the datacenter.
 
 use super::{examples, ports::Ports};
-use crate::process::{HttpResponse, Child, call, clean_command};
+use crate::process::{Child, HttpResponse, call, clean_command};
 use anyhow::{Context, Result};
 use rustix::process::Signal;
 use serde_json::Value;

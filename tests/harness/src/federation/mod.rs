@@ -10,7 +10,7 @@ pub use space::{GATEWAY_PORT, Net, Space};
 
 use crate::{
     cluster::wait_for,
-    process::{HttpResponse, Child, binary, call, clean_command},
+    process::{Child, HttpResponse, binary, call, clean_command},
 };
 use anyhow::{Context, Result, bail, ensure};
 use rustix::process::Signal;

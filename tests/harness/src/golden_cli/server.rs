@@ -1,6 +1,6 @@
 //! A fresh single server for one group.
 
-use crate::process::{HttpResponse, Child, call, clean_command, free_ports};
+use crate::process::{Child, HttpResponse, call, clean_command, free_ports};
 use anyhow::{Result, bail};
 use std::{fmt::Write as _, net::SocketAddr, path::Path, process::Stdio, time::Duration};
 use tempfile::TempDir;

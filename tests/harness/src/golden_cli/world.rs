@@ -24,7 +24,11 @@ struct World<'a> {
 
 /// Runs the cases of one group against a fresh server, and returns the differences of each. `may_retry` decides whether a case may be
 /// retried for its recorded retry period.
-pub fn replay(binary: &Path, cases: &[Case], may_retry: impl Fn(&Case) -> bool) -> Vec<(String, Vec<String>)> {
+pub fn replay(
+    binary: &Path,
+    cases: &[Case],
+    may_retry: impl Fn(&Case) -> bool,
+) -> Vec<(String, Vec<String>)> {
     let Some(first) = cases.first() else { return Vec::new() };
     let start = || -> Result<World<'_>> {
         Ok(World {

@@ -6,7 +6,7 @@ use super::{
     compare::{compare, still_there},
     place::{CaseDir, tail},
 };
-use crate::process::{HttpResponse, Child, call, clean_command, now};
+use crate::process::{Child, HttpResponse, call, clean_command, now};
 use anyhow::Result;
 use serde_json::Value;
 use std::{fs::File, net::SocketAddr, path::Path, process::Stdio, thread, time::Duration};

@@ -73,7 +73,9 @@ pub(super) fn text_fits(expected: &str, got: &str, vars: &Vars) -> bool {
         let Some(whole) = found.get(0) else { continue };
         pattern.push_str(&regex::escape(&expected[from..whole.start()]));
         from = whole.end();
-        if let Some((_, place)) = found.get(1).and_then(|n| PLACEHOLDERS.iter().find(|(p, _)| *p == n.as_str())) {
+        if let Some((_, place)) =
+            found.get(1).and_then(|n| PLACEHOLDERS.iter().find(|(p, _)| *p == n.as_str()))
+        {
             pattern.push_str(place);
         } else {
             pattern.push_str(&regex::escape(&fill(whole.as_str(), vars)));

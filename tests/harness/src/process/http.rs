@@ -26,7 +26,13 @@ pub fn call(addr: SocketAddr, method: &str, path: &str, body: &str, token: &str)
 }
 
 /// Like `call`, with the token in a custom header.
-pub fn call_with(addr: SocketAddr, method: &str, path: &str, body: &str, token: (&str, &str)) -> HttpResponse {
+pub fn call_with(
+    addr: SocketAddr,
+    method: &str,
+    path: &str,
+    body: &str,
+    token: (&str, &str),
+) -> HttpResponse {
     send(addr, method, path, body, token).unwrap_or_else(|e| HttpResponse {
         status: 0,
         head: String::new(),

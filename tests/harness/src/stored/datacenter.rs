@@ -2,7 +2,7 @@
 
 use crate::{
     cluster::{WAIT_TIMEOUT, wait_for},
-    process::{HttpResponse, Child, call, clean_command, free_ports},
+    process::{Child, HttpResponse, call, clean_command, free_ports},
 };
 use anyhow::{Context, Result, bail, ensure};
 use rustix::process::Signal;

@@ -95,9 +95,13 @@ pub fn store(http: SocketAddr, text: &str) -> Result<()> {
             _ => {}
         }
         let HttpResponse { status, body: response, .. } = call(http, method, &path, &body, "");
-        ensure!(status == 200 && response.trim() != "false", "line {n}: {method} {path}: {status} {response}");
+        ensure!(
+            status == 200 && response.trim() != "false",
+            "line {n}: {method} {path}: {status} {response}"
+        );
         if let Some(name) = keep {
-            let answer: Value = serde_json::from_str(&response).with_context(|| format!("line {n}: {response}"))?;
+            let answer: Value =
+                serde_json::from_str(&response).with_context(|| format!("line {n}: {response}"))?;
             let id = answer["ID"].as_str().with_context(|| format!("line {n}: no ID in {response}"))?;
             known.insert(format!("${name}"), id.to_owned());
         }
@@ -219,7 +223,10 @@ mod tests {
         assert_eq!(count(json!({"a": [1]}), json!({"a": [1, 2]})), 1);
         assert_eq!(count(json!([{"a": "x"}]), json!([{"a": "y"}])), 1);
         assert_eq!(count(json!({"place": 1, "LastContact": 2}), json!({"place": 3})), 0);
-        assert_eq!(differences("/", &response(json!(1)), &Said { status: 404, body: json!(1) }, &[]).len(), 1);
+        assert_eq!(
+            differences("/", &response(json!(1)), &Said { status: 404, body: json!(1) }, &[]).len(),
+            1
+        );
     }
 
     #[test]

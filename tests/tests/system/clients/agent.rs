@@ -1,7 +1,7 @@
 //! One server with a few services.
 
 use anyhow::{Result, ensure};
-use harness::process::{HttpResponse, Child, binary, call, clean_command, free_ports};
+use harness::process::{Child, HttpResponse, binary, call, clean_command, free_ports};
 use serde_json::Value;
 use std::{fs::File, net::SocketAddr, process::Stdio, time::Duration};
 

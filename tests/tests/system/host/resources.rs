@@ -157,10 +157,11 @@ fn listeners_pause_while_descriptors_are_exhausted_and_then_serve_again() -> Res
     ensure!(listeners[..4].iter().all(|(_, failure)| count(*failure) * 4 < count(listeners[4].1)));
 
     drop(held);
-    logs("TLS files changed, taken over")?;
+    logs("TLS files changed, reloaded them")?;
     agent.writes()?;
-    agent
-        .wait("DNS", || query_dns(agent.dns, "consul.service.consul").ok().filter(|found| !found.is_empty()))?;
+    agent.wait("DNS", || {
+        query_dns(agent.dns, "consul.service.consul").ok().filter(|found| !found.is_empty())
+    })?;
     Ok(())
 }
 

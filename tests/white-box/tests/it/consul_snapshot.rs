@@ -24,11 +24,7 @@ fn compare(path: &str, consul: &Value, ours: &Value) -> Result<()> {
             let ours = ours.as_array().with_context(|| format!("{path}: {ours}"))?;
             ensure!(items.len() == ours.len(), "{path}: {} items instead of {}", ours.len(), items.len());
             let found = |item: &Value| ours.iter().any(|other| compare(path, item, other).is_ok());
-            items
-                .iter()
-                .zip(ours)
-                .filter(|(item, _)| !found(item))
-                .try_for_each(|(a, b)| compare(path, a, b))
+            items.iter().zip(ours).filter(|(item, _)| !found(item)).try_for_each(|(a, b)| compare(path, a, b))
         }
         _ => {
             let same = consul == ours || time(consul).is_some_and(|at| time(ours) == Some(at));

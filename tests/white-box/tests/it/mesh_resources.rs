@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use catalog::{ApplyCtx, ChangeSet, Store, run_query};
 use harness::tools::envoy;
 use mesh::{
-    AgentContext, InputValue, ExposedChecks, Input, InputSource, Kind, Proxy, ProxyKind, Resources, configure,
+    AgentContext, ExposedChecks, Input, InputSource, InputValue, Kind, Proxy, ProxyKind, Resources, configure,
 };
 use proptest::{collection::vec, prelude::*, test_runner::TestRunner};
 use serde_json::{Map, Value, json};

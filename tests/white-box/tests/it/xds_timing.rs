@@ -1,7 +1,7 @@
 //! The first configuration of a proxy does not depend on when its inputs arrive.
 
 use crate::mesh_resources::{World, world_of};
-use mesh::{AgentContext, InputValue, ExposedChecks, Input, InputSource, Proxy, ProxyKind};
+use mesh::{AgentContext, ExposedChecks, Input, InputSource, InputValue, Proxy, ProxyKind};
 use proptest::prelude::*;
 use runtime::{BoxFuture, Shutdown, Tasks, TestClock};
 use serde_json::{Value, json};

@@ -40,10 +40,14 @@ impl Dialect {
         match self {
             Self::Statsd | Self::Statsite => {
                 let labels = event.labels.iter().map(|(_, value)| value).filter(|value| !value.is_empty());
-                (labels.fold(sanitize(event.name), |name, value| name + "." + &sanitize(value)), String::new())
+                (
+                    labels.fold(sanitize(event.name), |name, value| name + "." + &sanitize(value)),
+                    String::new(),
+                )
             }
             Self::Dogstatsd { tags } => {
-                let own = event.labels.iter().map(|(k, v)| format!("{}:{},", sanitize_tag(k), sanitize_tag(v)));
+                let own =
+                    event.labels.iter().map(|(k, v)| format!("{}:{},", sanitize_tag(k), sanitize_tag(v)));
                 let tags = own.fold(tags.clone(), |all, tag| all + &tag);
                 let end = if tags.is_empty() { tags } else { format!("|#{}", tags.trim_end_matches(',')) };
                 (sanitize(event.short_name), end)

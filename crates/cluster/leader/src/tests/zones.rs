@@ -232,7 +232,8 @@ fn the_report_lists_zones_and_roles() {
     let reported = w.with_view(&health, |view, stability| {
         report(view, facts.to_vec(), stability, STABLE + 7_000, 100_000)
     });
-    let roles: Vec<_> = reported.servers.iter().map(|s| (s.name.as_str(), s.role, s.healthy, s.voter)).collect();
+    let roles: Vec<_> =
+        reported.servers.iter().map(|s| (s.name.as_str(), s.role, s.healthy, s.voter)).collect();
     assert_eq!(
         roles,
         [
@@ -247,7 +248,10 @@ fn the_report_lists_zones_and_roles() {
         reported.servers.iter().map(|s| s.stable_since_ms).collect::<Vec<_>>(),
         [73_000, 73_000, 93_000, 100_000]
     );
-    assert_eq!((reported.healthy, reported.failure_tolerance, reported.optimistic_failure_tolerance), (false, 0, 0));
+    assert_eq!(
+        (reported.healthy, reported.failure_tolerance, reported.optimistic_failure_tolerance),
+        (false, 0, 0)
+    );
     let zones: Vec<_> = reported
         .zones
         .iter()

@@ -68,7 +68,12 @@ impl Clones {
             known.insert(name(&pair), (since, reported || due_now));
         }
         self.pairs = known;
-        let next = self.pairs.values().filter(|(_, reported)| !reported).map(|(since, _)| *since + REPORT_AFTER).min();
+        let next = self
+            .pairs
+            .values()
+            .filter(|(_, reported)| !reported)
+            .map(|(since, _)| *since + REPORT_AFTER)
+            .min();
         (due, next)
     }
 

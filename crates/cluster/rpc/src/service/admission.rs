@@ -4,7 +4,7 @@ use super::Service;
 use crate::{
     ServerList,
     envelope::{Body, Envelope},
-    facts::{Responder, Load},
+    facts::{Load, Responder},
     limits::{Call, ClientLimits, Source},
     message::Answer,
     server::{Handler as _, Origin, Standing},

@@ -37,7 +37,8 @@ impl Service {
             self.fail_over(&request, &options, found).await;
         }
         // Remove the query's stored token: only the failover needs it, and anyone may execute the query.
-        if let Some(query) = found.query.as_mut().filter(|query| !request.explain && !query.token.is_empty()) {
+        if let Some(query) = found.query.as_mut().filter(|query| !request.explain && !query.token.is_empty())
+        {
             Arc::make_mut(query).token = SecretToken::default();
         }
         response

@@ -45,14 +45,26 @@ pub(super) struct Forwarded {
 }
 
 impl Forwarded {
-    pub(super) fn new(service: &Service, envelope: Envelope, facts: &Facts, attempt_timeout: Duration) -> Self {
+    pub(super) fn new(
+        service: &Service,
+        envelope: Envelope,
+        facts: &Facts,
+        attempt_timeout: Duration,
+    ) -> Self {
         let attempt_started = Instant::now();
         let wait_ends = match facts.wait {
             Wait::Change(longest) => Some(attempt_started + service.config.wait(longest)),
             Wait::Hold | Wait::Commit => None,
         };
         let request = service.wire(envelope);
-        Self { request, attempt_deadline: attempt_started + attempt_timeout, attempt_started, wait_ends, leader_lost: None, replaced: false }
+        Self {
+            request,
+            attempt_deadline: attempt_started + attempt_timeout,
+            attempt_started,
+            wait_ends,
+            leader_lost: None,
+            replaced: false,
+        }
     }
 
     /// Sends the request to `server`, which is one of `servers` in `datacenter`.

@@ -58,8 +58,7 @@ impl Service {
         }
         let envelope = self.without_local_token(envelope).await?;
         let facts = envelope.body.facts();
-        let mut request =
-            Forwarded::new(self, envelope, &facts, facts.remote_timeout(&self.config));
+        let mut request = Forwarded::new(self, envelope, &facts, facts.remote_timeout(&self.config));
         let mut error = Str::new_static("the datacenter has no live servers");
         let (mut tries, mut lacks_leader) = (0, false);
         while tries < REMOTE_TRIES {

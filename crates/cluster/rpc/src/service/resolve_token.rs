@@ -102,7 +102,11 @@ impl Service {
             Ok(QueryResult::Acl(AclAnswer::Resolved(Some(resolved)))) => {
                 let caller = Caller::of(&resolved.token, Arc::new(self.access.authorizer(&resolved)));
                 if self.server.is_none() {
-                    let known = CachedToken { caller: caller.clone(), resolved_at: started, tenancy_checked: started };
+                    let known = CachedToken {
+                        caller: caller.clone(),
+                        resolved_at: started,
+                        tenancy_checked: started,
+                    };
                     self.learned.0.lock().put(Str::new(token.expose()), known);
                 }
                 Ok(caller)

@@ -7,7 +7,7 @@ use crate::{
     Reader as _,
     calls::{CallError, IdleTimeout},
     envelope::{Body, Envelope, lists_all_kinds},
-    facts::{Responder, Load, Needs, WRITE_TIMEOUT, Wait, is_checker_report},
+    facts::{Load, Needs, Responder, WRITE_TIMEOUT, Wait, is_checker_report},
     message::{Answer, Enrolled, Request, Response, StatusAnswer},
     ports,
 };
@@ -153,7 +153,9 @@ impl Service {
             let leadership = server.consensus.leadership();
             let attempt = match leadership.leader {
                 _ if leadership.is_leader => self.answer(server, envelope.clone(), deadline).await,
-                Some(leader) => self.call_within(leader, &self.wire(envelope.clone()), attempt_deadline).await,
+                Some(leader) => {
+                    self.call_within(leader, &self.wire(envelope.clone()), attempt_deadline).await
+                }
                 None => Err(RequestError::NoLeader),
             };
             match attempt {
@@ -329,7 +331,11 @@ impl Service {
                 self.servers.failed(server);
             }
             let response = response?;
-            if let Response::Enrolled(enrolled) = response { Ok(enrolled) } else { Err(unexpected(&response)) }
+            if let Response::Enrolled(enrolled) = response {
+                Ok(enrolled)
+            } else {
+                Err(unexpected(&response))
+            }
         })
     }
 
@@ -393,7 +399,9 @@ impl crate::server::Handler for Service {
         let admitted = match (&self.server, envelope.body.facts().load) {
             (None, _) => Err(RequestError::NoServers),
             // Every release tries another server after this error.
-            (Some(server), _) if self.rejects_without_state(server, &envelope) => Err(RequestError::NotLeader),
+            (Some(server), _) if self.rejects_without_state(server, &envelope) => {
+                Err(RequestError::NotLeader)
+            }
             (Some(_), Some(load)) => self.limits.takes(load == Load::Write, Instant::now()),
             (Some(_), None) => Ok(()),
         };

@@ -105,7 +105,9 @@ impl Service {
         let mut write = write.clone();
         prepare::before_forwarding(server, &mut write.command);
         write.hops += 1;
-        submit_answer(self.call_within(leader, &self.wire(write.into()), Instant::now() + WRITE_TIMEOUT).await?)
+        submit_answer(
+            self.call_within(leader, &self.wire(write.into()), Instant::now() + WRITE_TIMEOUT).await?,
+        )
     }
 }
 

@@ -109,7 +109,8 @@ impl Engine {
     async fn call(&self, method: Method, path: &str, body: &serde_json::Value) -> Result<Bytes, String> {
         // The response parts own the connection, so keep them until the body is read.
         let (_connection, body) = self.send_request(method, path, body).await?.into_parts();
-        let bytes = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(|e| format!("docker: {e}"))?;
+        let bytes =
+            Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(|e| format!("docker: {e}"))?;
         Ok(bytes.to_bytes())
     }
 

@@ -35,7 +35,8 @@ async fn exchange(target: &str, io_timeout: Duration) -> Result<(), String> {
 }
 
 async fn probe_address(address: SocketAddr, io_timeout: Duration) -> Result<(), String> {
-    let bind_addr: SocketAddr = if address.is_ipv4() { ([0, 0, 0, 0], 0).into() } else { ([0u16; 8], 0).into() };
+    let bind_addr: SocketAddr =
+        if address.is_ipv4() { ([0, 0, 0, 0], 0).into() } else { ([0u16; 8], 0).into() };
     let text = |verb: &str, e: &std::io::Error| format!("{verb} udp {address}: {}", io_text(e));
     let socket = UdpSocket::bind(bind_addr).await.map_err(|e| text("bind", &e))?;
     socket.connect(address).await.map_err(|e| text("dial", &e))?;

@@ -54,7 +54,11 @@ fn read(r: &Reader<'_>, name: &str, sink: &Settings) -> AuditSink {
     for (key, only) in [("type", "file"), ("format", "json"), ("delivery_guarantee", "best-effort")] {
         let given = text(key);
         if !given.is_empty() && !given.eq_ignore_ascii_case(only) {
-            r.error(format!("{}: {} is unknown, only \"{only}\" is supported", key_path(key), crate::quote(given)));
+            r.error(format!(
+                "{}: {} is unknown, only \"{only}\" is supported",
+                key_path(key),
+                crate::quote(given)
+            ));
         }
     }
     if text("path").is_empty() {
@@ -63,13 +67,21 @@ fn read(r: &Reader<'_>, name: &str, sink: &Settings) -> AuditSink {
     let mode = match text("mode") {
         "" => MODE,
         digits => u32::from_str_radix(digits, 8).ok().filter(|mode| *mode <= 0o777).unwrap_or_else(|| {
-            r.error(format!("{}: {} is not a file mode such as \"0600\"", key_path("mode"), crate::quote(digits)));
+            r.error(format!(
+                "{}: {} is not a file mode such as \"0600\"",
+                key_path("mode"),
+                crate::quote(digits)
+            ));
             MODE
         }),
     };
     let non_negative = |key: &str| {
         u64::try_from(int(key)).unwrap_or_else(|_below| {
-            r.error(format!("{}: cannot be {}. Must be greater than or equal to zero", key_path(key), int(key)));
+            r.error(format!(
+                "{}: cannot be {}. Must be greater than or equal to zero",
+                key_path(key),
+                int(key)
+            ));
             0
         })
     };

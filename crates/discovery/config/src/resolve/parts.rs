@@ -2,7 +2,7 @@
 
 use super::{
     ConfigError, Env, Reader, addresses, audit, auto_config, config_entry, external_checks, groups, limits,
-    names, rules, services, lints, tls, tolerated, ui,
+    lints, names, rules, services, tls, tolerated, ui,
 };
 use crate::settings::{AutoEncryptSettings, RuntimeConfig};
 use std::{path::PathBuf, sync::Arc};

@@ -1,6 +1,6 @@
 //! Services, checks and watches defined in configuration files.
 
-use super::{ConfigError, Reader, names, reader::invalid_duration, rule, lints};
+use super::{ConfigError, Reader, lints, names, reader::invalid_duration, rule};
 use crate::{
     decode, hint,
     merge::{Settings, Value},

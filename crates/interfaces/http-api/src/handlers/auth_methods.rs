@@ -16,7 +16,11 @@ use types::{
 
 type ReplyFuture<'a> = BoxFuture<'a, Result<Reply, HttpError>>;
 
-async fn login_rpc(ctx: &Ctx<'_>, token: SecretToken, request: LoginRequest) -> Result<LoginAnswer, HttpError> {
+async fn login_rpc(
+    ctx: &Ctx<'_>,
+    token: SecretToken,
+    request: LoginRequest,
+) -> Result<LoginAnswer, HttpError> {
     Ok(ctx.agent().login(ctx.datacenter().as_deref(), token, request).await?)
 }
 
@@ -144,7 +148,8 @@ pub(crate) fn login<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
 pub(crate) fn oidc_url<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let start = request::oidc_start(&body, &ctx.tenancy()).map_err(decode_error)?;
-        let response = login_rpc(ctx, SecretToken::default(), LoginRequest::OidcStart(Box::new(start))).await?;
+        let response =
+            login_rpc(ctx, SecretToken::default(), LoginRequest::OidcStart(Box::new(start))).await?;
         let LoginAnswer::Url(url) = response else { return Err(unexpected()) };
         Ok(Reply::json(serde_json::json!({ "AuthURL": Str::as_str(&url) }).to_string()))
     })

@@ -31,11 +31,13 @@ const ATTEMPTS_MAX: usize = 5;
 pub(crate) fn get(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
     let mut options = query_options(ctx, Family::Other)?;
     let (kind_name, name) = ctx.tail.split_once('/').unwrap_or((ctx.tail, ""));
-    let kind = if kind_name.is_empty() { None } else { Some(parse_kind(kind_name).map_err(HttpError::internal)?) };
+    let kind =
+        if kind_name.is_empty() { None } else { Some(parse_kind(kind_name).map_err(HttpError::internal)?) };
     // These kinds are partition-scoped, so the namespace inferred from the token does not apply.
     let partition_scoped =
         [EntryKind::ProxyDefaults, EntryKind::Mesh, EntryKind::ExportedServices, EntryKind::SamenessGroup];
-    let is_partition_scoped = kind.is_some_and(|kind| partition_scoped.contains(&kind)) && !ctx.names_namespace();
+    let is_partition_scoped =
+        kind.is_some_and(|kind| partition_scoped.contains(&kind)) && !ctx.names_namespace();
     let tenancy = if is_partition_scoped { ctx.tenancy().node_scope() } else { ctx.tenancy() };
     let query = match kind {
         Some(kind) if !name.is_empty() => {

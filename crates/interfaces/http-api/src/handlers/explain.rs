@@ -22,10 +22,7 @@ pub(crate) fn explain<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
         let check = request::authorize_question(&body)
             .map_err(|e| HttpError::bad_request(format!("Failed to decode request body: {e}")))?;
         let resource = Resource::of_name(&check.resource).ok_or_else(|| {
-            HttpError::bad_request(format!(
-                "Invalid ACL resource requested: {:?}",
-                check.resource.as_str()
-            ))
+            HttpError::bad_request(format!("Invalid ACL resource requested: {:?}", check.resource.as_str()))
         })?;
         let level = Level::of_name(&check.access.to_lowercase()).ok_or_else(|| {
             let text = format!("Invalid access level for {} resource: {}", resource.name(), check.access);

@@ -319,8 +319,9 @@ fn decode_body(
 pub(crate) fn set_exact<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let pair = pair(ctx)?;
-        let submitted =
-            decode_body(&body, Some(&pair), |e| HttpError::bad_request(format!("Request decode failed: {e}")))?;
+        let submitted = decode_body(&body, Some(&pair), |e| {
+            HttpError::bad_request(format!("Request decode failed: {e}"))
+        })?;
         if !submitted.id.is_empty() {
             return Err(HttpError::internal("ID must not be specified"));
         }
@@ -348,7 +349,14 @@ fn legacy_pair(ctx: &Ctx<'_>, submitted: &IntentionBody) -> Pair {
     let own = ctx.tenancy();
     let owner = |(partition, namespace): &(Str, Str)| own.named(partition, namespace);
     let (peer, sameness_group) = (Str::default(), Str::default());
-    Pair { tenancy: owner(&submitted.to), from: owner(&submitted.from), peer, sameness_group, source, destination }
+    Pair {
+        tenancy: owner(&submitted.to),
+        from: owner(&submitted.from),
+        peer,
+        sameness_group,
+        source,
+        destination,
+    }
 }
 
 fn legacy(submitted: &IntentionBody) -> IntentionSource {
@@ -365,7 +373,8 @@ fn id_reply(id: &str) -> Reply {
 
 pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
-        let submitted = decode_body(&body, None, |e| HttpError::internal(format!("Failed to decode request body: {e}")))?;
+        let submitted =
+            decode_body(&body, None, |e| HttpError::internal(format!("Failed to decode request body: {e}")))?;
         if !submitted.id.is_empty() {
             return Err(HttpError::internal("ID must be empty when creating a new intention"));
         }
@@ -399,7 +408,8 @@ async fn entries_with_id(
     }
     let partition = Str::new(tenancy.partition());
     let query = Box::new(Query::ConfigEntries { tenancy, kind: Some(EntryKind::ServiceIntentions) });
-    let response = ctx.server.query.query(Query::AllNamespaces { partition, query }, options(ctx, datacenter));
+    let response =
+        ctx.server.query.query(Query::AllNamespaces { partition, query }, options(ctx, datacenter));
     match response.await.map(|response| response.result) {
         Ok(QueryResult::ConfigEntries(entries)) => Ok(entries),
         Ok(_) => Err(unexpected()),
@@ -435,7 +445,8 @@ async fn pair_by_id(ctx: &Ctx<'_>, id: &str, verb: &str) -> Result<Pair, HttpErr
 pub(crate) fn update<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let id = id(ctx)?;
-        let submitted = decode_body(&body, None, |e| HttpError::bad_request(format!("Request decode failed: {e}")))?;
+        let submitted =
+            decode_body(&body, None, |e| HttpError::bad_request(format!("Request decode failed: {e}")))?;
         let existing = pair_by_id(ctx, &id, "modify").await?;
         let (pair, now) = (legacy_pair(ctx, &submitted), now(ctx));
         let wanted = legacy(&submitted);

@@ -97,7 +97,10 @@ pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<
         } else {
             return Err(HttpError::internal("ID must be empty when creating a new prepared query"));
         }
-        submitted.query.check(submitted.bad_ttl.as_deref()).map_err(|text| HttpError::internal(text.as_str()))?;
+        submitted
+            .query
+            .check(submitted.bad_ttl.as_deref())
+            .map_err(|text| HttpError::internal(text.as_str()))?;
         let id = submitted.query.id.clone();
         submit(ctx, Command::PreparedQuerySet { query: Box::new(submitted.query), create: true }).await?;
         Ok(Reply::json(serde_json::json!({ "ID": id }).to_string()))
@@ -125,7 +128,10 @@ pub(crate) fn update<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<
         };
         // The ID in the path overrides any in the body.
         submitted.query.id = id(ctx)?;
-        submitted.query.check(submitted.bad_ttl.as_deref()).map_err(|text| HttpError::internal(text.as_str()))?;
+        submitted
+            .query
+            .check(submitted.bad_ttl.as_deref())
+            .map_err(|text| HttpError::internal(text.as_str()))?;
         submit(ctx, Command::PreparedQuerySet { query: Box::new(submitted.query), create: false }).await?;
         Ok(Reply::empty())
     })

@@ -133,7 +133,8 @@ async fn receive(
         }
     }
     drop(body_chunks);
-    let read_error = |e: &dyn std::fmt::Display| HttpError::internal(format!("failed to read snapshot file: {e}"));
+    let read_error =
+        |e: &dyn std::fmt::Display| HttpError::internal(format!("failed to read snapshot file: {e}"));
     match verified.await {
         Ok(Ok(unpacked)) => Ok(unpacked),
         Ok(Err(e)) => Err(read_error(&e)),

@@ -41,7 +41,8 @@ pub(crate) fn usage<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<
         options.near = Str::default();
         let all = if ctx.params.has("global") { ctx.agent().datacenters().await? } else { Vec::new() };
         let (first, mut meta) = count(ctx, &options).await?;
-        let requested_dc = options.datacenter.as_ref().map_or(ctx.config.datacenter.as_str(), |dc| dc.as_str());
+        let requested_dc =
+            options.datacenter.as_ref().map_or(ctx.config.datacenter.as_str(), |dc| dc.as_str());
         let mut usage = Map::from_iter([(requested_dc.to_owned(), to_json(&first))]);
         for dc in all.iter().filter(|dc| ***dc != *requested_dc) {
             let is_local = dc.eq_ignore_ascii_case(&ctx.config.datacenter);

@@ -1,7 +1,7 @@
 //! Parking a blocking query is transparent to clients.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failing test panics")]
 
-use crate::common::{TestResponse, Client, Running};
+use crate::common::{Client, Running, TestResponse};
 use http::Method;
 use http_api::{HttpConfig, Loopback};
 use std::{sync::atomic::Ordering, time::Duration};

@@ -67,7 +67,12 @@ impl<'a> Policies<'a> {
     }
 
     /// Returns why the policy does not apply to `target`.
-    fn problem(&self, key: &Key, target: &(Key, String), watched_endpoints: &WatchedEndpoints) -> Option<Problem> {
+    fn problem(
+        &self,
+        key: &Key,
+        target: &(Key, String),
+        watched_endpoints: &WatchedEndpoints,
+    ) -> Option<Problem> {
         let (service, section) = target;
         let found = self.snapshot.get(service).and_then(|found| found.content::<Service>().ok());
         let ports = found.map_or(&[][..], |found| &found.spec.ports);
@@ -83,7 +88,12 @@ impl<'a> Policies<'a> {
     }
 
     /// Sets the status of every policy, with one ancestor for each Gateway that uses a target.
-    pub(super) fn report(&self, classes: &Classes<'_>, watched_endpoints: &WatchedEndpoints, statuses: &mut Statuses<'_>) {
+    pub(super) fn report(
+        &self,
+        classes: &Classes<'_>,
+        watched_endpoints: &WatchedEndpoints,
+        statuses: &mut Statuses<'_>,
+    ) {
         for (&key, policy) in &self.all {
             let mut problems = BTreeMap::<&Key, Option<Problem>>::new();
             for target in targets(self.snapshot, policy.object) {

@@ -238,8 +238,14 @@ impl<'a> Listener<'a> {
                 true => json!([self.name, i]),
                 false => json!([self.owner.namespace, self.owner.name, self.name, i]),
             };
-            let certificate =
-                Certificate::read(context.snapshot, context.grants, self.owner, reference, &location, REASON)?;
+            let certificate = Certificate::read(
+                context.snapshot,
+                context.grants,
+                self.owner,
+                reference,
+                &location,
+                REASON,
+            )?;
             self.certificates.push(certificate);
         }
         Ok(())

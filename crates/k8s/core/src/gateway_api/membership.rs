@@ -3,7 +3,7 @@
 //! Direct connections bypass intentions, so the mesh is chosen on any sign of membership and whenever information is missing.
 
 use super::{
-    endpoints::{Impact, Endpoint, WatchedEndpoints, PodSummary, Slice, is_routable, parse_address},
+    endpoints::{Endpoint, Impact, PodSummary, Slice, WatchedEndpoints, is_routable, parse_address},
     entry,
     keys::{Key, Kind, MeshName},
     release::Release,

@@ -150,8 +150,7 @@ impl VirtualIps {
                     || self.aliases.contains(*ip) && has_pods.contains(&(&service.0, &service.1));
                 existing.contains(ip) && !claims.contains_key(ip) && !is_withdrawn
             };
-            ranked
-                .insert(service.clone(), ips.iter().filter(is_kept).map(|ip| (Rank::Alias, ip)).collect());
+            ranked.insert(service.clone(), ips.iter().filter(is_kept).map(|ip| (Rank::Alias, ip)).collect());
         }
         for (ip, claimants) in &claims {
             if let Some((rank, service)) = winner(claimants) {

@@ -67,7 +67,10 @@ mod tests {
         let reason = |existing| wanted.outdated(&existing, 0).unwrap();
         assert_eq!(reason(Existing { not_after: 5, ..good.clone() }), "it expires within a year");
         assert_eq!(reason(Existing { trusted: false, ..good.clone() }), "another CA signed it");
-        assert_eq!(reason(Existing { dns_names: vec![], ..good.clone() }), "it is not valid for consul-server");
+        assert_eq!(
+            reason(Existing { dns_names: vec![], ..good.clone() }),
+            "it is not valid for consul-server"
+        );
         assert_eq!(reason(Existing { addresses: vec![], ..good }), "it is not valid for 10.0.0.1");
     }
 }

@@ -38,7 +38,8 @@ impl Signed {
         let token: Value = serde_json::from_str(bearer).map_err(|_e| invalid("it is not JSON"))?;
         let given = |name: &str| token[name].as_str().ok_or_else(|| invalid(&format!("missing {name}")));
         let decoded = |name: &str| {
-            let bytes = STANDARD.decode(given(name)?).map_err(|_e| invalid(&format!("{name} is not base64")))?;
+            let bytes =
+                STANDARD.decode(given(name)?).map_err(|_e| invalid(&format!("{name} is not base64")))?;
             String::from_utf8(bytes).map_err(|_e| invalid(&format!("{name} is not UTF-8")))
         };
         Self::new(
@@ -69,7 +70,8 @@ impl Signed {
                 Value::Array(values) if values.len() == 1 => values[0].as_str(),
                 value => value.as_str(),
             };
-            let value = value.ok_or_else(|| invalid(&format!("header {name:?} must have exactly one value")))?;
+            let value =
+                value.ok_or_else(|| invalid(&format!("header {name:?} must have exactly one value")))?;
             if headers.insert(name.to_ascii_lowercase(), value.to_owned()).is_some() {
                 return Err(invalid(&format!("header {name:?} appears twice")));
             }
@@ -159,7 +161,8 @@ impl Signed {
         for (name, value) in &self.headers {
             let is_derived = matches!(name.as_str(), "host" | "content-length");
             // Drop an unsigned `Accept-Encoding`, because responses are not decompressed.
-            let is_unsigned_encoding = name == "accept-encoding" && !self.signed_headers().any(|signed| signed == name);
+            let is_unsigned_encoding =
+                name == "accept-encoding" && !self.signed_headers().any(|signed| signed == name);
             if !is_derived && !is_unsigned_encoding {
                 headers.push((name.clone(), value.clone()));
             }

@@ -135,7 +135,8 @@ impl Logins {
             ));
         }
         let holds = |assertion: &Str| {
-            expand(assertion, node, partition).is_ok_and(|text| !text.is_empty() && selector_matches(&text, &claims))
+            expand(assertion, node, partition)
+                .is_ok_and(|text| !text.is_empty() && selector_matches(&text, &claims))
         };
         if authorizer.assertions.iter().all(holds) {
             Ok(())

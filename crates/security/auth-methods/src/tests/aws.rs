@@ -1,6 +1,6 @@
 //! The server accepts the AWS login that the CLI signs, for every credential source.
 
-use super::support::{NOW, Server, MockHttp};
+use super::support::{MockHttp, NOW, Server};
 use crate::AwsLogin;
 use cloud_credentials::aws::Machine;
 use serde_json::{Value, json};

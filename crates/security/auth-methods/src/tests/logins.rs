@@ -143,7 +143,10 @@ async fn jwks_is_cached_and_refetched() {
     assert_eq!(server.web.asked().len(), 1, "a failed refresh is not repeated at once");
     server.method("jwt", &json!({"JWKSURL": url, "JWKSCACert": "ca"})).await.unwrap_err();
     tokio::time::advance(Duration::from_secs(24 * 3600)).await;
-    assert_eq!(server.login(&by(&new)).await.unwrap_err(), format!("{url} returned status 500: out of order"));
+    assert_eq!(
+        server.login(&by(&new)).await.unwrap_err(),
+        format!("{url} returned status 500: out of order")
+    );
 }
 
 #[tokio::test]
@@ -196,7 +199,8 @@ async fn userinfo_and_pkce_are_optional() {
     );
     server.web.on(&format!("GET {IDP}/me"), (403, "text/plain", String::new()));
     let made =
-        token(server.ask(LoginRequest::OidcReturn(Box::new(callback(&query["state"])))).await.unwrap()).unwrap();
+        token(server.ask(LoginRequest::OidcReturn(Box::new(callback(&query["state"])))).await.unwrap())
+            .unwrap();
     let services: Vec<_> = made.grants.services.iter().map(|s| s.service.as_str()).collect();
     assert_eq!(services, ["bob"], "rules on unknown claims do not match");
     assert!(!query.contains_key("code_challenge"));
@@ -295,7 +299,10 @@ async fn an_oidc_callback_completes_the_login() {
     }
     tokens(claims);
     server.web.on_json(&format!("GET {IDP}/me"), &json!({"sub": "Eve", "groups": ["ops"]}));
-    assert_eq!(finish(callback(state)).await.unwrap_err(), "the userinfo subject does not match the ID token");
+    assert_eq!(
+        finish(callback(state)).await.unwrap_err(),
+        "the userinfo subject does not match the ID token"
+    );
     server.web.on_json(&format!("GET {IDP}/me"), &json!({"sub": "Bob", "groups": ["ops"], "nonce": "x"}));
     server.web.asked();
     let made = token(finish(callback(state)).await.unwrap()).unwrap();

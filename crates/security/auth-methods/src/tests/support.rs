@@ -2,7 +2,7 @@
 
 use crate::{Deps, Logins, State};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use cloud_credentials::{FetchResponse, Fetch, FetchError, Request};
+use cloud_credentials::{Fetch, FetchError, FetchResponse, Request};
 use jwks::BASE64;
 use parking_lot::Mutex;
 use ring::{
@@ -66,7 +66,8 @@ pub struct MockHttp {
 impl MockHttp {
     pub fn on(&self, what: &str, answer: (u16, &str, String)) {
         let (status, content_type, body) = answer;
-        let answer = FetchResponse { status, content_type: content_type.to_owned(), body, ..FetchResponse::default() };
+        let answer =
+            FetchResponse { status, content_type: content_type.to_owned(), body, ..FetchResponse::default() };
         self.answers.lock().insert(what.to_owned(), answer);
     }
     pub fn redirect(&self, from: &str, to: &str) {

@@ -120,7 +120,9 @@ fn invalid_inputs_have_clear_errors() {
         agent_cert(&key, ca_pem, key_pem, wanted).unwrap_err().to_string()
     };
     let key_pem = ca.key_pem.expose();
-    assert!(make(&ca.cert_pem, other.key_pem.expose(), &cert(Role::Client)).contains("does not match its key"));
+    assert!(
+        make(&ca.cert_pem, other.key_pem.expose(), &cert(Role::Client)).contains("does not match its key")
+    );
     assert!(make(&ca.cert_pem, "x", &cert(Role::Client)).contains("CA key"));
     assert!(make("x", key_pem, &cert(Role::Client)).contains("parse the CA:"));
     let addresses = ["x".to_owned()];

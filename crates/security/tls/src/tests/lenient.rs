@@ -95,9 +95,7 @@ async fn one_self_signed_certificate_serves_as_ca_and_leaf() {
     }
     assert_eq!(files.meet(("a", "a"), ("a", "a"), true).await, Ok(()));
     // Another certificate with the same name is rejected on either side.
-    assert!(
-        files.meet(("a", "a"), ("a", "b"), true).await.unwrap_err().contains("not signed by a CA")
-    );
+    assert!(files.meet(("a", "a"), ("a", "b"), true).await.unwrap_err().contains("not signed by a CA"));
     assert!(files.meet(("a", "b"), ("a", "a"), true).await.is_err());
     let mut old = authority();
     old.not_after = date_time_ymd(2020, 1, 1);

@@ -121,7 +121,8 @@ impl Callers {
             let datacenter =
                 if upstream.datacenter == version.cluster.datacenter { "" } else { &upstream.datacenter };
             let protocol = Settings::new(upstream.config.as_ref()).text("protocol").to_ascii_lowercase();
-            let call_mode = if protocol.is_empty() || is_http(&protocol) { CallMode::Routed } else { CallMode::Tcp };
+            let call_mode =
+                if protocol.is_empty() || is_http(&protocol) { CallMode::Routed } else { CallMode::Tcp };
             self.add(source, ServiceId::new(&tenancy, &upstream.destination_name), datacenter, call_mode);
         }
     }

@@ -25,8 +25,10 @@ impl Document<'_> {
     /// Explains why the entry cannot be decoded.
     pub fn decoding_mistakes(&self) -> Vec<Mistake> {
         let Some(kind) = self.kind else { return vec![self.missing_kind()] };
-        let keys =
-            self.unknown.iter().map(|key| key.mistake(&key.spelling_hint().unwrap_or_else(|| key.placement_hint(kind))));
+        let keys = self
+            .unknown
+            .iter()
+            .map(|key| key.mistake(&key.spelling_hint().unwrap_or_else(|| key.placement_hint(kind))));
         let types = self.values.iter().filter_map(|value| Some(value.mistake(value.expectation()?)));
         let mut all: Vec<_> = keys.chain(types).take(MISTAKES_MAX).collect();
         all.sort();
@@ -41,7 +43,11 @@ impl Document<'_> {
 
     /// Returns the misspelt keys that decoding ignores because their values are false or empty.
     pub fn ignored_keys(&self) -> Vec<Mistake> {
-        self.unknown.iter().take(MISTAKES_MAX).filter_map(|key| Some(key.mistake(&key.spelling_hint()?))).collect()
+        self.unknown
+            .iter()
+            .take(MISTAKES_MAX)
+            .filter_map(|key| Some(key.mistake(&key.spelling_hint()?)))
+            .collect()
     }
 
     fn missing_kind(&self) -> Mistake {

@@ -112,7 +112,9 @@ pub(crate) fn check_claims(field_path: &str, jwt: &IntentionJwt) -> Checked {
             })?;
             let length: usize =
                 claim.path.iter().chain([&claim.value, &claim.contains]).map(|text| text.len()).sum();
-            ensure(length <= JWT_CLAIM_MAX, || format!("{field_path} exceeds maximum length {JWT_CLAIM_MAX}"))?;
+            ensure(length <= JWT_CLAIM_MAX, || {
+                format!("{field_path} exceeds maximum length {JWT_CLAIM_MAX}")
+            })?;
         }
     }
     Ok(())

@@ -36,7 +36,13 @@ pub(crate) fn check(field_path: &str, c: &IntentionConditions) -> Checked {
     each(field_path, "Hosts", &c.hosts, |host| is_host(host), hosts)
 }
 
-fn each<T: ToString>(field_path: &str, key: &str, items: &[T], is_valid: fn(&T) -> bool, rule: &str) -> Checked {
+fn each<T: ToString>(
+    field_path: &str,
+    key: &str,
+    items: &[T],
+    is_valid: fn(&T) -> bool,
+    rule: &str,
+) -> Checked {
     ensure(items.len() <= CONDITION_ITEMS_MAX, || {
         format!("{field_path}.{key} has more than {CONDITION_ITEMS_MAX} items")
     })?;

@@ -98,7 +98,9 @@ fn check_sources(key: &str, name: &str, owner: &Tenancy, sources: &[IntentionSou
         ensure(seen.insert((&s.sameness_group, &s.peer, s.owner(owner), &s.name)), || {
             match s.peer.as_str() {
                 "" => format!("{field_path} defines {} more than once", quote(&s.name)),
-                peer => format!("{field_path} defines peer({}) {} more than once", quote(peer), quote(&s.name)),
+                peer => {
+                    format!("{field_path} defines peer({}) {} more than once", quote(peer), quote(&s.name))
+                }
             }
         })?;
     }
@@ -133,7 +135,9 @@ fn check_source(field_path: &str, destination: &str, s: &IntentionSource) -> Che
     if s.permissions.is_empty() {
         return check_action(field_path, &s.action);
     }
-    ensure(s.action.is_empty(), || format!("{field_path}.Action must be omitted if Permissions are specified"))?;
+    ensure(s.action.is_empty(), || {
+        format!("{field_path}.Action must be omitted if Permissions are specified")
+    })?;
     ensure(destination != "*", || {
         format!("{field_path}.Permissions cannot be specified on intentions with wildcarded destinations")
     })?;
@@ -144,7 +148,9 @@ fn check_source(field_path: &str, destination: &str, s: &IntentionSource) -> Che
 }
 
 pub(super) fn check_action(field_path: &str, action: &str) -> Checked {
-    ensure(matches!(action, "allow" | "deny"), || format!("{field_path}.Action must be set to 'allow' or 'deny'"))
+    ensure(matches!(action, "allow" | "deny"), || {
+        format!("{field_path}.Action must be set to 'allow' or 'deny'")
+    })
 }
 
 pub(super) fn check_permission(field_path: &str, p: &IntentionPermission) -> Checked {
@@ -153,7 +159,9 @@ pub(super) fn check_permission(field_path: &str, p: &IntentionPermission) -> Che
         check_jwt(jwt)?;
     }
     conditions::check(field_path, &p.conditions)?;
-    ensure(p.not.len() <= EXCLUSIONS_MAX, || format!("{field_path}.Not has more than {EXCLUSIONS_MAX} items"))?;
+    ensure(p.not.len() <= EXCLUSIONS_MAX, || {
+        format!("{field_path}.Not has more than {EXCLUSIONS_MAX} items")
+    })?;
     for (k, not) in p.not.iter().enumerate() {
         check_exclusion(&format!("{field_path}.Not[{k}]"), not)?;
     }
@@ -190,7 +198,9 @@ fn check_http(field_path: &str, h: &IntentionHttp) -> Checked {
         ensure(!m.name.is_empty(), || format!("{field_path} missing required Name field"))?;
         let texts = set(&m.exact) + set(&m.prefix) + set(&m.suffix) + set(&m.contains);
         ensure(usize::from(m.present) + texts + set(&m.regex) == 1, || {
-            format!("{field_path} should only contain one of Present, Exact, Prefix, Suffix, Contains, or Regex")
+            format!(
+                "{field_path} should only contain one of Present, Exact, Prefix, Suffix, Contains, or Regex"
+            )
         })?;
         ensure(!m.ignore_case || texts == 1, || {
             format!("{field_path} should set one of Exact, Prefix, Suffix, or Contains when using IgnoreCase")
@@ -201,7 +211,9 @@ fn check_http(field_path: &str, h: &IntentionHttp) -> Checked {
         ensure(is_http_method(method), || {
             format!("{field_path}.Methods contains an invalid method {}", quote(method))
         })?;
-        ensure(seen.insert(method), || format!("{field_path}.Methods contains {} more than once", quote(method)))?;
+        ensure(seen.insert(method), || {
+            format!("{field_path}.Methods contains {} more than once", quote(method))
+        })?;
     }
     Ok(())
 }

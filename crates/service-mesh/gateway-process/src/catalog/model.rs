@@ -1,7 +1,7 @@
 //! Builds a [`RoutingInputs`] from the agent's responses, and determines the required queries. Pure.
 
-use super::peers::{PeerResponse, PeerRead, Peers};
-use crate::table::{Endpoints, HostPort, RemoteGateway, Server, RoutingInputs};
+use super::peers::{PeerRead, PeerResponse, Peers};
+use crate::table::{Endpoints, HostPort, RemoteGateway, RoutingInputs, Server};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of services whose endpoints are watched. Further services, in name order, get no routes.

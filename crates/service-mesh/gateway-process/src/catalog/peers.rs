@@ -1,7 +1,7 @@
 //! Builds the peering routes from the agent's responses, and determines the required queries. Pure.
 
 use super::model::SERVICES_MAX;
-use crate::table::{Export, Peering, HostPort, Target};
+use crate::table::{Export, HostPort, Peering, Target};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A query for cluster peering.

@@ -87,8 +87,14 @@ fn start_with(has_routes: bool) -> (Arc<Fake>, Gateway, Tasks) {
     );
     let seed = RngSeed::fixed(7);
     let (gateway, tasks) = (Gateway::default(), Tasks::new(Shutdown::new()));
-    let watcher =
-        CatalogWatcher::new(fake.clone(), gateway.metrics.clone(), true, BTreeSet::new(), tasks.clone(), seed);
+    let watcher = CatalogWatcher::new(
+        fake.clone(),
+        gateway.metrics.clone(),
+        true,
+        BTreeSet::new(),
+        tasks.clone(),
+        seed,
+    );
     let (published, shutdown) = (gateway.table.clone(), tasks.shutdown().clone());
     tasks.spawn("follower", async move {
         let publish = |table| {

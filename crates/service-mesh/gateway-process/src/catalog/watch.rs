@@ -105,7 +105,8 @@ impl Watch {
         let permit = self.common.permits.acquire().await.ok();
         let watches = u32::try_from(self.common.endpoints.load(Relaxed)).unwrap_or(u32::MAX);
         let parallel = u32::try_from(super::PARALLEL).unwrap_or(u32::MAX);
-        let wait = if watches <= parallel { WAIT } else { (STALENESS_MAX * parallel / watches).max(WAIT_MIN) };
+        let wait =
+            if watches <= parallel { WAIT } else { (STALENESS_MAX * parallel / watches).max(WAIT_MIN) };
         (permit, wait)
     }
 

@@ -1,6 +1,6 @@
 //! Routes for cluster peering.
 
-use super::{Kind, HostPort, Table, RoutingInputs};
+use super::{HostPort, Kind, RoutingInputs, Table};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The inputs for routes to and from peers.

@@ -129,7 +129,8 @@ fn nothing_leads_back_to_the_gateway_itself() {
 
 #[test]
 fn overrides_remove_only_remote_backends_with_the_own_address() {
-    let own = [host_port("198.51.100.2", 443), host_port("198.51.100.3", 443), host_port("10.0.0.1", 8300)].into();
+    let own =
+        [host_port("198.51.100.2", 443), host_port("198.51.100.3", 443), host_port("10.0.0.1", 8300)].into();
     let mut plans = Table::new(&inputs()).plans();
     let mut omitted = BTreeSet::new();
     let routes = Overrides { listen: vec![([127, 0, 0, 1], 1).into()], own, connect_timeout: None }

@@ -251,7 +251,8 @@ async fn a_reset_closes_the_tunnel() {
 async fn an_sni_cannot_name_the_trace_collector() {
     let (gateway, addr) = gateway(limits());
     gateway.publish(table(&[], &[])).await;
-    let endpoint = json!({ "host": "localhost", "port": refusing_address().port(), "healthy": true, "weight": 1 });
+    let endpoint =
+        json!({ "host": "localhost", "port": refusing_address().port(), "healthy": true, "weight": 1 });
     let discovery =
         json!({ "Dns": { "groups": [{ "endpoints": [endpoint] }], "all": true, "background": true } });
     let changed = serde_json::from_value(

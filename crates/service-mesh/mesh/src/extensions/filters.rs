@@ -93,7 +93,12 @@ impl Filter {
     /// Builds a fault injection filter, inserted just before the router.
     pub(super) fn of_fault(side: Side, fault: proxy_plan::Fault) -> Self {
         let http = http_filter(&proxy_plan::Filter::Fault(fault)).pop();
-        Self { side, http, network: None, insert_at: InsertPosition { location: String::new(), name: String::new() } }
+        Self {
+            side,
+            http,
+            network: None,
+            insert_at: InsertPosition { location: String::new(), name: String::new() },
+        }
     }
 
     /// Inserts the filter into a listener, and returns whether any chain received it.
@@ -323,7 +328,12 @@ pub(super) fn wasm(
         other => return Err(format!("Protocol {other:?} is neither \"http\" nor \"tcp\"")),
     };
     let side = if args.get("ListenerType").is_some() { "ListenerType" } else { "Listener" };
-    Ok(Change::Filter(Filter { side: inbound(args, side)?, http, network, insert_at: InsertPosition::read(args)? }))
+    Ok(Change::Filter(Filter {
+        side: inbound(args, side)?,
+        http,
+        network,
+        insert_at: InsertPosition::read(args)?,
+    }))
 }
 
 /// Parses the arguments of `builtin/otel-access-logging`.

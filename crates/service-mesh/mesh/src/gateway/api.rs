@@ -59,8 +59,7 @@ pub(crate) fn api_gateway(
     let referenced = Referenced::read(inputs, tenancy, name);
     // Watch JWT providers before any rule needs them, so that adding such a rule does not close the listener while they load.
     let _ = inputs.shared(tenancy, EntryKind::JwtProvider);
-    let (entry, roots, mesh_config, leaf, referenced) =
-        (entry?, roots?, mesh_config?, leaf?, referenced?);
+    let (entry, roots, mesh_config, leaf, referenced) = (entry?, roots?, mesh_config?, leaf?, referenced?);
     let QueryResult::CaRoots(roots) = &*roots else { return None };
     let none = ApiGateway::default();
     let body = match &*entry {

@@ -5,7 +5,7 @@ mod peering;
 
 use super::{Dialing, add_by_server_name, binds};
 use crate::{
-    endpoints::{self, Endpoint, AddressScope},
+    endpoints::{self, AddressScope, Endpoint},
     http::{self, tcp_proxy},
     input::{AgentContext, Inputs, Proxy, ProxyKind, bodies, mesh, proxy_defaults},
     peers,

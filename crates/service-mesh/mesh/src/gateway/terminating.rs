@@ -3,7 +3,7 @@
 use super::{Dialing, add_by_server_name, binds};
 use crate::{
     destinations,
-    endpoints::{self, Endpoint, AddressScope},
+    endpoints::{self, AddressScope, Endpoint},
     function::Function,
     guard::{Callers, Chain, Guard, intentions_for},
     http::{self, alpn, sees_requests, tcp_proxy},

@@ -99,7 +99,8 @@ fn meta(protocol: &str) -> PeerMeta {
 #[test]
 fn the_consumers_of_a_service_are_watched_only_if_there_are_peers() {
     let watches_consumers = |world: &World| {
-        let dependencies = world.configure("connect-proxy", json!({ "DestinationServiceName": "web" })).dependencies;
+        let dependencies =
+            world.configure("connect-proxy", json!({ "DestinationServiceName": "web" })).dependencies;
         dependencies.iter().any(|input| {
             let Input::Read { query: Query::Peering(query), .. } = input else { return false };
             matches!(query, PeeringQuery::TrustBundles { service: Some(_), .. })

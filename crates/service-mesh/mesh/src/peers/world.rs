@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a failing test panics")]
 
 use crate::{
-    AgentContext, InputValue, Configured, Input, InputSource, Kind, Proxy, ProxyKind, Resources, configure,
+    AgentContext, Configured, Input, InputSource, InputValue, Kind, Proxy, ProxyKind, Resources, configure,
 };
 use serde_json::{Value as Json, json};
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use super::{Resource, Resources, Style, digest};
 use crate::{
     bind_host::BindHost,
     built_in::{IGNORED_SETTING, Plans, closed_by},
-    extensions::{Extensions, ExtensionContext},
+    extensions::{ExtensionContext, Extensions},
     input::{AgentContext, Proxy, ProxyKind},
     kind::Kind,
     plan::{clusters, millis},

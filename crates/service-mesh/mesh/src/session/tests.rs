@@ -386,7 +386,8 @@ fn refused_roots_of_a_peer_are_replaced_and_delay_nothing() {
         while let Some((response, text)) = next(session, resources) {
             let secret = response.changed[0].1.to_json(Kind::Secret);
             let pem = secret["validation_context"]["trusted_ca"]["inline_string"].as_str().unwrap();
-            session.handle_request(Kind::Secret, if pem == "BAD" { nack(&response) } else { take(&response) });
+            session
+                .handle_request(Kind::Secret, if pem == "BAD" { nack(&response) } else { take(&response) });
             seen.push(format!("{text} {pem}"));
         }
         seen

@@ -85,7 +85,8 @@ impl Ports {
         if let Some(port) = number(context.listener)
             && out.redirected.remove(&port).is_some()
         {
-            out.problems.push(format!("the port {port} is the public listener's, so its settings are ignored"));
+            out.problems
+                .push(format!("the port {port} is the public listener's, so its settings are ignored"));
         }
         out
     }

@@ -93,7 +93,7 @@ impl<'a> Intentions<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::input::{InputValue, Input, InputSource};
+    use crate::input::{Input, InputSource, InputValue};
     use types::query::{ChainParts, VirtualAddresses};
 
     /// A fake input source with `web` in the catalog and four routers. All routers except `plain` have a cluster IP.

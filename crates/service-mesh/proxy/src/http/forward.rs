@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     shared::Shared,
-    upstream::{UpstreamResponse, Call, Failure},
+    upstream::{Call, Failure, UpstreamResponse},
 };
 use bytes::Bytes;
 use http::{HeaderName, StatusCode, header, response::Parts};
@@ -110,7 +110,8 @@ pub(super) async fn forward(
             }
             break result;
         };
-        let retry_limit = retry::concurrent_max(&call.cluster.breakers(), stats.active.get() + stats.pending.get());
+        let retry_limit =
+            retry::concurrent_max(&call.cluster.breakers(), stats.active.get() + stats.pending.get());
         if retries >= policy.retries.unwrap_or(defaults::RETRIES) {
             stats.retries_exhausted.increment();
             exchange.state.lock().record.flag("URX");
@@ -205,7 +206,10 @@ fn mirrors(
 }
 
 /// Buffers a gRPC response for an HTTP/1 client, and moves its status from the trailers to the head.
-pub(super) async fn bridge(exchange: &Exchange, mut response: UpstreamResponse) -> Result<(Parts, Bytes), Reply> {
+pub(super) async fn bridge(
+    exchange: &Exchange,
+    mut response: UpstreamResponse,
+) -> Result<(Parts, Bytes), Reply> {
     let mut reserved = exchange.shared().common.bodies.account();
     let (body, mut trailers) = tokio::select! {
         read = response.body.collect(&mut reserved, BRIDGED_BYTES_MAX) => read.ok_or_else(|| {

@@ -66,10 +66,13 @@ pub(crate) async fn send_body(
             stream.reserve_capacity(data.len());
             let mut available = stream.capacity();
             while available == 0 {
-                available =
-                    poll_fn(|cx| stream.poll_capacity(cx)).await.ok_or(SendError::Stream)?.map_err(stream_error)?;
+                available = poll_fn(|cx| stream.poll_capacity(cx))
+                    .await
+                    .ok_or(SendError::Stream)?
+                    .map_err(stream_error)?;
             }
-            let part = if available < data.len() { data.split_to(available) } else { std::mem::take(&mut data) };
+            let part =
+                if available < data.len() { data.split_to(available) } else { std::mem::take(&mut data) };
             let queued = match queue {
                 Some(queue) => {
                     queue.clone().acquire_many_owned(part.len().max(CHUNK_BYTES_MIN) as u32).await.ok()

@@ -7,7 +7,7 @@ use super::{
     source::Source,
     tunnel::Tunnel,
 };
-use crate::upstream::{UpstreamResponse, Failure};
+use crate::upstream::{Failure, UpstreamResponse};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode, Version, header, response::Parts};
 use hyper::upgrade::OnUpgrade;
@@ -73,7 +73,11 @@ impl<'a> Routed<'a> {
     }
 
     /// Runs the route's action. Returns the upstream's response, or a local reply from a filter or the route.
-    pub(super) async fn run_action(&mut self, body: Source, mut rng: SmallRng) -> Result<UpstreamResponse, Reply> {
+    pub(super) async fn run_action(
+        &mut self,
+        body: Source,
+        mut rng: SmallRng,
+    ) -> Result<UpstreamResponse, Reply> {
         if let Some(reply) = self.decision.reply.take() {
             return Err(*reply);
         }

@@ -151,7 +151,12 @@ impl Cluster {
     }
 
     /// Replaces the endpoints with those in `groups`, each expanded by `addresses`.
-    pub(super) fn replace_endpoints(&self, groups: &[Group], now: Duration, addresses: impl Fn(&Endpoint) -> Vec<Str>) {
+    pub(super) fn replace_endpoints(
+        &self,
+        groups: &[Group],
+        now: Duration,
+        addresses: impl Fn(&Endpoint) -> Vec<Str>,
+    ) {
         let mut hosts = Vec::new();
         for (number, group) in (0..).zip(groups) {
             let share = group.share.as_ref().map(|(_, weight)| (number, *weight));

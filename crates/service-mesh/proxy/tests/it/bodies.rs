@@ -1,6 +1,6 @@
 //! Bodies between HTTP versions, in retries, and to clients that do not read.
 
-use crate::rig::{TIMEOUT, Rig, forwarding};
+use crate::rig::{Rig, TIMEOUT, forwarding};
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full};

@@ -1,6 +1,6 @@
 //! Which endpoint gets a connection while others are slow to resolve, or ejected.
 
-use crate::rig::{TIMEOUT, Rig};
+use crate::rig::{Rig, TIMEOUT};
 use proxy::{HostNetwork, Network};
 use runtime::BoxFuture;
 use serde_json::{Value as Json, json};

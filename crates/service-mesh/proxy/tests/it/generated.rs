@@ -1,7 +1,7 @@
 //! Generated and damaged HTTP/1 byte streams. Whatever a client sends, the application must get plainly framed requests that the
 //! rules allow. `PRAETOR_PROXY_STREAMS` sets their number, and `PRAETOR_SIM_FIRST_SEED` the seed.
 
-use crate::rig::{TIMEOUT, Rig, forwarding};
+use crate::rig::{Rig, TIMEOUT, forwarding};
 use parking_lot::Mutex;
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
 use serde_json::json;

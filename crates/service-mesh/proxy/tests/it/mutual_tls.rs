@@ -1,6 +1,6 @@
 //! Connections between proxies of the trust domains `local`, `west` and `north`.
 
-use crate::rig::{TIMEOUT, Rig};
+use crate::rig::{Rig, TIMEOUT};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
 use rustls::CipherSuite;
 use serde_json::{Value as Json, json};

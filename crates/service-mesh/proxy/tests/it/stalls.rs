@@ -1,6 +1,6 @@
 //! Peers that are slow, or stop in the middle.
 
-use crate::rig::{TIMEOUT, Rig, forwarding};
+use crate::rig::{Rig, TIMEOUT, forwarding};
 use serde_json::json;
 use std::time::Duration;
 use tokio::{

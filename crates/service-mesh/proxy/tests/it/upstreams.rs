@@ -1,6 +1,6 @@
 //! Upstreams that are unresponsive, close early, or have a low stream limit.
 
-use crate::rig::{TIMEOUT, Rig, forwarding};
+use crate::rig::{Rig, TIMEOUT, forwarding};
 use bytes::Bytes;
 use h2::client::{ResponseFuture, SendRequest};
 use http::{Request, Response};

@@ -10,7 +10,9 @@ pub use exported::ExportValidator;
 pub use policy::{effective_locality, effective_policy};
 pub use validate::{CHAIN_BYTES_MAX, Size, Validator};
 
-use super::{CONNECT_TIMEOUT_NS, Chain, Node, Request, Resolver, CompiledSplit, Target, hash::customization_hash};
+use super::{
+    CONNECT_TIMEOUT_NS, Chain, CompiledSplit, Node, Request, Resolver, Target, hash::customization_hash,
+};
 use crate::{
     names::server_name,
     view::{View, is_http},
@@ -145,7 +147,14 @@ impl TargetRef {
 impl<'v, 'a> Compiler<'v, 'a> {
     fn new(view: &'v View<'a>, request: &'v Request<'v>) -> Self {
         let base_protocol = protocol(view, request.service);
-        Self { view, request, base_protocol, changed: false, nodes: BTreeMap::new(), targets: BTreeMap::new() }
+        Self {
+            view,
+            request,
+            base_protocol,
+            changed: false,
+            nodes: BTreeMap::new(),
+            targets: BTreeMap::new(),
+        }
     }
 
     /// Adds all nodes and returns the key of the first.
@@ -430,7 +439,8 @@ impl<'v, 'a> Compiler<'v, 'a> {
                 return Ok((target_ref, None));
             }
             if seen.contains(&target_ref) {
-                let circle: Vec<&str> = seen.iter().chain([&target_ref]).map(|p| p.service.as_str()).collect();
+                let circle: Vec<&str> =
+                    seen.iter().chain([&target_ref]).map(|p| p.service.as_str()).collect();
                 return Err(format!("detected circular resolver redirect: [{}]", circle.join(" -> ")));
             }
             if seen.len() >= STEPS_MAX {
@@ -473,8 +483,16 @@ impl<'v, 'a> Compiler<'v, 'a> {
     }
 
     /// The resolver whose timeouts and load balancer apply: for a peer's service, the local one of the same name.
-    fn settings(&self, target_ref: &TargetRef, resolver: Option<&'a ServiceResolver>) -> Option<&'a ServiceResolver> {
-        if target_ref.peer.is_empty() { resolver } else { self.view.of(&target_ref.owner).resolver(&target_ref.service) }
+    fn settings(
+        &self,
+        target_ref: &TargetRef,
+        resolver: Option<&'a ServiceResolver>,
+    ) -> Option<&'a ServiceResolver> {
+        if target_ref.peer.is_empty() {
+            resolver
+        } else {
+            self.view.of(&target_ref.owner).resolver(&target_ref.service)
+        }
     }
 
     /// Adds a target to the chain, and returns its ID and connect timeout.
@@ -578,7 +596,8 @@ impl Part {
     fn with(&self, inner: &Self) -> Self {
         let (mut split, before) = (inner.split.clone(), &self.split);
         // The outer modifiers apply first to requests and last to responses. The last one applied wins.
-        split.request_headers = compose_headers(before.request_headers.as_ref(), inner.split.request_headers.as_ref());
+        split.request_headers =
+            compose_headers(before.request_headers.as_ref(), inner.split.request_headers.as_ref());
         split.response_headers =
             compose_headers(inner.split.response_headers.as_ref(), before.response_headers.as_ref());
         Self { split, fraction: self.fraction * inner.fraction, next: inner.next.clone() }
@@ -598,7 +617,10 @@ impl Part {
 }
 
 /// Composes two sets of header modifiers, applied in order.
-fn compose_headers(first: Option<&HeaderModifiers>, last: Option<&HeaderModifiers>) -> Option<HeaderModifiers> {
+fn compose_headers(
+    first: Option<&HeaderModifiers>,
+    last: Option<&HeaderModifiers>,
+) -> Option<HeaderModifiers> {
     let (Some(first), Some(last)) = (first, last) else { return first.or(last).cloned() };
     let mut out = first.clone();
     out.add.extend(last.add.iter().map(|(k, v)| (k.clone(), v.clone())));

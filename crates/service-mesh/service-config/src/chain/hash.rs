@@ -33,7 +33,10 @@ mod tests {
     #[test]
     fn known_marks() {
         for (mode, known) in [("local", "c225dc1c"), ("remote", "dd412229")] {
-            assert_eq!(customization_hash(&Overrides { mesh_gateway: mode.into(), ..Overrides::default() }), known);
+            assert_eq!(
+                customization_hash(&Overrides { mesh_gateway: mode.into(), ..Overrides::default() }),
+                known
+            );
         }
     }
 }

@@ -74,7 +74,9 @@ fn s3_uploads_have_a_checksum_unless_it_is_disabled() {
         let body = format!(
             r#"aws_storage {{ s3_bucket = "b", s3_region = "r", s3_disable_checksum = {disabled} }}"#
         );
-        let Location::Bucket(bucket) = hcl(&body).unwrap().targets.remove(0).location else { panic!("no bucket") };
+        let Location::Bucket(bucket) = hcl(&body).unwrap().targets.remove(0).location else {
+            panic!("no bucket")
+        };
         let Provider::S3 { options, .. } = bucket.provider else { panic!("not S3") };
         assert_eq!(options.contains(&("aws_checksum_algorithm", "sha256".to_owned())), !disabled);
     }

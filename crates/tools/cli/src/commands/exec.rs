@@ -258,9 +258,7 @@ async fn execute(
             .map_err(Failure::request("Failed to read results"))?;
         after = Some(answer.index);
         if answer.status == 404 {
-            return Err(Failure::new(
-                "Failed to read results: the job and its session no longer exist",
-            ));
+            return Err(Failure::new("Failed to read results: the job and its session no longer exist"));
         }
         let body = answer.ok().map_err(Failure::request("Failed to read results"))?;
         let keys: Vec<String> = serde_json::from_slice(&body).map_err(|e| Failure::new(e.to_string()))?;
@@ -376,6 +374,9 @@ mod tests {
                 ResultKey::Exit("n1".into(), key("n1/exit")),
             ]
         );
-        assert_eq!(seen.fresh("_rexec/s/", keys(&["job", "n1/ack", "n2/ack"])), [ResultKey::Ack("n2".into())]);
+        assert_eq!(
+            seen.fresh("_rexec/s/", keys(&["job", "n1/ack", "n2/ack"])),
+            [ResultKey::Ack("n2".into())]
+        );
     }
 }

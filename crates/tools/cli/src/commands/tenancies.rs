@@ -23,8 +23,10 @@ struct TenancyKind {
     list_path: &'static str,
 }
 
-const NAMESPACE: TenancyKind = TenancyKind { noun: "Namespace", item_path: "/v1/namespace/", list_path: "/v1/namespaces" };
-const PARTITION: TenancyKind = TenancyKind { noun: "Partition", item_path: "/v1/partition/", list_path: "/v1/partitions" };
+const NAMESPACE: TenancyKind =
+    TenancyKind { noun: "Namespace", item_path: "/v1/namespace/", list_path: "/v1/namespaces" };
+const PARTITION: TenancyKind =
+    TenancyKind { noun: "Partition", item_path: "/v1/partition/", list_path: "/v1/partitions" };
 
 const NAME: Flag = Flag::new("name", Kind::Text, "Name, which must be a valid DNS label.");
 const DESCRIPTION: Flag = Flag::new("description", Kind::Text, "Free-form description.");
@@ -297,11 +299,9 @@ fn argument(session: &Context<'_, '_>, what: &str) -> Result<String, Failure> {
 }
 
 fn fetch(client: &Client, kind: &TenancyKind, name: &str) -> Result<Option<Answer>, Failure> {
-    client.find(Path::of(kind.item_path, name), client.scoped(Params::new())).map_err(Failure::request(format!(
-        "Error reading {} {}",
-        kind.noun.to_lowercase(),
-        quote(name)
-    )))
+    client
+        .find(Path::of(kind.item_path, name), client.scoped(Params::new()))
+        .map_err(Failure::request(format!("Error reading {} {}", kind.noun.to_lowercase(), quote(name))))
 }
 
 /// Applies the flags to a definition. `merge` selects whether metadata and ACL defaults are merged instead of replaced.
@@ -348,7 +348,8 @@ fn put(
     (kind, name): (&TenancyKind, &str),
     object: Map<String, Value>,
 ) -> Outcome {
-    let has_acl_defaults = object.iter().any(|(key, value)| key.eq_ignore_ascii_case("acls") && !value.is_null());
+    let has_acl_defaults =
+        object.iter().any(|(key, value)| key.eq_ignore_ascii_case("acls") && !value.is_null());
     let answer = client
         .put(Path::of(kind.item_path, name), client.scoped(Params::new()), Value::Object(object).to_string())
         .map_err(Failure::request(format!("Error writing {} {}", kind.noun.to_lowercase(), quote(name))))?;
@@ -392,8 +393,9 @@ fn write(session: &mut Context<'_, '_>, kind: &TenancyKind) -> Outcome {
     let file = argument(session, "a file with the definition, or - for stdin")?;
     let format = Format::of(session)?;
     let source = if file == "-" { file } else { format!("@{file}") };
-    let refuse =
-        |reason: String| Failure::new(format!("Failed to decode {} input: {reason}", kind.noun.to_lowercase()));
+    let refuse = |reason: String| {
+        Failure::new(format!("Failed to decode {} input: {reason}", kind.noun.to_lowercase()))
+    };
     let text =
         text_argument(&source, session.io).map_err(|e| Failure::new(format!("Failed to load data: {e}")))?;
     let value =

@@ -165,7 +165,8 @@ fn read(path: &str) -> Result<String, String> {
 }
 
 fn save(session: &mut Context<'_, '_>, issued: &Issued, cert_file: &str, key_file: &str) -> Outcome {
-    let files = [(cert_file, issued.cert_pem.as_str(), CERT_MODE), (key_file, issued.key_pem.expose(), KEY_MODE)];
+    let files =
+        [(cert_file, issued.cert_pem.as_str(), CERT_MODE), (key_file, issued.key_pem.expose(), KEY_MODE)];
     for (file, text, mode) in files {
         write(file, text, mode).map_err(|e| Failure::new(os_error(&format!("open {file}"), &e)))?;
         session.io.say(format!("==> Saved {file}"));

@@ -134,7 +134,8 @@ async fn run_watch(session: &mut Context<'_, '_>, client: &Client, mut watch: Pr
 
 async fn step(client: &Client, watch: &mut Progress) -> Result<Step, String> {
     let request = watch.request();
-    let answer = send_request(client, Method::GET, &request.path, &request.query).await.map_err(|e| e.to_string())?;
+    let answer =
+        send_request(client, Method::GET, &request.path, &request.query).await.map_err(|e| e.to_string())?;
     let (index, hash) = (answer.index, answer.hash.clone());
     let missing = request.absent.contains(&answer.status);
     let body = if missing { None } else { Some(answer.ok().map_err(|e| e.to_string())?) };
@@ -152,10 +153,16 @@ async fn handle(
     let shell = session.flags.given("shell").is_none() || session.flags.bool("shell");
     let input = format!("{json}\n");
     let extra_env = [("CONSUL_INDEX", index)];
-    let mut child =
-        ChildProcess::start(&session.flags.args, shell, session.env, &extra_env, Stdin::Bytes(input.as_bytes()), false)
-            .await
-            .map_err(Failure::new)?;
+    let mut child = ChildProcess::start(
+        &session.flags.args,
+        shell,
+        session.env,
+        &extra_env,
+        Stdin::Bytes(input.as_bytes()),
+        false,
+    )
+    .await
+    .map_err(Failure::new)?;
     let mut keep_watching = true;
     loop {
         tokio::select! {

@@ -137,7 +137,9 @@ impl Found<'_> {
                     || name.to_ascii_lowercase().starts_with("aws::appmesh")
                     || name.ends_with("::MODULE")
                 {
-                    true => self.note(Level::Lost, &location, &field, "this type is not converted".to_owned()),
+                    true => {
+                        self.note(Level::Lost, &location, &field, "this type is not converted".to_owned())
+                    }
                     false => others += 1,
                 }
                 continue;
@@ -165,7 +167,14 @@ impl Found<'_> {
                         !["Tags", "MeshOwner"].contains(&key) && !keys.iter().any(|name| name == key)
                     };
                     let properties = stack.properties(node, is_wanted).with_cli_keys();
-                    self.resource(Resource { kind, id, location, uncertainty: exists.err(), names, properties });
+                    self.resource(Resource {
+                        kind,
+                        id,
+                        location,
+                        uncertainty: exists.err(),
+                        names,
+                        properties,
+                    });
                 }
             }
         }
@@ -203,9 +212,11 @@ impl Found<'_> {
         let known = |i: usize| names.get(i).and_then(|(_, name)| name.as_deref().ok());
         let (name, scope) = (known(0).unwrap_or(id), [1, 2].map(|i| known(i).unwrap_or_default().to_owned()));
         let title = format!("{kind}/{name}");
-        let unnamed =
-            names.iter().find_map(|(key, name)| Some(Gap { field: key.clone(), reason: name.clone().err()? }));
-        let (retained_properties, mut replaced) = (restrict::retained_properties(kind, &properties), Vec::new());
+        let unnamed = names
+            .iter()
+            .find_map(|(key, name)| Some(Gap { field: key.clone(), reason: name.clone().err()? }));
+        let (retained_properties, mut replaced) =
+            (restrict::retained_properties(kind, &properties), Vec::new());
         let outcome = match uncertainty.map(|reason| Gap { field: String::new(), reason }).or(unnamed) {
             Some(gap) => Err(gap),
             None => restrict::replace_unknown(properties, &mut replaced),

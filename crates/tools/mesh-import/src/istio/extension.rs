@@ -154,7 +154,8 @@ impl<'a> Converter<'_, 'a> {
             let raw = &raw["configPatches"][i];
             let (replacement, controls_access) = filter_of(&patch.at("patch.value"), &raw["patch"]["value"]);
             let controls_access = controls_access && raw["match"]["context"] != "SIDECAR_OUTBOUND";
-            let result = if controls_access { "; until then, all requests that it protected are denied" } else { "" };
+            let result =
+                if controls_access { "; until then, all requests that it protected are denied" } else { "" };
             patch.lost(format!("Envoy configuration is not converted; use {replacement}{result}"));
             guards |= controls_access;
         }
@@ -190,7 +191,8 @@ impl<'a> Converter<'_, 'a> {
         let Some(file) =
             file.filter(|_| !spec.get("match").exists() && (services.is_some() || is_everywhere))
         else {
-            let result = if controls_access { "; until then, all requests that it protected are denied" } else { "" };
+            let result =
+                if controls_access { "; until then, all requests that it protected are denied" } else { "" };
             spec.lost(format!("only a file:// module for all traffic of whole services is converted; use builtin/wasm with a file{result}"));
             return controls_access.then(|| (object, [scope, possible_targets].concat()));
         };

@@ -251,7 +251,10 @@ impl<'a> Converter<'_, 'a> {
         let binding = |(listener_index, listener): (usize, &Listener<'a>)| {
             let route = Route::new(&listener.field, 1, Default::default(), action.clone());
             let hosts = listener.hosts.iter().map(|(_, host)| host.clone()).collect();
-            (listener.field.object, Binding::new(self.gateways.len(), Some(listener_index), hosts, vec![route]))
+            (
+                listener.field.object,
+                Binding::new(self.gateways.len(), Some(listener_index), hosts, vec![route]),
+            )
         };
         let bindings: Vec<_> = gateway.listeners.iter().enumerate().skip(first).map(binding).collect();
         self.gateways.push(gateway);

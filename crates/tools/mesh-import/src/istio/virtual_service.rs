@@ -362,7 +362,8 @@ impl<'a> Converter<'_, 'a> {
                 routes.iter_mut().for_each(|route| derive_port(route, arrival));
                 object.reserve(1, host_bytes);
                 out.extend(
-                    (!routes.is_empty()).then(|| Binding::new(index, Some(listener_index), hosts.clone(), routes)),
+                    (!routes.is_empty())
+                        .then(|| Binding::new(index, Some(listener_index), hosts.clone(), routes)),
                 );
             }
             for stream in &source.streams {

@@ -113,7 +113,8 @@ impl Caller {
             read(mesh, &format!("/v1/agent/connect/ca/leaf/{name}?ns={namespace}&partition={partition}"))?;
         let pem = |key: &str| leaf[key].as_str().unwrap_or_default().as_bytes();
         let chain = CertificateDer::pem_slice_iter(pem("CertPEM")).collect::<Result<_, _>>()?;
-        let tls = ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyCert));
+        let tls =
+            ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyCert));
         let tls = tls.with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(pem("PrivateKeyPEM"))?)?;
         Ok(Self { service, tls: Arc::new(tls) })
     }
@@ -151,7 +152,7 @@ fn explain_and_topology_report_defaults_and_jwts() -> Result<()> {
             ("shop/web", "/key?a=b", false, "permission 1 denies"),
             ("shop/web", "/", default, "the default policy"),
             ("shop/cron", "/", true, "with a valid JWT"),
-            ("shop/other", "/", default, "none is about"),
+            ("shop/other", "/", default, "no intention matches"),
         ] {
             let text = mesh.cli_output(&["connect", "explain", "-path", path, source, "shop/api"])?;
             ensure!(

@@ -12,7 +12,7 @@ mod tokens;
 use super::agent::WAIT_TIMEOUT;
 use crate::files::IsolatedProcess;
 use anyhow::{Context, Result, ensure};
-use harness::process::{HttpResponse, Child, binary, call, clean_command, free_ports, now};
+use harness::process::{Child, HttpResponse, binary, call, clean_command, free_ports, now};
 use harness::tools::{client, envoy, installed, python, skipped};
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -225,7 +225,8 @@ impl Mesh {
     }
 
     fn put(&self, path: &str, body: &Value) -> Result<()> {
-        let HttpResponse { status, body: text, .. } = call(self.http, "PUT", path, &body.to_string(), self.token);
+        let HttpResponse { status, body: text, .. } =
+            call(self.http, "PUT", path, &body.to_string(), self.token);
         ensure!(status == 200, "{path}: {status} {text}");
         Ok(())
     }

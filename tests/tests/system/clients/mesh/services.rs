@@ -42,7 +42,8 @@ fn sidecars_follow_intentions_and_chains() -> Result<()> {
     mesh.reaches(to_db, "/other", "x", "db")?;
 
     // External authorization.
-    let config = json!({ "HttpService": { "Target": { "URI": format!("localhost:{}", start_authorizer()?) } } });
+    let config =
+        json!({ "HttpService": { "Target": { "URI": format!("localhost:{}", start_authorizer()?) } } });
     let asks = json!({ "Name": "builtin/ext-authz", "Required": true, "Arguments": { "Config": config } });
     mesh.config(
         json!({ "Kind": "service-defaults", "Name": "db", "Protocol": "http", "EnvoyExtensions": [asks] }),
@@ -155,7 +156,10 @@ fn gateways_route_ingress_and_egress() -> Result<()> {
     ensure!(told.contains("route protocol does not match targeted service protocol"), "{told}");
     mesh.reaches(api[1], "/", "x", "plain")?;
     let explained = mesh.cli_output(&["connect", "explain", "api", "plain"])?;
-    ensure!(explained.contains("its tcp-route raw leads there") && !explained.contains("NO"), "{explained}");
+    ensure!(
+        explained.contains("its tcp-route raw routes to the destination") && !explained.contains("NO"),
+        "{explained}"
+    );
     let script = "function envoy_on_request(r) r:headers():add('x-script', 'ran') end";
     let lua = json!({ "Name": "builtin/lua", "Arguments": { "ProxyType": "api-gateway", "Listener": "outbound", "Script": script } });
     mesh.config(
@@ -581,8 +585,9 @@ fn an_explanation_judges_the_service_that_answers() -> Result<()> {
     let (explain, allow) = (["connect", "explain", "web", "db"], json!({ "Action": "allow" }));
     mesh.put("/v1/connect/intentions/exact?source=web&destination=db", &allow)?;
     let cli_output = || mesh.cli_output(&explain).unwrap_or_default();
-    let denied =
-        |text: &String| text.contains("none is about web and newer, and what nobody allows is denied");
+    let denied = |text: &String| {
+        text.contains("no intention matches web and newer, and the default policy denies the call")
+    };
     mesh.until("the redirect counts", cli_output, denied)?;
     mesh.put("/v1/connect/intentions/exact?source=web&destination=newer", &allow)?;
     let allowed = |text: &String| text.contains("web => newer") && !text.contains("NO ");

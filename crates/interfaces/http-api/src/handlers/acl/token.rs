@@ -1,8 +1,8 @@
 //! ACL tokens: bootstrap, logout, and the `/v1/acl/token` endpoints.
 
 use super::{
-    ReplyFuture, add_default_tenancy, bad, no_token, options, plan_list, read_with, resolve, stored, stored_token,
-    submit, submit_as, template::synthetic, uuid, written,
+    ReplyFuture, add_default_tenancy, bad, no_token, options, plan_list, read_with, resolve, stored,
+    stored_token, submit, submit_as, template::synthetic, uuid, written,
 };
 use crate::{
     context::Ctx,

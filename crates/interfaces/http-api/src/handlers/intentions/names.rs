@@ -13,7 +13,9 @@ const GROUP_PREFIX: &str = "sameness-group:";
 pub(super) fn named(ctx: &Ctx<'_>, parameter: &str, text: &str) -> Result<(Tenancy, Str), HttpError> {
     if text.starts_with(PEER_PREFIX) {
         // Ignoring the peer would select a different service.
-        return Err(HttpError::internal(format!("{parameter} {text:?} is invalid: cannot specify a peer here")));
+        return Err(HttpError::internal(format!(
+            "{parameter} {text:?} is invalid: cannot specify a peer here"
+        )));
     }
     let own = ctx.tenancy();
     let parts: Vec<&str> = text.split('/').collect();

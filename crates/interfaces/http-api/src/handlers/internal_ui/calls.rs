@@ -126,7 +126,8 @@ impl Mesh {
             let EntryBody::ServiceIntentions(body) = &entry.body else { continue };
             let own = |s: &&IntentionSource| s.peer.is_empty() && s.owner(&entry.tenancy) == entry.tenancy;
             let each = body.sources.iter().filter(own).filter(|s| can_call(&fold(&s.name)));
-            new_calls.extend(each.map(|s| ((fold(&s.name), destination.clone()), CallReason::SpecificIntention)));
+            new_calls
+                .extend(each.map(|s| ((fold(&s.name), destination.clone()), CallReason::SpecificIntention)));
         }
         self.add(new_calls);
     }
@@ -144,7 +145,11 @@ impl Mesh {
             for (destination, _) in destinations.filter(|(name, s)| *name != source && in_mesh(s)) {
                 let verdict = self.verdict(source, destination);
                 if verdict.allowed || verdict.has_l7_rules {
-                    let reason = if verdict.source.is_empty() { CallReason::ByDefault } else { CallReason::WildcardIntention };
+                    let reason = if verdict.source.is_empty() {
+                        CallReason::ByDefault
+                    } else {
+                        CallReason::WildcardIntention
+                    };
                     new_calls.push(((source.clone(), destination.clone()), reason));
                 }
             }

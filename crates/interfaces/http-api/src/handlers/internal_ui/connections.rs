@@ -2,7 +2,7 @@
 //! and the topology of a service all show these.
 
 use super::{
-    calls::{Mesh, Verdict, CallReason},
+    calls::{CallReason, Mesh, Verdict},
     graph::{Leaf, ServiceLocation},
     summary::Summary,
 };

@@ -4,7 +4,7 @@ mod routes;
 
 pub(super) use routes::{Leaf, ServiceLocation};
 
-use super::calls::{Mesh, CallReason};
+use super::calls::{CallReason, Mesh};
 use filter::Filter;
 use routes::Routes;
 use serde_json::{Value as Json, json};
@@ -88,7 +88,9 @@ impl Graph<'_> {
         }
         for ((source, name), locations) in upstreams {
             let remote = locations.into_iter().filter(|location| !location.is_local());
-            out.extend(remote.map(|location| (source.clone(), Leaf::plain(&name, location), CallReason::Registered)));
+            out.extend(
+                remote.map(|location| (source.clone(), Leaf::plain(&name, location), CallReason::Registered)),
+            );
         }
         out
     }
@@ -156,8 +158,12 @@ impl Graph<'_> {
             for u in proxy.upstreams.iter().filter(|u| matches!(u.destination_type.as_str(), "" | "service"))
             {
                 let owner = self.tenancy.named(&u.destination_partition, &u.destination_namespace);
-                let location =
-                    ServiceLocation::new((self.tenancy, self.datacenter), &owner, &u.datacenter, &u.destination_peer);
+                let location = ServiceLocation::new(
+                    (self.tenancy, self.datacenter),
+                    &owner,
+                    &u.datacenter,
+                    &u.destination_peer,
+                );
                 if u.destination_name != ANY {
                     found
                         .entry((fold(&proxy.destination_service_name), fold(&u.destination_name)))

@@ -95,7 +95,12 @@ impl Summary {
     }
 
     /// Encodes the summary in Consul's format. `connected` adds the `ConnectedWith*` fields, and `extra_fields` appends any others.
-    pub(super) fn write(&self, out: &mut Vec<u8>, connected: bool, extra_fields: impl FnOnce(&mut Object<'_>)) {
+    pub(super) fn write(
+        &self,
+        out: &mut Vec<u8>,
+        connected: bool,
+        extra_fields: impl FnOnce(&mut Object<'_>),
+    ) {
         let mut o = Object::open(out);
         if self.kind != ServiceKind::Typical {
             encode::string(o.dynamic("Kind"), self.kind.as_str());

@@ -180,7 +180,13 @@ impl Running {
         self.ask_with(method, path, &[], body.as_bytes()).await
     }
 
-    pub async fn ask_with(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> TestResponse {
+    pub async fn ask_with(
+        &self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &[u8],
+    ) -> TestResponse {
         let mut c = self.connect().await;
         c.send(method, path, headers, body).await;
         c.answer(method == "HEAD").await

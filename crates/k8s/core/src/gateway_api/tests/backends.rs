@@ -188,7 +188,10 @@ fn a_plan_names_what_it_depends_on() {
     world.pod("10.0.0.2", &[]);
     let watched_endpoints = plan(&world.release, &world.snapshot, "t").watched_endpoints;
     let Endpoints { pods, slices } = world.snapshot.endpoints.unwrap();
-    assert_eq!([watched_endpoints.of_pod(&pods[0]), watched_endpoints.of_pod(&pods[1])], [Some(Impact::Addresses), None]);
+    assert_eq!(
+        [watched_endpoints.of_pod(&pods[0]), watched_endpoints.of_pod(&pods[1])],
+        [Some(Impact::Addresses), None]
+    );
     assert_eq!(watched_endpoints.of_slice(&slices[0]), Some(Impact::Addresses));
 }
 

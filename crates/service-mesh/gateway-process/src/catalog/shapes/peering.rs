@@ -2,7 +2,7 @@
 
 use super::{Row, decode, services};
 use crate::{
-    catalog::peers::{PeerResponse, PeerRead},
+    catalog::peers::{PeerRead, PeerResponse},
     table::{HostPort, Target},
 };
 use serde_json::Value;

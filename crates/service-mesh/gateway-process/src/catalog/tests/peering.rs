@@ -60,7 +60,8 @@ async fn routes_follow_the_peering() {
     assert_eq!(hosts(&gateway, CART).unwrap(), ["198.51.100.1"]);
     assert_eq!(hosts(&gateway, PEER_SERVERS).unwrap(), ["2001:db8::1"]);
     let servers = gateway.with_table(|table| find(table, LOCAL_SERVERS)).unwrap().backends;
-    let servers = Vec::from_iter(servers.into_iter().map(|(host, port)| HostPort { host: host.into(), port }));
+    let servers =
+        Vec::from_iter(servers.into_iter().map(|(host, port)| HostPort { host: host.into(), port }));
     assert_eq!(servers, [HostPort { host: "10.0.0.1".to_owned(), port: 8503 }]);
     assert_eq!(gateway.with_table(|table| handler(table, API)), Some(proxy_plan::Handler::Close));
     for other in [DB.replace("west", "north"), DB.replace("west", "unknown"), DB.replace("db", "web")] {

@@ -2,7 +2,7 @@
 
 use super::{Gateway, SniRoute, health};
 use crate::{
-    endpoints::{self, Endpoint, AddressScope},
+    endpoints::{self, AddressScope, Endpoint},
     imports::{Import, dialable},
     kind::Kind,
     peers::{self, Peer},

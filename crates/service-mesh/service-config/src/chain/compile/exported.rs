@@ -1,6 +1,6 @@
 //! Rules for the chain of a service that is exported to a peer. A mesh gateway serves it from local instances only.
 
-use super::{Compiler, TargetRef, STEPS_MAX};
+use super::{Compiler, STEPS_MAX, TargetRef};
 use crate::{View, chain::Request, is_http};
 use std::collections::BTreeMap;
 use types::{Str, Tenancy, names::fold};
@@ -28,11 +28,13 @@ impl ExportValidator {
         let mirrors = routes.clone().flat_map(|r| compiler.mirrors(r)).map(|target_ref| (false, target_ref));
         let destinations = routes.flat_map(|r| compiler.destinations(r)).map(|(target_ref, _)| target_ref);
         let destinations = destinations.chain([compiler.target_ref(here, service, "")]);
-        let mut all = destinations.map(|target_ref| (target_ref.subset.is_empty(), target_ref)).chain(mirrors);
-        let violation = all.find_map(|(splits, target_ref)| match target_ref.owner.partition() == here.partition() {
-            true => self.destination(&compiler, splits, target_ref, 0),
-            false => Some("cross-partition route destination"),
-        });
+        let mut all =
+            destinations.map(|target_ref| (target_ref.subset.is_empty(), target_ref)).chain(mirrors);
+        let violation =
+            all.find_map(|(splits, target_ref)| match target_ref.owner.partition() == here.partition() {
+                true => self.destination(&compiler, splits, target_ref, 0),
+                false => Some("cross-partition route destination"),
+            });
         violation.map_or(Ok(()), |what| Err(format!("peer exported service {service:?} contains {what}")))
     }
 
@@ -49,7 +51,8 @@ impl ExportValidator {
         let request = Request { service, datacenter: "", trust_domain: "", overrides: &Default::default() };
         let target = |view: &View<'_>| {
             let compiler = Compiler::new(view, &request);
-            let ((target_ref, _), _) = compiler.locate(compiler.target_ref(view.tenancy(), service, "")).ok()?;
+            let ((target_ref, _), _) =
+                compiler.locate(compiler.target_ref(view.tenancy(), service, "")).ok()?;
             Some((target_ref.owner, fold(&target_ref.service)))
         };
         let own = (after.tenancy().clone(), fold(service));
@@ -71,7 +74,8 @@ impl ExportValidator {
         target_ref: TargetRef,
         depth: usize,
     ) -> Violation {
-        let Some(splitter) = compiler.view.of(&target_ref.owner).splitter(&target_ref.service).filter(|_| splits)
+        let Some(splitter) =
+            compiler.view.of(&target_ref.owner).splitter(&target_ref.service).filter(|_| splits)
         else {
             return self.resolver(compiler, target_ref);
         };
@@ -101,7 +105,8 @@ impl ExportValidator {
         }
         let ((target, resolver), _) = compiler.locate(target_ref.clone()).ok()?;
         // Failover to peers and partitions is allowed: it serves local callers, and the gateway ignores it.
-        let failover = target.failover(resolver).map(|f| compiler.target_refs(&target, f)).unwrap_or_default();
+        let failover =
+            target.failover(resolver).map(|f| compiler.target_refs(&target, f)).unwrap_or_default();
         let violation = if !target.peer.is_empty() {
             Some("cross-peer resolver redirect")
         } else if !target.datacenter.is_empty() {

@@ -12,7 +12,10 @@ use types::{
 
 impl<'a> Compiler<'_, 'a> {
     /// Follows redirects. A final redirect to a sameness group resolves to its first member, and the other members are also returned.
-    pub(super) fn locate(&self, target_ref: TargetRef) -> Result<(Found<'a>, Option<Vec<Found<'a>>>), String> {
+    pub(super) fn locate(
+        &self,
+        target_ref: TargetRef,
+    ) -> Result<(Found<'a>, Option<Vec<Found<'a>>>), String> {
         let (target_ref, resolver) = self.find(target_ref)?;
         // `find` has followed any other redirect.
         let redirect = resolver.and_then(|r| r.redirect.as_ref()).filter(|r| !r.sameness_group.is_empty());

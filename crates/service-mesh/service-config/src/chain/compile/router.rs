@@ -1,7 +1,7 @@
 //! Compiles a chain's router: the destinations and mirrors of each route.
 
 use super::{Compiler, TargetRef};
-use crate::chain::{Node, Routed, CompiledSplit};
+use crate::chain::{CompiledSplit, Node, Routed};
 use types::{
     Str,
     entry::{DirectResponse, Route, RouteDestination, RouteHttpMatch, RouteMatch, ServiceRouter, Split},

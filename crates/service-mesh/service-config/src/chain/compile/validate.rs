@@ -2,7 +2,7 @@
 //!
 //! One write can affect thousands of chains that share splitters and resolvers. Each of those is visited once.
 
-use super::{Compiler, TargetRef, SHARES_MAX, STEPS_MAX, compile};
+use super::{Compiler, SHARES_MAX, STEPS_MAX, TargetRef, compile};
 use crate::{View, chain::Request};
 use std::collections::{BTreeMap, BTreeSet};
 use types::{Str, Tenancy, entry::Split, names::fold};
@@ -93,7 +93,9 @@ impl Validator {
         let mut total = Size { depth: 1, ..Size::default() };
         for split in &splitter.splits {
             let size = match compiler.share(owner, service, split) {
-                (target_ref, true) => self.splitter(compiler, &target_ref.owner, &target_ref.service, depth + 1)?,
+                (target_ref, true) => {
+                    self.splitter(compiler, &target_ref.owner, &target_ref.service, depth + 1)?
+                }
                 (target_ref, false) => self.resolver(compiler, target_ref)?,
             };
             let headers = header_bytes(split).saturating_mul(size.shares);

@@ -48,7 +48,10 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let answer = client.put("/v1/acl/bootstrap", client.scoped(Params::new()), body).map_err(|e| {
         // Bootstrapping needs no token, so omit the usual hint to use another one.
         let is_bootstrapped = e.rejection() == Some(Rejection::AlreadyBootstrapped);
-        Failure { hint: is_bootstrapped.then(|| ALREADY_BOOTSTRAPPED_HINT.to_owned()), ..Failure::request("Failed ACL bootstrapping")(e) }
+        Failure {
+            hint: is_bootstrapped.then(|| ALREADY_BOOTSTRAPPED_HINT.to_owned()),
+            ..Failure::request("Failed ACL bootstrapping")(e)
+        }
     })?;
     format.show(session, &answer, Token::pretty)
 }

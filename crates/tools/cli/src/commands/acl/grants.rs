@@ -205,7 +205,10 @@ fn show_links(title: &str, links: Option<&Vec<Link>>, lines: &mut Lines) {
 /// Prints the service identities, node identities and templated policies.
 pub(super) fn show_identities(held: &Held, lines: &mut Lines) {
     section("Service Identities", held.service_identities.as_ref(), lines, |i, lines| {
-        lines.line(1, format!("{} (Datacenters: {})", i.service_name, format_datacenters(i.datacenters.as_ref())));
+        lines.line(
+            1,
+            format!("{} (Datacenters: {})", i.service_name, format_datacenters(i.datacenters.as_ref())),
+        );
     });
     section("Node Identities", held.node_identities.as_ref(), lines, |i, lines| {
         lines.line(1, format!("{} (Datacenter: {})", i.node_name, i.datacenter));

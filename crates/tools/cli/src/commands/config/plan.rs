@@ -137,7 +137,10 @@ fn has_effect(plan: &Plan, effect: &str) -> bool {
             || (is_undetermined && matches!(effect, "denied" | "allowed"))
     };
     is_changed
-        && (effect == "change" || plan.truncated || plan.is_filtered || plan.calls.iter().any(may_have_effect))
+        && (effect == "change"
+            || plan.truncated
+            || plan.is_filtered
+            || plan.calls.iter().any(may_have_effect))
 }
 
 /// Returns the serialized name of an enum variant.

@@ -105,7 +105,8 @@ fn xds(session: &mut Context<'_, '_>, agent_info: &Json) -> Result<Xds, Failure>
 
 /// Returns why the gRPC address cannot be discovered from `agent_info`, the response of `/v1/agent/self`.
 fn discovery_problem(http_address: &str, agent_info: &Json) -> Option<&'static str> {
-    let has_port = ["Plaintext", "TLS"].iter().any(|kind| agent_info["xDS"]["Ports"][kind].as_i64() > Some(0));
+    let has_port =
+        ["Plaintext", "TLS"].iter().any(|kind| agent_info["xDS"]["Ports"][kind].as_i64() > Some(0));
     if !is_localhost(http_address) {
         Some("the agent is not on localhost")
     } else if agent_info.is_null() {
@@ -171,7 +172,10 @@ mod tests {
             ("", Json::Null, "agent:read"),
             ("", with_port(-1), "no gRPC port"),
         ] {
-            assert!(discovery_problem(address, &agent_info).is_some_and(|why| why.contains(reason)), "{reason}");
+            assert!(
+                discovery_problem(address, &agent_info).is_some_and(|why| why.contains(reason)),
+                "{reason}"
+            );
         }
     }
 

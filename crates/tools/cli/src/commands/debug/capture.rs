@@ -80,7 +80,9 @@ pub(super) async fn capture(session: &mut Context<'_, '_>, client: &Client, mut 
     });
     directory.json("index.json", &index).map_err(failed)?;
     if options.archive {
-        directory.pack(&options.output_name()).map_err(|e| Failure::new(format!("Archive creation failed: {e}")))?;
+        directory
+            .pack(&options.output_name())
+            .map_err(|e| Failure::new(format!("Archive creation failed: {e}")))?;
     }
     let what = if options.archive { "archive" } else { "output" };
     session.io.say(format!("    Saved debug {what}: {}", options.output_name()));

@@ -60,7 +60,8 @@ impl Options {
 
 fn run(session: &mut Context<'_, '_>) -> Outcome {
     session.at_most(0)?;
-    let options = parse_options(session).map_err(|e| Failure::new(format!("==> Capture validation failed: {e}")))?;
+    let options =
+        parse_options(session).map_err(|e| Failure::new(format!("==> Capture validation failed: {e}")))?;
     session.with_link(async |session, client| capture::capture(session, client, options).await)
 }
 

@@ -109,7 +109,10 @@ impl<'a> Kv<'a> {
                 }
                 Ok(_) | Err(_) if renewed.elapsed() < TTL => {}
                 Ok(answer) => {
-                    return LockError::SessionLost(format!("renewing it failed with status {}", answer.status));
+                    return LockError::SessionLost(format!(
+                        "renewing it failed with status {}",
+                        answer.status
+                    ));
                 }
                 Err(e) => return LockError::SessionLost(e.to_string()),
             }
@@ -119,7 +122,8 @@ impl<'a> Kv<'a> {
     /// Destroys the session. If that fails, the session expires by its TTL.
     pub(crate) async fn destroy(&self) {
         let path = format!("/v1/session/destroy/{}", self.session);
-        if let Err(error) = self.client.call(Method::PUT, &path, &self.query(&[]), "", REQUEST_TIMEOUT).await {
+        if let Err(error) = self.client.call(Method::PUT, &path, &self.query(&[]), "", REQUEST_TIMEOUT).await
+        {
             tracing::debug!(%error, "failed to destroy the session");
         }
     }
@@ -172,8 +176,11 @@ impl<'a> Kv<'a> {
         body: impl Into<Bytes>,
     ) -> Result<bool, ClientError> {
         let query = self.query(&[condition, ("flags", flags.to_string())]);
-        let answer =
-            self.client.call(Method::PUT, &format!("/v1/kv/{key}"), &query, body, REQUEST_TIMEOUT).await?.ok()?;
+        let answer = self
+            .client
+            .call(Method::PUT, &format!("/v1/kv/{key}"), &query, body, REQUEST_TIMEOUT)
+            .await?
+            .ok()?;
         Ok(answer.trim_ascii() == b"true")
     }
 
@@ -181,8 +188,11 @@ impl<'a> Kv<'a> {
     pub(super) async fn delete(&self, key: &str, index: Option<u64>) -> Result<bool, ClientError> {
         let extra: Vec<_> = index.map(|i| ("cas", i.to_string())).into_iter().collect();
         let query = self.query(&extra);
-        let answer =
-            self.client.call(Method::DELETE, &format!("/v1/kv/{key}"), &query, "", REQUEST_TIMEOUT).await?.ok()?;
+        let answer = self
+            .client
+            .call(Method::DELETE, &format!("/v1/kv/{key}"), &query, "", REQUEST_TIMEOUT)
+            .await?
+            .ok()?;
         Ok(answer.trim_ascii() == b"true")
     }
 }

@@ -1,6 +1,6 @@
 //! Supervises the child while the lock is held.
 
-use super::{Claim, Context, GRACE, Kv, ChildProcess, Signals, Stdin, Options};
+use super::{ChildProcess, Claim, Context, GRACE, Kv, Options, Signals, Stdin};
 
 /// Runs the child, terminating it if the lock is lost or a signal arrives. Returns whether the child succeeded.
 pub(super) async fn hold(
@@ -17,13 +17,14 @@ pub(super) async fn hold(
     };
     let stdin = if options.stdin { Stdin::Inherit } else { Stdin::Null };
     let held = [("CONSUL_LOCK_HELD", "true")];
-    let mut child = match ChildProcess::start(&options.child, options.shell, session.env, &held, stdin, true).await {
-        Ok(child) => child,
-        Err(e) => {
-            session.io.warn(e);
-            return false;
-        }
-    };
+    let mut child =
+        match ChildProcess::start(&options.child, options.shell, session.env, &held, stdin, true).await {
+            Ok(child) => child,
+            Err(e) => {
+                session.io.warn(e);
+                return false;
+            }
+        };
     let (exit, reason) = tokio::select! {
         exit = child.wait() => (Some(exit), "Child terminated, releasing lock"),
         () = lost(kv, claim, options.retries) => (None, "Lock lost, killing child"),

@@ -141,7 +141,8 @@ async fn serve(session: &mut Context<'_, '_>, client: &Client, options: &Options
         },
     );
     // Report an unreachable agent before creating the session.
-    client.call(http::Method::GET, "/v1/agent/self", &[], "", Duration::from_secs(60))
+    client
+        .call(http::Method::GET, "/v1/agent/self", &[], "", Duration::from_secs(60))
         .await
         .and_then(ApiResponse::ok)
         .map_err(Failure::request("Error querying Consul agent"))?;

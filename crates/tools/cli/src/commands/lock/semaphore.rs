@@ -138,7 +138,9 @@ mod tests {
         };
         assert_eq!(of(&[&lock, &a, &b, &c], "c").unwrap(), SlotAction::Full);
         assert_eq!(of(&[&lock, &a, &b], "b").unwrap(), SlotAction::Held);
-        let SlotAction::Write(holders, 7) = of(&[&lock, &a, &c], "c").unwrap() else { panic!("a place is free") };
+        let SlotAction::Write(holders, 7) = of(&[&lock, &a, &c], "c").unwrap() else {
+            panic!("a place is free")
+        };
         assert_eq!(holders.holders.keys().collect::<Vec<_>>(), ["a", "c"]);
         let SlotAction::Write(first, 0) = of(&[&c], "c").unwrap() else { panic!("nobody holds it") };
         assert_eq!(serde_json::to_string(&first).unwrap(), r#"{"Limit":2,"Holders":{"c":true}}"#);

@@ -185,7 +185,8 @@ fn new_plan(session: &Context<'_, '_>) -> Result<Plan, Failure> {
     }
     let name = |flag: &str, default: &str| {
         let given = flags.given(flag).unwrap_or(default).to_lowercase();
-        let is_valid = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c) || (flag == "domain" && c == '.');
+        let is_valid =
+            |c: char| c.is_ascii_alphanumeric() || "-_".contains(c) || (flag == "domain" && c == '.');
         if given.is_empty() || !given.chars().all(is_valid) {
             return Err(Failure::new(format!("-{flag}: {given:?} is not a valid name")));
         }
@@ -211,8 +212,12 @@ fn check_same_agents(session: &Context<'_, '_>, stored: Plan) -> Result<Plan, Fa
     };
     // The stored plan may also have agents that were added later.
     let original = stored.servers().filter(|a| !a.added);
-    if !original.map(|a| (a.name.clone(), a.address.clone())).all(|a| agents_of(&requested, true).contains(&a))
-        || [true, false].into_iter().any(|server| !agents_of(&requested, server).is_subset(&agents_of(&stored, server)))
+    if !original
+        .map(|a| (a.name.clone(), a.address.clone()))
+        .all(|a| agents_of(&requested, true).contains(&a))
+        || [true, false]
+            .into_iter()
+            .any(|server| !agents_of(&requested, server).is_subset(&agents_of(&stored, server)))
     {
         return Err(Failure::new(
             "The directory holds a datacenter with other agents. Add agents with -add-client or -add-server",
@@ -318,14 +323,22 @@ fn create_agent_token(session: &mut Context<'_, '_>, dir: &Path, plan: &Plan, ag
         "TemplatedPolicies": [{ "TemplateName": "builtin/dns" }],
     });
     client.put("/v1/acl/token", blocking::Params::new(), body.to_string()).map_err(|e| Failure {
-        hint: Some("The datacenter must be running. Select a reachable agent with -http-addr=https://ADDRESS:8501.".into()),
+        hint: Some(
+            "The datacenter must be running. Select a reachable agent with -http-addr=https://ADDRESS:8501."
+                .into(),
+        ),
         ..Failure::request(format!("Failed to create the token of {}", agent.name))(e)
     })?;
     Ok(())
 }
 
 /// Creates the missing files in an agent's directory. Returns whether anything was written.
-fn write_agent_files(session: &mut Context<'_, '_>, dir: &Path, plan: &Plan, agent: &Agent) -> Result<bool, Failure> {
+fn write_agent_files(
+    session: &mut Context<'_, '_>,
+    dir: &Path,
+    plan: &Plan,
+    agent: &Agent,
+) -> Result<bool, Failure> {
     let own = dir.join(&agent.name);
     make_dir(&own)?;
     let mut created = write_if_missing(&own.join("agent.hcl"), &plan.configuration(agent), KEY_MODE)?;
@@ -350,8 +363,8 @@ fn write_agent_files(session: &mut Context<'_, '_>, dir: &Path, plan: &Plan, age
             serial: tls::serial()?,
             now: tls::now(),
         };
-        let issued = agent_cert(&tls::key()?, &ca, &read(CA_KEY)?, &spec)
-            .map_err(|e| Failure::new(e.to_string()))?;
+        let issued =
+            agent_cert(&tls::key()?, &ca, &read(CA_KEY)?, &spec).map_err(|e| Failure::new(e.to_string()))?;
         // Remove a leftover certificate or key, which would not match the new pair.
         for old in [&cert, &key] {
             let _ = fs::remove_file(old);

@@ -63,7 +63,9 @@ pub(super) fn parse_agent(text: &str, server: bool, number: usize) -> Result<(St
     let is_host = !address.is_empty() && address.chars().all(in_host) && !address.starts_with('-');
     let missing = address.is_empty() && !server && !text.ends_with('=');
     if !missing && !is_host && address.parse::<IpAddr>().is_err() {
-        return Err(format!("{address:?} is not a valid address: use an IP address or a host name without a port"));
+        return Err(format!(
+            "{address:?} is not a valid address: use an IP address or a host name without a port"
+        ));
     }
     Ok((name, address.to_owned()))
 }

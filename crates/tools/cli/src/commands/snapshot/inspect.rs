@@ -63,7 +63,8 @@ fn open(path: &Path) -> Result<(Meta, File), Failure> {
         let json = text_file(&beside.display().to_string()).map_err(|e| bad(e.to_string()))?;
         return Ok((Meta::from_json(json.as_bytes()).map_err(|e| bad(e.to_string()))?, file));
     }
-    let mut state = scratch(path).map_err(|e| bad(format!("cannot create a temporary file to unpack it: {}", os_words(&e))))?;
+    let mut state = scratch(path)
+        .map_err(|e| bad(format!("cannot create a temporary file to unpack it: {}", os_words(&e))))?;
     let file = progress("Verifying", file.metadata().map_or(0, |m| m.len())).wrap_read(file);
     let meta =
         archive::read(BufReader::new(file), Limits::default(), &mut state).map_err(|e| bad(e.to_string()))?;

@@ -91,7 +91,9 @@ fn append_filename(file: &Path, attributes: &str, agent: &AgentSelf) -> Result<P
                 raft.unwrap_or("client").to_lowercase()
             }
             other => {
-                return Err(format!("-append-filename {other:?}: valid values are version, dc, node and status"));
+                return Err(format!(
+                    "-append-filename {other:?}: valid values are version, dc, node and status"
+                ));
             }
         };
         name.push('-');

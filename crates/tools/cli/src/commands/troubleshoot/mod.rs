@@ -89,7 +89,9 @@ impl Admin {
 
     pub(super) fn get(&self, path: &str, query: Params) -> Result<Json, Failure> {
         let answer = self.client.get(path, query).and_then(|answer| answer.json());
-        answer.map_err(|e| Failure::new(format!("The proxy's admin port {} does not answer: {e}", self.endpoint)))
+        answer.map_err(|e| {
+            Failure::new(format!("The proxy's admin port {} does not answer: {e}", self.endpoint))
+        })
     }
 
     fn dump(&self) -> Result<Dump, Failure> {
@@ -216,9 +218,7 @@ fn proxy(session: &mut Context<'_, '_>) -> Outcome {
     }
     if report.passed {
         report.check(true, "Upstream resources are valid", "", &[]);
-        session.io.say(
-            "  The proxy's configuration is complete, but the upstream may still deny the call:",
-        );
+        session.io.say("  The proxy's configuration is complete, but the upstream may still deny the call:");
         session.io.say("  -> \"connect explain SOURCE DESTINATION\" evaluates the intentions.");
     }
     Ok(())

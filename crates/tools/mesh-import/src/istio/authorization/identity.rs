@@ -123,10 +123,9 @@ impl Pattern {
             (Subject::Principal, None) if value.starts_with('*') => {
                 (Set::Principals(value.to_owned(), None), true)
             }
-            (Subject::Principal, None) if value.ends_with('*') => (
-                Set::All,
-                trust_domains.iter().any(|domain| glob_matches(value, &format!("{domain}/ns/"))),
-            ),
+            (Subject::Principal, None) if value.ends_with('*') => {
+                (Set::All, trust_domains.iter().any(|domain| glob_matches(value, &format!("{domain}/ns/"))))
+            }
             (Subject::Principal, None) => (Set::Empty, true),
         };
         Self { set, is_local }

@@ -100,8 +100,7 @@ fn random_policy(rng: &mut Rng, number: usize) -> Json {
         }
         rule
     };
-    let mut spec =
-        json!({ "action": rng.pick(&["ALLOW", "ALLOW", "DENY"]), "rules": rng.several(2, rule) });
+    let mut spec = json!({ "action": rng.pick(&["ALLOW", "ALLOW", "DENY"]), "rules": rng.several(2, rule) });
     match rng.below(10) {
         0 | 1 => {}
         2 => spec["selector"] = json!({ "matchLabels": { "app": "mixed", "account": "old" } }),

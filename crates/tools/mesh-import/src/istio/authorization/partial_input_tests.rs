@@ -63,8 +63,8 @@ fn missing_pods_never_widen_access() {
         let spec = json!({ "selector": { "istio": "ingress" }, "servers": [server] });
         let mut input = vec![object("networking.istio.io/v1", "Gateway", home, "edge", &spec)];
         let mut pods = |input: &mut Vec<Json>, namespaces: &[&'static str], own: &Labels| {
-            let pods = rng
-                .several(2, |rng| (rng.pick(namespaces), [&own[..], &[rng.pick(&EXTRA_LABELS)]].concat()));
+            let pods =
+                rng.several(2, |rng| (rng.pick(namespaces), [&own[..], &[rng.pick(&EXTRA_LABELS)]].concat()));
             let is_given = rng.below(2) == 0;
             for (namespace, labels) in pods.iter().filter(|_| is_given) {
                 let spec = json!({ "template": { "metadata": { "labels": map(labels) } } });

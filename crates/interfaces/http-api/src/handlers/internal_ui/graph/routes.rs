@@ -220,8 +220,10 @@ impl<'a> Routes<'a> {
             return vec![Leaf::plain(&service.name, ServiceLocation::external())];
         }
         let location = self.location(&service.owner(owner), "", "");
-        let known =
-            self.unrouted.get(&fold(&service.name)).filter(|leaves| location.is_local() && !leaves.is_empty());
+        let known = self
+            .unrouted
+            .get(&fold(&service.name))
+            .filter(|leaves| location.is_local() && !leaves.is_empty());
         known.cloned().unwrap_or_else(|| vec![Leaf::plain(&service.name, location)])
     }
 

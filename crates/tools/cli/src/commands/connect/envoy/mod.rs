@@ -261,8 +261,7 @@ fn gateway_kind(session: &Context<'_, '_>) -> Result<Option<&'static str>, Failu
         return refuse("Auto-Registration can only be used for gateways");
     }
     let tls = ["prometheus-cert-file", "prometheus-key-file"].map(|name| !flags.text(name).is_empty());
-    let has_ca =
-        ["prometheus-ca-file", "prometheus-ca-path"].iter().any(|name| !flags.text(name).is_empty());
+    let has_ca = ["prometheus-ca-file", "prometheus-ca-path"].iter().any(|name| !flags.text(name).is_empty());
     if (tls[0] || tls[1] || has_ca) && !(tls[0] && tls[1] && has_ca) {
         return refuse(
             "Must provide a CA (-prometheus-ca-file or -prometheus-ca-path) as well as -prometheus-cert-file and \
@@ -557,9 +556,9 @@ fn ready(session: &Context<'_, '_>, proxy: &Registered) -> Result<Option<SocketA
     let address = flags.text("envoy-ready-bind-address");
     let port = flags.number::<u16>("envoy-ready-bind-port").unwrap_or(0);
     if !address.is_empty() && port != 0 {
-        let ip = address
-            .parse()
-            .map_err(|_e| Failure::new(format!("-envoy-ready-bind-address {address:?} is not an IP address")))?;
+        let ip = address.parse().map_err(|_e| {
+            Failure::new(format!("-envoy-ready-bind-address {address:?} is not an IP address"))
+        })?;
         return Ok(Some(SocketAddr::new(ip, port)));
     }
     // An ingress gateway listens only on the ports of its config entry, so its registered health check needs this readiness

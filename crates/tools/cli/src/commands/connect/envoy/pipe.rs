@@ -46,7 +46,9 @@ fn start(path: &Path, step: &str, document: &[u8]) -> io::Result<std::process::C
 
 /// The helper process. It spawns a second process and exits, as in a double fork, so that Envoy is not left with a zombie child.
 pub(super) fn run(args: &[String]) -> io::Result<()> {
-    let [step, path] = args else { return Err(io::Error::other("this command is internal to connect envoy")) };
+    let [step, path] = args else {
+        return Err(io::Error::other("this command is internal to connect envoy"));
+    };
     let (mut document, path) = (Vec::new(), PathBuf::from(path));
     io::stdin().lock().read_to_end(&mut document)?;
     if step == "begin" {
@@ -59,7 +61,8 @@ pub(super) fn run(args: &[String]) -> io::Result<()> {
         let filled = File::options().write(true).open(pipe).and_then(|mut pipe| pipe.write_all(&document));
         let _ = done.send(filled);
     });
-    let filled = ended.recv_timeout(OPEN_TIMEOUT).map_err(|_elapsed| io::Error::from(io::ErrorKind::TimedOut));
+    let filled =
+        ended.recv_timeout(OPEN_TIMEOUT).map_err(|_elapsed| io::Error::from(io::ErrorKind::TimedOut));
     fs::remove_file(&path)?;
     filled?
 }

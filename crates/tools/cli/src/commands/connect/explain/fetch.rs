@@ -44,7 +44,8 @@ fn origin(client: &Client, call: &Call<'_>) -> Result<(Step, Json), Failure> {
     if !list(&proxies).is_empty() {
         return Ok(of_proxies(&proxies, call));
     }
-    let exposed = read(client, Path::of("/v1/catalog/gateway-services/", source.name), tenancy_params(source))?;
+    let exposed =
+        read(client, Path::of("/v1/catalog/gateway-services/", source.name), tenancy_params(source))?;
     // Only an API gateway has such an entry.
     let bound = client
         .get(Path::of("/v1/config/bound-api-gateway/", source.name), tenancy_params(source))
@@ -79,7 +80,8 @@ pub(super) fn trace_request(client: &Client, call: &Call<'_>) -> Result<Vec<Step
     // Intentions are evaluated against the final target, after routing and failover.
     let mut evaluated = Vec::new();
     for end in &chain_targets {
-        let (found, final_service) = targets::choose(chain, end, call, |target| inspect(client, target, call))?;
+        let (found, final_service) =
+            targets::choose(chain, end, call, |target| inspect(client, target, call))?;
         let final_call = Call { destination: final_service, path: &end.path, ..*call };
         if !evaluated.contains(&(final_service, &end.path)) {
             evaluated.push((final_service, &end.path));
@@ -122,8 +124,11 @@ fn evaluate(client: &Client, protocol: &str, call: &Call<'_>) -> Result<Vec<Step
     let (ref found, default_allow) = intentions_of(client, destination)?;
     // List the entries instead of reading each one, because the agent logs a warning for each missing or hidden entry.
     let listing = |namespace| {
-        let listed =
-            read(client, "/v1/config/service-intentions", tenancy_params(Service { namespace, ..destination }));
+        let listed = read(
+            client,
+            "/v1/config/service-intentions",
+            tenancy_params(Service { namespace, ..destination }),
+        );
         listed.map(|listed| list(&listed).to_vec())
     };
     let entries = listing(destination.namespace).and_then(|mut entries| {
@@ -154,7 +159,8 @@ fn inspect(client: &Client, target: &Json, call: &Call<'_>) -> Result<Vec<Step>,
         let exported = is_exported(client, service, datacenter, "Partitions", own);
         steps.extend(exported.map(|exported| targets::export(exported, service, own)));
     }
-    let query = tenancy_params(service).with("dc", datacenter).with_some("filter", text(&target["Subset"], "Filter"));
+    let query =
+        tenancy_params(service).with("dc", datacenter).with_some("filter", text(&target["Subset"], "Filter"));
     let rows = client
         .get(Path::of("/v1/health/connect/", service.name), query)
         .and_then(|answer| answer.json::<Json>())
@@ -169,8 +175,9 @@ fn outbound(client: &Client, service: Service<'_>, mode: &str) -> Result<Vec<Ste
     if steps.iter().any(Step::stops) {
         return Ok(steps);
     }
-    let rows =
-        |lookup| read(client, Path::of(lookup, service.name), tenancy_params(service).with("peer", service.peer));
+    let rows = |lookup| {
+        read(client, Path::of(lookup, service.name), tenancy_params(service).with("peer", service.peer))
+    };
     let (instances, gateways) = (rows("/v1/health/service/")?, rows("/v1/health/connect/")?);
     steps.extend(peers::imports(service, &peering, &instances, &gateways));
     if mode == "local" {

@@ -13,7 +13,7 @@ use crate::{
     commands::{Command, Common, Context, Failure, Outcome},
     flags::{Flag, Kind},
 };
-use call::{Call, Attributes, Service, parse_service};
+use call::{Attributes, Call, Service, parse_service};
 use decide::dry_run;
 use json::or_default;
 use std::str::FromStr;
@@ -58,10 +58,12 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let (path, method) = (given("path", "/"), given("method", "GET").to_ascii_uppercase());
     let given = &conditions(session)?;
     let client = session.client()?;
-    let defaults = Service { peer: "", partition: DEFAULT, namespace: or_default(client.namespace()), name: "" };
+    let defaults =
+        Service { peer: "", partition: DEFAULT, namespace: or_default(client.namespace()), name: "" };
     let partition = fetch::own_partition(&client, parse_service(&asked, defaults)?)?;
     let defaults = Service { partition: &partition, ..defaults };
-    let (mut source, mut destination) = (parse_service(&written, defaults)?, parse_service(&asked, defaults)?);
+    let (mut source, mut destination) =
+        (parse_service(&written, defaults)?, parse_service(&asked, defaults)?);
     // A peering belongs to the partition of the local side.
     match (source.peer, destination.peer) {
         ("", "") => {}

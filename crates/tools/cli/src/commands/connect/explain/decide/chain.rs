@@ -61,7 +61,13 @@ fn response(number: usize, destination: &Json) -> Option<Step> {
 }
 
 /// Walks the chain from `node`, and returns the targets that the request can reach.
-pub(crate) fn walk_chain(chain: &Json, node: &str, call: &Call<'_>, share: f64, steps: &mut Vec<Step>) -> Vec<ChainTarget> {
+pub(crate) fn walk_chain(
+    chain: &Json,
+    node: &str,
+    call: &Call<'_>,
+    share: f64,
+    steps: &mut Vec<Step>,
+) -> Vec<ChainTarget> {
     let found = &chain["Nodes"][node];
     match text(found, "Type") {
         "router" => {
@@ -94,7 +100,13 @@ pub(crate) fn walk_chain(chain: &Json, node: &str, call: &Call<'_>, share: f64, 
                 }
                 steps.push(Step::good("route", format!("route {number} matches")));
                 let path = rewritten(call.path, &matches, &route["Definition"]["Destination"]);
-                return walk_chain(chain, text(route, "NextNode"), &Call { path: &path, ..*call }, share, steps);
+                return walk_chain(
+                    chain,
+                    text(route, "NextNode"),
+                    &Call { path: &path, ..*call },
+                    share,
+                    steps,
+                );
             }
             Vec::new()
         }

@@ -25,8 +25,8 @@ fn first_match<'a>(intentions: &'a Json, call: &Call<'_>) -> Option<&'a Json> {
 /// services then do not apply.
 pub(crate) fn missing_upstream(intentions: &Json, default_allow: bool, call: &Call<'_>) -> Option<Step> {
     let is_same_tenancy = call.destination.is(Service { name: call.destination.name, ..call.source });
-    let is_upstream =
-        first_match(intentions, call).map_or(default_allow && is_same_tenancy, |first| text(first, "Action") != "deny");
+    let is_upstream = first_match(intentions, call)
+        .map_or(default_allow && is_same_tenancy, |first| text(first, "Action") != "deny");
     let [source, destination] =
         [call.source, call.destination].map(|service| service.display_name(call.source.partition));
     (!is_upstream).then(|| {
@@ -42,10 +42,20 @@ pub(crate) fn intention(intentions: &Json, default_allow: bool, protocol: &str, 
     let about = "intention";
     let Some(first) = first_match(intentions, call) else {
         let local_partition = call.source.partition;
-        let both = format!("{} and {}", call.source.display_name(local_partition), call.destination.display_name(local_partition));
+        let both = format!(
+            "{} and {}",
+            call.source.display_name(local_partition),
+            call.destination.display_name(local_partition)
+        );
         return match default_allow {
-            true => Step::good(about, format!("no intention matches {both}, and the default policy allows the call")),
-            false => Step::bad(about, format!("no intention matches {both}, and the default policy denies the call")),
+            true => Step::good(
+                about,
+                format!("no intention matches {both}, and the default policy allows the call"),
+            ),
+            false => Step::bad(
+                about,
+                format!("no intention matches {both}, and the default policy denies the call"),
+            ),
         };
     };
     let side = |side: &str| {
@@ -66,7 +76,8 @@ pub(crate) fn intention(intentions: &Json, default_allow: bool, protocol: &str, 
     }
     let http = matches!(protocol, "http" | "http2" | "grpc");
     if !http && (requires_jwt(first) || list(&first["Permissions"]).iter().any(conditions::needs_http)) {
-        let reason = format!("{name} has L7 conditions, but the protocol is {protocol}: all connections are denied");
+        let reason =
+            format!("{name} has L7 conditions, but the protocol is {protocol}: all connections are denied");
         return Step::bad(about, reason);
     }
     let request = if http { format!("{} {}", call.method, call.path) } else { "the connection".to_owned() };

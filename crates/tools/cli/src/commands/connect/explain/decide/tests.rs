@@ -1,11 +1,11 @@
 use super::{
-    chain::{walk_chain, rewritten},
+    chain::{rewritten, walk_chain},
     intentions::intention,
     proxies::states,
     upstream::{of_gateway, of_proxies},
 };
 use crate::commands::connect::explain::{
-    call::{Call, Attributes, Service, parse_service},
+    call::{Attributes, Call, Service, parse_service},
     print,
 };
 use serde_json::{Value as Json, json};
@@ -57,7 +57,9 @@ fn an_upstream_of_another_namespace_is_another_service() {
 fn a_peers_service_is_not_the_local_one() {
     let west = parse_service("peer:west/api", CALL.source).ok().unwrap();
     assert_eq!(west, Service { peer: "west", ..CALL.destination });
-    assert!(["peer:west", "peer:/api", "peer:west/a/b/c"].iter().all(|s| parse_service(s, CALL.source).is_err()));
+    assert!(
+        ["peer:west", "peer:/api", "peer:west/a/b/c"].iter().all(|s| parse_service(s, CALL.source).is_err())
+    );
     let upstream = json!({ "DestinationName": "api", "DestinationPeer": "west" });
     let proxies = json!([{ "Service": { "Proxy": { "Upstreams": [upstream] } } }]);
     assert!(of_proxies(&proxies, &CALL).0.stops());

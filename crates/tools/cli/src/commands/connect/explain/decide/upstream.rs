@@ -40,7 +40,8 @@ pub(crate) fn of_proxies(rows: &Json, call: &Call<'_>) -> (Step, Json) {
         }
     }
     let local_partition = call.source.partition;
-    let (source, destination) = (call.source.display_name(local_partition), call.destination.display_name(local_partition));
+    let (source, destination) =
+        (call.source.display_name(local_partition), call.destination.display_name(local_partition));
     let step = match listeners.is_empty() {
         false => Step::good(about, format!("{source} calls {destination} at {}", listeners.join(", "))),
         true if transparent => {
@@ -63,7 +64,8 @@ pub(crate) fn of_gateway(exposed: &Json, bound: Option<&Json>, call: &Call<'_>) 
     }
     if let Some(bound) = bound {
         let services = bound["Services"].as_object().into_iter().flatten();
-        let is = |written: &str| parse_service(written, call.source).is_ok_and(|found| found.is(call.destination));
+        let is =
+            |written: &str| parse_service(written, call.source).is_ok_and(|found| found.is(call.destination));
         return match services.into_iter().find(|(name, _)| is(name)).and_then(|(_, by)| list(by).first()) {
             Some(route) => Step::good(
                 "upstream",
@@ -73,9 +75,7 @@ pub(crate) fn of_gateway(exposed: &Json, bound: Option<&Json>, call: &Call<'_>) 
                     text(route, "Name")
                 ),
             ),
-            None => {
-                Step::bad("upstream", format!("the gateway {source} has no route to {destination}"))
-            }
+            None => Step::bad("upstream", format!("the gateway {source} has no route to {destination}")),
         };
     }
     let is = |row: &&Json| text(&row["Service"], "Name").eq_ignore_ascii_case(destination);
