@@ -41,6 +41,9 @@ fn text(e: &Error) -> String {
         Error::NoCertificatesPresented => {
             "it presented no certificate, and verify_incoming requires one".to_owned()
         }
+        Error::AlertReceived(
+            alert @ (AlertDescription::ProtocolVersion | AlertDescription::HandshakeFailure),
+        ) => format!("no common version or cipher suite ({alert:?})"),
         Error::AlertReceived(alert) => format!("it refuses our certificate: {}", alert_text(*alert)),
         Error::InvalidMessage(_) => "it does not speak TLS".to_owned(),
         Error::PeerIncompatible(detail) => format!("no common version or cipher suite ({detail:?})"),
@@ -89,9 +92,6 @@ fn alert_text(alert: AlertDescription) -> String {
         }
         AlertDescription::DecryptError => {
             "its signature does not match the other side's CA of that name".to_owned()
-        }
-        AlertDescription::HandshakeFailure | AlertDescription::ProtocolVersion => {
-            "no common version or cipher suite".to_owned()
         }
         other => format!("{other:?}"),
     }

@@ -348,16 +348,9 @@ fn put(
     (kind, name): (&TenancyKind, &str),
     object: Map<String, Value>,
 ) -> Outcome {
-    let has_acl_defaults =
-        object.iter().any(|(key, value)| key.eq_ignore_ascii_case("acls") && !value.is_null());
     let answer = client
         .put(Path::of(kind.item_path, name), client.scoped(Params::new()), Value::Object(object).to_string())
         .map_err(Failure::request(format!("Error writing {} {}", kind.noun.to_lowercase(), quote(name))))?;
-    if has_acl_defaults {
-        session
-            .io
-            .warn("WARNING: default policies and roles of namespaces are kept, but have no effect yet.");
-    }
     format.show(session, &answer, format_single)
 }
 

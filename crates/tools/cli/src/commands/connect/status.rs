@@ -69,8 +69,8 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
             vec![row(["Proxy", "Service", "Node", "Envoy", "State", "Certificate until", "Resources"])];
         for p in &proxies {
             let state = match (p.current, p.resources.is_empty()) {
-                _ if !p.refused.is_empty() => "incomplete",
-                (_, true) => "waiting",
+                _ if !p.refused.is_empty() => "lacks something",
+                (_, true) => "waits",
                 (true, _) => "current",
                 (false, _) => "changing",
             };
