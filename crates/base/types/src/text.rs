@@ -108,6 +108,33 @@ fn not_text(before: &str, why: ErrorKind) -> NotText {
     NotText { line: number(lines), column: number(last.chars().count()), why }
 }
 
+/// Parses an unsigned Go duration in stored, free-form configuration, such as `1h30m`. Unlike `api::duration`, it has no upper limit,
+/// because a stored CA lifetime may exceed 64 bits of nanoseconds.
+pub fn duration_ns(text: &str) -> Option<f64> {
+    let (mut rest, mut total) = (text, 0.0);
+    if rest.is_empty() {
+        return None;
+    }
+    while !rest.is_empty() {
+        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
+        let number: f64 = rest[..digits].parse().ok()?;
+        rest = &rest[digits..];
+        let unit = rest.find(|c: char| c.is_ascii_digit()).unwrap_or(rest.len());
+        total += number
+            * match &rest[..unit] {
+                "ns" => 1.0,
+                "us" | "µs" => 1e3,
+                "ms" => 1e6,
+                "s" => 1e9,
+                "m" => 60e9,
+                "h" => 3600e9,
+                _ => return None,
+            };
+        rest = &rest[unit..];
+    }
+    Some(total)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

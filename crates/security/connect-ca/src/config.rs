@@ -288,29 +288,7 @@ fn duration(value: &Value) -> Option<Duration> {
     if let Some(ns) = value.as_u64() {
         return Some(Duration::from_nanos(ns));
     }
-    let mut rest = value.as_str()?;
-    let mut total = 0_f64;
-    if rest.is_empty() {
-        return None;
-    }
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-        let number: f64 = rest[..digits].parse().ok()?;
-        rest = &rest[digits..];
-        let unit = rest.find(|c: char| c.is_ascii_digit()).unwrap_or(rest.len());
-        total += number
-            * match &rest[..unit] {
-                "h" => 3600.0,
-                "m" => 60.0,
-                "s" => 1.0,
-                "ms" => 1e-3,
-                "us" | "µs" => 1e-6,
-                "ns" => 1e-9,
-                _ => return None,
-            };
-        rest = &rest[unit..];
-    }
-    Duration::try_from_secs_f64(total).ok()
+    Duration::try_from_secs_f64(types::text::duration_ns(value.as_str()?)? / 1e9).ok()
 }
 
 #[cfg(test)]
@@ -386,6 +364,7 @@ mod tests {
         for text in ["1h2m3s", "62.05m", "3723000ms", "3723000000us", "3723000000000ns"] {
             assert_eq!(duration(&text.into()).map(go_text).as_deref(), Some("1h2m3s"), "{text}");
         }
+        assert_eq!(duration(&"8760000h".into()), Some(Duration::from_secs(8_760_000 * HOUR)));
         assert_eq!(["", "1", "1d"].map(|text| duration(&text.into())), [None; 3]);
     }
 

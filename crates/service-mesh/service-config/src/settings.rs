@@ -119,29 +119,8 @@ impl Settings {
 
 /// Parses a duration such as `1h30m`, `1.5s` or `200ms`.
 pub fn duration_ns(text: &str) -> Option<i64> {
-    let (mut rest, mut total) = (text.trim(), 0.0);
-    if rest.is_empty() {
-        return None;
-    }
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let number: f64 = rest[..digits].parse().ok()?;
-        rest = &rest[digits..];
-        let unit = rest.find(|c: char| c.is_ascii_digit()).unwrap_or(rest.len());
-        total += number
-            * match &rest[..unit] {
-                "ns" => 1.0,
-                "us" | "µs" => 1e3,
-                "ms" => 1e6,
-                "s" => 1e9,
-                "m" => 60e9,
-                "h" => 3600e9,
-                _ => return None,
-            };
-        rest = &rest[unit..];
-    }
     #[allow(clippy::cast_possible_truncation, reason = "saturating")]
-    Some(total as i64)
+    types::text::duration_ns(text.trim()).map(|ns| ns as i64)
 }
 
 #[cfg(test)]
