@@ -3,6 +3,7 @@
 use crate::{base::Base, connections::Connections, tls_refusals::TlsRefusals};
 use config::settings::NodeSettings;
 use connect_ca::{Identity, KeyPair, SpiffeId, key_pem, leaf_csr};
+use poll::Backoff;
 use rand::Rng as _;
 use rpc::{Follower, Pace, Pool, Reader, ServerList, Service, Update, message::Enrolled};
 use runtime::{RngSeed, Tasks, WallClock};
@@ -21,11 +22,15 @@ use types::{
 const ANY_TRUST_DOMAIN: &str = "unknown.consul";
 /// Timeout of a signing request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-/// Initial and maximum backoff after a failure.
-pub(crate) const RETRY: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(30));
+/// Backoff after a failure.
+pub(crate) const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
 /// Timing of the CA roots watch.
-pub(crate) const ROOTS: Pace =
-    Pace { wait: Duration::from_secs(300), pause: RETRY.0, pause_max: RETRY.1, gap: Duration::from_secs(1) };
+pub(crate) const ROOTS: Pace = Pace {
+    wait: Duration::from_secs(300),
+    pause: RETRY.min,
+    pause_max: RETRY.max,
+    gap: Duration::from_secs(1),
+};
 /// Longest sleep before the wall clock is checked again.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(600);
 
@@ -82,18 +87,19 @@ impl CertRequester {
 
     async fn run(self, seed: RngSeed) {
         let mut rng = seed.fork("auto_encrypt");
-        let (mut pause, mut last_error) = (RETRY.0, String::new());
+        let (mut backoff, mut last_error) = (RETRY, String::new());
         let mut refusals = TlsRefusals::new(self.pool.tls_failures());
         loop {
             let Some(server) = self.servers.pick() else {
                 // Wait for gossip to discover a server.
-                tokio::time::sleep(RETRY.0).await;
+                tokio::time::sleep(RETRY.min).await;
                 continue;
             };
             match self.apply(server).await {
                 Ok((after, before)) => {
                     tracing::info!(valid_before = before, "auto_encrypt: received a certificate");
-                    (pause, last_error) = (RETRY.0, String::new());
+                    backoff.reset();
+                    last_error.clear();
                     refusals.renewed();
                     tokio::select! {
                         () = await_renewal(&*self.clock, after, authority::renew_at(after, before, rng.random())) => {}
@@ -105,8 +111,7 @@ impl CertRequester {
                         tracing::warn!(error = %why, "auto_encrypt: no certificate from the servers yet, trying again");
                         last_error = why;
                     }
-                    tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(RETRY.1);
+                    tokio::time::sleep(backoff.advance()).await;
                 }
             }
         }

@@ -1,5 +1,6 @@
 //! Triggers renewal of a client certificate that servers reject, for example after they were rebuilt with another CA.
 
+use poll::Backoff;
 use std::time::Duration;
 use tokio::{
     sync::watch,
@@ -7,19 +8,19 @@ use tokio::{
 };
 
 /// Initial and maximum time for which rejections are ignored after a renewal. It doubles while they persist.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(300));
+const PAUSE: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(300));
 
 /// The failed TLS handshakes with servers, rate-limited.
 pub(crate) struct TlsRefusals {
     failures: watch::Receiver<()>,
-    pause: Duration,
+    backoff: Backoff,
     ignored_until: Option<Instant>,
     renewed_at: Instant,
 }
 
 impl TlsRefusals {
     pub(crate) fn new(failures: watch::Receiver<()>) -> Self {
-        Self { failures, pause: PAUSE.0, ignored_until: None, renewed_at: Instant::now() }
+        Self { failures, backoff: PAUSE, ignored_until: None, renewed_at: Instant::now() }
     }
 
     /// Waits for a rejection that a new certificate might fix. Cancel safe.
@@ -37,11 +38,10 @@ impl TlsRefusals {
     /// Records that a new certificate was installed.
     pub(crate) fn renewed(&mut self) {
         let now = Instant::now();
-        if now - std::mem::replace(&mut self.renewed_at, now) > 2 * PAUSE.1 {
-            self.pause = PAUSE.0;
+        if now - std::mem::replace(&mut self.renewed_at, now) > 2 * PAUSE.max {
+            self.backoff.reset();
         }
-        self.ignored_until = Some(now + self.pause);
-        self.pause = (self.pause * 2).min(PAUSE.1);
+        self.ignored_until = Some(now + self.backoff.advance());
     }
 }
 

@@ -14,10 +14,11 @@ use crate::{
 use faults::Fault;
 use futures_util::future::join_all;
 use openraft::{ServerState, async_runtime::watch::WatchReceiver};
+use poll::Backoff;
 use std::{io, sync::Arc, time::Duration};
 
-/// Initial and maximum backoff between proposals.
-const RETRY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
+/// Backoff between proposals.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(2));
 
 impl Shared {
     fn member_ids(&self) -> Vec<ServerId> {
@@ -165,14 +166,14 @@ impl Shared {
             return;
         }
         let work = async {
-            let (mut metrics, mut delay) = (self.server_metrics.clone(), RETRY.0);
+            let (mut metrics, mut backoff) = (self.server_metrics.clone(), RETRY);
             while self.cluster.agreed().is_none() {
                 let term = {
                     let metrics = metrics.borrow_watched();
                     (metrics.state == ServerState::Leader).then_some(metrics.vote.leader_id.term)
                 };
                 let Some(term) = term else {
-                    delay = RETRY.0;
+                    backoff.reset();
                     if metrics.changed().await.is_err() {
                         return;
                     }
@@ -181,8 +182,7 @@ impl Shared {
                 if let Err(error) = self.propose_identity(term, fresh).await {
                     tracing::warn!(%error, "failed to store the cluster ID, trying again");
                 }
-                tokio::time::sleep(delay).await;
-                delay = (delay * 2).min(RETRY.1);
+                tokio::time::sleep(backoff.advance()).await;
             }
         };
         tokio::select! {

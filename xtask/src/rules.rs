@@ -8,7 +8,7 @@ use std::{
     process::Command,
 };
 
-/// Core crates (no tokio, sockets, clock, OS randomness or environment), each with its allowed workspace dependencies.
+/// Core crates (no tokio, sockets, clock, OS randomness or environment), each with its allowed workspace dependencies besides `poll`.
 const PURE: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("faults", &[]),
@@ -34,19 +34,24 @@ const PURE: &[(&str, &[&str])] = &[
     ("archive", &[]),
     ("watch", &["config", "types"]),
     ("poll", &[]),
-    ("k8s-core", &["types", "api", "connect-ca", "entries", "mesh", "proxy-plan", "service-config"]),
+    ("exposition", &[]),
+    (
+        "k8s-core",
+        &["types", "api", "exposition", "connect-ca", "entries", "mesh", "proxy-plan", "service-config"],
+    ),
     ("mesh-import", &["types", "api", "entries", "k8s-core", "mesh", "pattern", "service-config", "syntax"]),
     ("exemplar", &["types"]),
     ("peering", &["types", "catalog", "connect-ca", "service-config"]),
     ("consul-snapshot", &["types", "acl", "api", "catalog", "connect-ca", "entries"]),
 ];
 
-/// Shell crates, each with its allowed workspace dependencies besides `platform`.
+/// Shell crates, each with its allowed workspace dependencies besides `platform` and `poll`.
 const SHELLS: &[(&str, &[&str])] = &[
     ("platform", &[]),
     ("runtime", &[]),
     ("disk", &["runtime"]),
     ("http-heads", &[]),
+    ("http-endpoint", &[]),
     ("telemetry", &["runtime"]),
     ("gossip-driver", &["disk", "gossip", "types", "runtime", "telemetry"]),
     ("raft", &["types", "catalog", "faults", "runtime", "telemetry"]),
@@ -73,6 +78,8 @@ const SHELLS: &[(&str, &[&str])] = &[
         "backup",
         &[
             "api",
+            "exposition",
+            "http-endpoint",
             "api-client",
             "archive",
             "cloud-credentials",
@@ -98,10 +105,7 @@ const SHELLS: &[(&str, &[&str])] = &[
             "runtime",
         ],
     ),
-    (
-        "rpc",
-        &["types", "acl", "archive", "catalog", "poll", "faults", "filter", "runtime", "telemetry", "tls"],
-    ),
+    ("rpc", &["types", "acl", "archive", "catalog", "faults", "filter", "runtime", "telemetry", "tls"]),
     (
         "http-api",
         &[
@@ -141,9 +145,9 @@ const SHELLS: &[(&str, &[&str])] = &[
         &[
             "pattern",
             "api",
+            "exposition",
             "api-client",
             "config",
-            "poll",
             "proxy",
             "proxy-plan",
             "proxy-process",
@@ -156,6 +160,8 @@ const SHELLS: &[(&str, &[&str])] = &[
         &[
             "types",
             "api",
+            "exposition",
+            "http-endpoint",
             "api-client",
             "connect-ca",
             "grpc",
@@ -172,6 +178,7 @@ const SHELLS: &[(&str, &[&str])] = &[
         &[
             "types",
             "api",
+            "http-endpoint",
             "api-client",
             "archive",
             "backup",
@@ -199,7 +206,17 @@ const SHELLS: &[(&str, &[&str])] = &[
     ("xds", &["types", "envoy", "grpc", "mesh", "proxy-plan", "rpc", "runtime"]),
     (
         "praetor-k8s",
-        &["types", "api", "api-client", "connect-ca", "k8s-core", "outbound", "poll", "runtime", "telemetry"],
+        &[
+            "types",
+            "api",
+            "http-endpoint",
+            "api-client",
+            "connect-ca",
+            "k8s-core",
+            "outbound",
+            "runtime",
+            "telemetry",
+        ],
     ),
     ("peering-driver", &["types", "catalog", "grpc", "peering", "rpc", "runtime", "telemetry", "tls"]),
     ("xtask", &[]),
@@ -289,7 +306,11 @@ fn direction(deps: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
                 continue;
             };
             for d in has {
-                if deps.contains_key(d) && !allowed.contains(&d.as_str()) && (pure || d != "platform") {
+                if deps.contains_key(d)
+                    && !allowed.contains(&d.as_str())
+                    && d != "poll"
+                    && (pure || d != "platform")
+                {
                     problems.push(format!("{name} must not depend on {d}"));
                 }
                 if pure && ["tokio", "hyper", "socket2", "runtime", "telemetry"].contains(&d.as_str()) {

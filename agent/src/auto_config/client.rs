@@ -138,7 +138,7 @@ pub(crate) async fn prepare(
             if let Err(error) = unusable {
                 tracing::warn!(path = %file.display(), %error, "auto_config: cannot use the persisted settings, requesting new ones");
             }
-            let (mut rng, mut pause) = (world.seed.fork("auto_config"), RETRY.0);
+            let (mut rng, mut backoff) = (world.seed.fork("auto_config"), RETRY);
             let (client, built) = loop {
                 // Read each time, so that a corrected CA file takes effect.
                 let pool = Pool::new(world.net.clone(), Arc::new(load_tls()?), source, tasks.clone());
@@ -150,8 +150,7 @@ pub(crate) async fn prepare(
                     }
                     Err(error) => tracing::error!(%error, "auto_config failed, retrying"),
                 }
-                sleep(pause.mul_f64(rng.random_range(0.5..1.0))).await;
-                pause = (pause * 2).min(RETRY.1);
+                sleep(backoff.advance().mul_f64(rng.random_range(0.5..1.0))).await;
             };
             discard_stale_keyring(&data.path("serf/local.keyring"), &built.config, &client.saved.config)?;
             tracing::info!("auto_config: received the settings and a certificate");

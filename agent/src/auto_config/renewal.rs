@@ -37,7 +37,7 @@ impl Client {
         let (clock, mut rng) = (&*agent.base.world.clock, agent.base.world.seed.fork("auto_config renewal"));
         let options = QueryOptions { consistency: Consistency::Stale, ..QueryOptions::default() };
         let mut roots = Follower::new(Query::CaRoots, options, ROOTS, rng.random());
-        let (mut active_root, mut pause) = (Str::default(), RETRY.0);
+        let (mut active_root, mut backoff) = (Str::default(), RETRY);
         let (from, until) = self.saved.validity();
         let complete = self.saved.covers(&agent.base.config.load().auto_config);
         let mut due = if complete { authority::renew_at(from, until, rng.random()) } else { 0 };
@@ -85,13 +85,13 @@ impl Client {
                 }
             } else if let Err(error) = self.renew(agent, pool, is_refused).await {
                 tracing::warn!(%error, "auto_config: failed to renew the certificate, retrying");
-                tokio::time::sleep(pause.mul_f64(rng.random_range(0.5..1.0))).await;
-                pause = (pause * 2).min(RETRY.1);
+                tokio::time::sleep(backoff.advance().mul_f64(rng.random_range(0.5..1.0))).await;
             } else {
                 let (from, until) = self.saved.validity();
                 tracing::info!(valid_before = until, "auto_config: renewed the certificate");
                 due = authority::renew_at(from, until, rng.random()).max(unix_s(clock) + INTERVAL_MIN_S);
-                (pause, is_refused) = (RETRY.0, false);
+                backoff.reset();
+                is_refused = false;
                 refusals.renewed();
             }
         }

@@ -11,6 +11,7 @@ use api_client::Path;
 use cluster::Cluster;
 use futures_util::StreamExt as _;
 use k8s_core::gateway_api::{Impact, Kind, MeshRoutes, Release, Snapshot};
+use poll::Backoff;
 use serde::de::IgnoredAny;
 use std::{convert::Infallible, time::Duration};
 use tokio::{
@@ -26,19 +27,17 @@ const DEBOUNCE: Duration = Duration::from_millis(100);
 const MESH_DEBOUNCE: Duration = Duration::from_secs(1);
 /// The longest time between two reconciliations.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(300);
-const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 /// Never returns: a failure here must not stop injection and registration.
 pub(crate) async fn run(context: &Context) -> Result<()> {
-    let mut pause = RETRY_MIN;
+    let mut backoff = BACKOFF;
     loop {
         match serve(context).await {
-            Ok(()) => pause = RETRY_MIN,
+            Ok(()) => backoff.reset(),
             Err(error) => {
                 tracing::warn!("Gateway API controller: {error:#}");
-                sleep(pause).await;
-                pause = (pause * 2).min(RETRY_MAX);
+                sleep(backoff.advance()).await;
             }
         }
     }
@@ -74,7 +73,7 @@ async fn reconcile_changes(context: &Context, cluster: &Cluster, entries_changed
     // Pods and EndpointSlices are watched only once some route has a Service backend.
     let (endpoints, mut needs_endpoints) = (endpoints::Caches::default(), false);
     let mut endpoint_events = endpoints.watch(&context.kube);
-    let (mut due, mut retry, mut watch_failed) = (Instant::now(), RETRY_MIN, false);
+    let (mut due, mut backoff, mut watch_failed) = (Instant::now(), BACKOFF, false);
     loop {
         let changed = tokio::select! {
             Some((kind, update)) = updates.next() => match update {
@@ -109,9 +108,9 @@ async fn reconcile_changes(context: &Context, cluster: &Cluster, entries_changed
                     tracing::warn!("reconciling gateways: {error:#}");
                 }
                 let is_settled = outcome.unwrap_or(false);
-                due = Instant::now() + if is_settled { RESYNC_INTERVAL } else { retry };
+                due = Instant::now() + if is_settled { RESYNC_INTERVAL } else { backoff.delay() };
                 due = memory.mesh_names.expiry.map_or(due, |expiry| due.min(expiry));
-                retry = if is_settled { RETRY_MIN } else { (retry * 2).min(RETRY_MAX) };
+                backoff.record(is_settled);
                 false
             }
         };

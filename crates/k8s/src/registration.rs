@@ -17,12 +17,11 @@ use k8s_core::{
 use k8s_openapi::api::core::v1::Namespace;
 use kube::Api;
 use parking_lot::Mutex;
+use poll::Backoff;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::{Notify, mpsc, watch};
 
-/// The initial retry backoff. It doubles up to [`RETRY_MAX`].
-const RETRY_MIN: Duration = Duration::from_millis(200);
-const RETRY_MAX: Duration = Duration::from_secs(2);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(2));
 /// The capacity of the event queue. Events that overflow it are only logged.
 const EVENTS_MAX: usize = 256;
 
@@ -96,6 +95,6 @@ pub(crate) async fn cluster_id(context: &Context) -> String {
             Ok(namespace) => return namespace.metadata.uid.unwrap_or_default(),
             Err(error) => tracing::warn!(%error, "cannot read the namespace kube-system"),
         }
-        tokio::time::sleep(RETRY_MAX).await;
+        tokio::time::sleep(BACKOFF.max).await;
     }
 }

@@ -4,6 +4,7 @@ use crate::{
     driver::{Driver, Occasion, SyncError},
     files::{Former, Snapshot},
 };
+use poll::Backoff;
 use runtime::Datagram;
 use std::{
     collections::BTreeSet,
@@ -152,7 +153,7 @@ pub(crate) async fn await_cluster(driver: Arc<Driver>, mut cluster: watch::Recei
 pub(crate) async fn rejoin(driver: Arc<Driver>, former: Vec<Former>) {
     let cluster = driver.pool().as_str();
     tracing::info!(cluster, members = former.len(), "rejoining former members");
-    let mut wait = Duration::from_millis(500);
+    let mut backoff = Backoff::new(Duration::from_millis(500), driver.config.timing.reconnect_interval);
     loop {
         for Former { name, addr: to } in &former {
             if driver.shutdown().is_triggered() || driver.has_live_peers() {
@@ -171,8 +172,7 @@ pub(crate) async fn rejoin(driver: Arc<Driver>, former: Vec<Former>) {
         tokio::select! {
             biased;
             () = driver.shutdown().wait() => return,
-            () = tokio::time::sleep(wait) => {}
+            () = tokio::time::sleep(backoff.advance()) => {}
         }
-        wait = (wait * 2).min(driver.config.timing.reconnect_interval);
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{Core, Leave, Output};
 use crate::NodeId;
+use poll::Backoff;
 use std::time::Duration;
 
 /// With more suspects than this, views are about to change and are not compared.
@@ -39,7 +40,7 @@ impl Core {
         let settled =
             now.saturating_sub(self.repair.since) >= moment && self.suspicions.len() <= SETTLED_SUSPECTS_MAX;
         if settled && now >= self.repair.next && self.leave == Leave::No && self.is_active(&src) {
-            let wait = moment * (1 << self.repair.tries.min(6));
+            let wait = Backoff::new(moment, moment * 64).nth(self.repair.tries);
             self.repair.tries += 1;
             self.repair.next = now + wait / 2 + self.jitter(wait);
             self.output(Output::Sync { to: src.addr() });

@@ -7,6 +7,7 @@ use crate::{
 };
 use faults::Fault;
 use foca::Message;
+use poll::Backoff;
 use rand::Rng as _;
 use std::{collections::BTreeMap, time::Duration};
 
@@ -146,7 +147,7 @@ impl Core {
                 Some(informant) if want.tries % 2 == 0 && informant != own => informant,
                 _ => bulk_peer.filter(|_| want.tries < BULK_TRIES).unwrap_or(*id),
             };
-            want.next = now + (timeout * (1 << want.tries.min(5))).min(self.timing.gossip_interval * 32);
+            want.next = now + Backoff::new(timeout, self.timing.gossip_interval * 32).nth(want.tries.min(5));
             want.tries += 1;
             requests.entry(target).or_default().push(*id);
         }

@@ -2,6 +2,7 @@
 
 use crate::shared::Shared;
 use faults::Fault;
+use poll::Backoff;
 use std::{sync::atomic::Ordering, time::Duration};
 use tokio::time::{Instant, sleep};
 
@@ -10,13 +11,14 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 pub(super) async fn run(shared: &Shared) {
-    let (mut pause, mut attempted_at) = (INTERVAL, Instant::now());
+    let (mut backoff, mut attempted_at) = (Backoff::new(INTERVAL, PAUSE_MAX), Instant::now());
     loop {
         sleep(INTERVAL).await;
         if !faults::on(Fault::NoRepair) && attempt(shared).await {
-            pause = if attempted_at.elapsed() > PAUSE_MAX * 2 { INTERVAL } else { PAUSE_MAX.min(pause * 2) };
+            let last_repair_held = attempted_at.elapsed() > PAUSE_MAX * 2;
+            backoff.record(last_repair_held);
             attempted_at = Instant::now();
-            sleep(pause).await;
+            sleep(backoff.delay()).await;
         }
     }
 }

@@ -1,9 +1,12 @@
-//! Index tracking and backoff for repeated blocking queries.
+//! Exponential backoff, and index tracking for repeated blocking queries.
 //!
 //! The caller reports each response's index and latency to a [`Poller`], which provides the next query's index and the delay before
 //! it. `rpc::Follower` runs this loop for the agent's own reads; HTTP clients have their own loops. This crate has no I/O, clock or
 //! source of randomness.
 
+mod backoff;
+
+pub use backoff::Backoff;
 use std::time::Duration;
 
 /// A query that returns unchanged faster than this is assumed not to have blocked.
@@ -104,7 +107,7 @@ impl Poller {
 
     /// Returns the `n`th backoff, jittered to between 75 % and 100 %.
     fn backoff(&mut self, n: u32) -> Duration {
-        let full = self.pace.pause.saturating_mul(1 << (n - 1).min(20)).min(self.pace.pause_max);
+        let full = Backoff::new(self.pace.pause, self.pace.pause_max).nth(n - 1);
         // SplitMix64: good enough for jitter, with only eight bytes of state.
         self.rng_state = self.rng_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.rng_state;

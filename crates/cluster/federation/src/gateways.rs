@@ -1,5 +1,6 @@
 //! Which mesh gateways lead to a datacenter, and in which order they are tried. Pure: time and randomness are arguments.
 
+use poll::Backoff;
 use rand::{RngCore, seq::SliceRandom};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +18,7 @@ use types::{
 /// Service metadata that marks a gateway for WAN federation.
 const FEDERATES: (&str, &str) = ("consul-wan-federation", "1");
 /// Initial and maximum time for which a failed gateway is tried last.
-const PENALTY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(30));
+const PENALTY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(30));
 /// Maximum number of (gateway, datacenter) pairs whose failures are tracked.
 const REMEMBERED_MAX: usize = 1024;
 
@@ -225,7 +226,7 @@ impl Records {
     /// Records a failed or unresponsive tunnel. The gateway is tried last for a time that doubles with each failure.
     pub fn failed(&mut self, now: Instant, endpoint: &Endpoint, datacenter: &Str, error: Str) {
         let record = self.entry(endpoint, datacenter);
-        let penalty = PENALTY.0.saturating_mul(1 << record.failures.min(8)).min(PENALTY.1);
+        let penalty = PENALTY.nth(record.failures);
         record.failures = record.failures.saturating_add(1);
         (record.until, record.last_error) = (Some(now + penalty), error);
     }
@@ -371,9 +372,9 @@ mod tests {
         assert_eq!(first(&records, now), "a:1");
         records.failed(now, &endpoint("a:1"), &dc, "refused".into());
         assert_eq!(first(&records, now), "b:1");
-        assert_eq!(first(&records, now + PENALTY.0), "a:1");
+        assert_eq!(first(&records, now + PENALTY.min), "a:1");
         records.failed(now, &endpoint("a:1"), &dc, "refused".into());
-        assert_eq!(first(&records, now + PENALTY.0), "b:1", "the time doubles");
+        assert_eq!(first(&records, now + PENALTY.min), "b:1", "the time doubles");
         records.failed(now, &endpoint("b:1"), &dc, "refused".into());
         assert_eq!(first(&records, now), "a:1", "all failed: as if none had");
         records.worked(now, &endpoint("a:1"), &dc);

@@ -1,13 +1,12 @@
 //! Dial backoff and per-peer rate limits. Times are relative to an arbitrary epoch.
 
+use poll::Backoff;
 use std::time::Duration;
 
 /// Number of fast retries after reaching a follower. Behind a gateway, each connection reaches a random server.
 const FAST_ROUNDS: u32 = 8;
-const FAST_PAUSE: Duration = Duration::from_millis(8);
-const FAST_PAUSE_MAX: Duration = Duration::from_secs(2);
-const PAUSE: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(16);
+const FAST_BACKOFF: Backoff = Backoff::new(Duration::from_millis(8), Duration::from_secs(2));
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(16));
 
 /// Backoff state: counts consecutive rounds in which every address failed.
 #[derive(Default, Debug)]
@@ -19,13 +18,13 @@ pub struct Retry {
 impl Retry {
     /// The pause after a failed round, shortened by up to a quarter according to `jitter` (0 to 1).
     pub fn pause(&mut self, reached_follower: bool, jitter: f64) -> Duration {
-        let (rounds, free, first, max) = match reached_follower {
-            true => (&mut self.follower_rounds, FAST_ROUNDS, FAST_PAUSE, FAST_PAUSE_MAX),
-            false => (&mut self.rounds, 0, PAUSE, PAUSE_MAX),
+        let (rounds, free, backoff) = match reached_follower {
+            true => (&mut self.follower_rounds, FAST_ROUNDS, FAST_BACKOFF),
+            false => (&mut self.rounds, 0, BACKOFF),
         };
-        let doublings = rounds.saturating_sub(free).min(16);
+        let doublings = rounds.saturating_sub(free);
         *rounds = rounds.saturating_add(1);
-        (first * (1 << doublings)).min(max).mul_f64(1.0 - jitter / 4.0)
+        backoff.nth(doublings).mul_f64(1.0 - jitter / 4.0)
     }
 
     /// Whether reaching only followers is still the normal search for the leader, and not a failure to report.

@@ -2,6 +2,7 @@
 
 use crate::inner::Inner;
 use local::{Operation, full_sync_delay};
+use poll::Backoff;
 use std::{
     sync::{
         Arc,
@@ -22,9 +23,7 @@ use types::{
 
 /// Maximum writes per Raft log entry.
 const BATCH_MAX: usize = 64;
-/// Initial backoff after a failure. It doubles up to the maximum.
-const RETRY_MIN: Duration = Duration::from_millis(250);
-const RETRY_MAX: Duration = Duration::from_secs(15);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(15));
 /// Maximum backoff while another node holds this node's name, so that this agent registers soon after the other one dies.
 const REFUSED_RETRY_MAX: Duration = Duration::from_secs(5);
 /// Recheck interval while another live agent is registered with this node ID.
@@ -98,7 +97,7 @@ struct Loop {
     inner: Arc<Inner>,
     full_at: Instant,
     retry_at: Option<Instant>,
-    retry_wait: Duration,
+    backoff: Backoff,
     reap_at: Instant,
     /// The name of another live agent that is registered in the catalog with this agent's node ID.
     twin: Option<NodeName>,
@@ -150,7 +149,7 @@ pub(crate) async fn run(inner: Arc<Inner>) {
         inner,
         full_at: now,
         retry_at: None,
-        retry_wait: RETRY_MIN,
+        backoff: BACKOFF,
         reap_at: now + REAP_INTERVAL,
         twin: None,
         late_writes_until: None,
@@ -194,12 +193,12 @@ impl Loop {
         }
         if inner.signal.server_added.swap(false, Ordering::AcqRel) && self.retry_at.is_some() {
             // The outage may be over, so reset the backoff. The retry starts with the pending full sync.
-            self.retry_wait = RETRY_MIN;
+            self.backoff.reset();
             self.full_at = now;
         }
         if inner.signal.is_paused() {
             // Nothing is due while paused, and resuming wakes the loop.
-            self.full_at = self.full_at.max(now + RETRY_MIN);
+            self.full_at = self.full_at.max(now + BACKOFF.min);
             self.retry_at = None;
             return;
         }
@@ -235,7 +234,7 @@ impl Loop {
         match outcome {
             Ok(()) => {
                 self.retry_at = None;
-                self.retry_wait = RETRY_MIN;
+                self.backoff.reset();
             }
             Err(error) => {
                 if error == RequestError::Unknown {
@@ -243,9 +242,9 @@ impl Loop {
                 }
                 let longest = match &error {
                     RequestError::Refused(_) => REFUSED_RETRY_MAX,
-                    _ => RETRY_MAX,
+                    _ => BACKOFF.max,
                 };
-                let wait = self.retry_wait.min(longest).mul_f64(0.5 + self.inner.jitter());
+                let wait = self.backoff.advance().min(longest).mul_f64(0.5 + self.inner.jitter());
                 if error.is_transient() {
                     tracing::debug!(%error, ?wait, "the catalog cannot be reached, trying again");
                 } else {
@@ -255,7 +254,6 @@ impl Loop {
                 self.retry_at = Some(at);
                 // Retry with a full sync: the sync itself may have failed, or the catalog may have been replaced.
                 self.full_at = self.full_at.min(at);
-                self.retry_wait = (self.retry_wait * 2).min(RETRY_MAX);
             }
         }
     }

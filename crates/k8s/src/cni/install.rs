@@ -8,6 +8,7 @@ use k8s_core::cni::{
     PLUGIN,
     chain::{Chain, DROP_IN, Plugin, Unchainable, is_configuration},
 };
+use poll::Backoff;
 use std::{
     fs::{self, File},
     io::{self, Read},
@@ -20,9 +21,8 @@ use tokio::{process::Command, time::Instant};
 /// This binary, which is also the plugin.
 const OWN_BINARY: &str = "/proc/self/exe";
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The initial backoff after a failed copy. It doubles up to [`RETRY_MAX`], because each attempt writes the whole binary.
-const RETRY_MIN: Duration = Duration::from_secs(2);
-const RETRY_MAX: Duration = Duration::from_secs(300);
+/// Backoff after a failed copy. It is long because each attempt writes the whole binary.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(300));
 
 /// Where the node's directories are mounted. Without them, the agent leaves the network configuration alone.
 #[derive(Debug, clap::Args)]
@@ -44,8 +44,8 @@ pub(super) struct Installer {
     directories: Directories,
     /// Whether the copy of this binary runs on the node.
     runs: Result<(), String>,
-    /// The time of the next copy attempt, and the backoff to use if that fails.
-    retry: (Instant, Duration),
+    retry_at: Instant,
+    backoff: Backoff,
     /// The last problem, which is logged once.
     problem: Option<String>,
 }
@@ -53,7 +53,13 @@ pub(super) struct Installer {
 impl Installer {
     /// Creates the installer without touching the node.
     pub(super) fn new(directories: Directories) -> Self {
-        Self { directories, runs: Err(String::new()), retry: (Instant::now(), RETRY_MIN), problem: None }
+        Self {
+            directories,
+            runs: Err(String::new()),
+            retry_at: Instant::now(),
+            backoff: BACKOFF,
+            problem: None,
+        }
     }
 
     /// Adds the plugin to the configuration in use, which the network's own agent may replace at any time.
@@ -119,15 +125,12 @@ impl Installer {
     /// Ensures that a working plugin binary is installed on the node.
     async fn binary(&mut self) -> Result<()> {
         let plugin = self.directories.bin_dir.join(PLUGIN);
-        let (due, pause) = self.retry;
-        let is_due = if self.runs.is_ok() { !plugin.exists() } else { Instant::now() >= due };
+        let is_due = if self.runs.is_ok() { !plugin.exists() } else { Instant::now() >= self.retry_at };
         if is_due {
             self.runs =
                 copy_binary(&plugin, &self.directories.root_dir).await.map_err(|error| format!("{error:#}"));
-            self.retry = (
-                Instant::now() + pause,
-                if self.runs.is_ok() { RETRY_MIN } else { (pause * 2).min(RETRY_MAX) },
-            );
+            self.retry_at = Instant::now() + self.backoff.delay();
+            self.backoff.record(self.runs.is_ok());
         }
         self.runs.clone().map_err(anyhow::Error::msg)
     }

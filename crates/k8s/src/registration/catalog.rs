@@ -1,6 +1,6 @@
 //! Writes the changed pods to the catalog, and compares the whole catalog with the cluster at intervals.
 
-use super::{RETRY_MAX, RETRY_MIN, Refused, State};
+use super::{BACKOFF, Refused, State};
 use crate::{
     component::Context,
     consul::{TIMEOUT, decode},
@@ -46,7 +46,7 @@ pub(super) async fn run(context: &Context, state: &State, notices: mpsc::Sender<
         failures: 0,
     };
     state.listed().await;
-    let (mut comparison_due, mut pause) = (Instant::now(), RETRY_MIN);
+    let (mut comparison_due, mut backoff) = (Instant::now(), BACKOFF);
     loop {
         let outcome = async {
             if Instant::now() >= comparison_due {
@@ -62,15 +62,14 @@ pub(super) async fn run(context: &Context, state: &State, notices: mpsc::Sender<
         };
         match outcome.await {
             Ok(()) => {
-                pause = RETRY_MIN;
+                backoff.reset();
                 drop(timeout_at(comparison_due, state.changed.notified()).await);
             }
             Err(error) => {
                 tracing::warn!("cannot update the catalog; retrying: {error:#}");
                 // Compare again: the failed write's outcome is unknown, and the servers may come back with different data.
                 comparison_due = Instant::now();
-                sleep(pause).await;
-                pause = (pause * 2).min(RETRY_MAX);
+                sleep(backoff.advance()).await;
             }
         }
     }

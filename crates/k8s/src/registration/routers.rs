@@ -1,6 +1,6 @@
 //! Watches the routers that the Gateway API controller writes for Services, so that they can be assigned the Services' cluster IPs.
 
-use super::{RETRY_MAX, RETRY_MIN, State};
+use super::{BACKOFF, State};
 use crate::component::Context;
 use k8s_core::registration::Routers;
 use serde_json::Value;
@@ -18,12 +18,12 @@ pub(super) async fn run(context: &Context, state: &State, owner: &str) {
                 if std::mem::replace(&mut *state.routers.lock(), routers.clone()) != routers {
                     state.changed.notify_one();
                 }
-                sleep(RETRY_MIN).await;
+                sleep(BACKOFF.min).await;
             }
             Err(error) => {
                 tracing::warn!("cannot list the routers of Services; retrying: {error:#}");
                 index = 0;
-                sleep(RETRY_MAX).await;
+                sleep(BACKOFF.max).await;
             }
         }
     }

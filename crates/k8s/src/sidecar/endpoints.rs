@@ -3,18 +3,13 @@
 
 use super::{POLL_INTERVAL, Sidecar, child::fetch, listen, probes};
 use anyhow::{Context as _, Result};
-use bytes::Bytes;
-use http::{HeaderValue, Request, Response, StatusCode, Uri, header};
-use http_body_util::Full;
-use hyper::{body::Incoming, server::conn::http1, service::service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use http::{StatusCode, Uri};
 use k8s_core::sidecar::{
     MergedMetrics, Settings,
     envoy::admin_address,
     report::{STATE_PATH, State},
 };
 use std::{
-    convert::Infallible,
     net::{Ipv4Addr, Ipv6Addr},
     sync::Arc,
     time::Duration,
@@ -23,11 +18,6 @@ use tokio::{
     net::{TcpListener, TcpStream},
     time::{sleep, timeout},
 };
-
-/// How long a client may take to send its request.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The maximum request size, which must allow for a probe's custom headers.
-const REQUEST_BYTES_MAX: usize = 64 << 10;
 
 type Reply = (StatusCode, String);
 
@@ -77,21 +67,11 @@ fn merged(sidecar: &Sidecar) -> Option<&MergedMetrics> {
 
 async fn serve(sidecar: Arc<Sidecar>, stream: TcpStream, endpoint: Endpoint) {
     let sidecar = &*sidecar;
-    let respond = service_fn(|request: Request<Incoming>| async move {
+    let respond = |request: http_endpoint::Request| async move {
         let (status, body) = reply(sidecar, endpoint, request.uri()).await;
-        let mut response = Response::new(Full::new(Bytes::from(body)));
-        *response.status_mut() = status;
-        // Prometheus requires a content type.
-        let text = HeaderValue::from_static("text/plain; charset=utf-8");
-        response.headers_mut().insert(header::CONTENT_TYPE, text);
-        Ok::<_, Infallible>(response)
-    });
-    let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(REQUEST_TIMEOUT);
-    builder.keep_alive(false).max_buf_size(REQUEST_BYTES_MAX);
-    if let Err(error) = builder.serve_connection(TokioIo::new(stream), respond).await {
-        tracing::debug!(?endpoint, "connection failed: {error}");
-    }
+        http_endpoint::response(status, http_endpoint::TEXT, body)
+    };
+    http_endpoint::serve_connection_async(stream, respond).await;
 }
 
 async fn reply(sidecar: &Sidecar, endpoint: Endpoint, uri: &Uri) -> Reply {

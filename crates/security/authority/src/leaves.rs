@@ -4,6 +4,7 @@ use crate::{ca_server::refused, schedule, unix_s};
 use connect_ca::{Identity, KeyPair, SpiffeId, key_pem, leaf_csr};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use parking_lot::Mutex;
+use poll::Backoff;
 use rand::Rng as _;
 use rand_chacha::ChaCha8Rng;
 use rpc::{Follower, Pace, Reader};
@@ -33,12 +34,12 @@ const UNUSED_MAX: Duration = Duration::from_secs(72 * 3600);
 /// Interval for rechecking the wall clock while no renewal is due.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// Initial and maximum exponential backoff after a failure.
-const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 /// Timing of the watch on the CA roots.
 const ROOTS: Pace = Pace {
     wait: Duration::from_secs(300),
-    pause: BACKOFF.0,
-    pause_max: BACKOFF.1,
+    pause: BACKOFF.min,
+    pause_max: BACKOFF.max,
     gap: Duration::from_secs(1),
 };
 
@@ -360,7 +361,7 @@ impl Leaves {
     async fn renew_while_used(&self, entry: Arc<Entry>) {
         let mut signing = self.signing.subscribe();
         let mut updates = entry.current.subscribe();
-        let mut pause = BACKOFF.0;
+        let mut backoff = BACKOFF;
         loop {
             let Some(leaf) = updates.borrow_and_update().clone() else { return };
             let cert = &leaf.cert;
@@ -398,7 +399,7 @@ impl Leaves {
                     continue;
                 }
                 match Box::pin(self.renew(&entry)).await {
-                    Ok(()) => pause = BACKOFF.0,
+                    Ok(()) => backoff.reset(),
                     Err(error) if Denial::of(&error) == Some(Denial::CaBusy) => {
                         let wait = schedule::next_window(window.elapsed(), self.jitter());
                         window += schedule::WINDOW;
@@ -406,8 +407,7 @@ impl Leaves {
                     }
                     Err(error) => {
                         tracing::warn!(service = %entry.name.1, %error, "cannot renew a leaf certificate, trying again");
-                        retry_at = Some(Instant::now() + pause);
-                        pause = (pause * 2).min(BACKOFF.1);
+                        retry_at = Some(Instant::now() + backoff.advance());
                     }
                 }
             }

@@ -6,6 +6,7 @@
 use crate::{ca_server::Stored, schedule, unix_s};
 use connect_ca::{Csr, Identity, KeyPair, Settings, Signing, SpiffeId, key_pem, leaf_csr, trust_domain};
 use parking_lot::Mutex;
+use poll::Backoff;
 use rand::Rng as _;
 use rand_chacha::ChaCha8Rng;
 use rpc::ViewHub;
@@ -17,7 +18,7 @@ use types::{
 };
 
 /// The interval for checking the certificate against the local CA state, and the maximum backoff after a failed request.
-const PERIOD: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
+const PERIOD: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(8));
 /// A bit that is set in random serial numbers, so that they cannot collide with the CA's counter.
 const SERIAL_MARK: u64 = 1 << 62;
 
@@ -107,7 +108,7 @@ impl PeeringLeaf {
     }
 
     async fn keep_signed(&self, leader: &dyn rpc::Authority) {
-        let (mut pause, mut logged) = (PERIOD.0, String::new());
+        let (mut backoff, mut logged) = (PERIOD, String::new());
         loop {
             let applied = self.hub.applied();
             let Some(stored) = Stored::of(&self.hub.load()) else {
@@ -120,17 +121,19 @@ impl PeeringLeaf {
                 match self.request(&stored, leader).await.map_err(|error| error.to_string()) {
                     Ok(issued) => {
                         *self.cached.lock() = Some(issued);
-                        (pause, logged) = (PERIOD.0, String::new());
+                        backoff.reset();
+                        logged.clear();
                     }
                     Err(error) => {
                         if error != logged {
                             tracing::warn!(%error, "cannot obtain this server's peering certificate, trying again");
                         }
-                        (pause, logged) = ((pause * 2).min(PERIOD.1), error);
+                        backoff.advance();
+                        logged = error;
                     }
                 }
             }
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(backoff.delay()).await;
         }
     }
 

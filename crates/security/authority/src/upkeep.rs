@@ -6,6 +6,7 @@ use crate::{
     vault_ca::{SKEW_S, VaultCa},
 };
 use connect_ca::{CaCert, Provider, trust_domain};
+use poll::Backoff;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 use types::{RequestError, ca::VAULT};
@@ -26,7 +27,7 @@ struct Checked {
 
 /// Runs until leadership ends.
 pub(crate) async fn run(authority: &CertificateAuthority) {
-    let (mut pause, mut logged) = (PAUSE, None);
+    let (mut backoff, mut logged) = (Backoff::new(PAUSE, PERIOD), None);
     loop {
         let Ok(stored) = authority.stored().await else {
             // Leadership is not confirmed.
@@ -39,7 +40,7 @@ pub(crate) async fn run(authority: &CertificateAuthority) {
         };
         match result {
             Ok(()) => {
-                pause = PAUSE;
+                backoff.reset();
                 if logged.take().is_some() {
                     tracing::info!("the Vault CA provider has recovered");
                 }
@@ -49,8 +50,7 @@ pub(crate) async fn run(authority: &CertificateAuthority) {
                     tracing::error!(%error, "the Vault CA provider failed, trying again");
                 }
                 logged = Some(error);
-                next = next.into_iter().chain([Instant::now() + pause]).min();
-                pause = (pause * 2).min(PERIOD);
+                next = next.into_iter().chain([Instant::now() + backoff.advance()]).min();
             }
         }
         sleep(PAUSE).await;

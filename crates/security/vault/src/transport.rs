@@ -2,6 +2,7 @@
 
 use crate::{Error, files};
 use connect_ca::VaultServer;
+use poll::Backoff;
 use reqwest::{
     Method, Url,
     dns::{Addrs, Name, Resolve, Resolving},
@@ -24,8 +25,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// How long to retry after status 412. It is shorter than the call timeout, because a timeout counts as an outage.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(4);
-/// Initial and maximum backoff between retries after status 412.
-const CATCH_UP_PAUSE: (Duration, Duration) = (Duration::from_millis(25), Duration::from_millis(400));
+/// Backoff between retries after status 412.
+const CATCH_UP_PAUSE: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(400));
 
 /// One call of Vault's API.
 #[derive(Clone)]
@@ -66,15 +67,16 @@ impl Transport {
         token: &str,
         secrets: &[&str],
     ) -> Result<String, Error> {
-        let (deadline, mut pause) = (Instant::now() + CATCH_UP_TIMEOUT, CATCH_UP_PAUSE.0);
+        let (deadline, mut backoff) = (Instant::now() + CATCH_UP_TIMEOUT, CATCH_UP_PAUSE);
         loop {
             match self.send_once(request, token, secrets).await {
                 // A performance standby has not replicated a new token or issuer yet. It did not execute the request, so a retry is
                 // safe.
-                Err(error) if error.has_status(412) && Instant::now() < deadline => sleep(pause).await,
+                Err(error) if error.has_status(412) && Instant::now() < deadline => {
+                    sleep(backoff.advance()).await
+                }
                 other => return other,
             }
-            pause = (pause * 2).min(CATCH_UP_PAUSE.1);
         }
     }
 

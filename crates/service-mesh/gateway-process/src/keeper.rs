@@ -1,32 +1,34 @@
 //! Schedules the checks that restore a lost registration.
 
+use poll::Backoff;
 use std::{convert::Infallible, fmt::Display, time::Duration};
 use tokio::sync::Notify;
 
 /// Interval between checks. An agent can lose the registration without an outage that the gateway notices.
 const INTERVAL: Duration = Duration::from_secs(10);
-/// Delay after the first failure; it doubles up to [`INTERVAL`].
-const RETRY_FIRST: Duration = Duration::from_millis(500);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), INTERVAL);
 
 /// Calls `restore` periodically, immediately when `reconnected` is notified, and with backoff after a failure.
 pub(crate) async fn run<E: Display>(
     reconnected: &Notify,
     mut restore: impl AsyncFnMut() -> Result<(), E>,
 ) -> Infallible {
-    let mut backoff = None;
+    let mut backoff = BACKOFF;
+    let mut delay = INTERVAL;
     loop {
         tokio::select! {
-            () = reconnected.notified() => backoff = None,
-            () = tokio::time::sleep(backoff.unwrap_or(INTERVAL)) => {}
+            () = reconnected.notified() => backoff.reset(),
+            () = tokio::time::sleep(delay) => {}
         }
-        backoff = match (restore().await, backoff) {
-            (Ok(()), _) => None,
-            (Err(error), None) => {
+        if let Err(error) = restore().await {
+            if !backoff.is_failing() {
                 tracing::warn!(%error, "cannot verify or restore the gateway's registration; retrying");
-                Some(RETRY_FIRST)
             }
-            (Err(_), Some(last)) => Some(INTERVAL.min(last * 2)),
-        };
+            delay = backoff.advance();
+        } else {
+            backoff.reset();
+            delay = INTERVAL;
+        }
     }
 }
 

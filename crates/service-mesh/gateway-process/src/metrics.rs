@@ -2,9 +2,9 @@
 
 use crate::routes::{Kind, Routes};
 use arc_swap::ArcSwap;
+use exposition::{Family, Labels};
 use proxy::{Observer, Refusal, TunnelCounters};
 use std::{
-    fmt::Write,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -106,79 +106,47 @@ impl Metrics {
     /// Renders the metrics in Prometheus text format, with additional `gauges` (name, help, value).
     pub fn prometheus(&self, gauges: &[(&str, &str, u64)]) -> String {
         let mut out = String::new();
-        let mut head = |name: &str, kind: &str, help: &str, lines: &mut dyn FnMut(&mut String)| {
-            // Writing to a string cannot fail.
-            let _ =
-                writeln!(out, "# HELP praetor_gateway_{name} {help}\n# TYPE praetor_gateway_{name} {kind}");
-            lines(&mut out);
-        };
-        let by_kind = |name: &'static str, value: fn(&TunnelCounters) -> &AtomicU64| {
-            move |out: &mut String| {
-                for kind in Kind::ALL {
-                    let n = value(self.kind(kind)).load(Relaxed);
-                    let _ = writeln!(out, "praetor_gateway_{name}{{route=\"{}\"}} {n}", kind.label());
-                }
+        let mut by_kind = |name, help, value: fn(&TunnelCounters) -> &AtomicU64| {
+            let mut family = family(&mut out, name, help);
+            for kind in Kind::ALL {
+                family.series(&Labels::new(&[("route", kind.label())]), value(self.kind(kind)).load(Relaxed));
             }
         };
-        head("tunnels", "gauge", "Open tunnels.", &mut by_kind("tunnels", |k| &k.active));
-        head(
-            "tunnels_opened_total",
-            "counter",
-            "Tunnels since the start.",
-            &mut by_kind("tunnels_opened_total", |k| &k.opened),
-        );
-        head(
-            "received_bytes_total",
-            "counter",
-            "Bytes from clients to backends.",
-            &mut by_kind("received_bytes_total", |k| &k.received),
-        );
-        head(
-            "sent_bytes_total",
-            "counter",
-            "Bytes from backends to clients.",
-            &mut by_kind("sent_bytes_total", |k| &k.sent),
-        );
-        head("refused_total", "counter", "Connections closed before they became a tunnel.", &mut |out| {
-            for ((reason, _), count) in REASONS.iter().zip(&self.refused) {
-                let _ = writeln!(
-                    out,
-                    "praetor_gateway_refused_total{{reason=\"{reason}\"}} {}",
-                    count.load(Relaxed)
-                );
-            }
-        });
-        let mut plain = |name: &str, kind: &str, help: &str, n: u64| {
-            head(name, kind, help, &mut |out| {
-                let _ = writeln!(out, "praetor_gateway_{name} {n}");
-            });
-        };
-        let failures = self.connect_failures.load(Relaxed);
-        plain("connect_failures_total", "counter", "Failed attempts to connect to a backend.", failures);
-        let errors = self.agent_errors.load(Relaxed);
-        plain("agent_errors_total", "counter", "Reads of the agent's API that failed.", errors);
-        let away = self.agent_away.load(Relaxed);
-        plain("agent_away", "gauge", "1 while the agent is unreachable.", away);
-        let changes = self.table_changes.load(Relaxed);
-        plain("routes_changes_total", "counter", "Routing table updates since startup.", changes);
-        for (name, help, n) in gauges {
-            plain(name, "gauge", help, *n);
+        by_kind("tunnels", "Open tunnels.", |k| &k.active);
+        by_kind("tunnels_opened_total", "Tunnels since the start.", |k| &k.opened);
+        by_kind("received_bytes_total", "Bytes from clients to backends.", |k| &k.received);
+        by_kind("sent_bytes_total", "Bytes from backends to clients.", |k| &k.sent);
+        let mut refused =
+            family(&mut out, "refused_total", "Connections closed before they became a tunnel.");
+        for ((reason, _), count) in REASONS.iter().zip(&self.refused) {
+            refused.series(&Labels::new(&[("reason", reason)]), count.load(Relaxed));
         }
-        head("connect_seconds", "histogram", "Time to connect to a backend.", &mut |out| {
-            let mut sum = 0;
-            for (i, count) in self.connect_buckets.iter().enumerate() {
-                sum += count.load(Relaxed);
-                let le = BUCKETS_US.get(i).map_or("+Inf".to_owned(), |us| seconds(*us));
-                let _ = writeln!(out, "praetor_gateway_connect_seconds_bucket{{le=\"{le}\"}} {sum}");
-            }
-            let total = seconds(self.connect_us.load(Relaxed));
-            let _ = writeln!(
-                out,
-                "praetor_gateway_connect_seconds_sum {total}\npraetor_gateway_connect_seconds_count {sum}"
-            );
-        });
+        for (name, help, value) in [
+            ("connect_failures_total", "Failed attempts to connect to a backend.", &self.connect_failures),
+            ("agent_errors_total", "Reads of the agent's API that failed.", &self.agent_errors),
+            ("agent_away", "1 while the agent is unreachable.", &self.agent_away),
+            ("routes_changes_total", "Routing table updates since startup.", &self.table_changes),
+        ] {
+            family(&mut out, name, help).value(value.load(Relaxed));
+        }
+        for (name, help, value) in gauges {
+            family(&mut out, name, help).value(value);
+        }
+        let counts = self.connect_buckets.each_ref().map(|count| count.load(Relaxed));
+        Family::new(
+            &mut out,
+            "praetor_gateway_connect_seconds",
+            "histogram",
+            "Time to connect to a backend.",
+        )
+        .histogram(None, &BUCKETS_US.map(seconds), &counts, seconds(self.connect_us.load(Relaxed)));
         out
     }
+}
+
+fn family<'a>(out: &'a mut String, name: &str, help: &str) -> Family<'a> {
+    let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+    Family::new(out, format!("praetor_gateway_{name}"), kind, help)
 }
 
 /// Microseconds as seconds, without rounding.

@@ -10,6 +10,7 @@ use crate::{
     overrides::Overrides,
 };
 use api_client::ClientError;
+use poll::Backoff;
 use proxy_plan::Resource;
 use proxy_process::{Fetched, Plans, ProxyIdentity, RunError};
 use runtime::{RngSeed, Tasks};
@@ -28,9 +29,8 @@ use tokio::{
 const FAILING_BACKOFF: Duration = Duration::from_secs(1);
 /// How long plans may be missing or slow before the gateway reads the catalog. It is longer than it takes to restore a lost registration.
 const PLANS_TIMEOUT: Duration = Duration::from_secs(15);
-/// The initial backoff: about the time that a new registration takes to reach the catalog.
-const RETRY_FIRST: Duration = Duration::from_millis(25);
-const RETRY_MAX: Duration = Duration::from_secs(5);
+/// The first delay is about the time that a new registration takes to reach the catalog.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_secs(5));
 
 pub(crate) struct Source {
     pub(crate) agent: Arc<Agent>,
@@ -109,15 +109,15 @@ impl Source {
 
     /// Waits for plans whose hash differs from `hash`. Returns `None` once the agent has reported no plans for `timeout`.
     async fn next_plans(&self, hash: Option<String>, timeout: Duration) -> Option<Fetched> {
-        let mut pause = RETRY_FIRST;
+        let mut backoff = BACKOFF;
         let mut missing_since = None;
         let mut logged = String::new();
         loop {
             // After a failure the query must not block, so that the agent's recovery is noticed immediately.
-            let fetched = self.fetch(hash.clone().filter(|_| pause == RETRY_FIRST)).await;
+            let fetched = self.fetch(hash.clone().filter(|_| !backoff.is_failing())).await;
             self.plans.set_connected(fetched.is_ok());
             let why = match fetched {
-                Ok(fetched) if pause == RETRY_FIRST && hash.is_some() && fetched.hash == hash => continue,
+                Ok(fetched) if !backoff.is_failing() && hash.is_some() && fetched.hash == hash => continue,
                 Ok(fetched) => return Some(fetched),
                 Err(FetchError::NoPlans(_))
                     if missing_since.get_or_insert_with(Instant::now).elapsed() >= timeout =>
@@ -130,13 +130,12 @@ impl Source {
                     why
                 }
             };
-            if pause >= FAILING_BACKOFF && why != logged {
+            if backoff.delay() >= FAILING_BACKOFF && why != logged {
                 let _again = self.has_failed.set(());
                 tracing::warn!(error = why, "cannot get the configuration from the agent; retrying");
                 logged = why;
             }
-            sleep(pause).await;
-            pause = RETRY_MAX.min(pause * 2);
+            sleep(backoff.advance()).await;
         }
     }
 

@@ -57,8 +57,7 @@ pub fn is_retriable(policy: &Retry, outcome: Outcome<'_>) -> bool {
 pub fn pause(back_off: Option<BackOff>, default: Duration, retries: u32, rng: &mut dyn RngCore) -> Duration {
     let BackOff { base, max } = back_off.unwrap_or_default();
     let base = base.unwrap_or(default);
-    let bound =
-        base.saturating_mul(2_u32.saturating_pow(retries)).min(max.unwrap_or(base.saturating_mul(10)));
+    let bound = poll::Backoff::new(base, max.unwrap_or(base.saturating_mul(10))).nth(retries);
     bound.mul_f64(rng.random_range(0.0..0.999))
 }
 

@@ -10,13 +10,10 @@ mod stats;
 
 use crate::{AdminAddress, Options, RunError, Tags, plans::Plans};
 use http::Response;
-use hyper::{server::conn::http1, service::service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
 use proxy::{Network, Proxy};
 use proxy_plan::{Address, Discovery, Resource};
 use runtime::{Shutdown, Tasks, wildcard};
 use std::{
-    convert::Infallible,
     future::poll_fn,
     io,
     net::{Ipv4Addr, SocketAddr},
@@ -32,17 +29,13 @@ use telemetry::logs::Logs;
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::Semaphore,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep},
 };
 
 /// The static cluster that leads to the admin API.
 const CLUSTER: &str = "self_admin";
 /// Maximum concurrent admin connections. Others wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 32;
-const REQUEST_BYTES_MAX: usize = 64 << 10;
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for reading a request and writing its response.
-const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The state of the process.
@@ -185,19 +178,12 @@ pub(crate) async fn serve(listeners: &[TcpListener], admin: &Arc<Admin>, tasks: 
 /// Serves one request.
 async fn connection(stream: TcpStream, admin: &Admin) {
     let quit = AtomicBool::new(false);
-    let respond = service_fn(|request| {
+    let respond = |request: http_endpoint::Request| {
         let response = routes::respond(admin, request.method(), request.uri());
         quit.store(request.uri().path() == routes::QUIT && response.status().is_success(), Ordering::Relaxed);
-        std::future::ready(Ok::<_, Infallible>(response))
-    });
-    let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(REQUEST_TIMEOUT);
-    builder.keep_alive(false).half_close(true).max_buf_size(REQUEST_BYTES_MAX);
-    if let Ok(Err(error)) =
-        timeout(CONNECTION_TIMEOUT, builder.serve_connection(TokioIo::new(stream), respond)).await
-    {
-        tracing::debug!(%error, "an admin connection failed");
-    }
+        response
+    };
+    http_endpoint::serve_connection(stream, respond).await;
     if quit.load(Ordering::Relaxed) {
         admin.quit.trigger();
     }

@@ -8,6 +8,7 @@ mod xds;
 
 use crate::{ProxyIdentity, RunError, XdsSource, plans::Plans};
 use agent::Agent;
+use poll::Backoff;
 use std::time::Duration;
 
 /// Watches and applies plans. Returns only on a fatal startup error.
@@ -29,8 +30,7 @@ pub(crate) async fn follow(
 
 /// Backs off between failed attempts, and logs an outage once.
 struct Retry {
-    pause: Duration,
-    max: Duration,
+    backoff: Backoff,
     /// The error that was logged last in this outage.
     logged: Option<String>,
 }
@@ -39,12 +39,12 @@ impl Retry {
     const FIRST: Duration = Duration::from_millis(250);
 
     fn new(max: Duration) -> Self {
-        Self { pause: Self::FIRST, max, logged: None }
+        Self { backoff: Backoff::new(Self::FIRST, max), logged: None }
     }
 
     fn succeeded(&mut self, plans: &Plans) {
         plans.state().connected = true;
-        self.pause = Self::FIRST;
+        self.backoff.reset();
         if self.logged.take().is_some() {
             tracing::info!("reconnected to the agent");
         }
@@ -57,7 +57,6 @@ impl Retry {
             self.logged = Some(error);
         }
         // Jitter spreads the reconnections after a server restart.
-        tokio::time::sleep(self.pause.mul_f64(rand::random_range(0.5..1.0))).await;
-        self.pause = (self.pause * 2).min(self.max);
+        tokio::time::sleep(self.backoff.advance().mul_f64(rand::random_range(0.5..1.0))).await;
     }
 }

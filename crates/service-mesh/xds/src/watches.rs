@@ -3,6 +3,7 @@
 use crate::{Agent, watch_tasks::WatchTasks};
 use mesh::{Input, InputValue};
 use parking_lot::Mutex;
+use poll::Backoff;
 use rpc::{Pace, Poller, Reader, Replica};
 use runtime::Tasks;
 use std::{
@@ -312,14 +313,16 @@ impl Watch {
 
     async fn leaf(&self) {
         let Input::Leaf { tenancy, service, hosts } = &*self.key.1 else { return };
-        let (mut index, mut is_failing, mut pause) = (0, false, PACE.pause);
+        let (mut index, mut is_failing) = (0, false);
+        let mut backoff = Backoff::new(PACE.pause, PACE.pause_max);
         loop {
             // Only the first request causes signing; later ones block until renewal.
             let permit = if index == 0 { Box::pin(self.set.signing.acquire()).await.ok() } else { None };
             let is_busy =
                 match self.set.agent.leaf(tenancy, service, hosts, &self.key.0, index, PACE.wait).await {
                     Ok(leaf) => {
-                        (is_failing, pause) = (false, PACE.pause);
+                        is_failing = false;
+                        backoff.reset();
                         if leaf.cert.index != index {
                             index = leaf.cert.index;
                             publish(&self.entry, InputValue::Leaf(leaf));
@@ -341,8 +344,7 @@ impl Watch {
                 Box::pin(tokio::time::sleep(CA_BUSY_PAUSE)).await;
             } else {
                 drop(permit);
-                Box::pin(tokio::time::sleep(pause)).await;
-                pause = (pause * 2).min(PACE.pause_max);
+                Box::pin(tokio::time::sleep(backoff.advance())).await;
             }
         }
     }

@@ -1,57 +1,34 @@
 //! The Prometheus endpoint.
 
 use crate::{Backups, backups::Role, destination::Status};
-use bytes::Bytes;
-use futures_util::{StreamExt, stream};
-use http::{Request, Response, StatusCode, header};
-use http_body_util::Full;
-use hyper::{body::Incoming, server::conn::http1, service::service_fn};
-use hyper_util::rt::TokioIo;
-use std::{convert::Infallible, future::ready, time::Duration};
+use exposition::{Family, Labels};
+use http::StatusCode;
+use http_endpoint::{Request, TEXT, response};
+use std::convert::Infallible;
 use telemetry::metrics::PROMETHEUS_CONTENT_TYPE;
 use tokio::net::TcpListener;
 
-/// The maximum number of concurrent connections. Excess connections wait.
-const CONNECTIONS: usize = 16;
-/// The timeout of a connection, which serves one request.
-const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
-
 /// Serves `/metrics`, and polls the destinations so that a standby reports the leader's backups.
 pub async fn serve_metrics(backups: &Backups<'_>, listener: TcpListener) -> Infallible {
-    let accepted = stream::poll_fn(|cx| listener.poll_accept(cx).map(Some));
-    let serving = accepted.for_each_concurrent(CONNECTIONS, async |accepted| {
-        let Ok((stream, _)) = accepted else { return tokio::time::sleep(Duration::from_secs(1)).await };
-        let service = service_fn(|request| ready(respond(backups, &request)));
-        let connection =
-            http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service);
-        // Ignore errors and timeouts: the scraper will retry.
-        let _ = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await;
-    });
-    tokio::join!(serving, backups.poll_destinations()).1
-}
-
-fn respond(backups: &Backups<'_>, request: &Request<Incoming>) -> http::Result<Response<Full<Bytes>>> {
-    match request.uri().path() {
-        "/metrics" => Response::builder()
-            .header(header::CONTENT_TYPE, PROMETHEUS_CONTENT_TYPE)
-            .body(render(backups).into()),
-        _ => Response::builder().status(StatusCode::NOT_FOUND).body("metrics are at /metrics\n".into()),
-    }
+    let respond = |request: Request| match request.uri().path() {
+        "/metrics" => response(StatusCode::OK, PROMETHEUS_CONTENT_TYPE, render(backups)),
+        _ => response(StatusCode::NOT_FOUND, TEXT, "metrics are at /metrics\n"),
+    };
+    tokio::join!(http_endpoint::serve_until(&listener, respond, || false), backups.follow()).1
 }
 
 fn render(backups: &Backups<'_>) -> String {
-    let head = |name: &str, help: &str| {
-        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-        format!("# HELP praetor_backup_{name} {help}\n# TYPE praetor_backup_{name} {kind}\n")
-    };
-    let mut out = head("leader", "1 if this instance makes the backups.");
-    out += &format!("praetor_backup_leader {}\n", u8::from(backups.role.get() == Role::Leader));
+    let mut out = String::new();
+    Family::new(&mut out, "praetor_backup_leader", "gauge", "1 if this instance makes the backups.")
+        .value(u8::from(backups.role.get() == Role::Leader));
     let mut family = |name: &str, help: &str, value: &dyn Fn(&Status) -> String| {
-        out += &head(name, help);
+        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+        let mut family = Family::new(&mut out, format!("praetor_backup_{name}"), kind, help);
         for destination in &backups.destinations {
-            let label = destination.label.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-            let value = value(&destination.status.lock());
-            out += &format!("praetor_backup_{name}{{destination=\"{label}\"}} {value}\n");
+            family.series(
+                &Labels::new(&[("destination", &destination.label)]),
+                value(&destination.status.lock()),
+            );
         }
     };
     family("age_seconds", "Age of the newest verified backup; +Inf if there is none.", &|status| {

@@ -1,5 +1,6 @@
 //! Names of backups, when the next one is due and which ones expire.
 
+use poll::Backoff;
 use std::time::Duration;
 
 /// The tolerated clock skew. A backup dated further in the future has an unknown age.
@@ -77,7 +78,7 @@ pub(crate) fn wait(last_ms: Option<u64>, now_ms: u64, interval: Duration) -> Dur
 
 /// Time until the next attempt after consecutive failures.
 pub(crate) fn retry(failures: u32, interval: Duration) -> Duration {
-    (RETRY_FIRST * (1 << (failures.clamp(1, 7) - 1))).min(interval)
+    Backoff::new(RETRY_FIRST, interval).nth(failures.clamp(1, 7) - 1)
 }
 
 #[cfg(test)]

@@ -11,15 +11,14 @@ mod tests;
 use crate::Metrics;
 pub(crate) use line::{Dialect, Packets};
 use link::Link;
+use poll::Backoff;
 use runtime::{Net, Shutdown};
 use std::{fmt, io, num::NonZeroU16, path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// Interval between flushes to a sink.
 const FLUSH: Duration = Duration::from_secs(1);
-/// Initial backoff after a sink fails. It doubles up to [`RETRY_MAX`].
-const RETRY: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 /// Interval for resolving a sink's name again, because packets to a stale address are lost silently.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(60);
 /// Timeout for connecting and sending.
@@ -128,7 +127,7 @@ impl Sink {
     pub async fn run(self, number: usize, metrics: Metrics, net: Arc<dyn Net>, shutdown: Shutdown) {
         let (key, target) = (self.key, self.target.to_string());
         let mut link: Option<(Link, Instant)> = None;
-        let (mut backoff, mut next_try, mut warned) = (RETRY, Instant::now(), false);
+        let (mut backoff, mut next_try, mut warned) = (BACKOFF, Instant::now(), false);
         loop {
             let last = tokio::select! {
                 () = shutdown.wait() => true,
@@ -142,15 +141,14 @@ impl Sink {
                         if link.is_none() {
                             tracing::info!("sending metrics to telemetry.{key} {target}");
                         }
-                        (link, backoff, warned) = (Some((new, Instant::now())), RETRY, false);
+                        (link, backoff, warned) = (Some((new, Instant::now())), BACKOFF, false);
                     }
                     Err(error) => {
                         if !warned {
                             tracing::warn!(%error, "cannot send metrics to telemetry.{key} {target}, trying again");
                             warned = true;
                         }
-                        next_try = Instant::now() + backoff;
-                        backoff = (backoff * 2).min(RETRY_MAX);
+                        next_try = Instant::now() + backoff.advance();
                     }
                 }
             }
@@ -159,7 +157,7 @@ impl Sink {
             {
                 tracing::warn!(%error, "telemetry.{key} {target} is not accepting metrics, trying again");
                 (link, warned) = (None, true);
-                next_try = Instant::now() + backoff;
+                next_try = Instant::now() + backoff.delay();
             }
             if last {
                 return;

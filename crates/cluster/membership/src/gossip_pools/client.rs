@@ -11,6 +11,7 @@ use crate::members::{
 use futures_util::{StreamExt as _, stream};
 use gossip_driver::{DriverConfig, GossipHandle, JoinError, MemberEvent, Participation, StartError};
 use parking_lot::Mutex;
+use poll::Backoff;
 use rand::{Rng, seq::SliceRandom as _};
 use runtime::Tasks;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -20,8 +21,8 @@ use types::{
     member::{Member, MemberStatus},
 };
 
-/// First and longest delay between attempts to reach the servers.
-const RETRY: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(8));
+/// Backoff between attempts to reach the servers.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(8));
 /// Limits both concurrent join targets and the members from the previous run that are tried per attempt.
 const TARGETS_AT_ONCE: usize = 8;
 
@@ -194,13 +195,13 @@ impl PartitionClient {
     async fn run(&self) {
         let mut rng = self.lan.seed.fork("partition pool");
         let mut former = [self.observer.rejoin_targets(), self.own.rejoin_targets()].concat();
-        let (mut changes, mut delay) = (self.members.changes(), RETRY.0);
+        let (mut changes, mut backoff) = (self.members.changes(), RETRY);
         while !self.is_leaving() {
             changes.mark_unchanged();
             if self.settle().await {
-                delay = RETRY.0;
+                backoff.reset();
                 // Also wake on a timeout, because keyring changes send no notification.
-                let _ = tokio::time::timeout(RETRY.1, changes.changed()).await;
+                let _ = tokio::time::timeout(RETRY.max, changes.changed()).await;
                 continue;
             }
             former.shuffle(&mut rng);
@@ -208,8 +209,7 @@ impl PartitionClient {
             if let Err(error) = self.join_all(targets, false).await {
                 tracing::debug!(%error, "no server found in the gossip pool");
             }
-            tokio::time::sleep(delay.mul_f64(rng.random_range(0.5..1.0))).await;
-            delay = (delay * 2).min(RETRY.1);
+            tokio::time::sleep(backoff.advance().mul_f64(rng.random_range(0.5..1.0))).await;
         }
     }
 

@@ -9,6 +9,7 @@ use crate::members::{
 };
 use futures_util::future::join_all;
 use gossip_driver::GossipHandle;
+use poll::Backoff;
 use raft::RaftHandle;
 use runtime::Tasks;
 use std::{
@@ -25,7 +26,7 @@ use types::{
 };
 
 /// Initial and maximum retry backoff.
-const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 /// Timeout of a request to another server.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the default pool keeps a client that has moved. If it were removed sooner, gossip still in flight would revive it.
@@ -88,7 +89,7 @@ impl Upkeep {
     }
 
     async fn run(self, mut default: watch::Receiver<DefaultPool>) {
-        let (mut changes, mut synced, mut delay) = (self.pool.member_changes(), false, RETRY.0);
+        let (mut changes, mut synced, mut backoff) = (self.pool.member_changes(), false, RETRY);
         let mut moved_at = BTreeMap::new();
         loop {
             changes.mark_unchanged();
@@ -99,7 +100,7 @@ impl Upkeep {
             if let Err(error) = self.pool.set_tags(tags).await {
                 tracing::warn!(partition = self.partition(), %error, "failed to update the gossip tags");
             }
-            if !synced && !peers.is_empty() && self.sync(&peers, delay == RETRY.1).await {
+            if !synced && !peers.is_empty() && self.sync(&peers, backoff.delay() == RETRY.max).await {
                 synced = true;
                 self.members.set_synced(&self.pool).await;
             }
@@ -107,11 +108,11 @@ impl Upkeep {
             let connected = !has_clients || self.connect(&peers).await;
             let done =
                 self.remove_stale(&default, &mut moved_at).await && connected && (synced || peers.is_empty());
-            delay = if done { RETRY.0 } else { (delay * 2).min(RETRY.1) };
+            backoff.record(done);
             tokio::select! {
                 changed = default.changed() => if changed.is_err() { return },
                 Ok(()) = changes.changed() => {}
-                () = tokio::time::sleep(delay), if !done => {}
+                () = tokio::time::sleep(backoff.delay()), if !done => {}
             }
         }
     }

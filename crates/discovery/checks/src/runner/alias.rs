@@ -3,6 +3,7 @@
 use super::Run;
 use local::{Key, Touched};
 use parking_lot::Mutex;
+use poll::Backoff;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::{sync::watch, time::sleep};
 use types::{
@@ -15,9 +16,7 @@ use types::{
 
 /// Wait time of each blocking query.
 const WAIT: Duration = Duration::from_secs(60);
-/// Initial and maximum backoff after a failed query.
-const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(60);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// Debounce interval for bursts of changes.
 const DEBOUNCE: Duration = Duration::from_millis(20);
 
@@ -126,7 +125,7 @@ fn worst<'a>(rows: impl Iterator<Item = &'a HealthCheck>) -> (&'static str, Stri
 
 async fn remote(run: Run) {
     let mut index = 0;
-    let mut wait = RETRY_MIN;
+    let mut backoff = BACKOFF;
     loop {
         let request = query_status(&run, index);
         let answer = tokio::select! {
@@ -138,7 +137,7 @@ async fn remote(run: Run) {
                 // Reset the index if it went backwards, because the state was replaced.
                 let went_backwards = new < index;
                 index = if went_backwards { 0 } else { new };
-                wait = RETRY_MIN;
+                backoff.reset();
                 run.inner.set_status(&run.key, status, &output);
                 if !went_backwards && new > 0 {
                     continue;
@@ -150,8 +149,7 @@ async fn remote(run: Run) {
                 run.inner.set_status(&run.key, CRITICAL, &output);
             }
         }
-        let pause = wait.mul_f64(0.5 + run.inner.jitter());
-        wait = (wait * 2).min(RETRY_MAX);
+        let pause = backoff.advance().mul_f64(0.5 + run.inner.jitter());
         tokio::select! {
             () = run.stop.wait() => return,
             () = sleep(pause) => {}

@@ -2,9 +2,9 @@
 
 use super::Finding;
 use crate::registration::{Notice, PodRef};
+use exposition::{Family, Labels};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt::Write as _,
     time::Duration,
 };
 use types::Str;
@@ -89,47 +89,33 @@ impl Audit {
         self.problems.insert((notice.pod.uid.clone(), Reason::RegistrationFailed), notice.clone());
     }
 
-    /// The result in the Prometheus text format. Names in Kubernetes need no escaping.
+    /// Renders the result in the Prometheus text format.
     pub fn metrics(&self, unix_seconds: u64) -> String {
         let mut out = String::new();
-        let mut gauge = |name: &str, help: &str, samples: &mut dyn Iterator<Item = (String, u64)>| {
-            let _ = writeln!(out, "# HELP praetor_k8s_{name} {help}\n# TYPE praetor_k8s_{name} gauge");
-            for (labels, value) in samples {
-                let _ = writeln!(out, "praetor_k8s_{name}{labels} {value}");
-            }
-        };
-        let series = |notice: &Notice| {
+        let labels = |notice: &Notice| {
             let PodRef { namespace, name, .. } = &notice.pod;
-            format!("{{namespace=\"{namespace}\",pod=\"{name}\",reason=\"{}\"}}", notice.reason)
+            Labels::new(&[("namespace", namespace), ("pod", name), ("reason", notice.reason)])
         };
+        let mut family = gauge(&mut out, "pod_problem", "A pod is outside the mesh or out of date.");
         // A pod that is recreated during the pass can be listed twice.
-        let named: BTreeSet<_> = self.problems.values().take(SERIES_MAX).map(series).collect();
-        gauge(
-            "pod_problem",
-            "A pod is outside the mesh or out of date.",
-            &mut named.into_iter().map(|s| (s, 1)),
-        );
-        let count = |reason: Reason| {
-            let pods = self.problems.keys().filter(|(_, found)| *found == reason).count();
-            (format!("{{reason=\"{}\"}}", reason.name()), pods as u64)
-        };
-        gauge(
-            "problem_pods",
-            "Pods that are outside the mesh or out of date.",
-            &mut Reason::ALL
-                .into_iter()
-                .filter(|reason| self.knows_refusals || *reason != Reason::RegistrationFailed)
-                .map(count),
-        );
-        let plain = |value| std::iter::once((String::new(), value));
-        gauge(
-            "unreachable_sidecars",
-            "Sidecars whose state is unknown.",
-            &mut plain(self.unreachable as u64),
-        );
-        gauge("audit_timestamp_seconds", "When all pods were last checked.", &mut plain(unix_seconds));
+        for labels in self.problems.values().take(SERIES_MAX).map(labels).collect::<BTreeSet<_>>() {
+            family.series(&labels, 1);
+        }
+        let mut family = gauge(&mut out, "problem_pods", "Pods that are outside the mesh or out of date.");
+        for reason in Reason::ALL {
+            if self.knows_refusals || reason != Reason::RegistrationFailed {
+                let pods = self.problems.keys().filter(|(_, found)| *found == reason).count();
+                family.series(&Labels::new(&[("reason", reason.name())]), pods);
+            }
+        }
+        gauge(&mut out, "unreachable_sidecars", "Sidecars whose state is unknown.").value(self.unreachable);
+        gauge(&mut out, "audit_timestamp_seconds", "When all pods were last checked.").value(unix_seconds);
         out
     }
+}
+
+fn gauge<'a>(out: &'a mut String, name: &str, help: &str) -> Family<'a> {
+    Family::new(out, format!("praetor_k8s_{name}"), "gauge", help)
 }
 
 /// The time of the last event posted for each current problem.

@@ -14,6 +14,7 @@ use crate::{
 };
 use bytes::Bytes;
 use model::{Model, Read, Update};
+use poll::Backoff;
 use rand::Rng;
 use runtime::{BoxFuture, RngSeed, Shutdown, Tasks};
 use std::{
@@ -33,9 +34,7 @@ const PARALLEL: usize = 64;
 const REBUILD_INTERVAL: Duration = Duration::from_millis(20);
 /// How long to wait for all initial responses before publishing the first table.
 const FIRST_TABLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Initial backoff while the agent is unreachable.
-const RETRY_FIRST: Duration = Duration::from_millis(250);
-const RETRY_MAX: Duration = Duration::from_secs(8);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(8));
 
 /// An HTTP response from the agent.
 #[derive(Clone, Debug)]
@@ -194,7 +193,7 @@ impl Drop for CatalogWatcher {
 
 /// Returns the backoff before attempt `n` (0-based). Half of it is jitter.
 fn pause(n: u32, rng: &mut impl Rng) -> Duration {
-    let full = RETRY_FIRST.saturating_mul(1_u32.checked_shl(n).unwrap_or(u32::MAX)).min(RETRY_MAX);
+    let full = BACKOFF.nth(n);
     full / 2 + rng.random_range(Duration::ZERO..=full / 2)
 }
 

@@ -24,7 +24,7 @@ const STALENESS_MAX: Duration = Duration::from_secs(2);
 const WAIT_MIN: Duration = Duration::from_millis(50);
 /// Backoff for an agent that is unreachable or returns from blocking queries too early.
 const PACE: Pace =
-    Pace { wait: WAIT, pause: super::RETRY_FIRST, pause_max: super::RETRY_MAX, gap: Duration::ZERO };
+    Pace { wait: WAIT, pause: super::BACKOFF.min, pause_max: super::BACKOFF.max, gap: Duration::ZERO };
 /// Retry delay after an error response, such as for an unknown endpoint or an invalid filter.
 const ERROR_DELAY: Duration = Duration::from_secs(5);
 /// Retry delay for a peering query that is denied or unsupported by the server. Most gateways do not need peering.

@@ -6,9 +6,8 @@ use super::{
     stats::{Format, Report},
 };
 use crate::arguments::level;
-use bytes::Bytes;
-use http::{HeaderValue, Method, Response, StatusCode, Uri, header::CONTENT_TYPE};
-use http_body_util::Full;
+use http::{Method, StatusCode, Uri};
+use http_endpoint::{Response, response};
 use pattern::Regex;
 use proxy::{
     Drain, Listeners,
@@ -26,31 +25,22 @@ const HELP: &str = "The admin API of Praetor's built-in proxy:
   POST /drain_listeners, /healthcheck/fail, /healthcheck/ok, /logging, /quitquitquit, /reopen_logs
 ";
 
-type Reply = Response<Full<Bytes>>;
-
-fn reply(status: StatusCode, content_type: &'static str, body: String) -> Reply {
-    let mut response = Response::new(Full::from(body));
-    *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    response
+fn text(status: StatusCode, body: impl Into<String>) -> Response {
+    response(status, "text/plain; charset=UTF-8", body)
 }
 
-fn text(status: StatusCode, body: impl Into<String>) -> Reply {
-    reply(status, "text/plain; charset=UTF-8", body.into())
+fn json(body: &Json) -> Response {
+    response(StatusCode::OK, "application/json", format!("{body:#}\n"))
 }
 
-fn json(body: &Json) -> Reply {
-    reply(StatusCode::OK, "application/json", format!("{body:#}\n"))
-}
-
-pub(super) fn respond(admin: &Admin, method: &Method, uri: &Uri) -> Reply {
+pub(super) fn respond(admin: &Admin, method: &Method, uri: &Uri) -> Response {
     let (query, proxy) = (Query(uri.query().unwrap_or_default()), &admin.plans.proxy);
     if let Some(pages) = &admin.pages {
         if !matches!(*method, Method::GET | Method::HEAD) {
             return text(StatusCode::METHOD_NOT_ALLOWED, "This admin API is read-only.\n");
         }
         if let Some(page) = pages.get(uri.path(), proxy, admin.phase()) {
-            return page.map(Full::from);
+            return page;
         }
     }
     let format = query.get("format");
@@ -115,7 +105,7 @@ pub(super) fn respond(admin: &Admin, method: &Method, uri: &Uri) -> Reply {
     }
 }
 
-fn stats(admin: &Admin, query: Query<'_>, format: Format) -> Reply {
+fn stats(admin: &Admin, query: Query<'_>, format: Format) -> Response {
     let filter = match query.get("filter").map(|filter| Regex::new(&filter)).transpose() {
         Ok(filter) => filter,
         Err(error) => return text(StatusCode::BAD_REQUEST, format!("Invalid re2 regex: {error}\n")),
@@ -136,7 +126,7 @@ fn stats(admin: &Admin, query: Query<'_>, format: Format) -> Reply {
         report.add(Scope::Global, name, value);
     }
     match format {
-        Format::Json => reply(StatusCode::OK, "application/json", report.finish()),
+        Format::Json => response(StatusCode::OK, "application/json", report.finish()),
         Format::Text | Format::Prometheus => text(StatusCode::OK, report.finish()),
     }
 }
@@ -155,7 +145,7 @@ fn level_name(admin: &Admin) -> &'static str {
 }
 
 /// The proxy has one logger, named `proxy`.
-fn logging(admin: &Admin, query: Query<'_>) -> Reply {
+fn logging(admin: &Admin, query: Query<'_>) -> Response {
     for (name, value) in query.pairs() {
         let wanted = match name {
             "level" | "proxy" => level(&value),

@@ -1,11 +1,12 @@
 //! Writes statistics in Envoy's three formats. Pure.
 
-use super::labels::{self, Labels};
+use super::labels;
 use crate::Tags;
+use exposition::{Family, Labels};
 use pattern::Regex;
 use proxy::stats::{BUCKETS_MS, Scope, Value};
 use serde_json::json;
-use std::{collections::BTreeMap, fmt::Write as _};
+use std::collections::BTreeMap;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
@@ -28,7 +29,7 @@ pub(super) struct Report<'a> {
     /// The lines of each Prometheus metric, which must be adjacent.
     families: BTreeMap<String, String>,
     /// Caches the labels of the last scope, since a scope's values are visited consecutively.
-    scope: Option<(String, String)>,
+    scope: Option<(String, Labels)>,
 }
 
 impl<'a> Report<'a> {
@@ -91,56 +92,46 @@ impl<'a> Report<'a> {
     }
 }
 
-/// `labels` is empty or ends with a comma.
-fn write_series(out: &mut String, family: &str, labels: &str, value: &Value<'_>) {
-    if out.is_empty() {
-        let kind = match value {
-            Value::Counter(_) => "counter",
-            Value::Gauge(_) => "gauge",
-            Value::Histogram { .. } => "histogram",
-        };
-        let _ = writeln!(out, "# TYPE {family} {kind}");
-    }
-    let own = labels.trim_end_matches(',');
-    let _ = match value {
-        Value::Counter(number) | Value::Gauge(number) => writeln!(out, "{family}{{{own}}} {number}"),
-        Value::Histogram { counts, sum_ms } => {
-            let mut total = 0;
-            for (bound, count) in BUCKETS_MS.iter().zip(*counts) {
-                total += count;
-                let _ = writeln!(out, "{family}_bucket{{{labels}le=\"{bound}\"}} {total}");
-            }
-            let total: u64 = counts.iter().sum();
-            let _ = writeln!(out, "{family}_bucket{{{labels}le=\"+Inf\"}} {total}");
-            writeln!(out, "{family}_sum{{{own}}} {sum_ms}\n{family}_count{{{own}}} {total}")
-        }
+fn write_series(out: &mut String, name: &str, labels: &Labels, value: &Value<'_>) {
+    let kind = match value {
+        Value::Counter(_) => "counter",
+        Value::Gauge(_) => "gauge",
+        Value::Histogram { .. } => "histogram",
     };
+    let mut family =
+        if out.is_empty() { Family::new(out, name, kind, "") } else { Family::resume(out, name) };
+    match value {
+        Value::Counter(number) | Value::Gauge(number) => family.series(labels, number),
+        Value::Histogram { counts, sum_ms } => {
+            family.histogram(Some(labels), &BUCKETS_MS, &counts[..], sum_ms)
+        }
+    }
 }
 
 /// Moves a status code, status class or network filter prefix from a metric name into `labels`.
-fn extract(kind: &str, name: &str, labels: &mut String) -> String {
+fn extract(kind: &str, name: &str, labels: &mut Labels) -> String {
     if let Some((stem, code)) = name.rsplit_once("_rq_") {
         match code.as_bytes() {
             [b'0'..=b'9', b'x', b'x'] => {
-                push_label(labels, "envoy_response_code_class", &code[..1]);
+                labels.push("envoy_response_code_class", &code[..1]);
                 return format!("{stem}_rq_xx");
             }
             [b'0'..=b'9', b'0'..=b'9', b'0'..=b'9'] => {
-                push_label(labels, "envoy_response_code", code);
+                labels.push("envoy_response_code", code);
                 return format!("{stem}_rq");
             }
             _ => {}
         }
     }
     if let Some((prefix, rest)) = name.split_once(".rbac.").filter(|_| kind.is_empty()) {
-        push_label(labels, "envoy_rbac_prefix", prefix);
+        labels.push("envoy_rbac_prefix", prefix);
         return format!("rbac.{rest}");
     }
     name.to_owned()
 }
 
-fn scope_labels(kind: &str, owner: &str, tags: &Tags) -> String {
-    let (own, family, derived): (_, _, Labels<'_>) = match kind {
+fn scope_labels(kind: &str, owner: &str, tags: &Tags) -> Labels {
+    let (own, family, derived) = match kind {
         "cluster." => ("envoy_cluster_name", "consul_destination_", labels::destination(owner)),
         "http." => ("envoy_http_conn_manager_prefix", "consul_upstream_", labels::upstream(owner)),
         "tcp." => ("envoy_tcp_prefix", "consul_upstream_", labels::upstream(owner)),
@@ -157,16 +148,11 @@ fn scope_labels(kind: &str, owner: &str, tags: &Tags) -> String {
             all.insert(format!("consul_{name}"), value);
         }
     }
-    let mut out = String::new();
-    all.iter()
-        .filter(|(_, value)| !value.is_empty())
-        .for_each(|(name, value)| push_label(&mut out, name, value));
+    let mut out = Labels::default();
+    for (name, value) in all.iter().filter(|(_, value)| !value.is_empty()) {
+        out.push(name, value);
+    }
     out
-}
-
-fn push_label(out: &mut String, name: &str, value: &str) {
-    let value = value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-    let _ = write!(out, "{name}=\"{value}\",");
 }
 
 /// Converts a name to a valid Prometheus identifier.

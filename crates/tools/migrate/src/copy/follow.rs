@@ -2,6 +2,7 @@
 
 use crate::{Cluster, read::Watch};
 use futures_util::future::{pending, select_all};
+use poll::Backoff;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -39,7 +40,7 @@ pub(super) fn resync_interval(conflicts: bool) -> Duration {
 pub(super) async fn until_due(source: &Cluster, round: Round) {
     let mut limit = match round.failures {
         0 => resync_interval(round.conflicts).saturating_sub(round.age),
-        failures => (GAP * (1 << failures.min(10))).min(RETRY_MAX),
+        failures => Backoff::new(GAP, RETRY_MAX).nth(failures),
     };
     if round.watches.len() > WATCHES_MAX || round.watches.iter().any(|watch| watch.index == 0) {
         limit = limit.min(POLL);
