@@ -22,7 +22,7 @@ from steps import MANAGEMENT_TOKEN, Dice, Json, Step, fixed_id
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-REFERENCE = Path(__file__).parents[2] / "docs/reference/configuration.md"
+REFERENCE = Path(__file__).parents[2] / "docs/reference"
 BASE = {
     "node_name": "n1",
     "node_id": fixed_id(1),
@@ -186,10 +186,10 @@ class File(NamedTuple):
 
 @cache
 def keys() -> dict[str, list[Json]]:
-    """The keys of the reference page, each with values of its type, its default and the words that its description quotes."""
+    """The keys of the reference pages, each with values of its type, its default and the words that its description quotes."""
     rows = re.findall(
         r"^\| `([a-z0-9_.]+)` \| ([a-z ]+) \| (.*)$",
-        REFERENCE.read_text(),
+        "".join((REFERENCE / page).read_text() for page in ("configuration.md", "definitions.md")),
         re.MULTILINE,
     )
     found = {

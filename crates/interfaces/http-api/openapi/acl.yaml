@@ -104,7 +104,7 @@ operations:
     summary: Read a policy by name
     acl: acl:read
     params:
-      name: string | Its name.
+      name: string | Policy name.
     responses: *found_policy
   PUT /v1/acl/policy/{id}:
     id: acl_update_policy
@@ -152,7 +152,7 @@ operations:
     summary: Read a role by name
     acl: acl:read
     params:
-      name: string | Its name.
+      name: string | Role name.
     responses: *found_role
   PUT /v1/acl/role/{id}:
     id: acl_update_role
@@ -197,17 +197,17 @@ operations:
 
 objects:
   Stored:
-    about: What the server adds to an ACL object.
+    about: Fields that the server adds to an ACL object.
     extends: [Tenancy]
     fields:
       CreateIndex: uint64 | Raft index of its creation. Read-only.
       ModifyIndex: uint64 | Raft index of its last change. Read-only.
   Grants:
-    about: What tokens and roles grant.
+    about: Fields common to tokens and roles.
     extends: [Stored]
     fields:
-      Description: string | Text for people.
-      Policies: Link[] | Its policies.
+      Description: string | Free-form text.
+      Policies: Link[] | Linked policies.
       ServiceIdentities: ServiceIdentity[] | Services that it may act as.
       NodeIdentities: NodeIdentity[] | Nodes that it may act as.
       TemplatedPolicies: TemplatedPolicy[] | Policies from templates.
@@ -218,12 +218,12 @@ objects:
     fields:
       AccessorID: string | Public UUID that names it. By default a random one.
       SecretID: string | Secret UUID that requests present. By default a random one.
-      Roles: Link[] | Its roles.
+      Roles: Link[] | Linked roles.
       Local: boolean | Whether it is valid only in this datacenter.
       ExpirationTime: time | When it expires.
       ExpirationTTL: duration | Sets `ExpirationTime` from now. Only in requests.
       AuthMethod: string | The auth method that created it. Read-only.
-      AuthMethodNamespace: string | That method's namespace. Read-only.
+      AuthMethodNamespace: string | Namespace of the auth method. Read-only.
       CreateTime: time | When it was created. Read-only.
   ExpandedToken:
     about: A token. The fields before `AccessorID` are present with `expanded`.
@@ -248,8 +248,8 @@ objects:
   Link:
     about: A policy or role. A request needs one of the fields.
     fields:
-      ID: string | Its ID.
-      Name: string | Its name.
+      ID: string | Policy or role ID.
+      Name: string | Policy or role name.
   ServiceIdentity:
     about: The permissions that a service and its sidecar need.
     fields:
@@ -265,7 +265,7 @@ objects:
     fields:
       TemplateName!: string | Template name.
       TemplateID: string | Template ID. Read-only.
-      TemplateVariables: TemplateVariables | Its variables.
+      TemplateVariables: TemplateVariables | The template's variables.
       Datacenters: *datacenters
   TemplateVariables:
     about: The variables of a policy template.
@@ -277,7 +277,7 @@ objects:
     fields:
       ID: string | A UUID, which the server assigns.
       Name!: string | Unique name.
-      Description: string | Text for people.
+      Description: string | Free-form text.
       Rules: string | The rules, in HCL or JSON.
       Datacenters: *datacenters
       Hash: *hash
@@ -290,20 +290,20 @@ objects:
   PolicyTemplate:
     about: A built-in policy with variables.
     fields:
-      TemplateName!: string | Its name.
-      Description!: string | What it is for.
+      TemplateName!: string | The template's name.
+      Description!: string | Purpose of the template.
       Schema!: string | JSON schema of its variables, or empty.
-      Template!: string | Its rules.
+      Template!: string | The template's rules.
   ACLReplication:
     about: The state of ACL replication.
     fields:
       Enabled!: boolean | Whether this datacenter replicates.
-      Running!: boolean | The same.
+      Running!: boolean | Same as `Enabled`.
       SourceDatacenter!: string | The primary datacenter.
       ReplicationType!: string | Either `tokens` or empty.
       ReplicatedIndex!: uint64 | Last index of the primary that was replicated.
-      ReplicatedRoleIndex!: uint64 | The same.
-      ReplicatedTokenIndex!: uint64 | The same.
+      ReplicatedRoleIndex!: uint64 | Same as `ReplicatedIndex`.
+      ReplicatedTokenIndex!: uint64 | Same as `ReplicatedIndex`.
       LastSuccess!: time | Last success; the year 1 for never.
       LastError!: time | The current time while replication fails; otherwise the year 1.
       LastErrorMessage!: string | The last error.

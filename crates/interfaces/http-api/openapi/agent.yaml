@@ -42,7 +42,7 @@ operations:
     summary: Join the gossip pool of another agent
     scope: []
     params:
-      address: string | Its host, optionally with the gossip port.
+      address: string | Host to join, optionally with the gossip port.
       wan: flag | Joins the WAN pool. Needs a value, such as `wan=true`.
     responses:
       "200": empty | The agent has joined.
@@ -118,17 +118,17 @@ objects:
   AgentSelf:
     about: An agent's configuration and state.
     fields:
-      Config!: AgentConfig | Its identity.
+      Config!: AgentConfig | The agent's identity.
       DebugConfig!: object | All its settings, without secrets. The keys can change in any release.
-      Coord!: Coordinate? | Its network coordinate.
-      Member!: Member? | Its entry in the LAN pool.
+      Coord!: Coordinate? | The agent's network coordinate.
+      Member!: Member? | The agent's entry in the LAN pool.
       Stats!: string{}{} | Statistics by subsystem, such as `raft`.
       Meta!: string{} | The node's metadata.
-      xDS: AgentXds | Its service for Envoy, if a gRPC port is open.
+      xDS: AgentXds | The agent's xDS service for Envoy, if a gRPC port is open.
   AgentConfig:
     about: An agent's identity.
     fields:
-      Datacenter!: string | Its datacenter.
+      Datacenter!: string | The agent's datacenter.
       PrimaryDatacenter!: string | The primary datacenter.
       NodeName!: string | Node name.
       NodeID!: string | Node ID.
@@ -153,14 +153,14 @@ objects:
   AgentToken:
     about: A token for the agent.
     fields:
-      Token!: string | Its secret. Empty removes the token.
+      Token!: string | The token's secret. Empty removes the token.
   Member:
     about: A member of a gossip pool.
     fields:
       Name!: string | Node name. In the WAN pool, a dot and the datacenter follow.
       Addr!: string | Gossip address.
       Port!: integer | Gossip port.
-      Tags!: string{} | What it advertises, such as `role` and `dc`.
+      Tags!: string{} | Gossip tags, such as `role` and `dc`.
       Status!: integer | 1 is alive, 2 leaving, 3 left and 4 failed.
       ProtocolMin!: &fixed integer | A constant, for Consul's clients.
       ProtocolMax!: *fixed
@@ -176,7 +176,7 @@ objects:
       Memory!: number{}? | Memory use, such as `total` and `available` bytes.
       Disk!: object? | Use of the root file system.
       CollectionTime!: integer | Nanoseconds since 1970.
-      Errors!: string[]? | What could not be read.
+      Errors!: string[]? | Errors from collecting this information.
   Metrics:
     about: The metrics of one interval.
     fields:
@@ -196,10 +196,10 @@ objects:
     fields:
       Name!: string | Metric name.
       Count!: integer | Number of values.
-      Rate!: number | Their sum per second.
-      Sum!: number | Their sum.
-      Min!: number | The smallest.
-      Max!: number | The largest.
-      Mean!: number | Their mean.
-      Stddev!: number | Their standard deviation.
+      Rate!: number | Sum of the values per second.
+      Sum!: number | Sum of the values.
+      Min!: number | Smallest value.
+      Max!: number | Largest value.
+      Mean!: number | Mean of the values.
+      Stddev!: number | Standard deviation of the values.
       Labels!: string{} | Labels.

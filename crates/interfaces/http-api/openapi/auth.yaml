@@ -123,7 +123,7 @@ objects:
   OidcUrl:
     about: The provider's login page.
     fields:
-      AuthURL!: string | Its URL.
+      AuthURL!: string | The provider's login URL.
   OidcCallback:
     about: What the provider sent back.
     fields:
@@ -139,7 +139,7 @@ objects:
       Name!: string | Unique name.
       Type!: string | One of `kubernetes`, `jwt`, `oidc` and `aws-iam`.
       DisplayName: string | Name for the web UI.
-      Description: string | Text for people.
+      Description: string | Free-form text.
       MaxTokenTTL: duration | Lifetime of its tokens. By default unlimited.
       TokenLocality: string | Either `local`, the default, or `global`.
       Config: object | Settings, which depend on the type.
@@ -155,7 +155,7 @@ objects:
     fields:
       ID: string | A UUID, which the server assigns.
       AuthMethod!: *name
-      Description: string | Text for people.
+      Description: string | Free-form text.
       Selector: *selector
       BindType!: string | One of `service`, `node`, `role`, `policy` and `templated-policy`.
       BindName!: string | Name of what is granted, which may contain variables.

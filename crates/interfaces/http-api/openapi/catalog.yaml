@@ -27,7 +27,7 @@ operations:
     scope: []
     with: [cached]
     responses:
-      "200": string[] | Their names, nearest first.
+      "200": string[] | Datacenter names, nearest first.
   GET /v1/catalog/nodes:
     id: catalog_nodes
     summary: List nodes
@@ -59,7 +59,7 @@ operations:
     with: [tag, filter, near, node-meta, peer, merge-central-config, cached]
     params: *service
     responses:
-      "200": CatalogService[] | Its proxies, terminating gateways and native instances.
+      "200": CatalogService[] | The service's proxies, terminating gateways and native instances.
   GET /v1/catalog/node/{node}:
     id: catalog_node
     summary: Read a node and its services by ID
@@ -94,20 +94,20 @@ objects:
       ID!: string | A UUID, or empty.
       Node!: string | Node name.
       Address!: string | IP address or host name.
-      Datacenter!: string | Its datacenter.
+      Datacenter!: string | The node's datacenter.
       TaggedAddresses!: string{}? | Further addresses, such as `lan` and `wan`.
       Meta!: string{}? | Metadata.
       Locality: Locality | Where it runs.
       Partition: string | Admin partition, unless it is `default`.
       PeerName: string | The peer that it was imported from.
   ServiceFields:
-    about: What all forms of a service instance have.
+    about: Fields common to all forms of a service instance.
     extends: [Tenancy]
     fields:
       Kind: string | Empty, `connect-proxy`, `mesh-gateway`, `terminating-gateway`, `ingress-gateway` or `api-gateway`.
       Tags: string[]? | Tags.
-      Address: string | Its address. If empty, clients use the node's.
-      Port: integer | Its port, or the default one of `Ports`.
+      Address: string | The instance's address. If empty, clients use the node's.
+      Port: integer | The instance's port, or the default one of `Ports`.
       Ports: ServicePort[] | Named ports.
       SocketPath: string | Unix socket, instead of an address and a port.
       TaggedAddresses: ServiceAddress{} | Further addresses, such as `wan` and `virtual`.
@@ -129,8 +129,8 @@ objects:
   ServicePort:
     about: A named port.
     fields:
-      Name!: string | Its name.
-      Port!: integer | Its number.
+      Name!: string | The port's name.
+      Port!: integer | The port's number.
       Default: boolean | True for exactly one port of a service.
   ServiceAddress:
     about: An address with a port.
@@ -152,7 +152,7 @@ objects:
     fields:
       SNI: string[] | TLS server names.
       SpiffeID: string[] | Identities that its certificates may have.
-      Protocol: string | Its protocol.
+      Protocol: string | The service's protocol.
   CatalogService:
     about: A service instance with its node.
     extends: [Tenancy, Indexes]
@@ -183,12 +183,12 @@ objects:
     about: A node and its services.
     fields:
       Node!: Node | The node.
-      Services!: Service{} | Its instances by ID.
+      Services!: Service{} | The node's instances by ID.
   NodeServiceList:
     about: A node and its services.
     fields:
       Node!: Node? | The node.
-      Services!: Service[]? | Its instances.
+      Services!: Service[]? | The node's instances.
   ServiceName:
     about: The full name of a service.
     extends: [Tenancy]
@@ -234,7 +234,7 @@ objects:
       CheckID: string | Unique on its node. By default `Name`.
       Name: string | Display name.
       Status: (passing,warning,critical) | By default `critical`.
-      Notes: string | Text for people.
+      Notes: string | Free-form text.
       Output: string | Result of the last run.
       ServiceID: string | The instance that it checks; empty for the node.
       Type: string | Kind of check, such as `http`.

@@ -48,7 +48,7 @@ operations:
 
 objects:
   ChangesPosition:
-    about: What all responses to change queries have.
+    about: Fields common to all responses to change queries.
     fields:
       Index!: uint64 | The `index` of the next request.
       Epoch!: string | The `epoch` of the next request.

@@ -8,7 +8,7 @@ operations:
     acl: &write service:write on its service, or node:write for a check of the node
     body: CheckDefinition
     responses:
-      "200": empty | The agent has registered it.
+      "200": empty | The check is registered.
       "404": text/plain | The agent has no instance with this `ServiceID`.
   PUT /v1/agent/check/deregister/{id}:
     id: checks_deregister
@@ -57,10 +57,10 @@ operations:
 
 objects:
   CheckFields:
-    about: What both forms of a check definition have.
+    about: Fields common to both forms of a check definition.
     extends: [ProbeFields]
     fields:
-      Notes: string | Text for people.
+      Notes: string | Free-form text.
       Status: (passing,warning,critical) | Status before the first run. By default `critical`.
       SuccessBeforePassing: integer | Consecutive successes before it passes.
       FailuresBeforeWarning: integer | Consecutive failures before it warns.

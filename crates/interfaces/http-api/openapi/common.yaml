@@ -41,7 +41,7 @@ headers:
   X-Consul-Query-Backend: string | Always `blocking-query`.
   X-Consul-Results-Filtered-By-ACLs: boolean | Present if the request has a token and ACLs removed results.
   X-Consul-ContentHash: string | Hash of the result, for the next blocking query.
-  X-Consul-Reason: string | The result in words.
+  X-Consul-Reason: string | Text that explains the result.
   X-Cache: string | Whether the agent's cache answered, `HIT` or `MISS`.
   Age: uint64 | Seconds for which a cached result may have been out of date.
   X-Praetor-Warning: string | Parts of an ACL policy that have no effect.
@@ -72,7 +72,7 @@ objects:
       Partition: string | Admin partition. Responses usually omit `default`.
       Namespace: string | Namespace. Responses usually omit `default`.
   QueryMeta:
-    about: What the headers of a read say, in its body.
+    about: The response headers of a read, as fields of its body.
     fields:
       Index: uint64 | Index of the result.
       LastContact: uint64 | Nanoseconds since the server heard from the leader.

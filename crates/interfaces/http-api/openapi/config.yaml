@@ -71,7 +71,7 @@ objects:
   ConfigProblem:
     about: A mistake in a config entry.
     fields:
-      Problem!: string | Its class, such as `missing-target`.
+      Problem!: string | The problem's class, such as `missing-target`.
       Entry!: &label string | `KIND/NAME`, with the partition and namespace before the name unless they are the default ones.
       Field!: string | The path of the field; empty for the whole entry.
       Message!: string | What is wrong.
@@ -93,35 +93,35 @@ objects:
     about: What would happen to one entry.
     fields:
       Entry!: *label
-      Position!: integer | Its position in the request. Deletions count after the entries.
+      Position!: integer | The entry's position in the request. Deletions count after the entries.
       Action!: (create,update,delete,none) | The kind of change.
-      ModifyIndex!: uint64 | That of the stored entry, or 0.
+      ModifyIndex!: uint64 | `ModifyIndex` of the stored entry, or 0.
       Fields!: object[] | The values that differ, each with `Path`, `Before` and `After`.
       Error!: string | Why the servers would refuse it; empty if they would not.
       Writable!: boolean | Whether the token may write the entry.
   ConfigCall:
     about: Requests of one service whose outcome would change.
     fields:
-      Source!: string | The service or gateway that sends them.
+      Source!: string | The service or gateway that sends the requests.
       Destination!: string | The upstream, or `HOST:PORT` of an API gateway.
       Request!: string | The next four fields as text; empty for all requests.
-      Path!: string | Their path. It is a prefix if it ends with `*`.
-      ExceptPaths!: string[] | Paths below it that are not included.
-      Methods!: string[] | Their methods; empty for all.
+      Path!: string | Request path. A trailing `*` makes it a prefix.
+      ExceptPaths!: string[] | Excluded paths below `Path`.
+      Methods!: string[] | Request methods, or empty for all.
       ExceptMethods!: string[] | Methods that are not included.
       Change!: string | The first of `Effects`.
       Effects!: string[] | Any of `denied`, `allowed`, `rerouted` and `conditions`.
-      Before!: ConfigOutcome[] | Empty without a route.
-      After!: ConfigOutcome[] | Empty without a route.
+      Before!: ConfigOutcome[] | Outcomes before the change. Empty without a route.
+      After!: ConfigOutcome[] | Outcomes after the change. Empty without a route.
   ConfigOutcome:
     about: What happens to a share of the requests.
     fields:
-      Target!: string | Where they go, and the condition under which they do.
-      Alternative!: boolean | Whether that takes a condition, such as a header or a failover.
-      Percent!: number | Their share.
-      Access!: (allowed,denied,conditional,unknown) | Whether the target accepts them.
+      Target!: string | Destination of the requests, with any condition for reaching it.
+      Alternative!: boolean | Whether the target depends on a condition, such as a header or a failover.
+      Percent!: number | Percentage of the requests.
+      Access!: (allowed,denied,conditional,unknown) | Whether the target accepts the requests.
   ConfigEntryBase:
-    about: What all kinds have.
+    about: Fields common to all kinds of config entry.
     extends: [Tenancy]
     fields:
       Kind!: string | The kind.

@@ -25,7 +25,7 @@ operations:
     params:
       node: string | Node name.
     responses:
-      "200": NodeCoordinate[] | Its coordinates.
+      "200": NodeCoordinate[] | The node's coordinates.
       "401": *disabled
       "404": empty | The node has none.
   PUT /v1/coordinate/update:
@@ -57,4 +57,4 @@ objects:
     fields:
       Datacenter!: string | The datacenter.
       AreaID!: string | Always `wan`.
-      Coordinates!: NodeCoordinate[] | Its servers.
+      Coordinates!: NodeCoordinate[] | Coordinates of the datacenter's servers.

@@ -20,7 +20,7 @@ operations:
     with: [tag, filter, near, node-meta, peer, merge-central-config, cached]
     params: *instances
     responses:
-      "200": ServiceHealth[] | Its proxies, terminating gateways and native instances.
+      "200": ServiceHealth[] | The service's proxies, terminating gateways and native instances.
   GET /v1/health/ingress/{service}:
     id: health_ingress
     summary: List the ingress gateways of a service, with their checks
@@ -61,9 +61,9 @@ objects:
   ServiceHealth:
     about: A service instance with everything that decides its health.
     fields:
-      Node!: Node | Its node.
+      Node!: Node | The instance's node.
       Service!: Service | The instance.
-      Checks!: HealthCheck[]? | Its checks and the node's. Null only in the result of a prepared query.
+      Checks!: HealthCheck[]? | The instance's checks and the node's. Null only in the result of a prepared query.
   HealthCheck:
     about: A check and its last result.
     extends: [Tenancy, Indexes]
@@ -72,11 +72,11 @@ objects:
       CheckID!: string | Unique on its node.
       Name!: string | Display name.
       Status!: string | One of `passing`, `warning` and `critical`.
-      Notes!: string | Text for people.
+      Notes!: string | Free-form text.
       Output!: string | Result of the last run.
       ServiceID!: string | The instance that it checks; empty for the node.
-      ServiceName!: string | That instance's service name.
-      ServiceTags!: string[]? | That instance's tags.
+      ServiceName!: string | Service name of the checked instance.
+      ServiceTags!: string[]? | Tags of the checked instance.
       Type!: string | Kind of check, such as `http` or `ttl`.
       Interval: string | Time between runs, or empty.
       Timeout: string | Timeout of a run, or empty.

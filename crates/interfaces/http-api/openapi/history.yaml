@@ -99,7 +99,7 @@ objects:
     fields:
       Prefix!: string | The prefix.
       Changes!: uint64 | Writes and deletions on record.
-      Bytes!: uint64 | Their size.
+      Bytes!: uint64 | Size of the recorded changes.
   KVVersion:
     about: A version of a key, without its value.
     fields:

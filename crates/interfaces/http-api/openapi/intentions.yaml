@@ -89,18 +89,18 @@ objects:
     about: A rule for connections from one service to another. Set either `Action` or `Permissions`.
     fields:
       SourceName: string | Source service, or `*`.
-      SourceNS: string | Its namespace.
-      SourcePartition: string | Its partition.
-      SourcePeer: string | Its cluster peer.
-      SourceSamenessGroup: string | Its sameness group.
+      SourceNS: string | Source namespace.
+      SourcePartition: string | Source partition.
+      SourcePeer: string | Source cluster peer.
+      SourceSamenessGroup: string | Source sameness group.
       SourceType: string | Always `consul`.
       DestinationName: string | Destination service, or `*`.
-      DestinationNS: string | Its namespace.
-      DestinationPartition: string | Its partition.
+      DestinationNS: string | Destination namespace.
+      DestinationPartition: string | Destination partition.
       Action: string | Either `allow` or `deny`.
       Permissions: EntryIntentionPermission[] | Rules for HTTP requests.
       JWT: EntryIntentionJwt | The destination's JWT requirement, which cannot be changed here.
-      Description: string | Text for people.
+      Description: string | Free-form text.
       Meta: string{} | Metadata.
       Precedence: integer | Higher numbers are evaluated first. Read-only.
       ID: string | A UUID, in the older form.

@@ -71,7 +71,7 @@ operations:
     blocking: hash
     params:
       id: string | The proxy's instance ID.
-      node-name: string | Its node. By default the agent's.
+      node-name: string | The proxy's node. By default the agent's.
       plan: &plan integer | The highest plan format that the proxy executes, at least 1. Without it, the answer has Envoy's resources for TCP.
     responses:
       "200": &resources ProxyResources | The resources.
@@ -119,7 +119,7 @@ objects:
     about: A root certificate.
     extends: [Indexes]
     fields:
-      ID!: string | Its fingerprint.
+      ID!: string | The certificate's fingerprint.
       Name!: string | Display name.
       SerialNumber!: any | Serial number, an unsigned 64-bit integer.
       SigningKeyID!: string | ID of the key that signs leaf certificates.
@@ -146,9 +146,9 @@ objects:
     fields:
       SerialNumber!: string | Serial number, in hexadecimal.
       CertPEM!: string | The certificate and its intermediates.
-      PrivateKeyPEM!: string | Its private key.
+      PrivateKeyPEM!: string | The service's private key.
       Service!: string | Service name.
-      ServiceURI!: string | Its SPIFFE ID.
+      ServiceURI!: string | The service's SPIFFE ID.
       ValidAfter!: time | Start of validity.
       ValidBefore!: time | End of validity.
   AuthorizeRequest:
@@ -206,8 +206,8 @@ objects:
     about: A service's routers, splitters and resolvers, compiled to a graph.
     fields:
       ServiceName!: string | Service name.
-      Namespace!: string | Its namespace.
-      Partition!: string | Its partition.
+      Namespace!: string | The service's namespace.
+      Partition!: string | The service's partition.
       Datacenter!: string | The datacenter that it was compiled for.
       Protocol!: string | The service's protocol.
       Default: boolean | True if no router, splitter or resolver applies.
@@ -219,12 +219,12 @@ objects:
       Nodes!: ChainNode{} | The nodes by key.
       Targets!: ChainTarget{} | The targets by ID.
       AutoVirtualIPs: string[]? | The service's assigned virtual IP addresses.
-      ManualVirtualIPs: string[]? | Those that an operator added.
+      ManualVirtualIPs: string[]? | Virtual IP addresses that an operator added.
   ChainNode:
     about: One step of a discovery chain.
     fields:
       Type!: string | One of `router`, `splitter` and `resolver`.
-      Name!: string | Its name.
+      Name!: string | The node's name.
       Routes: ChainRoute[] | A router's routes. The first match wins.
       Splits: ChainSplit[] | A splitter's shares.
       Resolver: ChainResolver | A resolver's target.
@@ -261,7 +261,7 @@ objects:
       ID!: string | Target ID.
       Service!: string | Service name.
       ServiceSubset: string | Subset name.
-      Datacenter: string | Its datacenter.
+      Datacenter: string | The target's datacenter.
       Peer: string | The peer that exports it.
       Subset!: EntrySubset | Which instances belong to it.
       MeshGateway!: MeshGateway | How to reach its datacenter.

@@ -7,7 +7,7 @@ operations:
     summary: Read the address of the Raft leader
     scope: [dc]
     responses:
-      "200": string | Its `host:port`; empty if there is no leader.
+      "200": string | The leader's `host:port`, or empty if there is no leader.
   GET /v1/status/peers:
     id: operator_peers
     summary: List the addresses of the Raft peers
@@ -27,8 +27,8 @@ operations:
     summary: Remove a server from the Raft configuration
     scope: [dc]
     params:
-      id: string | Its node ID. Give either this or `address`.
-      address: string | Its `host:port`.
+      id: string | The server's node ID. Give either this or `address`.
+      address: string | The server's `host:port`.
     responses:
       "200": empty | Done.
   POST /v1/operator/raft/transfer-leader:
@@ -177,11 +177,11 @@ objects:
     fields:
       ID!: string | Node ID.
       Node!: string | Node name.
-      Address!: string | Its `host:port`.
+      Address!: string | The server's `host:port`.
       Leader!: boolean | Whether it leads.
       Voter!: boolean | Whether it votes.
       ProtocolVersion!: string | Always `3`.
-      LastIndex!: uint64 | Its last log index.
+      LastIndex!: uint64 | The server's last log index.
   LeaderTransfer:
     about: The result of a transfer.
     fields:
@@ -210,19 +210,19 @@ objects:
     fields:
       ID!: string | Node ID.
       Name!: string | Node name.
-      Address!: string | Its `host:port`.
-      Version!: string | Its Consul API level.
+      Address!: string | The server's `host:port`.
+      Version!: string | The server's Consul API level.
       Healthy!: boolean | Whether it is healthy.
       StableSince!: time | When `Healthy` last changed, apart from `Disk`.
       Disk: string | What is wrong with its disk, if anything. One of `slow`, `nearly-full`, `full`, `unwritable` and `hung`. Only for the agent's own datacenter.
       LastContact!: duration | Time since it heard from the leader.
-      LastTerm!: uint64 | Its last Raft term.
-      LastIndex!: uint64 | Its last log index.
+      LastTerm!: uint64 | The server's last Raft term.
+      LastIndex!: uint64 | The server's last log index.
   ServerHealth:
     about: The health of a server.
     extends: [ServerFields]
     fields:
-      SerfStatus!: &gossip string | Its gossip status, such as `alive`.
+      SerfStatus!: &gossip string | The server's gossip status, such as `alive`.
       Leader!: boolean | Whether it leads.
       Voter!: boolean | Whether it votes.
   AutopilotState:
@@ -241,8 +241,8 @@ objects:
     about: Node IDs by version and role. An empty list is omitted.
     fields:
       TargetVersionVoters: string[] | Voters with the target version.
-      TargetVersionNonVoters: string[] | Non-voters with it.
-      TargetVersionReadReplicas: string[] | Read replicas with it.
+      TargetVersionNonVoters: string[] | Non-voters with the target version.
+      TargetVersionReadReplicas: string[] | Read replicas with the target version.
       OtherVersionVoters: string[] | Voters with another version.
       OtherVersionNonVoters: string[] | Non-voters with another.
       OtherVersionReadReplicas: string[] | Read replicas with another.
@@ -257,18 +257,18 @@ objects:
     about: Autopilot's view of a server.
     extends: [ServerFields]
     fields:
-      UpgradeVersion: string | Its version in automated upgrades. Present with `Upgrade`.
+      UpgradeVersion: string | The server's version in automated upgrades. Present with `Upgrade`.
       NodeStatus!: *gossip
       Status!: string | One of `leader`, `voter` and `non-voter`.
-      NodeType!: string | Its role, such as `voter` or `read-replica`.
+      NodeType!: string | The server's role, such as `voter` or `read-replica`.
       ReadReplica!: boolean | Whether it is a read replica.
-      RedundancyZone: string | Its zone.
+      RedundancyZone: string | The server's zone.
       Meta!: string{}? | The node's metadata.
   RedundancyZone:
     about: Servers of which one votes.
     fields:
-      Servers!: string[] | Their node IDs.
-      Voters!: string[] | Node IDs of those that vote.
+      Servers!: string[] | Node IDs of the zone's servers.
+      Voters!: string[] | Node IDs of the zone's voters.
       FailureTolerance!: integer | How many can fail before the zone has no voter.
   GossipKey:
     about: A gossip encryption key.
@@ -278,8 +278,8 @@ objects:
     about: The keys of a gossip pool.
     fields:
       WAN!: boolean | Whether it is the WAN pool.
-      Datacenter!: string | Its datacenter.
-      Partition: string | Its partition.
+      Datacenter!: string | The pool's datacenter.
+      Partition: string | The pool's partition.
       Segment!: string | Always empty.
       Keys!: integer{} | For each key, how many members have it.
       PrimaryKeys!: integer{} | For each key, how many members encrypt with it.
@@ -302,7 +302,7 @@ objects:
   Federation:
     about: How a server sees the other datacenters.
     fields:
-      Datacenter!: string | Its datacenter.
+      Datacenter!: string | The server's datacenter.
       PrimaryDatacenter!: string | The primary datacenter.
       Node!: string | The server that answered.
       ThroughMeshGateways!: boolean | Whether servers connect through mesh gateways.
@@ -311,9 +311,9 @@ objects:
   FederatedDatacenter:
     about: A datacenter as a server sees it.
     fields:
-      Name!: string | Its name.
-      Servers!: integer | Its known servers.
-      Alive!: integer | Those that gossip reports alive.
+      Name!: string | The datacenter's name.
+      Servers!: integer | Number of known servers.
+      Alive!: integer | Number of servers that gossip reports alive.
       Reachable!: boolean | Whether it answers.
       RoundTripMs!: number? | Round-trip time in milliseconds.
       AnsweredMsAgo!: number? | Milliseconds since its last answer.
@@ -322,7 +322,7 @@ objects:
   FederationGateway:
     about: A mesh gateway on the way to a datacenter.
     fields:
-      Address!: string | Its `host:port`.
+      Address!: string | The gateway's `host:port`.
       Tier!: string | One of `local`, `remote`, `configured` and `primary`.
       Servers!: integer | Servers whose tunnels it carries.
       Failures!: integer | Consecutive failures.
@@ -342,7 +342,7 @@ objects:
       Written!: integer? | Highest format on any server's disk; null if a server did not answer.
       Required!: integer | Highest format that the current state needs.
       Servers!: ServerFormat[] | The servers.
-      Objects!: FormatRequirement[] | What needs more than the first format.
+      Objects!: FormatRequirement[] | Objects that need a storage format above 1.
   ServerFormat:
     about: The storage formats of a server.
     fields:
@@ -360,10 +360,10 @@ objects:
   CheckedPartition:
     about: A partition whose external checks are run by agents.
     fields:
-      Partition!: string | Its name.
-      Checkers!: Checker[] | Those agents. Without any, the checks turn critical.
+      Partition!: string | The partition's name.
+      Checkers!: Checker[] | Agents that run the checks. Without any, the checks turn critical.
   Checker:
     about: An agent that runs external checks.
     fields:
-      Node!: string | Its node name.
+      Node!: string | The agent's node name.
       Checks!: uint64 | The number of checks in its share.

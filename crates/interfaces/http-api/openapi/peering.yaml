@@ -114,7 +114,7 @@ operations:
 
 objects:
   PeeringRequest:
-    about: What both sides say of a peering.
+    about: Fields common to the requests of both sides of a peering.
     fields:
       PeerName!: string | Local name for the other cluster.
       Partition: string | The local partition.
@@ -152,7 +152,7 @@ objects:
     about: The state of replication with a peer.
     fields:
       ImportedServices!: string[]? | Services that the peer exports.
-      ExportedServices!: string[]? | Services that are exported to it.
+      ExportedServices!: string[]? | Services that are exported to the peer.
       LastHeartbeat!: time? | Last heartbeat from the peer.
       LastReceive!: time? | Last message from the peer.
       LastSend!: time? | Last message to the peer.
@@ -166,9 +166,9 @@ objects:
   PeeringRemote:
     about: Where a peer is.
     fields:
-      Partition!: string | Its partition.
-      Datacenter!: string | Its datacenter.
-      Locality: Locality | Its region and zone.
+      Partition!: string | The peer's partition.
+      Datacenter!: string | The peer's datacenter.
+      Locality: Locality | The peer's region and zone.
   ExportedService:
     about: An exported service.
     extends: [Tenancy]
@@ -196,9 +196,9 @@ objects:
     fields:
       data!: ExportData | What is exported to whom.
       metadata: string{} | Metadata.
-      id: ResourceId | Its identity. Read-only.
+      id: ResourceId | The resource's identity. Read-only.
       version: string | Changes with each write. Read-only.
-      generation: string | The same.
+      generation: string | Changes with each write. Read-only.
   ExportData:
     about: What is exported to whom.
     fields:
@@ -215,5 +215,5 @@ objects:
     fields:
       name!: string | Resource name.
       uid!: string | A UUID.
-      tenancy!: string{} | Its `partition` and `namespace`.
-      type!: string{} | Its `group`, `groupVersion` and `kind`.
+      tenancy!: string{} | The resource's `partition` and `namespace`.
+      type!: string{} | The resource's `group`, `groupVersion` and `kind`.

@@ -78,10 +78,10 @@ objects:
     fields:
       ID: string | A UUID, which the server assigns.
       Name: string | Name by which it can be run, or the prefix that a template matches. A plain query without one needs a `Session`.
-      Service!: QueryService | What it looks up.
+      Service!: QueryService | The service lookup to run.
       Template: QueryTemplate | Makes it match many names.
       DNS: QueryDns | Settings for DNS answers.
-      Session: string | A session whose end deletes it.
+      Session: string | A session whose end deletes the query.
       Token: string | ACL token with which it runs. Hidden from readers without `acl:write`.
       CreateIndex: uint64 | Raft index of its creation.
       ModifyIndex: uint64 | Raft index of its last change.
@@ -127,7 +127,7 @@ objects:
     extends: [QueryMeta]
     fields:
       Service!: string | Service name.
-      Namespace: string | Its namespace.
+      Namespace: string | The service's namespace.
       Nodes!: ServiceHealth[]? | The instances.
       DNS!: QueryDns | Settings for DNS answers.
       Datacenter!: string | The datacenter that answered.

@@ -10,7 +10,7 @@ operations:
       replace-existing-checks: boolean | Removes the instance's checks that the body does not list.
     body: ServiceDefinition
     responses:
-      "200": empty | The agent has registered it.
+      "200": empty | The service is registered.
   PUT /v1/agent/service/deregister/{id}:
     id: services_deregister
     summary: Remove a service instance, its checks and its sidecar
@@ -18,7 +18,7 @@ operations:
     params: &id
       id: string | Instance ID.
     responses:
-      "200": empty | It was removed.
+      "200": empty | The service was removed.
       "404": &unknown text/plain | The agent has no such instance.
   PUT /v1/agent/service/maintenance/{id}:
     id: services_maintenance
@@ -104,7 +104,7 @@ objects:
     fields:
       AggregatedStatus!: string | The worst of `passing`, `warning`, `critical` and `maintenance`.
       Service!: AgentService? | The instance.
-      Checks!: HealthCheck[]? | Its checks and the node's.
+      Checks!: HealthCheck[]? | The instance's checks and the node's.
   Proxy:
     about: The configuration of a sidecar proxy or gateway. See [the mesh](../how-to/mesh.md).
     fields:
@@ -128,10 +128,10 @@ objects:
       DestinationName!: string | Name of the service or prepared query.
       DestinationType: string | Either `service`, the default, or `prepared_query`.
       DestinationPort: string | A named port of the service.
-      DestinationNamespace: string | Its namespace.
-      DestinationPartition: string | Its partition.
+      DestinationNamespace: string | The destination's namespace.
+      DestinationPartition: string | The destination's partition.
       DestinationPeer: string | The peer that exports it.
-      Datacenter: string | Its datacenter.
+      Datacenter: string | The destination's datacenter.
       LocalBindAddress: string | Address to listen on. By default `127.0.0.1`.
       LocalBindPort: integer | Port to listen on.
       LocalBindSocketPath: string | Unix socket to listen on instead.
@@ -164,8 +164,8 @@ objects:
   EnvoyExtension:
     about: An extension that changes Envoy's configuration.
     fields:
-      Name: string | Its name, such as `builtin/lua`.
+      Name: string | The extension's name, such as `builtin/lua`.
       Required: boolean | Whether the proxy gets no configuration if the extension fails.
-      Arguments: object? | Its arguments.
+      Arguments: object? | The extension's arguments.
       ConsulVersion: string | Constraint on the API level.
       EnvoyVersion: string | Constraint on Envoy's version.

@@ -52,7 +52,7 @@ objects:
     about: A session to create.
     fields:
       Name: string | Display name.
-      Node: string | Its node. By default the agent's.
+      Node: string | The session's node. By default the agent's.
       TTL: duration | Ends it unless it is renewed, from `session_ttl_min` to `24h`. By default none.
       LockDelay: duration | How long its locks cannot be acquired after it ends. By default `15s`.
       Behavior: (release,delete) | What happens to its locked keys when it ends. By default `release`.
@@ -65,12 +65,12 @@ objects:
     fields:
       ID!: string | A UUID.
       Name!: string | Display name.
-      Node!: string | Its node.
-      TTL!: string | Its TTL, or empty.
+      Node!: string | The session's node.
+      TTL!: string | The session's TTL, or empty.
       LockDelay!: uint64 | Nanoseconds for which its locks cannot be acquired after it ends.
       Behavior!: string | Whether its end will `release` or `delete` its locked keys.
       NodeChecks!: string[]? | IDs of its node checks.
-      ServiceChecks!: SessionCheck[]? | Its service checks.
+      ServiceChecks!: SessionCheck[]? | The session's service checks.
   SessionCheck:
     about: A service check of a session.
     fields:

@@ -20,7 +20,7 @@ operations:
     summary: Read a partition
     acl: operator:read in the default partition or in that one, or any permission in its default namespace
     params: &partition_name
-      name: string | Its name.
+      name: string | Partition name.
     responses:
       "200": Partition | The partition.
       "404": empty | There is no such partition.
@@ -59,7 +59,7 @@ operations:
     acl: operator:read, or any permission in it
     scope: [dc, partition]
     params: &namespace_name
-      name: string | Its name.
+      name: string | Namespace name.
     responses:
       "200": Namespace | The namespace.
       "404": empty | There is no such namespace.
@@ -84,19 +84,19 @@ objects:
   Partition:
     about: An admin partition.
     fields:
-      Name: string | Its name. Required unless the path has it.
-      Description: string | Text for people.
+      Name: string | The partition's name. Required unless the path has it.
+      Description: string | Free-form text.
       DisableGossip: boolean | Whether it has no gossip pool.
       CreateIndex: uint64 | Raft index of its creation. Read-only.
       ModifyIndex: uint64 | Raft index of its last change. Read-only.
   Namespace:
     about: A namespace.
     fields:
-      Name: string | Its name. Required unless the path has it.
-      Description: string | Text for people.
-      Partition: string | Its partition.
+      Name: string | The namespace's name. Required unless the path has it.
+      Description: string | Free-form text.
+      Partition: string | The namespace's partition.
       Meta: string{} | Metadata.
-      ACLs: NamespaceACLs | What all its tokens are granted.
+      ACLs: NamespaceACLs | Default policies and roles of the namespace's tokens.
       CreateIndex: uint64 | Raft index of its creation. Read-only.
       ModifyIndex: uint64 | Raft index of its last change. Read-only.
   NamespaceACLs:
@@ -107,5 +107,5 @@ objects:
   NamespaceDefault:
     about: A policy or role, by one of the fields.
     fields:
-      ID: string? | Its ID.
-      Name: string? | Its name.
+      ID: string? | Policy or role ID.
+      Name: string? | Policy or role name.

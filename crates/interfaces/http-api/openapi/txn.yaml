@@ -42,8 +42,8 @@ objects:
     fields:
       Node: string | Node name.
       ID: string | The node's UUID.
-      Address: string | Its address.
-      TaggedAddresses: string{} | Its further addresses.
+      Address: string | The node's address.
+      TaggedAddresses: string{} | The node's further addresses.
       Meta: string{} | Metadata.
       Partition: string | Admin partition.
       ModifyIndex: uint64 | Expected index.
@@ -63,7 +63,7 @@ objects:
     extends: [QueryMeta]
     fields:
       Results!: TxnResult[]? | What was read or written, in order. Deletions add nothing, and `get-tree` adds each key.
-      Errors!: TxnError[]? | Why it failed.
+      Errors!: TxnError[]? | Why the transaction failed.
   TxnResult:
     about: One result. Exactly one field is set.
     fields:
@@ -74,5 +74,5 @@ objects:
   TxnError:
     about: An operation that failed.
     fields:
-      OpIndex!: integer | Its position, from 0.
+      OpIndex!: integer | The operation's position, from 0.
       What!: string | The reason.

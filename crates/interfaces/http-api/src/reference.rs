@@ -1,4 +1,4 @@
-//! Generates `docs/reference/openapi.json` and `docs/reference/http-routes.md` from the route table and the files in `openapi/`.
+//! Generates `openapi.json`, `http-routes.md` and `routes/` in `docs/reference` from the route table and the files in `openapi/`.
 //!
 //! `openapi/README.md` describes the format of those files.
 
@@ -100,10 +100,11 @@ fn the_document_avoids_what_breaks_generated_clients() {
 fn the_generated_files_are_current() {
     let sources = Sources::read();
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference");
-    for (name, text) in [("openapi.json", document::text(&sources)), ("http-routes.md", page::text(&sources))]
-    {
+    let mut files = page::files(&sources);
+    files.push(("openapi.json".to_owned(), document::text(&sources)));
+    for (name, text) in &files {
         let path = directory.join(name);
-        let is_current = fs::read_to_string(&path).is_ok_and(|written| written == text);
+        let is_current = fs::read_to_string(&path).is_ok_and(|written| written == *text);
         // Rewriting an unchanged file would rebuild the agent, which embeds it.
         if !is_current {
             assert!(
@@ -112,5 +113,9 @@ fn the_generated_files_are_current() {
             );
             fs::write(&path, text).unwrap();
         }
+    }
+    for file in fs::read_dir(directory.join("routes")).unwrap() {
+        let name = format!("routes/{}", file.unwrap().file_name().to_string_lossy());
+        assert!(files.iter().any(|(own, _)| *own == name), "docs/reference/{name} has no area: delete it");
     }
 }

@@ -1,5 +1,5 @@
-//! `docs/reference/configuration.md` is generated from the schema and the descriptions in `manual/keys.txt`.
-//! `PRAETOR_UPDATE=1 cargo test -p config --test it manual` writes it.
+//! `docs/reference/configuration.md` and `definitions.md` are generated from the schema and the descriptions in `manual/`.
+//! `PRAETOR_UPDATE=1 cargo test -p config --test it manual` writes them.
 
 #![expect(clippy::panic, reason = "a test, and its helpers fail by panicking too")]
 
@@ -17,6 +17,7 @@ use std::{
 
 const HEAD: &str = include_str!("manual/head.md");
 const KEYS: &str = include_str!("manual/keys.txt");
+const DEFINITIONS: &str = include_str!("manual/definitions.txt");
 
 /// The entries of `NO_EFFECT_YET` that Praetor does not need. The others are documented as not implemented.
 const NOT_NEEDED: &[&str] = &[
@@ -46,9 +47,9 @@ enum Part {
     Keys(Vec<Line>),
 }
 
-fn parts() -> Vec<Part> {
+fn parts(source: &'static str) -> Vec<Part> {
     let mut parts = Vec::new();
-    for line in KEYS.lines().filter(|l| !l.is_empty()) {
+    for line in source.lines().filter(|l| !l.is_empty()) {
         let Some((key, meaning)) = line.split_once(" | ") else {
             parts.push(Part::Text(line));
             continue;
@@ -67,7 +68,8 @@ fn parts() -> Vec<Part> {
 }
 
 fn lines() -> Vec<Line> {
-    parts().into_iter().flat_map(|p| if let Part::Keys(lines) = p { lines } else { vec![] }).collect()
+    let all = [KEYS, DEFINITIONS].into_iter().flat_map(parts);
+    all.flat_map(|p| if let Part::Keys(lines) = p { lines } else { vec![] }).collect()
 }
 
 struct Found {
@@ -140,10 +142,10 @@ fn kind(kind: Kind) -> &'static str {
     }
 }
 
-fn page() -> String {
+fn sections(source: &'static str) -> String {
     let keys = schema_keys();
-    let mut out = HEAD.to_owned();
-    for part in parts() {
+    let mut out = String::new();
+    for part in parts(source) {
         match part {
             Part::Text(text) => {
                 let _ = write!(out, "\n{text}\n");
@@ -151,7 +153,7 @@ fn page() -> String {
             Part::Keys(lines) => {
                 out.push_str("\n| Key | Type | Default | Reload | Description |\n|---|---|---|---|---|\n");
                 for Line { key, default, meaning } in lines {
-                    let Some(found) = keys.get(key) else { panic!("manual/keys.txt: there is no key {key}") };
+                    let Some(found) = keys.get(key) else { panic!("there is no key {key}") };
                     let default = default.map(|d| format!("`{d}`")).unwrap_or_default();
                     let reloads = if found.reloads && found.status.is_empty() { "yes" } else { "" };
                     let status = found.status;
@@ -161,6 +163,11 @@ fn page() -> String {
             }
         }
     }
+    out
+}
+
+fn configuration_page() -> String {
+    let mut out = format!("{HEAD}{}", sections(KEYS));
     out.push_str(
         "\n## Deprecated keys\n\nThese keys still work, and each logs a warning.\n\n| Deprecated | Replacement |\n|---|---|\n",
     );
@@ -204,20 +211,21 @@ fn every_key_is_documented_once() {
         assert!(keys.contains_key(line.key), "there is no key {}", line.key);
     }
     let missing: Vec<_> = keys.keys().filter(|k| !documented.contains(k.as_str())).collect();
-    assert!(missing.is_empty(), "manual/keys.txt says nothing of {missing:?}");
+    assert!(missing.is_empty(), "manual/*.txt do not describe {missing:?}");
 }
 
 #[test]
-fn the_page_matches_the_schema() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference/configuration.md");
-    if std::env::var_os("PRAETOR_UPDATE").is_some() {
-        fs::write(&path, page()).unwrap();
+fn the_pages_match_the_schema() {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference");
+    let definitions = sections(DEFINITIONS).trim_start().to_owned();
+    for (name, text) in [("configuration.md", configuration_page()), ("definitions.md", definitions)] {
+        let path = directory.join(name);
+        if std::env::var_os("PRAETOR_UPDATE").is_some() {
+            fs::write(&path, &text).unwrap();
+        }
+        let written = fs::read_to_string(&path).unwrap_or_default();
+        assert!(written == text, "docs/reference/{name} is stale: run .ci/fix");
     }
-    let written = fs::read_to_string(&path).unwrap_or_default();
-    assert!(
-        written == page(),
-        "docs/reference/configuration.md is stale: PRAETOR_UPDATE=1 cargo test -p config --test it manual"
-    );
 }
 
 /// The effective configuration, without the raw settings.

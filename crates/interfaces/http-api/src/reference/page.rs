@@ -1,12 +1,13 @@
-//! Generates `http-routes.md`.
+//! Generates the index `http-routes.md`, and a page in `routes/` for each area.
 
 use super::{
-    document,
     operation::Operation,
-    schema,
-    source::{Blocking, Member, Object, Ordered, Sources},
+    source::{Area, Member, Object, Sources},
 };
-use serde_json::{Map, Value};
+use std::collections::BTreeSet;
+
+const INDEX: &str = "http-routes.md";
+const GENERATED: &str = "<!-- Generated from crates/interfaces/http-api/openapi by .ci/fix. -->";
 
 /// The anchor that GitHub and mdBook give a heading.
 fn anchor(heading: &str) -> String {
@@ -65,7 +66,7 @@ fn section(operation: &Operation<'_>) -> Vec<String> {
     let shared = operation.shared_parameters();
     if !shared.is_empty() {
         let all = if operation.spans_namespaces() { " (also `ns=*`)" } else { "" };
-        facts.push(format!("- [Common parameters](#common-parameters): `{}`{all}", shared.join("`, `")));
+        facts.push(format!("- Common parameters: `{}`{all}", shared.join("`, `")));
     }
     if let Some(body) = &described.body {
         let optional = if body.ends_with('?') { ", optional" } else { "" };
@@ -76,7 +77,7 @@ fn section(operation: &Operation<'_>) -> Vec<String> {
         facts.push(format!("- {status} ({}): {}", words(&typed.kind), typed.about));
     }
     let mut blocks = vec![
-        format!("### {}", heading(operation)),
+        format!("## {}", heading(operation)),
         format!("{}.{about}", described.summary),
         facts.join("\n"),
     ];
@@ -88,50 +89,112 @@ fn section(operation: &Operation<'_>) -> Vec<String> {
     blocks
 }
 
-fn objects(sources: &Sources, objects: &Ordered<Object>, used: &Map<String, Value>) -> Vec<String> {
-    let shown = objects.0.iter().filter(|(name, _)| used.contains_key(name));
-    shown
-        .flat_map(|(name, object)| {
-            [format!("### {name}"), object.about.clone(), members("Field", sources.fields(object))]
-        })
-        .collect()
+fn object_section((name, object): &(String, Object)) -> Vec<String> {
+    let mut blocks = vec![format!("### {name}"), object.about.clone()];
+    if !object.fields.0.is_empty() {
+        blocks.push(members("Field", object.fields.members()));
+    }
+    if !object.extends.is_empty() {
+        let bases: Vec<_> = object.extends.iter().map(|base| words(base)).collect();
+        blocks.push(format!("More fields: {}.", bases.join(", ")));
+    }
+    blocks
 }
 
-fn overview(operation: &Operation<'_>) -> String {
-    let blocking = match operation.blocking() {
-        Blocking::Never => "",
-        Blocking::Index => "`index`",
-        Blocking::Hash => "`hash`",
-    };
-    let heading = heading(operation);
-    format!("[{heading}](#{}) | {} | {blocking}", anchor(&heading), operation.described.summary)
+/// The page of one area.
+struct Page<'a> {
+    name: &'a str,
+    area: &'a Area,
+    operations: Vec<Operation<'a>>,
 }
 
-pub(super) fn text(sources: &Sources) -> String {
+impl Page<'_> {
+    fn path(&self) -> String {
+        format!("routes/{}.md", self.name)
+    }
+
+    fn anchors(&self) -> Vec<String> {
+        let mut anchors = vec![anchor(&self.area.title)];
+        anchors.extend(self.operations.iter().map(|operation| anchor(&heading(operation))));
+        anchors.extend(self.area.objects.keys().map(|name| anchor(name)));
+        anchors
+    }
+
+    /// The entry carries the page's anchors, so that a link to a route or object in the index resolves.
+    fn index_entry(&self) -> String {
+        let ids: Vec<_> = self.anchors().iter().map(|id| format!("<a id=\"{id}\"></a>")).collect();
+        let paths: BTreeSet<_> =
+            self.operations.iter().map(|operation| format!("`{}`", operation.path)).collect();
+        format!(
+            "- {}[{}]({}): {}",
+            ids.concat(),
+            self.area.title,
+            self.path(),
+            Vec::from_iter(paths).join(", ")
+        )
+    }
+
+    /// Rewrites a link target that is relative to the index for this page.
+    fn relocate(&self, target: &str, pages: &[Self]) -> String {
+        match target.strip_prefix('#') {
+            Some(id) => match pages.iter().find(|page| page.anchors().iter().any(|own| own == id)) {
+                Some(page) if page.name == self.name => target.to_owned(),
+                Some(page) => format!("{}.md{target}", page.name),
+                None => format!("../{INDEX}{target}"),
+            },
+            None if target.contains("://") => target.to_owned(),
+            None => format!("../{target}"),
+        }
+    }
+
+    fn text(&self, pages: &[Self]) -> String {
+        let mut blocks = vec![
+            GENERATED.to_owned(),
+            format!("# {}", self.area.title),
+            self.area.about.clone(),
+            format!("See also the [notation and common parameters]({INDEX})."),
+        ];
+        blocks.extend(self.operations.iter().flat_map(section));
+        if !self.area.objects.0.is_empty() {
+            blocks.push("## Objects".to_owned());
+            blocks.extend(self.area.objects.0.iter().flat_map(object_section));
+        }
+        let mut parts: Vec<_> = blocks.join("\n\n").split("](").map(str::to_owned).collect();
+        for part in &mut parts[1..] {
+            let (target, rest) = part.split_once(')').expect("the end of a link");
+            *part = format!("{}){rest}", self.relocate(target, pages));
+        }
+        parts.join("](") + "\n"
+    }
+}
+
+/// The path in `docs/reference` and the text of each page.
+pub(super) fn files(sources: &Sources) -> Vec<(String, String)> {
+    let mut pages = Vec::new();
+    for (name, area) in sources.common.areas.iter().zip(&sources.areas) {
+        let operations = area.operations.0.iter().map(|entry| Operation::new(sources, entry)).collect();
+        pages.push(Page { name, area, operations });
+    }
+    let mut files = vec![(INDEX.to_owned(), index(sources, &pages))];
+    files.extend(pages.iter().map(|page| (page.path(), page.text(&pages))));
+    files
+}
+
+fn index(sources: &Sources, pages: &[Page<'_>]) -> String {
     let common = &sources.common;
-    let used = schema::used_by(sources, &document::paths(sources));
-    let contents: Vec<_> =
-        sources.areas.iter().map(|area| format!("- [{}](#{})", area.title, anchor(&area.title))).collect();
+    let contents: Vec<_> = pages.iter().map(Page::index_entry).collect();
     let mut blocks = vec![
+        GENERATED.to_owned(),
         "# HTTP routes".to_owned(),
-        "<!-- Generated from crates/interfaces/http-api/openapi by .ci/fix. Do not edit. -->".to_owned(),
         common.introduction.trim_end().to_owned(),
         contents.join("\n"),
         "## Common parameters".to_owned(),
         members("Parameter", common.parameters.members()),
         "## Response headers".to_owned(),
         members("Header", common.headers.members()),
+        "## Shared objects".to_owned(),
     ];
-    for area in &sources.areas {
-        let operations: Vec<_> =
-            area.operations.0.iter().map(|entry| Operation::new(sources, entry)).collect();
-        blocks.extend([format!("## {}", area.title), area.about.clone()]);
-        blocks.push(table(&["Route", "Summary", "Blocks on"], operations.iter().map(overview)));
-        blocks.extend(operations.iter().flat_map(section));
-        blocks.extend(objects(sources, &area.objects, &used));
-    }
-    blocks.push("## Shared objects".to_owned());
-    blocks.extend(objects(sources, &common.objects, &used));
+    blocks.extend(common.objects.0.iter().flat_map(object_section));
     blocks.push("## Internal routes".to_owned());
     blocks.push("The web UI and the command line use these. They can change in any release, and `openapi.json` omits them.".to_owned());
     blocks.push(table(

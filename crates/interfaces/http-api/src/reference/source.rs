@@ -133,7 +133,8 @@ pub(super) struct Area {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Common {
-    areas: Vec<String>,
+    /// The file stems of the areas, which also name their pages.
+    pub(super) areas: Vec<String>,
     pub(super) about: String,
     pub(super) introduction: String,
     pub(super) parameters: Ordered<Typed>,

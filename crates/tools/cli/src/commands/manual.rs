@@ -1,4 +1,5 @@
-//! Generates `docs/reference/commands.md` from the table of commands. `PRAETOR_UPDATE=1 cargo test -p cli --lib manual` writes it.
+//! Generates `docs/reference/commands.md`, and a page in `commands/` for each command with subcommands.
+//! `PRAETOR_UPDATE=1 cargo test -p cli --lib manual` writes them.
 
 use super::{
     CLIENT, Common, NAMESPACE, PARTITION, SERVER,
@@ -7,9 +8,8 @@ use super::{
 use crate::flags::Flag;
 use std::{fmt::Write, fs, path::Path};
 
+const GENERATED: &str = "<!-- Generated from crates/tools/cli/src/commands by .ci/fix. -->";
 const HEAD: &str = "\
-<!-- Generated from crates/tools/cli/src/commands by .ci/fix. Do not edit. -->
-
 # Commands
 
 `praetor COMMAND -help` prints the same text, and the packages have it as man pages. An option takes one dash or two, and its value follows
@@ -77,56 +77,95 @@ fn implemented(group: &str) -> Vec<&'static Entry> {
     children(group).into_iter().filter(exists).collect()
 }
 
+fn has_page(entry: &Entry) -> bool {
+    !entry.path().contains(' ') && !implemented(entry.path()).is_empty()
+}
+
+/// The anchors of a command and its subcommands, so that a link to any of them in `commands.md` resolves.
+fn anchors(path: &str) -> String {
+    let below: String = implemented(path).iter().map(|entry| anchors(entry.path())).collect();
+    format!("<a id=\"{}\"></a>{below}", path.replace(' ', "-"))
+}
+
 fn index(out: &mut String, group: &str) {
     out.push_str("\n| Command | Purpose |\n|---|---|\n");
     for entry in implemented(group) {
         let path = entry.path();
-        writeln!(out, "| [`{path}`](#{}) | {} |", path.replace(' ', "-"), escape(entry.synopsis())).unwrap();
+        let link = match has_page(entry) {
+            true => format!("{}[`{path}`](commands/{path}.md)", anchors(path)),
+            false => format!("[`{path}`](#{})", path.replace(' ', "-")),
+        };
+        writeln!(out, "| {link} | {} |", escape(entry.synopsis())).unwrap();
     }
 }
 
-fn sections(out: &mut String, group: &str) {
-    for entry in implemented(group) {
-        writeln!(out, "\n{} {}", if group.is_empty() { "##" } else { "###" }, entry.path()).unwrap();
-        if let Entry::Command(command) = entry {
-            let usage = format!("praetor {} {}", command.path, command.usage);
-            writeln!(out, "\n```text\n{}\n```\n\n{}", usage.trim_end(), prose(command.about.trim_end()))
-                .unwrap();
-            let own = command.own_flags();
-            if !own.is_empty() {
-                options(out, &own);
-            }
-            if command.common != Common::None {
-                let more = command.all_flags().split_off(own.len() + CLIENT.len());
-                let more: String = more.iter().map(|flag| format!(", `-{}`", flag.name)).collect();
-                writeln!(out, "\n[Common options](#common-options): those of the connection{more}.").unwrap();
-            }
+/// Writes what follows the heading of an entry, including the sections of its subcommands.
+fn section(out: &mut String, entry: &Entry) {
+    if let Entry::Command(command) = entry {
+        let usage = format!("praetor {} {}", command.path, command.usage);
+        writeln!(out, "\n```text\n{}\n```\n\n{}", usage.trim_end(), prose(command.about.trim_end())).unwrap();
+        let own = command.own_flags();
+        if !own.is_empty() {
+            options(out, &own);
         }
-        if !implemented(entry.path()).is_empty() {
-            index(out, entry.path());
-            sections(out, entry.path());
+        if command.common != Common::None {
+            let more = command.all_flags().split_off(own.len() + CLIENT.len());
+            let more: String = more.iter().map(|flag| format!(", `-{}`", flag.name)).collect();
+            writeln!(out, "\nCommon options: connection{more}.").unwrap();
         }
+    }
+    let subcommands = implemented(entry.path());
+    if !subcommands.is_empty() {
+        index(out, entry.path());
+    }
+    for subcommand in subcommands {
+        let path = subcommand.path();
+        writeln!(out, "\n{} {path}", "#".repeat(path.split(' ').count())).unwrap();
+        section(out, subcommand);
     }
 }
 
-fn page() -> String {
-    let mut out = HEAD.to_owned();
+/// The path in `docs/reference` and the text of each page.
+fn pages() -> Vec<(String, String)> {
+    let mut out = format!("{GENERATED}\n\n{HEAD}");
     index(&mut out, "");
     out.push_str("\n## Common options\n\nEvery command that contacts an agent takes these options for the connection:\n");
     options(&mut out, &CLIENT);
     out.push_str("\nThe section of a command says which of these it takes:\n");
     options(&mut out, &[&SERVER[..], &[NAMESPACE, PARTITION]].concat());
-    sections(&mut out, "");
-    out
+    let mut pages = Vec::new();
+    for entry in implemented("") {
+        let path = entry.path();
+        if has_page(entry) {
+            let mut page = format!("{GENERATED}\n\n# {path}\n");
+            page.push_str("\nSee also the [common options](../commands.md#common-options).\n");
+            section(&mut page, entry);
+            pages.push((format!("commands/{path}.md"), page));
+        } else {
+            writeln!(out, "\n## {path}").unwrap();
+            section(&mut out, entry);
+        }
+    }
+    pages.push(("commands.md".to_owned(), out));
+    pages
 }
 
 #[test]
-fn the_page_is_current() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference/commands.md");
-    if std::env::var_os("PRAETOR_UPDATE").is_some() {
-        fs::write(&path, page()).unwrap();
+fn the_pages_are_current() {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference");
+    let pages = pages();
+    for (name, text) in &pages {
+        let path = directory.join(name);
+        if std::env::var_os("PRAETOR_UPDATE").is_some() {
+            fs::write(&path, text).unwrap();
+        }
+        let written = fs::read_to_string(path).unwrap_or_default();
+        assert!(written == *text, "docs/reference/{name} is stale: run .ci/fix");
     }
-    assert!(fs::read_to_string(path).unwrap() == page(), "docs/reference/commands.md is stale: run .ci/fix");
+    for file in fs::read_dir(directory.join("commands")).unwrap() {
+        let name = format!("commands/{}", file.unwrap().file_name().to_string_lossy());
+        assert!(pages.iter().any(|(own, _)| *own == name), "docs/reference/{name} has no command: delete it");
+    }
 }
 
 #[test]
