@@ -45,7 +45,6 @@ pub struct Agent {
     pub(crate) gauges: Arc<Gauges>,
     pub(crate) api_meter: ApiMeter,
     pub(crate) dns: DnsSettings,
-    /// Client for outbound HTTP requests.
     pub(crate) http_client: outbound::Client,
     /// Set after the agent is built, because the HTTP server holds a reference to it.
     pub(crate) http: OnceLock<Http>,

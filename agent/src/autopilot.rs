@@ -9,7 +9,6 @@ use types::{
     query::{Query, QueryResult},
 };
 
-/// The current report.
 pub(crate) fn of(base: &Base, members: &Members, server: &Server) -> Option<AutopilotReport> {
     let store = server.hub.load();
     let read = |query| catalog::run_query(&store, &query, &[]).0;

@@ -20,7 +20,6 @@ use types::{
 
 /// Placeholder trust domain for the CSR. The client does not know the real one yet, so the servers substitute it.
 const ANY_TRUST_DOMAIN: &str = "unknown.consul";
-/// Timeout of a signing request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Backoff after a failure.
 pub(crate) const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
@@ -180,7 +179,6 @@ pub(crate) fn identity(partition: &str, datacenter: &str, node: &str) -> Identit
     Identity::Agent { partition: partition.into(), datacenter: datacenter.into(), node: node.into() }
 }
 
-/// The wall clock in Unix seconds.
 pub(crate) fn unix_s(clock: &dyn WallClock) -> i64 {
     i64::try_from(clock.unix_ms() / 1000).unwrap_or(i64::MAX)
 }

@@ -12,7 +12,6 @@ use types::{
     member::{Member, MemberStatus},
 };
 
-/// The current view.
 pub(crate) fn view(
     base: &Base,
     gossip: &GossipPools,

@@ -93,7 +93,6 @@ struct Plan {
     max: u32,
 }
 
-/// Signals for join progress.
 #[derive(Default)]
 struct Signals {
     /// A join has succeeded.

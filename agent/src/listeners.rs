@@ -20,11 +20,9 @@ use std::{
 /// All listeners except the gossip sockets.
 pub(crate) struct Listeners {
     pub(crate) http: Vec<HttpListener>,
-    /// Paths of the Unix socket listeners.
     pub(crate) unix: Vec<PathBuf>,
     pub(crate) grpc: Vec<GrpcListener>,
     pub(crate) dns: dns_server::Sockets,
-    /// The server RPC listener.
     pub(crate) rpc: Option<Box<dyn Listener>>,
 }
 

@@ -15,7 +15,6 @@ use types::query::{Query, QueryResult};
 const INITIALIZATION_WAIT: Duration = Duration::from_secs(15);
 /// How long a new datacenter waits for its CA: a secondary for the primary's signature, a primary for Vault.
 const PRIMARY_WAIT: Duration = Duration::from_secs(3);
-/// Timeout of one request to the leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between requests to the leader.
 const POLL: Duration = Duration::from_millis(10);

@@ -117,7 +117,6 @@ impl Tokens {
     pub(crate) fn agent(&self) -> SecretToken {
         self.first(&[Kind::Agent, Kind::Default])
     }
-    /// The token for DNS queries.
     pub(crate) fn dns(&self) -> SecretToken {
         self.first(&[Kind::Dns, Kind::Default])
     }

@@ -110,7 +110,6 @@ fn read_member(r: &mut Reader<'_>) -> Result<Member<NodeId>, WireError> {
     Ok(Member::new(id, incarnation, state))
 }
 
-/// A parsed SWIM packet.
 pub(crate) struct SwimPacket<'a> {
     pub(crate) header: Header<NodeId>,
     pub(crate) updates: Vec<Member<NodeId>>,

@@ -65,7 +65,6 @@ pub use stream::{KeysAnswer, StreamAnswer, StreamError};
 
 /// Largest datagram that is sent or accepted.
 pub const PACKET_BYTES_MAX: usize = 1400;
-/// Maximum payload of a packet.
 const CONTENT_BYTES_MAX: usize = PACKET_BYTES_MAX - OVERHEAD;
 /// From this size on, a pool batches joins and sends confirmations less often.
 const LARGE_POOL: usize = 64;

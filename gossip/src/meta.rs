@@ -85,14 +85,12 @@ impl std::ops::Deref for Meta {
     }
 }
 
-/// The content of a [`Meta`].
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Fields {
     /// The identity that published this record.
     pub(crate) id: NodeId,
     /// Incremented on each change within one run.
     pub(crate) version: u32,
-    /// Whether the member is leaving.
     pub(crate) leaving: bool,
     pub(crate) name: Str,
     /// The member's cluster ID, which is hidden from [`Meta::tags`].
@@ -185,7 +183,6 @@ impl Meta {
         &self.encoded
     }
 
-    /// Decodes the tags.
     pub(crate) fn tags(&self) -> BTreeMap<Str, Str> {
         let mut tags = BTreeMap::new();
         // Cannot fail, because the record was validated on construction.

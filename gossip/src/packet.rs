@@ -10,7 +10,6 @@ use types::{
     coordinate::{Coordinate, DIMENSIONS},
 };
 
-/// A decrypted packet.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum Packet<'a> {
     /// A foca message with piggybacked broadcasts, and the digest of the sender's live members.
@@ -31,7 +30,6 @@ pub(crate) enum Packet<'a> {
     Placed { digest: u64, coordinate: Coordinate, bytes: &'a [u8] },
 }
 
-/// Bytes that a coordinate adds to a packet.
 pub(crate) const COORDINATE_BYTES: usize = (DIMENSIONS + 3) * 8;
 
 fn put_coordinate(out: &mut Vec<u8>, c: &Coordinate) {

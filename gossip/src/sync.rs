@@ -53,7 +53,6 @@ pub enum KeyringAction {
     Remove,
 }
 
-/// A message on a stream.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum StreamMessage<'a> {
     /// The full state, whose first entry is the sender. `join` is set if the sender is joining. `clock` is the Lamport time of its

@@ -57,7 +57,6 @@ impl<V: Keyed> Table<V> {
         self.len
     }
 
-    /// The number of marked entries.
     pub(crate) fn marked(&self) -> usize {
         self.marked
     }

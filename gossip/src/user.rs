@@ -11,7 +11,6 @@ use types::Str;
 pub const USER_EVENT_BYTES_MAX: usize = 768;
 /// The window of Lamport times to retain. Older events are ignored.
 const TIMES_MAX: u64 = 512;
-/// Maximum retained events.
 const EVENTS_MAX: usize = 1024;
 /// Larger Lamport times are invalid, because the clock could overflow.
 const CLOCK_MAX: u64 = 1 << 62;

@@ -14,7 +14,6 @@ const GATHER_WAIT_EACH: Duration = Duration::from_micros(40);
 /// Cap on the total wait, which a trickle of requests would otherwise use in full.
 const GATHER_WAIT_MAX: Duration = Duration::from_millis(10);
 
-/// The previous batch.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Previous {
     pub size: usize,

@@ -93,7 +93,6 @@ impl DiskLossGuard {
         self.inner.lock().state != State::NotAdmitted
     }
 
-    /// Whether the guard allows a vote for `candidate`.
     pub(crate) fn may_vote_for(&self, candidate: ServerId) -> bool {
         let inner = self.inner.lock();
         inner.state == State::Complete || inner.only_peer == Some(candidate)

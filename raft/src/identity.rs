@@ -65,7 +65,6 @@ impl fmt::Display for Identity {
     }
 }
 
-/// The persisted identity.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Stored {
     pub(crate) identity: Identity,

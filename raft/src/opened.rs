@@ -31,7 +31,6 @@ pub(crate) struct Opened {
 pub(crate) struct Ready {
     pub(crate) log: LogStore,
     pub(crate) snapshots: SnapshotDir,
-    /// The newest snapshot.
     pub(crate) newest: Option<(SnapshotMeta, Store, SnapshotFile)>,
     /// Whether this server never took part in a cluster.
     pub(crate) pristine: bool,

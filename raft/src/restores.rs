@@ -17,7 +17,6 @@ const EXCLUSIVE_FOR: Duration = Duration::from_secs(30);
 /// Once restore chunks total this many bytes, the log is purged regardless of its entry count.
 const PURGE_BYTES_MIN: usize = 16 << 20;
 
-/// The chunk of a restore in the log entry at `index`.
 pub(crate) fn chunk_at(log: &LogStore, index: u64) -> io::Result<Bytes> {
     if let Some(EntryPayload::Normal(data)) = log.entry(index)?.map(|entry| entry.payload)
         && let Ok(Proposal { command: Command::RestoreChunk { data, .. }, .. }) =

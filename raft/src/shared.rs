@@ -108,7 +108,6 @@ impl Shared {
         self.heard.note(leader, Instant::now());
         self.candidacy.settle();
     }
-    /// Records the leader's commit index.
     pub(crate) fn note_leader_commit(&self, index: u64) {
         let applied = *self.published.applied.borrow();
         self.lag.lock().note(index, applied, Instant::now());

@@ -10,7 +10,6 @@ use tokio::{
 };
 use types::Str;
 
-/// Maximum bytes of a handler's output to log.
 const OUTPUT_BYTES: usize = 4096;
 
 /// Runs `handler` to completion. Dropping the future kills a running script.

@@ -39,7 +39,6 @@ use types::{
 const LONG_TTL: Duration = Duration::from_secs(1800);
 /// A value size that takes over 2 s to transmit on the slower half of the slow links.
 const LARGE_BYTES: usize = 500_000;
-/// The `max_stale` of stale reads.
 const MAX_STALE: Duration = Duration::from_secs(1);
 /// A stale read must see all writes older than this: [`MAX_STALE`], plus 5 s of follower lag, plus 1 s of message delay.
 const STALE_BOUND: Duration = Duration::from_secs(7);

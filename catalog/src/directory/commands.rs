@@ -19,7 +19,6 @@ use types::{
 };
 
 impl Store {
-    /// Applies one command.
     pub(crate) fn run(
         &mut self,
         ctx: &ApplyCtx,

@@ -31,7 +31,6 @@ impl Store {
         if covers_imports(topic) { index.max(self.peerings.index.dropped) } else { index }
     }
 
-    /// Highest index of the given topics.
     pub(crate) fn newest(&self, topics: &[Topic]) -> u64 {
         topics.iter().map(|topic| self.topic_index(topic)).max().unwrap_or(0)
     }

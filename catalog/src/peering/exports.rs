@@ -24,7 +24,6 @@ use types::{
 const CHAIN_KINDS: [EntryKind; 3] =
     [EntryKind::ServiceRouter, EntryKind::ServiceSplitter, EntryKind::ServiceResolver];
 
-/// The topics that a query depends on.
 pub(crate) fn topics(query: &PeeringQuery) -> SmallVec<[Topic; 2]> {
     let with_entries = |other: EntryKind, tables: &[TableTopic]| {
         let kinds =

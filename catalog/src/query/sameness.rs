@@ -41,7 +41,6 @@ impl Store {
         members.filter(|(owner, _)| offers(owner)).collect()
     }
 
-    /// A sameness group of the tenancy's partition.
     pub(crate) fn sameness_group(&self, tenancy: &Tenancy, name: &str) -> Option<&ConfigEntry> {
         self.entries.entry(&tenancy.node_scope(), EntryKind::SamenessGroup, name).filter(|_| !name.is_empty())
     }

@@ -99,7 +99,6 @@ impl<I: Iterator<Item = Record> + Send> Part for Each<I> {
     }
 }
 
-/// All parts of one snapshot.
 #[derive(Default)]
 pub(crate) struct Parts {
     /// Table-level records, which precede all rows.

@@ -33,7 +33,6 @@ pub(crate) struct AclTable {
     tokens: OrdMap<Str, Arc<AclToken>>,
     /// Accessor IDs that contain uppercase letters, by their lowercase form.
     capitalized: Lookup<Str>,
-    /// Number of global tokens.
     global_tokens: usize,
     /// Secret to accessor.
     secrets: Lookup<Str>,

@@ -30,7 +30,6 @@ use types::{
     record::RaftIndex,
 };
 
-/// Raft indexes for one entry kind.
 #[derive(Clone, Copy, Default, PartialEq, Debug)]
 struct KindIndex {
     /// Index of the last change.

@@ -58,7 +58,6 @@ fn same_roots(a: &TrustBundle, b: &TrustBundle) -> bool {
     a.collect::<BTreeSet<_>>() == b.collect::<BTreeSet<_>>()
 }
 
-/// Peerings of all partitions.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(crate) struct PeeringTable {
     rows: OrdMap<Key, Arc<PeeringRow>>,

@@ -20,7 +20,6 @@ use types::{
 
 use template::Expression;
 
-/// Prepared queries of this datacenter.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(crate) struct QueryTable {
     rows: OrdMap<Str, Arc<PreparedQuery>>,

@@ -20,7 +20,6 @@ pub(crate) struct SessionTable {
     pub index: u64,
 }
 
-/// Sessions on one node.
 #[derive(Clone, Default, PartialEq, Debug)]
 struct OnNode {
     ids: OrdSet<Str>,

@@ -9,7 +9,6 @@ use types::{
     query::{Query, QueryResult},
 };
 
-/// The listing in `old`, updated by the changes that `new` reports.
 fn updated(old: &Store, new: &Store, listing: &Query) -> Result<QueryResult, Gap> {
     let (mut rows, since) = (run_query(old, listing, &[]).0, old.row_index());
     let (changed, deleted) = if let Query::KvList { tenancy, prefix } = listing {

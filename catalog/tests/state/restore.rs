@@ -132,7 +132,6 @@ fn a_reader_does_not_keep_the_chunks_of_a_restore_in_memory() {
     assert_eq!(value(&w, "k").0.as_deref(), Some("restored"));
 }
 
-/// One step of a history of restores.
 #[derive(Clone, Debug)]
 enum Step {
     /// The next chunk of a restore, or its commit after the last one.

@@ -174,7 +174,6 @@ const COARSE: &[Coarse] = &[
     },
 ];
 
-/// The name of a topic.
 fn topic(of: &Topic) -> String {
     match of {
         Topic::TableTopic(whole) => variant(whole),
@@ -182,7 +181,6 @@ fn topic(of: &Topic) -> String {
     }
 }
 
-/// A label for the kind of query.
 fn kind(query: &Query, meta: &[(Str, Str)]) -> String {
     let how = match query {
         Query::ServiceHealth { lookup: ServiceLookup::Ingress, .. }

@@ -21,7 +21,6 @@ const WAIT: Duration = Duration::from_secs(60);
 /// Where the kubelet mounts a pod's service account token.
 pub(crate) const SERVICE_ACCOUNT_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
 
-/// Query parameters.
 pub(crate) type Query<'a> = &'a [(&'static str, String)];
 
 /// How requests are authenticated.

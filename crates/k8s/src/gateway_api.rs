@@ -120,7 +120,6 @@ async fn reconcile_changes(context: &Context, cluster: &Cluster, entries_changed
     }
 }
 
-/// Notifies when the entries of a kind change.
 async fn watch_entries(context: &Context, kind: &str, changed: &Notify) -> Infallible {
     let (query, mut index) = ([("ns", "*".to_owned())], 0);
     loop {

@@ -21,7 +21,6 @@ const LEASE_SECONDS: u16 = 15;
 const RENEW_DEADLINE: Duration = Duration::from_secs(10);
 /// The pause between renewals, and between a standby's attempts.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// The timeout of one attempt.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs `work` whenever this replica holds the Lease `<full name>-<component>`, and drops it when the Lease is lost.

@@ -40,7 +40,6 @@ const PACE: Pace = Pace {
 };
 /// The interval of the full comparison.
 const RESYNC: Duration = Duration::from_secs(60);
-/// The maximum number of resources synced concurrently.
 const CONCURRENCY: usize = 8;
 
 fn backoff() -> Poller {

@@ -106,7 +106,6 @@ pub(crate) async fn run() -> Result<()> {
     outcome
 }
 
-/// Why the sidecar stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stop {
     Signal,

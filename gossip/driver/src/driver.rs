@@ -560,7 +560,6 @@ impl Driver {
         self.with_core(|core, _| core.keyring_answered(&response)).map_err(ExchangeError::Message)
     }
 
-    /// Saves the keys that are in use.
     pub(crate) async fn save_keys(&self) -> io::Result<()> {
         let Some(path) = self.config.keyring_file.clone() else { return Ok(()) };
         let turn = self.disk.turn().await?;

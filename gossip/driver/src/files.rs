@@ -8,7 +8,6 @@ use std::{fs, io, net::SocketAddr, path::Path};
 use types::Str;
 
 const FORMAT: u32 = 1;
-/// Maximum members in a snapshot.
 const MEMBERS_MAX: usize = 10_000;
 /// Largest file that is read.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -28,7 +27,6 @@ pub(crate) struct Snapshot {
     pub(crate) cluster: Option<String>,
 }
 
-/// A former member.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Former {
     pub(crate) name: Str,

@@ -5,7 +5,6 @@ use std::{
     time::Duration,
 };
 
-/// DNS lookup timeout.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum addresses to try per host name.
 const ADDRS_MAX: usize = 64;

@@ -10,7 +10,6 @@ const RELAYS_MAX: usize = 256;
 /// Minimum probe intervals between sweeps (extra probes) triggered by other members' suspicions.
 const SWEEP_INTERVALS: u32 = 4;
 
-/// The probe in progress.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Probe {
     pub(super) number: u8,

@@ -82,7 +82,6 @@ pub(super) fn adds_data(command: &Command, state: &Store) -> bool {
     }
 }
 
-/// Whether the command creates a token for a login.
 pub(super) fn is_login(command: &Command) -> bool {
     match command {
         Command::Batch(commands) => commands.iter().any(is_login),

@@ -12,7 +12,6 @@ pub(super) fn any_group() -> EntryKey {
     EntryKey::new(EntryKind::SamenessGroup, "")
 }
 
-/// Checks that the groups an entry references exist.
 pub(super) fn check_references(view: &View<'_>, entry: &ConfigEntry) -> Result<(), String> {
     match entry.sameness_groups().find(|name| view.group(name).is_empty()) {
         Some(name) => Err(format!(

@@ -50,7 +50,6 @@ fn bad_regexp(error: impl std::fmt::Display) -> String {
     format!("Bad Regexp: {error}")
 }
 
-/// Values of the template variables.
 struct Values<'a> {
     full: &'a str,
     prefix: &'a str,
@@ -162,7 +161,6 @@ fn substitute(
     Ok(query)
 }
 
-/// An error in one template string.
 struct TemplateError {
     text: String,
     /// The 1-based byte position of the error.

@@ -5,7 +5,6 @@ use std::io;
 
 /// Blocks below this size are too short to sample.
 const SAMPLED_BYTES_MIN: usize = 16 << 10;
-/// Bytes of each sample.
 const SAMPLE_BYTES: usize = 128;
 /// Distance between samples. This and [`INDEX_STRIDE`] are prime, so they do not align with records of a fixed size.
 const SAMPLE_STRIDE: usize = 4093;

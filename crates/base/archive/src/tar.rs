@@ -8,7 +8,6 @@ use crate::ArchiveError;
 use std::io::{self, Read, Write};
 use tar::{EntryType, Header};
 
-/// The tar block size.
 const BLOCK: usize = 512;
 /// Longest name that fits a header's name field.
 const NAME_MAX: usize = 100;

@@ -23,12 +23,9 @@ pub(crate) struct Rotation {
     pub(crate) mode: u32,
 }
 
-/// The open file.
 #[derive(Debug)]
 pub(crate) struct RotatedFile {
-    /// The configured path.
     path: PathBuf,
-    /// Path of the active file.
     live: PathBuf,
     rotation: Rotation,
     file: File,

@@ -21,7 +21,6 @@ const FETCH_KEYS_MAX: usize = 4096;
 /// Maximum restarts of a round whose rows change concurrently in the primary.
 const RESTARTS_MAX: usize = 2;
 
-/// One round of ACL replication.
 pub(crate) struct AclReplicator<'a> {
     pub query: &'a dyn rpc::Reader,
     pub submit: &'a dyn rpc::Writer,

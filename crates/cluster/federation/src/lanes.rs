@@ -34,7 +34,6 @@ pub(crate) struct Lanes {
     open: Mutex<HashMap<Target, mpsc::Sender<Bytes>>>,
 }
 
-/// The reason for closing a tunnel.
 #[derive(Debug, thiserror::Error)]
 enum CloseReason {
     /// The idle timeout expired.

@@ -26,13 +26,11 @@ const RETRY: Duration = Duration::from_secs(1);
 const PACE: Pace =
     Pace { wait: Duration::from_secs(300), pause: RETRY, pause_max: RETRY, gap: Duration::from_millis(100) };
 
-/// The expiry timers of sessions.
 #[derive(Default)]
 pub(crate) struct Timers(BTreeMap<(Tenancy, Str), Timer>);
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 struct Timer {
-    /// Start of the timer.
     since: Instant,
     /// Time from `since` until the session expires.
     lifetime: Duration,

@@ -41,7 +41,6 @@ pub(crate) const UNAUTHENTICATED_MAX: usize = 256;
 /// Time limit for the first message of a call.
 pub(crate) const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// `PeerStreamService`.
 #[derive(Clone)]
 pub(crate) struct PeerStream {
     context: Arc<Context>,

@@ -16,7 +16,6 @@ pub fn server_name(datacenter: &str, trust_domain: &str) -> Str {
     Str::from(format!("server.{datacenter}.peering.{trust_domain}"))
 }
 
-/// The trust domain in a [`server_name`].
 pub(crate) fn server_trust_domain(name: &str) -> Option<&str> {
     let (_, rest) = name.strip_prefix("server.")?.split_once('.')?;
     rest.strip_prefix("peering.").filter(|_| is_host_name(name))
@@ -67,7 +66,6 @@ pub(crate) fn display_name(namespace: &str, name: &str) -> Str {
     if namespace == DEFAULT { Str::new(name) } else { Str::from(format!("{namespace}/{name}")) }
 }
 
-/// A service of the peer.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) struct ServiceKey {
     pub namespace: Str,

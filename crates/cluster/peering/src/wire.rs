@@ -15,7 +15,6 @@ fn malformed() -> Refusal {
     Refusal::invalid("malformed protobuf")
 }
 
-/// The value of a field.
 #[derive(Clone, Copy)]
 pub(crate) enum Value<'a> {
     Varint(u64),
@@ -63,7 +62,6 @@ pub(crate) fn fields<'a>(
     Ok(())
 }
 
-/// Builds a message.
 #[derive(Default)]
 pub(crate) struct Writer(pub Vec<u8>);
 

@@ -104,7 +104,6 @@ pub(crate) struct PrimaryToken {
 pub struct Access {
     pub(crate) config: AccessConfig,
     datacenter: Str,
-    /// Whether this is a secondary datacenter.
     pub(crate) secondary: bool,
     /// Tokens resolved by the primary, keyed by secret. Used only until tokens have been replicated.
     pub(crate) primary_tokens: Mutex<LruCache<Str, PrimaryToken>>,
@@ -152,7 +151,6 @@ impl Access {
     pub(crate) fn own_token(&self) -> &SecretToken {
         &self.own
     }
-    /// Returns a caller with all permissions.
     pub(crate) fn trusted(&self) -> Caller {
         Caller::named(Str::new_static(SERVER), self.everything.clone())
     }

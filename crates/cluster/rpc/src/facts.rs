@@ -132,7 +132,6 @@ pub(crate) struct Facts {
     pub needs: Needs,
 }
 
-/// Timeout of one write attempt.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Facts {

@@ -49,7 +49,6 @@ pub struct Rates {
     pub send_burst: u32,
 }
 
-/// A token bucket.
 #[derive(Debug)]
 pub(crate) struct Bucket {
     rate: f64,

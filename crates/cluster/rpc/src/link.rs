@@ -136,7 +136,6 @@ impl Link {
         });
     }
 
-    /// Acknowledges a received fragment.
     pub(crate) fn fragment_received(&self) -> Result<(), TransferError> {
         self.change(|state| {
             if state.framing != Framing::Fragments {

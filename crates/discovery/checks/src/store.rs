@@ -32,7 +32,6 @@ enum Folder {
     States,
 }
 
-/// One file of the store.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum File {
     Service(Key),

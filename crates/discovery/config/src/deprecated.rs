@@ -207,7 +207,6 @@ fn is_empty(v: &Value) -> bool {
     }
 }
 
-/// Whether a key is deprecated.
 #[cfg(test)]
 pub(crate) fn is_old(path: &str) -> bool {
     older_spellings().any(|(old, _)| old == path) || path.starts_with("raft_boltdb")

@@ -6,7 +6,6 @@ use lru::LruCache;
 use rpc::Version;
 use std::num::NonZeroUsize;
 
-/// Maximum cached names.
 const ENTRIES_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("not zero");
 /// Maximum total rows across all views, at about 200 bytes each.
 const ROWS_MAX: usize = 100_000;

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 /// Initial backoff. It grows with the square of the number of consecutive failures.
 const RETRY: Duration = Duration::from_secs(5);
-/// Maximum backoff.
 const RETRY_MAX: Duration = Duration::from_secs(180);
 
 /// The index or hash on which the next query blocks.

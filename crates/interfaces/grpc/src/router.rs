@@ -54,12 +54,10 @@ impl Router {
         router
     }
 
-    /// The router for a connection from `remote`.
     pub(crate) fn for_connection(&self, remote: Option<IpAddr>) -> Self {
         Self { remote, ..self.clone() }
     }
 
-    /// The router for a peer's connection.
     pub(crate) fn restricted_to_peers(self) -> Self {
         Self { services: self.for_peers.clone(), ..self }
     }

@@ -15,7 +15,6 @@ const FAILURES_PER_CLIENT_MAX: usize = 50;
 /// Logged HTTP methods are truncated to this size, because a client can send an arbitrary method.
 const METHOD_BYTES_MAX: usize = 16;
 
-/// The request log of one server.
 #[derive(Default)]
 pub(crate) struct RequestLog {
     hasher: ahash::RandomState,

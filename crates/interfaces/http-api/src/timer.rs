@@ -10,7 +10,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The underlying Tokio timer.
 type Alarm = Pin<Box<tokio::time::Sleep>>;
 
 /// A per-connection timer whose deadlines are cheap to extend. An extension is only recorded, and the runtime's shared timer wheel is

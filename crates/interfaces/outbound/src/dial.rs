@@ -159,7 +159,6 @@ impl Dialer {
         }
     }
 
-    /// Connects to a proxy.
     pub(crate) async fn connect_to_proxy(&self, proxy: &Proxy) -> Result<Stream, String> {
         let failed = |e: String| format!("proxyconnect tcp: {e}");
         let (host, port) = proxy.target.host_port();

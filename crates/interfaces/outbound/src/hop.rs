@@ -65,7 +65,6 @@ impl Hop {
         format!("{first}{} \"{}\": {cause}", rest.to_lowercase(), self.redacted_url)
     }
 
-    /// The `Host` header to send.
     pub(crate) fn host(&self) -> Result<HeaderValue, String> {
         match &self.host {
             Some(host) => Ok(host.clone()),

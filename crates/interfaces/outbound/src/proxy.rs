@@ -6,10 +6,8 @@ use http::HeaderValue;
 use ipnet::IpNet;
 use std::{net::IpAddr, sync::Arc};
 
-/// An HTTP proxy.
 #[derive(Clone, Debug)]
 pub(crate) struct Proxy {
-    /// The proxy's URL.
     pub(crate) target: Target,
     /// The `Proxy-Authorization` value, marked sensitive.
     pub(crate) authorization: Option<HeaderValue>,
@@ -18,7 +16,6 @@ pub(crate) struct Proxy {
 /// The value of a proxy variable: a proxy, unset, or invalid.
 type Setting = Result<Option<Arc<Proxy>>, String>;
 
-/// The proxies of the environment.
 #[derive(Clone, Debug)]
 pub(crate) struct Proxies {
     plain: Setting,

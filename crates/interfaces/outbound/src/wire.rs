@@ -21,7 +21,6 @@ use tokio::{
     task::JoinSet,
 };
 
-/// Maximum number of headers in a response.
 const HEADERS_MAX: usize = 1000;
 /// Maximum number of body bytes read when only the tail is kept.
 const BODY_MAX: u64 = 16 << 20;

@@ -14,7 +14,6 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 use std::{path::PathBuf, time::Duration};
 
-/// The timeout of one request.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 const PAGE_SIZE: u32 = 500;
 
@@ -63,16 +62,13 @@ fn valid_name(name: &str) -> Result<&str> {
     Ok(name)
 }
 
-/// A client of one cluster.
 pub(super) struct Cluster {
     pub(super) client: Client,
     url: String,
 }
 
-/// An installed release.
 pub(super) struct Release {
     pub(super) install: Install,
-    /// The release's `config.json`.
     pub(super) config: Value,
 }
 

@@ -25,7 +25,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REPAIR_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 const PAGE_SIZE: u32 = 500;
-/// Concurrent writes.
 const CONCURRENCY: usize = 8;
 
 /// Runs until it is dropped, unless the release has no CA file.

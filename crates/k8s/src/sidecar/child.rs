@@ -70,7 +70,6 @@ pub(super) fn is_built_in(choice: MeshProxy) -> bool {
     choice == MeshProxy::BuiltIn || choice == MeshProxy::Auto && !has_envoy()
 }
 
-/// The name of the proxy's program.
 fn program(choice: MeshProxy) -> Result<&'static str> {
     if is_built_in(choice) {
         tracing::info!("running the built-in proxy");

@@ -62,7 +62,6 @@ impl<'a> Lookup<'a> {
         Ok(found.metadata.labels.unwrap_or_default())
     }
 
-    /// The annotation `service-name` of a ServiceAccount.
     pub(super) async fn service_name(&self, account: Option<&str>) -> Result<Option<String>> {
         let Some(account) = account else { return Ok(None) };
         let api = Api::<ServiceAccount>::namespaced(self.kube.clone(), self.namespace);

@@ -146,7 +146,6 @@ pub fn services(
     (result, with_exports(store, caller, query, index), dropped)
 }
 
-/// The caller's own token.
 fn read_own_token(store: &Store, query: &AclQuery, caller: &Caller) -> FilteredResult {
     if *query == AclQuery::Own {
         let (result, index) = run_query(store, &own_token(caller), &[]);
@@ -254,7 +253,6 @@ pub(crate) fn hide_intentions(caller: &Caller, rows: &mut Vec<Arc<ConfigEntry>>)
     dropped
 }
 
-/// Whether the caller may read a prepared query.
 pub(crate) fn sees_query(caller: &Caller, query: &PreparedQuery) -> bool {
     let tenancy = Tenancy::default();
     let has_rule = !query.name.is_empty() || query.is_template();

@@ -415,7 +415,6 @@ impl Label {
     }
 }
 
-/// The error for `member = "text"`.
 fn invalid_level(member: &Member, text: &str, resource: Resource) -> RulesError {
     let help = advice::levels(&member.key, text, resource);
     RulesError::Level(format!("Invalid {} policy: {text:?}; line {}: {help}", resource.name(), member.line))

@@ -46,7 +46,6 @@ impl Principal {
         Self { path: "/".to_owned(), ..self.clone() }.full()
     }
 
-    /// The path, with its slashes.
     pub(crate) fn path(&self) -> &str {
         &self.path
     }

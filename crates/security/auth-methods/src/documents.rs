@@ -13,7 +13,6 @@ use std::{num::NonZeroUsize, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 use url::Url;
 
-/// Maximum number of cached documents.
 const CACHE_CAPACITY: NonZeroUsize = NonZeroUsize::new(256).unwrap();
 /// Cache TTL. While the provider is reachable, a revoked key stays trusted for at most this long.
 const AGE_MAX: Duration = Duration::from_secs(300);
@@ -25,7 +24,6 @@ const STALE_MAX: Duration = Duration::from_secs(24 * 3600);
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a failed refresh.
 const REFRESH_BACKOFF: Duration = Duration::from_secs(30);
-/// Maximum number of redirects per document.
 const REDIRECTS_MAX: usize = 5;
 
 struct Cached {

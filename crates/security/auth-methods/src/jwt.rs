@@ -7,7 +7,6 @@ use base64::Engine as _;
 use jwks::{Algorithm, BASE64, Key, Signed};
 use serde_json::{Map as Object, Value};
 
-/// Maximum token size.
 const TOKEN_BYTES_MAX: usize = 64 << 10;
 /// Assumed lifetime of a token that lacks `exp` or `nbf`, in seconds.
 const LEEWAY_DEFAULT_S: i64 = 150;

@@ -128,7 +128,6 @@ pub(crate) fn check(method: &AuthMethod, stored: Option<&AuthMethod>, primary: b
 }
 
 impl Jwt {
-    /// Reads the `Config` of a method of type `jwt`.
     pub(crate) fn read(config: &Value) -> Result<Self, String> {
         decode_jwt_config(config).and_then(RawJwtConfig::jwt)
     }

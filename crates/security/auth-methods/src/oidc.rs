@@ -31,7 +31,6 @@ const STATE_BYTES_MAX: usize = 4096;
 const PROVIDER_AGE: Duration = Duration::from_secs(300);
 const NO_STATE: &str = "Expired or missing OAuth state.";
 
-/// A pending login.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct PendingLogin {
     pub(crate) redirect_uri: String,

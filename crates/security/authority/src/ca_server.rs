@@ -197,7 +197,6 @@ impl CertificateAuthority {
         changed
     }
 
-    /// Returns a random seed for jitter.
     pub(crate) fn jitter_seed(&self) -> u64 {
         self.rng.lock().random()
     }

@@ -258,7 +258,6 @@ fn cross_signed(root: &CaRoot, now: i64) -> Vec<Str> {
     root.intermediate_certs.iter().filter(|pem| CaCert::read(pem).is_ok_and(is_copy)).cloned().collect()
 }
 
-/// The stored roots, with `root` as the active one.
 fn with_active(stored: Option<&Stored>, root: CaRoot, now: i64) -> Vec<CaRoot> {
     // A rotated-out root may be reactivated, so drop its old record.
     let others = stored.iter().flat_map(|stored| &stored.roots).filter(|old| old.id != root.id);

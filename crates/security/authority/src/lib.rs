@@ -31,7 +31,6 @@ pub use schedule::{renew_at, renewal_wait};
 
 use runtime::WallClock;
 
-/// Unix seconds.
 fn unix_s(clock: &dyn WallClock) -> i64 {
     i64::try_from(clock.unix_ms() / 1000).unwrap_or(i64::MAX)
 }

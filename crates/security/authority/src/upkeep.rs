@@ -18,7 +18,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Maximum backoff while signing is blocked until a check succeeds.
 const URGENT_PAUSE: Duration = Duration::from_secs(4);
 
-/// The outcome of one check.
 struct Checked {
     result: Result<(), RequestError>,
     /// When the next check is due; `None` to wait for a CA change.

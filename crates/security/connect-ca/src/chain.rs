@@ -4,7 +4,6 @@ use crate::signature::is_signed_by;
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-/// Maximum chain depth.
 const DEPTH_MAX: u32 = 8;
 /// Maximum number of certificates to consider.
 const CERTS_MAX: usize = 64;

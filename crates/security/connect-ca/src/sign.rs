@@ -20,7 +20,6 @@ use std::time::Duration;
 use types::{Str, ca::CaProviderState};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-/// The key usages of a CA certificate.
 pub(crate) const CA_USAGES: [KeyUsagePurpose; 3] =
     [KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
 /// Lifetime of a cross-signed root: long enough for the new root to reach all clients.

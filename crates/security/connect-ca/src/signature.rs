@@ -16,7 +16,6 @@ pub(crate) fn curve<'a>(key: &'a SubjectPublicKeyInfo<'_>) -> Option<Oid<'a>> {
     key.algorithm.parameters.as_ref()?.as_oid().ok()
 }
 
-/// Whether `key` signed `cert`.
 pub(crate) fn is_signed_by(cert: &X509Certificate<'_>, key: &SubjectPublicKeyInfo<'_>) -> bool {
     if curve(key) != Some(OID_NIST_EC_P521) {
         return cert.verify_signature(Some(key)).is_ok();

@@ -36,7 +36,6 @@ pub(crate) fn verify(
     }))
 }
 
-/// The certificate as a trust anchor.
 fn as_anchor(der: &CertificateDer<'_>) -> Option<TrustAnchor<'static>> {
     Some(webpki::anchor_from_trusted_cert(der).ok()?.to_owned())
 }

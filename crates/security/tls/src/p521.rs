@@ -104,7 +104,6 @@ fn load_as(der: PrivateKeyDer<'static>) -> Result<Arc<dyn sign::SigningKey>, Err
     }
 }
 
-/// A P-521 private key.
 #[derive(Clone)]
 struct Key {
     key: Arc<SigningKey>,

@@ -214,7 +214,6 @@ impl Pki<'_> {
         self.data(Method::POST, path, Some(body), TIMEOUT).await
     }
 
-    /// The `data` of the response.
     async fn data(
         &self,
         method: Method,

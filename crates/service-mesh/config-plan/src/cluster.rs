@@ -79,7 +79,6 @@ impl fmt::Display for ServiceId {
 }
 
 impl Cluster {
-    /// The registered services of a kind.
     pub(crate) fn services(&self, kind: &ServiceKind) -> BTreeSet<ServiceId> {
         let instances = self.instances.iter().map(|row| &row.service).filter(|service| service.kind == *kind);
         instances.map(|service| ServiceId::new(&service.tenancy, &service.service)).collect()

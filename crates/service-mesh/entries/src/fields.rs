@@ -7,7 +7,6 @@ const META_PAIRS_MAX: usize = 64;
 const META_KEY_MAX: usize = 128;
 const META_VALUE_MAX: usize = 512;
 
-/// Requires a name.
 pub(crate) fn named(name: &str) -> Checked {
     ensure(!name.is_empty(), || "Name is required".to_owned())
 }
@@ -59,7 +58,6 @@ pub(crate) fn is_http_method(method: &str) -> bool {
     HTTP_METHODS.contains(&method)
 }
 
-/// Upper-cases methods.
 pub(crate) fn upper(methods: &mut [Str]) {
     methods.iter_mut().for_each(|m| *m = Str::from(m.to_uppercase()));
 }

@@ -31,7 +31,6 @@ enum Key {
     Other,
 }
 
-/// Validates a certificate and its private key.
 pub(crate) fn check_pair(certificate: &str, private_key: &str) -> Checked {
     let (_, key) = parse_x509_pem(private_key.as_bytes())
         .map_err(|_e| Refusal::from("failed to parse private key PEM"))?;

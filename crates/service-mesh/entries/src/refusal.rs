@@ -25,10 +25,8 @@ impl From<&str> for Refusal {
     }
 }
 
-/// The result of a rule.
 pub(crate) type Checked = Result<(), Refusal>;
 
-/// `text` in quotes.
 pub(crate) fn quote(text: &str) -> String {
     api::decode::quote(text)
 }

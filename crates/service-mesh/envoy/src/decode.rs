@@ -5,7 +5,6 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use prost::encoding::{WireType, decode_key, decode_varint};
 use serde_json::{Map, Value as Json, json};
 
-/// Maximum nesting depth.
 const DEPTH_MAX: usize = 64;
 
 /// The bytes are not a valid message of the requested type.

@@ -11,7 +11,6 @@ use base64::{
 use prost::encoding::{WireType, encode_key, encode_varint};
 use serde_json::{Map, Value as Json};
 
-/// Maximum nesting depth.
 const DEPTH_MAX: usize = 64;
 
 /// A JSON value that does not match the message schema, with its location.

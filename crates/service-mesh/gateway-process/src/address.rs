@@ -6,7 +6,6 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 /// The default gateway port.
 pub(crate) const PORT: u16 = 8443;
 
-/// An address of a gateway.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Address {
     /// IP address or DNS name; empty for all local addresses.
@@ -15,7 +14,6 @@ pub(crate) struct Address {
 }
 
 impl Address {
-    /// Parses the value of `flag`.
     pub(crate) fn read(flag: &str, value: &str, interfaces: &[IfAddr]) -> Result<Self, String> {
         let is_template = value.contains("{{");
         let text = expand(value, interfaces).map_err(|e| format!("{flag}: {e}"))?;

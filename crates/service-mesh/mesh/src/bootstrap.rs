@@ -468,7 +468,6 @@ const TAGS: [(&str, &str); 16] = [
     ),
     ("consul.upstream.partition", r"^(?:tcp|http)\.upstream\.([^.]+(?:\.[^.]+)?(?:\.([^.]+))?\.[^.]+\.)"),
 ];
-/// The deprecated metric tags.
 const DEPRECATED_TAGS: [(&str, &str); 9] = [
     ("consul.custom_hash", r"^cluster\.((?:([^.]+)~)?[^.]+\.(?:[^.]+\.){4,6}?consul\.)"),
     ("consul.service_subset", r"^cluster\.((?:[^.]+~)?(?:([^.]+)\.(?:[^.]+\.)??)??(?:[^.]+\.){5}consul\.)"),

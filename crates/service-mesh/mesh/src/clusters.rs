@@ -45,7 +45,6 @@ pub(crate) struct Clusters<'a> {
     pub(crate) calls_functions: bool,
 }
 
-/// A cluster for a service of a peer.
 pub(crate) struct PeerCluster<'a> {
     pub(crate) name: &'a str,
     /// The protocol of the listener that uses the cluster.

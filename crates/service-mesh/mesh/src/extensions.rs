@@ -152,7 +152,6 @@ impl Extensions {
         &self.clusters
     }
 
-    /// The authorizers that are mesh services.
     pub(crate) fn authorizer_services(&self) -> Vec<filters::TargetService> {
         let service = |extension: &Extension| match &extension.effect {
             Ok(Change::Authorize(_, _, service)) => service.clone(),

@@ -57,7 +57,6 @@ impl Function {
         Ok(Self { arn: arn.to_owned(), region, payload_passthrough, asynchronous })
     }
 
-    /// Builds the cluster for invoking the function.
     pub(crate) fn cluster(&self, name: &str, connect_timeout: Duration) -> Cluster {
         clusters::plain(name, Discovery::Lambda(self.region.as_str().into()), connect_timeout)
     }

@@ -234,7 +234,6 @@ fn remote_keys(cluster: &str, server: &Server<'_>) -> RemoteKeys {
     }
 }
 
-/// The cluster of a JWKS server.
 fn cluster(name: &str, server: &Server<'_>, system_roots: &str) -> Result<Cluster, Refusal> {
     let timeout = server.settings.cluster.as_ref().and_then(|c| positive_nanos(c.connect_timeout.0));
     let resolve = endpoints::Resolve { all: server.discovery_type != "LOGICAL_DNS", background: false };

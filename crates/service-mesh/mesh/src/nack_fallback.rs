@@ -47,7 +47,6 @@ pub(crate) fn fallbacks(
     offers.chain(nobody).collect()
 }
 
-/// The version of [`no_peer_roots`].
 pub(crate) const NO_ROOTS_VERSION: &str = "refused";
 
 /// Builds a replacement for peer roots that a proxy rejected. Envoy requires a certificate, so it uses the local roots. That denies

@@ -76,7 +76,6 @@ pub(crate) fn is_label(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'))
 }
 
-/// Whether the text is a host name.
 pub(crate) fn is_host_name(text: &str) -> bool {
     text.len() <= 253 && text.strip_suffix('.').unwrap_or(text).split('.').all(is_label)
 }
@@ -132,12 +131,10 @@ fn bundles(inputs: &Inputs<'_>, partition: &str, service: Option<ServiceRef>) ->
     peers.unwrap_or_default()
 }
 
-/// The peers of a partition.
 pub(crate) fn all(inputs: &Inputs<'_>, partition: &str) -> Vec<Peer> {
     bundles(inputs, partition, None)
 }
 
-/// The peer with this name.
 pub(crate) fn named<'a>(peers: &'a [Peer], name: &str) -> Option<&'a Peer> {
     peers.iter().find(|peer| peer.name().eq_ignore_ascii_case(name))
 }

@@ -24,7 +24,6 @@ pub(crate) fn positive_nanos(ns: i64) -> Option<Duration> {
     (ns > 0).then(|| nanos(ns))
 }
 
-/// Clamps to the range of `u32`.
 pub(crate) fn clamped(n: i64) -> u32 {
     n.max(0).try_into().unwrap_or(u32::MAX)
 }

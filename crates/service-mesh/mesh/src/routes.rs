@@ -48,7 +48,6 @@ pub(crate) fn report(out: &mut Resources, service: &str, left_out: &[String]) {
     }
 }
 
-/// Builds a virtual host that matches any host.
 pub(crate) fn any_host(name: &str, routes: Vec<Route>) -> VirtualHost {
     VirtualHost { name: name.into(), domains: vec!["*".into()], routes, ..VirtualHost::default() }
 }

@@ -85,7 +85,6 @@ struct Sent {
 struct Channel {
     /// Whether the proxy has requested this type.
     open: bool,
-    /// Whether the subscription is a wildcard.
     is_wildcard: bool,
     /// The explicitly subscribed names.
     names: HashSet<Str>,
@@ -131,7 +130,6 @@ impl Channel {
         }
     }
 
-    /// Records an ACK.
     fn ack(&mut self, response: Response) {
         for (name, resource) in response.changed {
             self.fallbacks.remove(&name);

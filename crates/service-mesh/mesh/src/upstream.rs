@@ -170,7 +170,6 @@ impl Upstreams<'_> {
         }
     }
 
-    /// Whether this proxy routes the requests of a protocol.
     pub(crate) fn routes_requests(&self, protocol: &str) -> bool {
         self.kind != ProxyKind::TcpOnly && sees_requests(protocol)
     }
@@ -261,7 +260,6 @@ impl Upstreams<'_> {
         });
     }
 
-    /// Adds a prepared query upstream.
     fn add_query(&self, out: &mut Resources, upstream: &Upstream, settings: &Settings, id: &str) {
         let datacenter = match upstream.datacenter.as_str() {
             "" => self.clusters.agent.datacenter.as_str(),

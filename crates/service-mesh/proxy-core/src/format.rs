@@ -167,7 +167,6 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// The first value of a header.
 fn value<'a>(headers: &'a HeaderMap, name: &str) -> Option<Cow<'a, str>> {
     headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()))
 }

@@ -21,7 +21,6 @@ pub fn draw<'a>(shares: &'a [Share], rng: &mut dyn RngCore) -> Option<&'a Share>
     shares.iter().find(|share| left.checked_sub(share.weight.into()).map(|rest| left = rest).is_none())
 }
 
-/// Replaces the matched part of `path` with `with`.
 fn replace_prefix(path: &str, matched: &PathMatch, with: &str) -> String {
     let rest = match matched {
         PathMatch::Prefix(prefix) => path.get(prefix.len()..).unwrap_or_default(),

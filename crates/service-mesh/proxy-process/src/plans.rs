@@ -32,7 +32,6 @@ pub(crate) struct State {
     pub(crate) store: Store,
     /// What the agent left out of the plans, and why.
     pub(crate) refused: BTreeSet<String>,
-    /// Whether a source is connected.
     pub(crate) connected: bool,
     /// Rejected listeners and routes, and failed binds.
     pub(crate) listeners_rejected: u64,

@@ -16,7 +16,6 @@ use std::sync::Arc;
 pub(crate) struct Client {
     pub(crate) shared: Arc<Shared>,
     pub(crate) facts: Connection,
-    /// The address of its listener.
     pub(crate) address: Str,
     pub(crate) role: Role,
 }

@@ -39,7 +39,6 @@ impl fmt::Display for BindError {
 
 impl std::error::Error for BindError {}
 
-/// The sockets of one listener.
 struct Open {
     address: Address,
     dual_stack: bool,

@@ -20,7 +20,6 @@ use std::{
 };
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-/// The listen backlog.
 const BACKLOG: u32 = 4096;
 
 /// Creates a proxy's TCP sockets, for example in a workload's network namespace.

@@ -62,7 +62,6 @@ pub(crate) enum ChainStats {
     Http(Arc<HttpStats>),
 }
 
-/// One chain of a listener.
 #[derive(Clone)]
 pub(crate) struct Chain {
     pub(crate) listener: Arc<Listener>,
@@ -117,7 +116,6 @@ impl Listener {
         }
     }
 
-    /// Selects the filter chain for a connection.
     pub(crate) fn select(self: &Arc<Self>, connection: &proxy_core::connection::Connection) -> Option<Chain> {
         connection.select(&self.plan).map(|at| Chain { listener: self.clone(), at })
     }

@@ -140,7 +140,6 @@ impl ResolvesServerCert for ByName {
     }
 }
 
-/// Builds the client TLS configuration of a cluster.
 pub(crate) fn client(plan: &ClientTls, secrets: &Secrets) -> Result<ClientConfig, String> {
     let params = plan.params.clone().unwrap_or_default();
     let provider = Arc::new(params::provider(&params));

@@ -289,7 +289,6 @@ impl<'a> Bindings<'a> {
         Some(("InvalidDiscoveryChain", text))
     }
 
-    /// Whether a route is served by a listener.
     fn binds(&self, route: &Route<'_>, gateway: (&Tenancy, &str), listener: &ApiGatewayListener) -> bool {
         let protocol = if route.kind == EntryKind::HttpRoute { "http" } else { "tcp" };
         listener.protocol == protocol

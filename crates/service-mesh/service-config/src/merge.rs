@@ -145,7 +145,6 @@ fn put_number(out: &mut Object, key: &str, number: i64) {
     }
 }
 
-/// Overlays the registration's settings on `out`.
 fn overlay(out: &mut Object, registered: Option<&Opaque>) {
     if let Some(Json::Object(fields)) = registered.map(Opaque::to_json) {
         settings::overlay(out, fields);

@@ -15,7 +15,6 @@ use types::{
     names::fold,
 };
 
-/// The default service protocol.
 const DEFAULT_PROTOCOL: &str = "tcp";
 
 /// Whether a protocol is HTTP-based.

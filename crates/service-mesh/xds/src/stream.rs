@@ -223,7 +223,6 @@ impl Stream<'_> {
         Ok(())
     }
 
-    /// Sends all responses that are due.
     async fn send_updates(&mut self, sender: &grpc::Sender<DeltaDiscoveryResponse>) -> Result<(), Status> {
         while let Some(resources) = self.snapshot.as_ref().and_then(|snapshot| snapshot.resources.as_ref())
             && let Some(response) = self.session.next(resources)

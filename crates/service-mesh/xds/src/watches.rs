@@ -52,7 +52,6 @@ const LINGERING_MAX: usize = 16_384;
 /// Includes the token because results are filtered by ACLs.
 type Key = (SecretToken, Arc<Input>);
 
-/// A proxy that subscribes to watches.
 pub(crate) struct Subscriber {
     /// The proxy's service ID.
     proxy: Str,
@@ -66,7 +65,6 @@ impl Subscriber {
     }
 }
 
-/// All active watches.
 pub(crate) struct WatchSet {
     query: Arc<dyn Reader>,
     agent: Arc<dyn Agent>,
@@ -76,7 +74,6 @@ pub(crate) struct WatchSet {
     /// Limits concurrent certificate requests.
     signing: Semaphore,
     lingering: Arc<Semaphore>,
-    /// The agent's node.
     node: Str,
 }
 
@@ -121,7 +118,6 @@ impl Subscription {
     pub(crate) fn input(&self) -> Arc<Input> {
         self.0.input.clone()
     }
-    /// Returns the latest value.
     pub(crate) fn answer(&self) -> Option<InputValue> {
         self.0.answer.lock().clone()
     }

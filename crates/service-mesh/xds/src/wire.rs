@@ -10,7 +10,6 @@ use types::Str;
 pub(crate) struct Message {
     /// The proxy's identity, required in the first request only.
     pub(crate) node: Option<Node>,
-    /// The resource type.
     pub(crate) type_url: Str,
     /// Subscription changes, and the ACK or NACK.
     pub(crate) request: Request,

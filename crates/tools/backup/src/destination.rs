@@ -11,7 +11,6 @@ use runtime::WallClock;
 use std::{collections::BTreeMap, path::Path};
 use tokio::time::Instant;
 
-/// A verified snapshot.
 pub(crate) struct Snapshot {
     pub(crate) archive: Scratch,
     pub(crate) index: u64,

@@ -8,7 +8,6 @@ const CLOCK_SKEW_MS: u64 = 5 * 60 * 1000;
 /// The initial retry backoff. It doubles with each consecutive failure.
 const RETRY_FIRST: Duration = Duration::from_secs(15);
 const NANOS_PER_MS: u64 = 1_000_000;
-/// The prefix of every [`name`].
 pub(crate) const NAME_PREFIX: &str = "consul-";
 
 /// A stored backup, verified or not.

@@ -46,7 +46,6 @@ impl Scratch {
         Ok(Self { file: Arc::new(file.into_std().await), size, digest: hash.finish() })
     }
 
-    /// Verifies the archive's checksums.
     pub(crate) async fn verify(&mut self) -> Result<Meta, ArchiveError> {
         let mut file = Arc::clone(&self.file);
         beside(true, move || {

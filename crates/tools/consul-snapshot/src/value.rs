@@ -9,9 +9,7 @@ use serde_json::Value as Json;
 use std::io::{self, Read};
 use types::{Str, Tenancy, record::RaftIndex};
 
-/// The maximum record size in bytes.
 const RECORD_BYTES_MAX: u64 = 32 << 20;
-/// The maximum number of values in a record.
 const RECORD_VALUES_MAX: u64 = 1_000_000;
 /// The maximum nesting depth of lists and maps.
 const DEPTH_MAX: usize = 100;

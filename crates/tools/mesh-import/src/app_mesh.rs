@@ -35,7 +35,6 @@ type Allowed<'a> = BTreeMap<Name, BTreeMap<Name, &'a Object>>;
 /// The estimated memory of one caller in [`Allowed`], with its intention.
 const ALLOWED_BYTES: usize = 2 * size_of::<IntentionSource>() + ITEM_BYTES;
 
-/// Converts the objects of App Mesh.
 pub(crate) fn convert(cx: &mut Context<'_>) {
     let is_open = meshes(cx);
     let (mut names, mut allowed) = (ServiceNames::default(), Allowed::new());

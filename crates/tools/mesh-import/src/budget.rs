@@ -49,7 +49,6 @@ impl Cost {
     }
 }
 
-/// An exceeded limit.
 pub(crate) struct Exceeded {
     /// The limit, with its unit.
     pub limit: String,

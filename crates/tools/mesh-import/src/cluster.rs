@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 /// The annotation that names the service of a ServiceAccount's pods.
 const SERVICE_NAME: &str = "consul.hashicorp.com/service-name";
 
-/// A port of a Service.
 pub(crate) struct Port {
     pub port: u32,
     /// The pods' port; `None` if it is a name that no workload in the input defines.
@@ -20,7 +19,6 @@ pub(crate) struct Port {
     pub protocol: Option<&'static str>,
 }
 
-/// A Kubernetes Service.
 pub(crate) struct Service<'a> {
     pub object: &'a Object,
     pub selector: Labels<'a>,

@@ -163,7 +163,6 @@ impl Writer<'_> {
         });
     }
 
-    /// Adds an object with the members of `content`.
     fn add_object(&mut self, api_version: &str, kind: &str, name: &Name, mut content: Json) {
         (content["apiVersion"], content["kind"]) = (api_version.into(), kind.into());
         let namespace = (name.namespace != DEFAULT).then_some(name.namespace.as_str());

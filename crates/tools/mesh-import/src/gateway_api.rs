@@ -81,7 +81,6 @@ struct Routes<'r, 'c, 'a> {
     services: BTreeMap<Name, (Vec<Route<'a>>, &'static str)>,
 }
 
-/// Converts Gateways and routes.
 pub(crate) fn convert(to: &mut Converter<'_, '_>) {
     let grants = Grants::read(to.cx.objects(GROUP, "ReferenceGrant"));
     let mut routes = Routes { to, grants, gateways: BTreeMap::new(), services: BTreeMap::new() };

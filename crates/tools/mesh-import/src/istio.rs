@@ -51,7 +51,6 @@ use types::{
 const NETWORKING: &str = "networking.istio.io";
 const SECURITY: &str = "security.istio.io";
 
-/// The state of one conversion.
 pub(crate) struct Converter<'c, 'a> {
     pub cx: &'c mut Context<'a>,
     pub gateways: Vec<Gateway<'a>>,
@@ -89,7 +88,6 @@ impl<'a> Converter<'_, 'a> {
         }
     }
 
-    /// The known services of a namespace.
     fn services_in(&self, namespace: &str) -> Vec<Name> {
         let from = self.services.range(Name::new(namespace, "")..);
         from.take_while(|name| name.namespace == namespace).cloned().collect()
@@ -166,7 +164,6 @@ fn slug(text: &str) -> String {
     text.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-").trim_matches('-').to_owned()
 }
 
-/// A number from 0 to `max`.
 fn decimal(field: &Field<'_>, max: f64) -> Option<Decimal> {
     let value = field.parse(&format!("a number from 0 to {max}"), |text| {
         text.parse::<f64>().ok().filter(|value| (0.0..=max).contains(value))

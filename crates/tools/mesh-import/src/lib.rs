@@ -50,7 +50,6 @@ pub enum Source {
 }
 
 impl Source {
-    /// The `import` subcommand for this source.
     fn subcommand(self) -> &'static str {
         match self {
             Self::Istio => "istio",

@@ -22,7 +22,6 @@ pub(crate) fn run(source: Source, yaml: &str) -> Import {
     import
 }
 
-/// Reads an entry from HCL.
 pub(crate) fn entry(hcl: &str) -> ConfigEntry {
     fn json(node: &syntax::Node) -> Json {
         match &node.data {

@@ -19,7 +19,6 @@ use types::{
 /// The status of routes whose destination could not be converted.
 pub(crate) const UNAVAILABLE: u32 = 503;
 
-/// Builds a route policy that responds directly with `status`.
 pub(crate) fn respond(status: u32) -> RoutePolicy {
     RoutePolicy {
         direct_response: Some(DirectResponse { status, body: Str::default(), ..Default::default() }),

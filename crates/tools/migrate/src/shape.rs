@@ -295,7 +295,6 @@ pub(crate) fn external_node(scope: &Scope, row: &Value, locality: &Value) -> Vec
     out
 }
 
-/// A row of a KV listing.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct KvRow {

@@ -71,7 +71,6 @@ impl fmt::Display for LinkField<'_> {
 }
 
 impl<'a> ServiceLink<'a> {
-    /// A link to the entry's own service.
     fn own(field: LinkField<'a>) -> Self {
         Self { field, service: "", subset: "", namespace: "", partition: "" }
     }

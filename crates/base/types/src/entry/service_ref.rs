@@ -32,7 +32,6 @@ impl ServiceRef {
         Self { name, ..self.clone() }
     }
 
-    /// Writes the fields to `out`.
     pub(in crate::entry) fn show_fields(&self, out: &mut dyn Sink) {
         for (key, text) in
             [("Name", &self.name), ("Namespace", &self.namespace), ("Partition", &self.partition)]

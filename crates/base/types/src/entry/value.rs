@@ -576,7 +576,6 @@ impl Value for Option<Opaque> {
     }
 }
 
-/// Reads the fields of a record.
 pub(super) fn read_record(
     from: &Json,
     cx: &mut Reading<'_>,

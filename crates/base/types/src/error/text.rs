@@ -46,7 +46,6 @@ pub fn bootstrap_closed(reset_index: u64) -> String {
     format!("{BOOTSTRAP_CLOSED}{reset_index})")
 }
 
-/// Whether `message` came from [`bootstrap_closed`].
 pub(super) fn is_bootstrap_closed(message: &str) -> bool {
     let index = message.strip_prefix(BOOTSTRAP_CLOSED).and_then(|rest| rest.strip_suffix(')'));
     index.is_some_and(|index| index.parse::<u64>().is_ok())

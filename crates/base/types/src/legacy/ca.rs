@@ -27,7 +27,6 @@ impl Packed for AuthorityState {
     }
 }
 
-/// Deserializes the fields of `Command::CaSet`.
 pub(crate) fn set_command<'de, D: Deserializer<'de>>(
     from: D,
 ) -> Result<(u64, CaConfig, CaProviderState, Vec<CaRoot>), D::Error> {

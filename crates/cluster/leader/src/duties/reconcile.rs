@@ -170,7 +170,6 @@ impl<R> Duties<'_, R> {
         self.reconcile(nodes).await
     }
 
-    /// Lists all partitions.
     async fn partitions(&self) -> Result<BTreeSet<Tenancy>, Halt> {
         let mut all = BTreeSet::from([Tenancy::default()]);
         if let QueryResult::Partitions(rows) = self.read(Query::Partitions { name: None }).await? {

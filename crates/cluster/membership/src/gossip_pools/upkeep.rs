@@ -25,7 +25,6 @@ use types::{
     member::{Member, MemberStatus, PARTITION_TAG},
 };
 
-/// Initial and maximum retry backoff.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 /// Timeout of a request to another server.
 const TIMEOUT: Duration = Duration::from_secs(3);

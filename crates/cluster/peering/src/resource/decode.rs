@@ -186,7 +186,6 @@ fn peer_meta(connect: &[u8], trust_domain: &str) -> Result<PeerMeta, Refusal> {
     Ok(meta)
 }
 
-/// One string field of a message.
 fn text_field(message: &[u8], wanted: u64) -> Result<&str, Refusal> {
     let mut found = "";
     fields(

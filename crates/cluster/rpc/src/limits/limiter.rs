@@ -55,7 +55,6 @@ pub(super) enum Holder {
     Token(Str),
 }
 
-/// The type of a limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum LimitType {
     Address,

@@ -41,7 +41,6 @@ impl Service {
         server.consensus.is_stopped() && !server.answers_stale(options)
     }
 
-    /// Forwards a read to the leader.
     pub(super) async fn read_from_leader(
         &self,
         server: &ServerSide,

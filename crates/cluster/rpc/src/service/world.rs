@@ -312,7 +312,6 @@ impl ports::ServerTasks for Mock {
     }
 }
 
-/// One server.
 pub(super) struct Server {
     pub at: SocketAddr,
     pub service: Arc<Service>,

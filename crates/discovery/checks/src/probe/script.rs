@@ -68,7 +68,6 @@ async fn start(c: &CheckDefinition) -> io::Result<(Group, Pipe)> {
         .map_err(|e| io::Error::new(e.kind(), format!("failed to invoke {program:?}: {e}")))
 }
 
-/// The tail of a script's output.
 struct Output(Tail);
 
 impl Output {

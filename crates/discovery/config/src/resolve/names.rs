@@ -26,7 +26,6 @@ fn check_datacenter_name(key: &str, name: &str) -> Result<(), ConfigError> {
     )))
 }
 
-/// The configured partition.
 pub(super) fn partition(r: &Reader<'_>) -> Tenancy {
     Tenancy::new(r.text("partition").trim(), "")
 }

@@ -170,7 +170,6 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The error message for an invalid duration.
 pub(crate) fn invalid_duration(shown: &str, text: &str, e: &duration::DurationError) -> String {
     format!("{shown}: invalid duration: {}: {e}; {}", crate::quote(text), hint::DURATION)
 }

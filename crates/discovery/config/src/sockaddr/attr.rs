@@ -15,7 +15,6 @@ fn address(number: u128, width: u32) -> IpAddr {
     if width == 32 { IpAddr::V4((number as u32).into()) } else { IpAddr::V6(number.into()) }
 }
 
-/// The network mask.
 fn mask(bits: u8, width: u32) -> u128 {
     let all = if width == 32 { u128::from(u32::MAX) } else { u128::MAX };
     let host = width - u32::from(bits).min(width);

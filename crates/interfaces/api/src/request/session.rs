@@ -13,7 +13,6 @@ use types::{
 const LOCK_DELAY_NS: u64 = 15_000_000_000;
 /// A numeric lock delay below this value is taken as seconds.
 const SECONDS_BELOW: u64 = 1_000;
-/// Maximum session TTL, in nanoseconds.
 const TTL_MAX_NS: i64 = 86_400_000_000_000;
 
 /// A decoded session request, before validation by [`SessionRequest::check`].

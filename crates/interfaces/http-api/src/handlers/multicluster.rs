@@ -38,7 +38,6 @@ struct Body {
     owner: Option<Value>,
 }
 
-/// The `data` of a resource.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Data {

@@ -21,7 +21,6 @@ use types::{
 /// Length of a UUID string.
 const ID_LENGTH: usize = 36;
 const QUERY_NOT_FOUND: &str = "Query not found";
-/// The error for a malformed query ID.
 const INVALID_ID: &str = "failed prepared query lookup: index error: UUID must be 36 characters";
 
 fn is_id(text: &str) -> bool {

@@ -76,7 +76,6 @@ pub(crate) fn usage<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<
     })
 }
 
-/// Returns the usage of one datacenter.
 async fn count(ctx: &Ctx<'_>, options: &QueryOptions) -> Result<(Usage, QueryMeta), HttpError> {
     match ctx.server.query.query(Query::Usage, options.clone()).await {
         Ok(QueryResponse { meta, result: QueryResult::Usage(usage) }) => Ok((*usage, meta)),

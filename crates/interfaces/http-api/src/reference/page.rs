@@ -101,7 +101,6 @@ fn object_section((name, object): &(String, Object)) -> Vec<String> {
     blocks
 }
 
-/// The page of one area.
 struct Page<'a> {
     name: &'a str,
     area: &'a Area,

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize, de::IgnoredAny};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// The label with a component's role.
 const COMPONENT_LABEL: &str = "component";
 
 /// An object, with the parts of its spec and status that a check reads.

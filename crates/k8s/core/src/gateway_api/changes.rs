@@ -40,7 +40,6 @@ impl Change {
     }
 }
 
-/// The desired state.
 pub(super) struct Desired<'a> {
     pub(super) release: &'a Release,
     pub(super) snapshot: &'a Snapshot,

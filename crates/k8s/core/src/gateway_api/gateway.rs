@@ -32,7 +32,6 @@ pub(super) struct Gateway<'a> {
     pub(super) key: &'a Key,
     pub(super) object: &'a Object,
     pub(super) spec: &'a GatewaySpec,
-    /// The Consul namespace.
     pub(super) namespace: String,
     /// The Gateway's own listeners, followed by the listeners of its ListenerSets.
     pub(super) listeners: Vec<Listener<'a>>,

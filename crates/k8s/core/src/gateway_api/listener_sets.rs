@@ -34,7 +34,6 @@ fn parent_ref(set: &Object) -> Option<&Reference> {
     }
 }
 
-/// Returns the parent Gateway of a ListenerSet.
 pub(super) fn parent(set: &Object) -> Option<Key> {
     let reference = parent_ref(set).filter(|reference| reference.is(Kind::Gateway, Kind::Gateway))?;
     Some(reference.target(Kind::Gateway, &set.key))

@@ -168,7 +168,6 @@ impl<'a> Listener<'a> {
         }
     }
 
-    /// The protocol of the entry's listener.
     pub(super) fn entry_protocol(&self) -> &'static str {
         if self.route_kind == Some(Kind::HTTPRoute) { "http" } else { "tcp" }
     }
@@ -305,7 +304,6 @@ impl<'a> Listener<'a> {
         self.is_declared_by_gateway() || (self.rejected.is_none() && self.conflict.is_none())
     }
 
-    /// Whether `allowedRoutes.namespaces` admits a namespace.
     pub(super) fn admits_routes_of(&self, snapshot: &Snapshot, namespace: &str) -> bool {
         let allowed = &self.spec.allowed_routes;
         namespaces::admits(snapshot, allowed, &FromNamespaces::Same, &self.owner.namespace, namespace)

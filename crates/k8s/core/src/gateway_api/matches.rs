@@ -7,7 +7,6 @@ use super::{
 use std::borrow::Cow;
 use types::entry::{HttpMatch, HttpNamedMatch, HttpPathMatch};
 
-/// One match of a route.
 pub(super) struct Match {
     /// The config entry matches whose union is equivalent to this match.
     pub(super) expanded: Vec<HttpMatch>,

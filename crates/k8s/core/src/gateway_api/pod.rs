@@ -53,7 +53,6 @@ fn metrics(config: &Config) -> Option<Metrics> {
 pub(super) struct Pod<'a> {
     pub(super) release: &'a Release,
     pub(super) config: &'a Config,
-    /// The name of the Gateway.
     pub(super) name: &'a str,
     /// The Gateway's Consul namespace.
     pub(super) namespace: &'a str,

@@ -48,7 +48,6 @@ fn of_gateway<'a>(snapshot: &'a Snapshot, gateway: &'a Key) -> impl Iterator<Ite
     all.filter(move |policy| target_ref(policy).is_none() || target(policy).as_ref() == Some(gateway))
 }
 
-/// The oldest GatewayPolicy of a Gateway.
 pub(super) fn oldest(snapshot: &Snapshot, gateway: &Key) -> Option<Key> {
     of_gateway(snapshot, gateway)
         .min_by_key(|policy| &policy.metadata.creation_timestamp)

@@ -49,7 +49,6 @@ pub struct Release {
     pub(super) image: String,
     pub(super) image_pull_policy: String,
     pub(super) image_pull_secrets: Vec<LocalObjectReference>,
-    /// The labels of all the release's objects.
     pub(super) labels: Labels,
     pub(super) is_openshift: bool,
     /// The settings that all gateway pods share.

@@ -42,7 +42,6 @@ struct Parent<'a> {
     routes: Vec<Attached<'a>>,
 }
 
-/// The Service that a parent reference of a route names.
 pub(super) fn parent_of(route: &Key, reference: &Reference) -> Option<Key> {
     reference.is(Kind::Service, Kind::Gateway).then(|| reference.target(Kind::Service, route))
 }

@@ -35,7 +35,6 @@ const POD_FIELDS: [(&str, &str); 5] = [
     ("NODE_NAME", "spec.nodeName"),
 ];
 
-/// One proxy of a pod.
 pub(super) struct Proxy {
     settings: Settings,
     token: Option<VolumeMount>,
@@ -79,7 +78,6 @@ impl Proxy {
         container
     }
 
-    /// The container that runs the proxy.
     pub(super) fn sidecar(
         &self,
         injector: &Injector,

@@ -14,7 +14,6 @@ pub(super) type Milli = u128;
 pub(super) const MEBIBYTE: Milli = 1000 << 20;
 pub(super) type Quantities = Option<BTreeMap<String, resource::Quantity>>;
 
-/// The amount of one resource in a list.
 pub(super) fn amount(quantities: &Quantities, name: &str) -> Option<Milli> {
     let units = Quantity(quantities.as_ref()?.get(name)?.0.clone()).amount()?;
     // Saturating at 64 bits keeps sums and products from overflowing.

@@ -87,7 +87,6 @@ pub(super) struct ServicePort {
 }
 
 impl ServicePort {
-    /// Returns the target port of this Service port on `pod`.
     pub(super) fn target(&self, pod: &Workload) -> Option<u16> {
         match &self.target {
             IntOrString::Int(number) => u16::try_from(*number).ok(),

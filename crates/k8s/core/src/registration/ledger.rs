@@ -21,7 +21,6 @@ const BATCH_BYTES: usize = 128 << 10;
 /// The maximum number of events per pod at a time.
 const NOTICES_MAX: usize = 8;
 
-/// The key of a service row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct RowKey {
     node: Str,

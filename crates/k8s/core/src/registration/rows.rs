@@ -59,7 +59,6 @@ pub struct Registration {
     pub name: Str,
     /// The Consul namespace.
     pub namespace: Str,
-    /// The node row.
     pub(crate) node: NodeRow,
     /// Each service row with its check.
     pub(crate) instances: Vec<Instance>,

@@ -105,7 +105,6 @@ fn unserved(
 /// The Services that select a single-service pod with transparent proxy.
 pub(super) struct Services<'a> {
     pub(super) pod: &'a Workload,
-    /// The pod's service name.
     pub(super) name: &'a Str,
     pub(super) primary: &'a KubeService,
     pub(super) selecting: &'a [&'a KubeService],

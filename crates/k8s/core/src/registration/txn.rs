@@ -5,7 +5,6 @@ use serde_json::{Map, Value};
 use std::{collections::BTreeMap, net::IpAddr};
 use types::Str;
 
-/// One operation of a transaction.
 #[derive(Debug, Serialize)]
 #[serde(rename_all_fields = "PascalCase")]
 pub(super) enum Operation<'a> {

@@ -250,7 +250,6 @@ struct LinkedService {
     partition: Option<String>,
 }
 
-/// The ACL rules of one namespace.
 #[derive(Default, Serialize)]
 struct NamespaceRules<'a> {
     service: BTreeMap<&'a str, Value>,

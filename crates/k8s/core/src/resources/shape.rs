@@ -31,7 +31,6 @@ impl Shape {
         ALL.get(kind.kind).unwrap_or(&Self::Free)
     }
 
-    /// The shape of a RoutePolicyFilter's `spec`.
     pub(crate) fn route_policy_filter() -> &'static Self {
         static SHAPE: LazyLock<Shape> = LazyLock::new(|| {
             let header = Shape::record(&["name", "match", "value"], []);

@@ -32,7 +32,6 @@ pub struct Status {
 }
 
 impl Status {
-    /// The `Synced` condition.
     pub(crate) fn synced(&self) -> Option<&Condition> {
         self.conditions.iter().find(|condition| condition.kind == SYNCED)
     }

@@ -114,7 +114,6 @@ pub fn assert_seen(store: &Store, query: &Query, cases: &[(&str, &str)]) {
 const CATALOG: &str = "node * read, service * read";
 const LOCAL: PeerName = PeerName(None);
 
-/// A failing instance.
 fn instance(node: &str, name: &str) -> Value {
     let check = json!({ "CheckID": format!("{name}-check"), "ServiceID": name, "Status": "critical" });
     json!({ "Node": node, "Service": { "Service": name }, "Check": check })

@@ -23,7 +23,6 @@ pub(super) struct Service<'a> {
     pub(super) endpoint: &'a str,
 }
 
-/// A signed request.
 pub(super) struct Signed {
     url: Url,
     /// Header values by lower-case name.

@@ -76,7 +76,6 @@ pub struct Endpoint {
     pub region: String,
 }
 
-/// The URL of a regional service.
 pub(super) fn regional(service: &str, region: &str) -> String {
     format!("https://{service}.{region}.{}/", partition(region).unwrap_or(&COMMERCIAL).domain)
 }

@@ -95,7 +95,6 @@ impl<'a> Intentions<'a> {
         names.filter(|name| self.destinations.get(name) != other.destinations.get(name)).collect()
     }
 
-    /// Returns the sources named in the intentions for `destination`.
     pub(super) fn sources(&self, destination: &ServiceId) -> Vec<&ServiceId> {
         let entries =
             destination.with_wildcards().into_iter().filter_map(|name| self.destinations.get(&name));

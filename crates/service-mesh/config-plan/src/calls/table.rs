@@ -24,7 +24,6 @@ pub(super) struct Rule {
     pub(super) http: RouteHttpMatch,
     /// Empty for all callers.
     pub(super) callers: Vec<RouteCaller>,
-    /// The partition of `callers`.
     pub(super) partition: Str,
     pub(super) prefix_rewrite: Str,
     pub(super) has_regex_rewrite: bool,

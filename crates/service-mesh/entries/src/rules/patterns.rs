@@ -31,7 +31,6 @@ pub(crate) fn check(body: &EntryBody) -> Checked {
     }
 }
 
-/// Checks one expression.
 pub(crate) fn one(budget: &mut Budget, field_path: impl FnOnce() -> String, regex: &Str) -> Checked {
     budget.lend(|budget| pattern::check(regex, budget)).map_err(|why| {
         format!("{} {} is not a valid RE2 regular expression: {why}", field_path(), quote(regex)).into()

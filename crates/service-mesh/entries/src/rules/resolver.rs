@@ -12,7 +12,6 @@ use types::{
     record::CheckServiceNode,
 };
 
-/// Longest name of a subset.
 const SUBSET_NAME_MAX: usize = 63;
 
 pub(super) fn check(name: &str, b: &ServiceResolver) -> Checked {
@@ -94,7 +93,6 @@ fn check_policies(name: &str, b: &ServiceResolver) -> Checked {
     })
 }
 
-/// Checks the fields of proxy-defaults that are defaults for resolvers.
 pub(super) fn check_defaults(b: &ProxyDefaults) -> Checked {
     b.failover_policy.iter().try_for_each(policy::check_failover_mode)?;
     within("PrioritizeByLocality", b.prioritize_by_locality.iter().try_for_each(policy::check_locality))?;

@@ -97,7 +97,6 @@ impl Extensions {
         found.map(|e| e.name.as_str())
     }
 
-    /// Whether any extension may control access.
     pub(crate) fn may_control_access(&self) -> bool {
         self.list.iter().any(|e| !e.is_optional() && e.effect != Ok(Change::Nothing))
     }

@@ -38,7 +38,6 @@ pub(crate) struct ExtensionContext<'a> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Filter {
     pub(super) side: Side,
-    /// The filter for HTTP chains.
     pub(super) http: Option<Json>,
     /// The filter for TCP chains.
     pub(super) network: Option<Json>,

@@ -110,7 +110,6 @@ struct Gateway<'a> {
 /// Settings shared by all filter chains of a service.
 struct Origin<'a> {
     row: &'a GatewayService,
-    /// The tenancy of the service.
     tenancy: &'a Tenancy,
     protocol: &'a str,
     guard: &'a Guard,

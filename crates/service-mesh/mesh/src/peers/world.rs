@@ -86,7 +86,6 @@ impl World {
         self.add(service);
     }
 
-    /// Configures a proxy with this registration.
     pub(crate) fn configure(&self, kind: &str, proxy: Json) -> Configured {
         let given = instance(&json!({ "Service": "p", "Kind": kind, "Port": 21000, "Proxy": proxy }));
         let agent = AgentContext {
@@ -106,7 +105,6 @@ impl World {
         configure(&agent, &proxy, self)
     }
 
-    /// The resources of a proxy with this registration.
     pub(crate) fn proxy(&self, kind: &str, proxy: Json) -> Resources {
         let resources = self.configure(kind, proxy).resources.unwrap();
         for kind in Kind::ALL {

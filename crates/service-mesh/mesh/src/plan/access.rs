@@ -34,7 +34,6 @@ pub(crate) struct Chain<'a> {
     pub(crate) http: bool,
     /// The application port that the chain forwards to, if there is exactly one.
     pub(crate) port: Option<u16>,
-    /// The destination's `TrustedHops`.
     pub(crate) trusted_hops: u32,
 }
 
@@ -103,7 +102,6 @@ pub(crate) fn of_gateway(
     Access { default: false, rules: vec![Rule { source: Source::Plaintext, decision }] }
 }
 
-/// The services that a source names.
 pub(crate) fn services_of(source: &Source) -> Option<&Services> {
     match source {
         Source::Services(services) | Source::Forwarded(_, services) => Some(services),

@@ -22,7 +22,6 @@ use types::{
 /// Envoy's default minimum ring size.
 const RING_SIZE_DEFAULT: u64 = 1024;
 
-/// The name of a target's cluster.
 pub(crate) fn name(chain: &Chain, target: &Str) -> String {
     match (chain.targets.get(target), chain.customized.as_str()) {
         (None, _) => String::new(),

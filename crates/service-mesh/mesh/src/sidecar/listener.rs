@@ -75,7 +75,6 @@ impl Chains {
     }
 }
 
-/// The inputs of the public listener.
 pub(super) struct Public<'a> {
     pub(super) agent: &'a AgentContext,
     pub(super) inputs: &'a Inputs<'a>,
@@ -90,7 +89,6 @@ pub(super) struct Public<'a> {
 }
 
 impl Public<'_> {
-    /// Returns the public listener's bind host and port.
     pub(super) fn address(&self) -> (BindHost, i64) {
         let address = match self.settings.text("bind_address") {
             "" => self.inputs.default_bind(self.service),

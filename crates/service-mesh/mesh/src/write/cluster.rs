@@ -109,7 +109,6 @@ impl Writer {
     }
 }
 
-/// The `ClusterLoadAssignment` of a cluster.
 pub(crate) fn assignment(cluster: &str, groups: &[Group]) -> Json {
     let endpoint = |e: &Endpoint| {
         json!({

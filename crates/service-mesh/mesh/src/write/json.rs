@@ -49,7 +49,6 @@ pub(super) fn text(text: &str) -> Option<&str> {
     (!text.is_empty()).then_some(text)
 }
 
-/// A TCP address.
 pub(crate) fn socket(address: &str, port: u16) -> Json {
     json!({ "socket_address": { "address": address, "port_value": port } })
 }
@@ -66,7 +65,6 @@ pub(super) fn single_address(cluster: &str, address: Json) -> Json {
     json!({ "cluster_name": cluster, "endpoints": [{ "lb_endpoints": [{ "endpoint": { "address": address } }] }] })
 }
 
-/// A cluster with one address.
 pub(crate) fn static_cluster(name: &str, address: Json) -> Json {
     json!({ "name": name, "type": "STATIC", "connect_timeout": "5s", "load_assignment": single_address(name, address) })
 }

@@ -63,7 +63,6 @@ impl Writer {
         policies.rules(false)
     }
 
-    /// The `rules` of a filter.
     pub(crate) fn rules(self, access: &Access) -> Json {
         let (default, mut policies) = (access.default, Policies::default());
         let (mut layer4, mut unidentified) = (Vec::new(), None);

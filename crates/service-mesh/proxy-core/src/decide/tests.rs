@@ -24,7 +24,6 @@ impl Chain {
         }
     }
 
-    /// Builds a chain with one catch-all route.
     fn with_route(filters: Json, route: Json) -> Self {
         Self::new(filters, json!({ "hosts": [{ "domains": ["*"], "routes": [route] }] }))
     }

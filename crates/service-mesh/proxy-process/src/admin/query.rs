@@ -3,7 +3,6 @@
 use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
 
-/// A query string.
 #[derive(Clone, Copy)]
 pub(super) struct Query<'a>(pub(super) &'a str);
 

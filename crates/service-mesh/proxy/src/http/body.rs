@@ -20,7 +20,6 @@ pub(super) enum Content {
     Upstream(Source, Lease, Option<u64>),
 }
 
-/// The body of a response to a client.
 pub(super) struct ResponseBody {
     content: Content,
     exchange: Arc<Exchange>,

@@ -183,7 +183,6 @@ impl Recording {
     }
 }
 
-/// The request body of one attempt.
 pub(crate) enum RequestBody {
     Whole(Bytes),
     Reader { recording: Arc<Mutex<Recording>>, id: u32, at: usize },

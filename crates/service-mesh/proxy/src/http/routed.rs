@@ -28,7 +28,6 @@ use std::sync::Arc;
 
 pub(super) type Prepared = (Parts, Content);
 
-/// Prepares a local reply.
 pub(super) fn local(exchange: &Exchange, reply: Reply, request: Option<&Head>) -> Prepared {
     let record = &mut exchange.state.lock().record;
     record.flag(reply.flag);

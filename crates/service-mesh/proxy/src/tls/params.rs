@@ -7,7 +7,6 @@ use rustls::{
     version::{TLS12, TLS13},
 };
 
-/// The suites that [`TLS12_SUITES`] names.
 const SUITES: [CipherSuite; TLS12_SUITES.len()] = [
     CipherSuite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
     CipherSuite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,

@@ -13,7 +13,6 @@ const DESCRIPTION: &str = "Praetor provides service discovery, health checks, a 
     with one or two dashes. Boolean flags take a value only as -name=false or -name=true. \
     A name in brackets after a flag's description is the environment variable that sets its default.";
 
-/// Builds the tree.
 pub(super) fn build() -> Command {
     let mut root = Command::new("praetor")
         .about(ABOUT)

@@ -27,7 +27,6 @@ struct Fired {
     id: String,
 }
 
-/// Validates the filter flags.
 pub(super) fn check_filters(flags: &Parsed) -> Outcome {
     if !flags.text("tag").is_empty() && flags.text("service").is_empty() {
         return Err(Failure::new("Cannot provide tag filter without service filter."));

@@ -200,7 +200,6 @@ fn check(session: &mut Context<'_, '_>) -> Outcome {
     Err(Failure::silent(1))
 }
 
-/// Builds the intentions to create from the arguments.
 fn from_arguments(session: &Context<'_, '_>) -> Result<Vec<Value>, Failure> {
     let flags = &session.flags;
     if flags.bool("allow") && flags.bool("deny") {

@@ -19,7 +19,6 @@ pub(super) struct Directory<'a> {
     by_aws_name: HashMap<(String, String), usize>,
 }
 
-/// An object's name in AWS.
 pub(super) fn aws_name(object: &Object) -> String {
     let separator = if object.kind == "VirtualService" { '.' } else { '_' };
     match object.body.peek("spec").and_then(|spec| spec.peek("awsName")?.text()) {
@@ -82,7 +81,6 @@ impl<'a> Directory<'a> {
     }
 }
 
-/// Converts text to a DNS label.
 pub(super) fn dns_label(text: &str) -> String {
     let label: String = text
         .chars()

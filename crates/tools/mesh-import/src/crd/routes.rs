@@ -14,7 +14,6 @@ use types::{
     record::Map,
 };
 
-/// The maximum number of rules in an HTTPRoute.
 const RULES_MAX: usize = 16;
 /// The maximum number of matches per rule, which keeps an HTTPRoute within its limit of 128 matches.
 const MATCHES_MAX: usize = 8;

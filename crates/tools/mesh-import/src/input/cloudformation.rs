@@ -67,7 +67,6 @@ fn kind_of(resource: &Node) -> Option<&'static str> {
     AWS_KINDS.iter().map(|(kind, _)| *kind).find(|kind| *kind == name)
 }
 
-/// Returns the parent kind of a route kind.
 fn parent_of(kind: &str) -> Option<&'static str> {
     match kind {
         "Route" => Some("VirtualRouter"),

@@ -52,7 +52,6 @@ impl Listener<'_> {
     }
 }
 
-/// The labels of the ingress gateway that Istio installs by default.
 const DEFAULT_LABELS: [(&str, &str); 2] = [("istio", "ingressgateway"), ("app", "istio-ingressgateway")];
 
 /// The pods of a gateway that a policy selects.

@@ -39,14 +39,12 @@ impl Backend {
     }
 }
 
-/// A value of `derivePort`.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum DerivedPort {
     ProtocolDefault,
     Request,
 }
 
-/// The action of a route.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Action {
     /// Empty if the proxy responds itself.
@@ -204,12 +202,10 @@ pub(crate) fn matches_of<'a, T>(
     out
 }
 
-/// Whether a method is one that `Methods` accepts.
 pub(crate) fn is_standard_method(method: &str) -> bool {
     ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "CONNECT", "OPTIONS", "TRACE"].contains(&method)
 }
 
-/// Requires a method.
 pub(crate) fn require_method(http: &mut RouteHttpMatch, method: &str) {
     match is_standard_method(method) {
         true => http.methods = vec![method.into()],
@@ -279,7 +275,6 @@ pub(crate) fn are_disjoint(a: &RouteHttpMatch, b: &RouteHttpMatch) -> bool {
         || a.header.iter().any(|x| b.header.iter().any(|y| contradict(x, y)))
 }
 
-/// Whether there is an [`intersection`].
 pub(crate) fn has_intersection(a: &RouteHttpMatch, b: &RouteHttpMatch) -> bool {
     (covers_path(a, b) || covers_path(b, a)) && !are_disjoint(a, b)
 }

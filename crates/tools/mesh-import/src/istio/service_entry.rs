@@ -82,7 +82,6 @@ impl<'a> Converter<'_, 'a> {
         }
     }
 
-    /// The Service in the input that a host of a ServiceEntry names.
     fn cluster_service(&self, host: &str, entry: &Object) -> Option<Name> {
         self.cx.host(host, &entry.namespace).filter(|name| self.cx.cluster.services.contains_key(name))
     }
@@ -103,7 +102,6 @@ impl<'a> Converter<'_, 'a> {
         ports.iter().map(|port| (name(port), port.clone())).collect()
     }
 
-    /// The services that a ServiceEntry becomes.
     pub(super) fn service_entry_names(&self, id: &Name) -> Vec<Name> {
         let Some(object) = self.cx.object(NETWORKING, "ServiceEntry", id) else { return vec![id.clone()] };
         let hosts = object.spec().get("hosts").strings().into_iter();

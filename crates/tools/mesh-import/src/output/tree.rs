@@ -95,7 +95,6 @@ impl Tree {
     }
 }
 
-/// The set fields of an entry's body.
 pub(crate) fn fields(body: &EntryBody) -> Members {
     let tree = Builder::build(|builder| {
         builder.begin_object();

@@ -80,7 +80,6 @@ fn list_items(message: &str) -> impl Iterator<Item = &str> {
     message.split("\n\t* ").skip(usize::from(message.contains("\n\t* ")))
 }
 
-/// A key that a file sets.
 struct Key {
     file: String,
     line: u32,

@@ -48,7 +48,6 @@ pub(crate) fn preview<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     })
 }
 
-/// The synthetic policies of identities and templated policies.
 pub(super) fn synthetic(grants: &types::acl::AclGrants) -> Vec<AclPolicy> {
     let services = grants.services.iter().map(|i| (builtin::service_rules(i), i.datacenters.clone()));
     let nodes = grants.nodes.iter().map(|i| (builtin::node_rules(i), vec![i.datacenter.clone()]));

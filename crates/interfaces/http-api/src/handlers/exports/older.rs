@@ -12,7 +12,6 @@ use types::{
     record::ServiceKind,
 };
 
-/// The exports of a partition.
 pub(super) async fn exports(
     ctx: &Ctx<'_>,
     partition: &Tenancy,

@@ -12,7 +12,6 @@ use types::{
     query::{IntentionsAbout, Query, QueryResult},
 };
 
-/// A service with its tenancy.
 type Service<'a> = (&'a Tenancy, &'a str);
 
 /// Returns the highest-precedence intention that matches a source from `peer`, or a local source if `peer` is empty.

@@ -15,7 +15,6 @@ struct World {
     /// Whether requests fail and users act in the middle of a pass.
     faults: bool,
     clock: u64,
-    /// The CRD's metadata.
     crd: Value,
     resources: Watched<Arc<Resource>>,
     entries: BTreeMap<Target, Value>,

@@ -8,7 +8,6 @@ use types::entry::{InstanceRateLimits, ServiceDefaults};
 const PORT_SETTINGS_MAX: usize = 64;
 /// Most items in `RateLimits.InstanceLevel.Routes`.
 const RATE_LIMIT_ROUTES_MAX: usize = 256;
-/// Largest `TrustedHops`.
 const TRUSTED_HOPS_MAX: u32 = 16;
 
 pub(super) fn check(b: &ServiceDefaults, errors: &mut Vec<String>) {

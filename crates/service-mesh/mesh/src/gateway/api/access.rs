@@ -37,7 +37,6 @@ pub(super) struct Guard<'a> {
     varies: bool,
 }
 
-/// The `Access` of a TCP listener.
 pub(super) fn of_connections(listener: &ApiGatewayListener) -> Option<Box<proxy_plan::Guard>> {
     let rules = || access::of_gateway(&listener.access, None, None, &Issuers::new());
     (!listener.access.is_empty()).then(|| Box::new(proxy_plan::Guard { rules: rules(), dry_run: None }))

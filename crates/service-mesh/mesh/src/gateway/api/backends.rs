@@ -30,7 +30,6 @@ pub(super) const UNRESOLVED: &str = "unresolved~";
 /// One match of a rule, compiled with its backends.
 pub(super) struct Served {
     pub(super) chain: Chain,
-    /// Whether a backend speaks HTTP/2.
     pub(super) http2: bool,
     /// The cluster of each placeholder.
     placeholders: BTreeMap<Str, String>,

@@ -48,7 +48,6 @@ impl Gateway<'_> {
         all
     }
 
-    /// Whether the SNI selects the route of a connection.
     pub(super) fn routes_by_sni(&self, port: &Port<'_>) -> bool {
         let mut names =
             self.referenced.tcp_routes().flat_map(|(entry, route)| self.server_names(entry, route, port));

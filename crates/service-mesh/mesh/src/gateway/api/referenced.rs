@@ -58,7 +58,6 @@ impl Referenced {
         })
     }
 
-    /// The accepted TCP routes.
     pub(super) fn tcp_routes(&self) -> impl Iterator<Item = (&ConfigEntry, &TcpRoute)> {
         self.0.iter().filter_map(|entry| match &entry.body {
             EntryBody::TcpRoute(body) if is_accepted(&body.status) => Some((&**entry, &**body)),

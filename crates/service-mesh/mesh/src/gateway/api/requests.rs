@@ -157,7 +157,6 @@ impl Gateway<'_> {
     }
 }
 
-/// The routes of one match.
 fn routes_of(out: &mut Resources, served: &Served, guard: &Guard<'_>, rule: &Rule<'_>) -> Vec<Route> {
     let mut routes = routes::of_chain(out, &served.chain);
     for route in &mut routes {

@@ -9,7 +9,6 @@ use std::{
     ops::Bound::{Included, Unbounded},
 };
 
-/// One rule of the list.
 pub(super) struct Rule {
     pub(super) matches: Condition,
     pub(super) result: bool,

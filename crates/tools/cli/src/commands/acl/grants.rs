@@ -117,7 +117,6 @@ fn node_identity(argument: &str) -> Result<Value, Failure> {
     }
 }
 
-/// Replaces the lists of `object` that are in `grants`.
 pub(super) fn replace(object: &mut Map<String, Value>, grants: Grants) {
     object.extend(grants.into_iter().map(|(field, list)| (field.to_owned(), list.into())));
 }

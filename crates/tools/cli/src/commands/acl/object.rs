@@ -20,7 +20,6 @@ const ID_LENGTH: usize = 36;
 
 pub(super) const NO_MERGE: Flag = Flag::new("no-merge", Kind::Bool, "Clear fields that are not specified.");
 
-/// The JSON fields of an object.
 pub(super) type Fields = Map<String, Value>;
 
 /// A type of ACL object. Its key is the ID, or the name for auth methods.
@@ -29,7 +28,6 @@ pub(super) trait Object: DeserializeOwned {
     const NOUN: &str;
     /// Endpoint that creates an object; existing objects are below it.
     const PATH: &str;
-    /// Endpoint that lists all objects.
     const LIST_PATH: &str;
     /// JSON field that holds the ID.
     const ID_FIELD: &str = "ID";
@@ -59,7 +57,6 @@ pub(super) trait Object: DeserializeOwned {
         format!("`acl {} list` shows those that exist.", Self::NOUN.replace(' ', "-"))
     }
 
-    /// Endpoint of one object.
     fn path(key: &str) -> Path {
         Path::of(&format!("{}/", Self::PATH), key)
     }

@@ -225,7 +225,6 @@ pub(super) fn full_accessor(client: &Client, id: &str) -> Result<String, Failure
     if id == "anonymous" { Ok(ANONYMOUS.to_owned()) } else { Token::full_id(client, id) }
 }
 
-/// The validated value of an optional duration flag.
 pub(super) fn duration(flags: &Parsed, name: &str) -> Result<Option<Value>, Failure> {
     let Some(text) = flags.given(name).filter(|t| !t.is_empty()) else { return Ok(None) };
     match ::api::duration::parse_ns(text) {

@@ -174,7 +174,6 @@ fn lists_kind(written: &Node) -> bool {
 pub(super) struct Files {
     /// The valid files, each with its normalized entry.
     pub(super) valid: Vec<(File, Arc<ConfigEntry>)>,
-    /// The errors of the invalid files.
     pub(super) invalid: Vec<Finding>,
 }
 

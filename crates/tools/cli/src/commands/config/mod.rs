@@ -87,7 +87,6 @@ fn kind_and_name(session: &Context<'_, '_>) -> Result<(String, String), Failure>
     Ok((kind.to_owned(), name.to_owned()))
 }
 
-/// Path of an entry.
 fn path(kind: &str, name: &str) -> String {
     format!("/v1/config/{kind}/{name}")
 }

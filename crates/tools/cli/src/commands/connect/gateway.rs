@@ -11,7 +11,6 @@ use proxy_process::{AdminAddress, Arguments};
 use std::time::Duration;
 use telemetry::Level;
 
-/// Default of `-drain`.
 const DRAIN: Duration = Duration::from_secs(10);
 
 pub(crate) static COMMAND: Command = Command {

@@ -17,7 +17,6 @@ use std::time::Duration;
 
 /// The request timeout, in addition to any requested profiling time.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// The maximum size of the captured log.
 const LOG_BYTES_MAX: usize = 64 << 20;
 
 async fn get(

@@ -32,7 +32,6 @@ pub(super) static COMMAND: Command = Command {
 
 const TARGETS: [&str; 6] = ["metrics", "logs", "pprof", "host", "agent", "members"];
 
-/// The capture options.
 struct Options {
     targets: Vec<String>,
     interval: Duration,

@@ -25,7 +25,6 @@ pub(super) fn stamp(seconds: u64) -> String {
     rfc3339(seconds).replace(':', "-")
 }
 
-/// Formats a time for display.
 pub(super) fn display_time(seconds: u64) -> String {
     rfc3339(seconds).replace('T', " ").replace('Z', " +0000 UTC")
 }

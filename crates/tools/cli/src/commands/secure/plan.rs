@@ -10,14 +10,11 @@ pub(super) const HTTPS: u16 = 8501;
 /// The gRPC port with TLS, which servers open by default.
 const GRPC_TLS: u16 = 8503;
 
-/// A datacenter.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct Plan {
     pub(super) datacenter: String,
     pub(super) domain: String,
-    /// The gossip encryption key.
     pub(super) gossip_key: SecretToken,
-    /// The secret of the management token.
     pub(super) management: SecretToken,
     pub(super) agents: Vec<Agent>,
     /// Whether client agents open the gRPC port.
@@ -28,7 +25,6 @@ pub(super) struct Plan {
     pub(super) ui: bool,
 }
 
-/// One agent.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct Agent {
     /// The node name, which is also the name of the agent's directory.
@@ -39,7 +35,6 @@ pub(super) struct Agent {
     /// A server that was added to the running datacenter. It takes no part in bootstrapping.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) added: bool,
-    /// The secret of the agent's token.
     pub(super) token: SecretToken,
 }
 

@@ -47,7 +47,6 @@ pub(crate) static RESTORE: Command = Command {
     run: restore,
 };
 
-/// Returns the required file argument.
 pub(super) fn file_argument(session: &Context<'_, '_>) -> Result<PathBuf, Failure> {
     match session.flags.args.as_slice() {
         [] => Err(Failure::with_help("Missing FILE argument")),

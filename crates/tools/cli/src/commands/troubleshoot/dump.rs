@@ -8,14 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The name prefix of the transparent proxy's outbound listener.
 const OUTBOUND_LISTENER: &str = "outbound_listener";
 
-/// An upstream of the proxy.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct Upstream {
     /// The upstream's Envoy ID. Empty for a transparent proxy upstream, which is matched by address.
     pub(super) id: String,
     /// The destination addresses of a transparent proxy upstream.
     pub(super) addresses: Vec<String>,
-    /// The clusters that the upstream routes to.
     pub(super) clusters: BTreeSet<String>,
     /// The name of the upstream's RDS route configuration, if it uses one, and whether the proxy has received it.
     pub(super) route: Option<(String, bool)>,
@@ -122,7 +120,6 @@ impl Dump {
         out
     }
 
-    /// Whether the proxy has a cluster.
     pub(super) fn has(&self, cluster: &str) -> bool {
         self.clusters.contains_key(cluster)
     }

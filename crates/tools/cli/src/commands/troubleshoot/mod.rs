@@ -224,7 +224,6 @@ fn proxy(session: &mut Context<'_, '_>) -> Outcome {
     Ok(())
 }
 
-/// The default agent ports.
 const DEFAULT_PORTS: &str = "8600,8500,8501,8502,8503,8301,8302,8300";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 

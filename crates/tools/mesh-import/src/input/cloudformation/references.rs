@@ -17,7 +17,6 @@ use types::Str;
 /// The maximum nesting depth of an expression, including the references that it follows.
 const EXPRESSION_DEPTH_MAX: usize = 100;
 
-/// The pseudo parameters that are strings.
 const PSEUDO_PARAMETERS: [&str; 6] =
     ["AWS::AccountId", "AWS::Partition", "AWS::Region", "AWS::StackId", "AWS::StackName", "AWS::URLSuffix"];
 

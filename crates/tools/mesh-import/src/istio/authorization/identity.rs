@@ -18,7 +18,6 @@ pub(super) enum Subject {
     TrustDomain,
 }
 
-/// A set of identities.
 #[derive(PartialEq)]
 pub(super) enum Set {
     Empty,

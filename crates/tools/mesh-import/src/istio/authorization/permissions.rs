@@ -54,7 +54,6 @@ fn path(value: &str) -> IntentionHttp {
     out
 }
 
-/// Builds a header match for any of the values.
 fn header(name: &str, values: &[&str], ignore_case: bool) -> IntentionHeaderMatch {
     let mut out = IntentionHeaderMatch { name: name.to_ascii_lowercase().into(), ..Default::default() };
     match values {

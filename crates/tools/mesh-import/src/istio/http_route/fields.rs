@@ -37,7 +37,6 @@ const RETRY_CONDITIONS: [&str; 12] = [
     "unavailable",
 ];
 
-/// A `StringMatch` as a condition on a header.
 fn string_match(name: &str, field: &Field<'_>) -> HeaderMatch {
     let mut out = HeaderMatch { name: name.to_ascii_lowercase().into(), ..HeaderMatch::default() };
     if let Some(exact) = field.get("exact").str() {

@@ -89,7 +89,6 @@ impl Leaf {
     }
 }
 
-/// The routing of a namespace.
 pub(super) struct Routes<'a> {
     view: &'a View<'a>,
     datacenter: &'a str,

@@ -548,7 +548,6 @@ fn grpc_ca_pem(session: &Context<'_, '_>) -> Result<String, Failure> {
     certificates(&file, &directory).map_err(|e| Failure::new(format!("Error loading CA: {e}")))
 }
 
-/// The default gateway port.
 const GATEWAY_PORT: u16 = 8443;
 
 fn ready(session: &Context<'_, '_>, proxy: &Registered) -> Result<Option<SocketAddr>, Failure> {
