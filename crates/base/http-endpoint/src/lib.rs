@@ -70,9 +70,8 @@ async fn serve<F: Future<Output = Response>>(
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
     builder.keep_alive(false).half_close(half_close).max_buf_size(HEAD_BYTES_MAX);
-    if let Err(error) = builder.serve_connection(TokioIo::new(stream), service).await {
-        tracing::debug!(%error, "an HTTP connection failed");
-    }
+    // A malformed or abandoned request concerns only its client.
+    let _ = builder.serve_connection(TokioIo::new(stream), service).await;
 }
 
 #[cfg(test)]
