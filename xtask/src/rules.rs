@@ -253,6 +253,7 @@ const WRAPPED: &[(&str, &[&str])] = &[
 pub(crate) fn check(root: &Path) -> Result<()> {
     let (deps, base) = dependencies(root)?;
     let mut problems = direction(&deps);
+    problems.extend(layers(&std::fs::read_to_string(root.join("ARCHITECTURE.md"))?, &deps));
     problems.extend(base_stands_alone(&deps, &base));
     problems.extend(log_names(root, &deps)?);
     problems.extend(tidy(root)?);
@@ -295,6 +296,33 @@ fn base_stands_alone(deps: &Dependencies, base: &BTreeSet<String>) -> Vec<String
     let edges = of_base.flat_map(|(name, has)| has.iter().map(move |d| (name, d)));
     let leaving = edges.filter(|(_, d)| deps.contains_key(*d) && !base.contains(*d));
     leaving.map(|(name, d)| format!("{name} is in {BASE} and must not depend on {d}, which is not")).collect()
+}
+
+/// Compares the diagram of layers with the dependencies of the crates in it.
+fn layers(page: &str, deps: &Dependencies) -> Vec<String> {
+    let mut depths = BTreeMap::new();
+    for (depth, layer) in page.split('├').enumerate() {
+        let cells = layer.lines().filter_map(|line| line.split('│').nth(2));
+        depths.extend(cells.flat_map(str::split_whitespace).map(|name| (name, depth)));
+    }
+    let mut problems = Vec::new();
+    for (name, depth) in &depths {
+        let Some(used) = deps.get(*name) else {
+            problems.push(format!("ARCHITECTURE.md: {name} is not a crate"));
+            continue;
+        };
+        // `faults` is test support, and has no layer.
+        for used in used.iter().filter(|used| deps.contains_key(*used) && *used != "faults") {
+            if depths.get(used.as_str()).is_none_or(|other| other < depth) {
+                problems
+                    .push(format!("ARCHITECTURE.md: {name} uses {used}, which is not in its layer or below"));
+            }
+        }
+    }
+    if depths.is_empty() {
+        problems.push("ARCHITECTURE.md has no diagram of layers".to_owned());
+    }
+    problems
 }
 
 fn direction(deps: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
@@ -422,5 +450,22 @@ mod tests {
         assert!(direction(&deps).is_empty());
         deps.insert("new".into(), BTreeSet::new());
         assert!(matches!(&direction(&deps)[..], [one] if one.contains("crate new is in no rule")));
+    }
+
+    #[test]
+    fn a_crate_uses_only_its_layer_and_those_below() {
+        let deps = Dependencies::from([
+            ("high".into(), ["low".into()].into()),
+            ("low".into(), ["serde".into()].into()),
+        ]);
+        for (page, problems) in [
+            ("│ A │ high │\n├\n│ B │ low │", 0),
+            ("│ A │ low high │", 0),
+            ("│ A │ low │\n├\n│ B │ high │", 1),
+            ("│ A │ high gone │", 2),
+            ("", 1),
+        ] {
+            assert_eq!(layers(page, &deps).len(), problems, "{page}");
+        }
     }
 }
