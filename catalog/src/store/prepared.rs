@@ -69,7 +69,7 @@ impl QueryTable {
     ///
     /// # Errors
     /// The template is invalid.
-    pub fn rendered(&self, template: &PreparedQuery, name: &str) -> Result<PreparedQuery, String> {
+    pub(crate) fn rendered(&self, template: &PreparedQuery, name: &str) -> Result<PreparedQuery, String> {
         template::render(template, self.expressions.get(&template.id), name, "")
     }
 

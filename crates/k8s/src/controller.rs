@@ -1,12 +1,11 @@
 //! The controller process: every replica serves the webhooks, and the elected one runs the controllers.
 
 use crate::{audit, component::Context, gateway_api, lease, registration, resources, webhook};
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 
 /// Runs until a part fails.
 pub(crate) async fn run(context: &Context) -> Result<()> {
-    let enabled: Option<bool> =
-        context.install.section("connectInject.apiGateway.enabled").map_err(|e| anyhow!(e))?;
+    let enabled: Option<bool> = context.install.section("connectInject.apiGateway.enabled")?;
     let gateways = || async { if enabled == Some(false) { Ok(()) } else { gateway_api::run(context).await } };
     let metrics = audit::Metrics::default();
     let refused = registration::Refused::default();

@@ -6,7 +6,7 @@ mod mesh_names;
 mod reconcile;
 
 use crate::{component::Context, registration::cluster_id, watch_cache::Update};
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use api_client::Path;
 use cluster::Cluster;
 use futures_util::StreamExt as _;
@@ -50,7 +50,7 @@ async fn serve(context: &Context) -> Result<()> {
     if is_active {
         tracing::info!("serving the Gateway API");
     }
-    let mesh_routes: MeshRoutes = context.install.section(MeshRoutes::SECTION).map_err(|e| anyhow!(e))?;
+    let mesh_routes: MeshRoutes = context.install.section(MeshRoutes::SECTION)?;
     // The queries must be polled during a reconciliation too: they can hold the client's login lock, which every request needs.
     let entries_changed = Notify::new();
     tokio::select! {
@@ -63,8 +63,7 @@ async fn serve(context: &Context) -> Result<()> {
 
 async fn reconcile_changes(context: &Context, cluster: &Cluster, entries_changed: &Notify) -> Result<()> {
     let parse_yaml = |text: &str| serde_saphyr::from_str(text).map_err(|e| e.to_string());
-    let release =
-        Release::new(&context.install, &cluster_id(context).await, &parse_yaml).map_err(|e| anyhow!(e))?;
+    let release = Release::new(&context.install, &cluster_id(context).await, &parse_yaml)?;
     let (cache, mut updates) = cluster.watch();
     let mut discovery = interval_at(Instant::now() + DISCOVERY_INTERVAL, DISCOVERY_INTERVAL);
     discovery.set_missed_tick_behavior(MissedTickBehavior::Delay);

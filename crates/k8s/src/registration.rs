@@ -9,7 +9,7 @@ mod tokens;
 mod watches;
 
 use crate::component::Context;
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use k8s_core::{
     gateway_api::{MeshRoutes, owner},
     registration::{Cluster, Refusals, Routers, Settings},
@@ -61,8 +61,8 @@ impl State {
 pub(crate) async fn run(context: &Context, refused: &Refused) -> Result<()> {
     let _clear = ClearOnDrop(refused);
     let cluster_id = cluster_id(context).await;
-    let settings = Settings::new(&context.install, &cluster_id).map_err(|e| anyhow!(e))?;
-    let mesh_routes: MeshRoutes = context.install.section(MeshRoutes::SECTION).map_err(|e| anyhow!(e))?;
+    let settings = Settings::new(&context.install, &cluster_id)?;
+    let mesh_routes: MeshRoutes = context.install.section(MeshRoutes::SECTION)?;
     let checks_accounts = settings.checks_accounts();
     let state = State {
         cluster: Mutex::new(Cluster::new(settings)),

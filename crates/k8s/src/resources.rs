@@ -14,7 +14,7 @@ use crate::{
     consul::{Query, TIMEOUT, decode},
     registration::cluster_id,
 };
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use api_client::{ClientError, Path, Rejection};
 use cache::{Cache, Scope};
 use futures_util::future::join_all;
@@ -60,12 +60,11 @@ struct Controller<'a> {
 /// Runs until it is dropped, unless a chart value is invalid.
 pub(crate) async fn run(context: &Context) -> Result<()> {
     let install = &context.install;
-    let configured: String =
-        install.section("global.federation.primaryDatacenter").map_err(|e| anyhow!(e))?;
-    let manages_acls = install.section("global.acls.manageSystemACLs").map_err(|e| anyhow!(e))?;
+    let configured: String = install.section("global.federation.primaryDatacenter")?;
+    let manages_acls = install.section("global.acls.manageSystemACLs")?;
     let release = format!("{}/{}/{}", cluster_id(context).await, install.namespace, install.release);
     let owner = Owner { datacenter: install.datacenter.clone(), release: release.clone() };
-    let with_peering: Option<bool> = install.section("global.peering.enabled").map_err(|e| anyhow!(e))?;
+    let with_peering: Option<bool> = install.section("global.peering.enabled")?;
     let peerings = async {
         if with_peering == Some(true) {
             peering::run(context, &release).await;

@@ -8,7 +8,7 @@ use crate::{
     lease,
     watch_cache::{self, Backoff, Cache, Update},
 };
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use futures_util::StreamExt as _;
 use k8s_core::sync::Config;
 use kube::{Api, Resource};
@@ -22,7 +22,7 @@ const DEBOUNCE: Duration = Duration::from_millis(200);
 
 /// Runs the enabled directions while this replica is the leader.
 pub(crate) async fn run(context: &Context) -> Result<()> {
-    let config = Config::new(&context.install).map_err(|e| anyhow!(e))?;
+    let config = Config::new(&context.install)?;
     for path in ["syncCatalog.metrics.enabled", "syncCatalog.cleanupNodeOnRemoval"] {
         if context.install.section(path) == Ok(true) {
             tracing::warn!("{path} is not supported and has no effect");

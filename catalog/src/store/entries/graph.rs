@@ -127,13 +127,13 @@ pub(crate) fn check_exports(
         let exported = |view: &View<'_>| view.consumers(service).iter().any(|c| matches!(c, Member::Peer(_)));
         if let Err(reason) = new.check(&new_view, service) {
             if exported(&new_view) && (old.check(&old_view, service).is_ok() || !exported(&old_view)) {
-                return Err(reason);
+                return Err(reason.into());
             }
         } else if let Err(reason) = ExportValidator::check_change(&old_view, &new_view, service)
             && exported(&old_view)
             && exported(&new_view)
         {
-            return Err(reason);
+            return Err(reason.into());
         }
     }
     Ok(())

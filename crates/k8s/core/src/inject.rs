@@ -33,11 +33,10 @@ pub(crate) use probes::{hook_ports, unmoved_probe_ports};
 pub use quota::Quotas;
 pub(crate) use resources::{Qos, is_restartable};
 pub use selection::{Decision, is_injected};
-pub use values::InvalidValue;
 
 use crate::{
     annotations::{Invalid, MANAGED_BY, MANAGER, key},
-    install::{Install, Log, NamespaceMapping, Servers},
+    install::{Install, InvalidValue, Log, NamespaceMapping, Servers},
     registration::Workload,
     sidecar::{MeshProxy, Settings},
     upstreams,
@@ -88,7 +87,7 @@ impl Injector {
     /// # Errors
     /// A value is invalid. The message names it.
     pub fn new(install: &Install) -> Result<Self, InvalidValue> {
-        let values = Values::read(install).map_err(InvalidValue)?;
+        let values = Values::read(install)?;
         let mut log = install.log.clone();
         if !values.log_level.is_empty() {
             log.level.clone_from(&values.log_level);

@@ -4,6 +4,20 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use types::names::DEFAULT;
 
+/// A chart value that cannot be used.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("chart value {path}: {reason}")]
+pub struct InvalidValue {
+    path: String,
+    reason: String,
+}
+
+impl InvalidValue {
+    pub(crate) fn new(path: &str, reason: impl std::fmt::Display) -> Self {
+        Self { path: path.to_owned(), reason: reason.to_string() }
+    }
+}
+
 /// The policy that lets the tokens of a namespace discover services in other namespaces.
 pub const CROSS_NAMESPACE_POLICY: &str = "cross-namespace-policy";
 
@@ -47,11 +61,11 @@ impl Install {
     /// Decodes the values at a dotted path such as `connectInject.metrics`. A missing section gives the default.
     ///
     /// # Errors
-    /// A value has the wrong type. The message names the section.
-    pub fn section<T: DeserializeOwned + Default>(&self, path: &str) -> Result<T, String> {
+    /// A value has the wrong type.
+    pub fn section<T: DeserializeOwned + Default>(&self, path: &str) -> Result<T, InvalidValue> {
         match path.split('.').fold(&self.values, |value, key| &value[key]) {
             Value::Null => Ok(T::default()),
-            value => T::deserialize(value).map_err(|e| format!("chart value {path}: {e}")),
+            value => T::deserialize(value).map_err(|e| InvalidValue::new(path, e)),
         }
     }
 
@@ -200,6 +214,6 @@ mod tests {
         let install = Install { values: json!({ "a": { "b": true, "c": "yes" } }), ..Install::default() };
         assert_eq!(install.section("a.b"), Ok(true));
         assert_eq!(install.section("a.missing.d"), Ok(false));
-        assert!(install.section::<bool>("a.c").unwrap_err().starts_with("chart value a.c: "));
+        assert!(install.section::<bool>("a.c").unwrap_err().to_string().starts_with("chart value a.c: "));
     }
 }

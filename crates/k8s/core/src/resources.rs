@@ -167,18 +167,23 @@ impl fmt::Display for Resource {
     }
 }
 
+/// Why a manifest is refused, as a message for its author.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidManifest(String);
+
 /// Validates a manifest offline, and describes its Consul object. `None` if it is not of one of [`KINDS`] or [`PEERING_KINDS`].
 ///
 /// Rules that involve other entries, such as the protocol that a splitter needs, are checked only by the servers.
-pub fn check(object: &Value, install: &Install) -> Option<Result<String, String>> {
+pub fn check(object: &Value, install: &Install) -> Option<Result<String, InvalidManifest>> {
     let TypeMeta { api_version, kind } = TypeMeta::deserialize(object).ok()?;
     let version = api_version.strip_prefix(GROUP)?.strip_prefix('/')?;
     let kind = Kind::named(kind)?;
     if version != VERSION {
-        return Some(Err(format!("apiVersion: must be {GROUP}/{VERSION}")));
+        return Some(Err(InvalidManifest(format!("apiVersion: must be {GROUP}/{VERSION}"))));
     }
     let Resource { target, content, .. } = Resource::read(kind, object, install);
-    Some(content.map(|content| match content {
+    Some(content.map_err(InvalidManifest).map(|content| match content {
         Content::Registration(registration) => {
             format!("service {}/{}", target.namespace, registration.service_name())
         }

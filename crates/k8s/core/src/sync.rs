@@ -10,7 +10,7 @@ pub mod services;
 #[cfg(test)]
 mod tests;
 
-use crate::install::{Install, NamespaceMapping};
+use crate::install::{Install, InvalidValue, NamespaceMapping};
 use serde::Deserialize;
 use serde_json::Value;
 use std::time::Duration;
@@ -111,21 +111,26 @@ impl Config {
     ///
     /// # Errors
     /// A value is invalid. The message names it.
-    pub fn new(install: &Install) -> Result<Self, String> {
+    pub fn new(install: &Install) -> Result<Self, InvalidValue> {
         let mut values = install.values["syncCatalog"].as_object().cloned().unwrap_or_default();
         drop_unset(&mut values);
         // One key at a time, because serde's errors do not name the field.
         for (key, value) in &values {
             Self::deserialize(serde_json::json!({ key: value }))
-                .map_err(|e| format!("chart value syncCatalog.{key}: {e}"))?;
+                .map_err(|e| InvalidValue::new(&format!("syncCatalog.{key}"), e))?;
         }
         let mut config =
-            Self::deserialize(Value::Object(values)).map_err(|e| format!("chart value syncCatalog: {e}"))?;
+            Self::deserialize(Value::Object(values)).map_err(|e| InvalidValue::new("syncCatalog", e))?;
         if !config.consul_write_interval.is_empty() {
             let text = &config.consul_write_interval;
-            config.interval =
-                api::duration::parse(text).ok().filter(|d| *d >= Duration::from_secs(1)).ok_or_else(|| {
-                    format!("chart value syncCatalog.consulWriteInterval: {text:?} is not a duration of 1s or more")
+            config.interval = api::duration::parse(text)
+                .ok()
+                .filter(|d| *d >= Duration::from_secs(1))
+                .ok_or_else(|| {
+                    InvalidValue::new(
+                        "syncCatalog.consulWriteInterval",
+                        format!("{text:?} is not a duration of 1s or more"),
+                    )
                 })?;
         }
         if install.section("global.enableConsulNamespaces")? {

@@ -5,7 +5,7 @@ use super::{
     pod::{Pod, variable},
 };
 use crate::{cni, iptables};
-use anyhow::{Error, Result, ensure};
+use anyhow::{Result, ensure};
 use k8s_core::{
     cni::Outcome,
     sidecar::{
@@ -21,7 +21,7 @@ impl Redirection {
     /// `None` if the pod's traffic is not redirected.
     pub(super) fn new(pod: &Pod) -> Result<Option<Self>> {
         let Some(settings) = &pod.settings.redirect else { return Ok(None) };
-        Ok(Some(Self(Exclusions::parse(settings).map_err(Error::msg)?)))
+        Ok(Some(Self(Exclusions::parse(settings)?)))
     }
 
     /// Whether an earlier run of the init container has installed the rules.
@@ -42,7 +42,7 @@ impl Redirection {
         let api_server = variable("KUBERNETES_SERVICE_HOST").and_then(|host| host.parse().ok());
         // The init container uses the sidecar's image, so it can detect which proxy will run.
         let is_built_in = child::is_built_in(pod.settings.mesh_proxy);
-        let rules = Rules::new(self.0, &pod.settings, proxy, api_server, is_built_in).map_err(Error::msg)?;
+        let rules = Rules::new(self.0, &pod.settings, proxy, api_server, is_built_in)?;
         // Record before installing, because a rerun that finds existing rules cannot tell which registration they were built from.
         pod.record_redirection(&rules.report())?;
         let outcome = match pod.settings.cni {

@@ -48,7 +48,7 @@ pub fn prepare_stored(entry: &mut ConfigEntry) -> Result<(), Refusal> {
 
 fn check_values(body: &EntryBody) -> Result<(), Refusal> {
     rules::patterns::check(body)?;
-    Ok(proxy::check(body)?)
+    proxy::check(body)
 }
 
 fn finish(entry: &mut ConfigEntry) -> Result<(), Refusal> {

@@ -127,7 +127,7 @@ pub fn check_selected(entries: &[Arc<ConfigEntry>], is_selected: impl Fn(&Config
         let is_chain = [EntryKind::ServiceRouter, EntryKind::ServiceSplitter, EntryKind::ServiceResolver];
         if is_chain.contains(&entry.kind())
             && !linter.leaves_partitions()
-            && let Err(why) = chains.check(&view, &entry.name)
+            && let Err(why) = chains.check(&view, &entry.name).map_err(String::from)
             // Report a chain error only once, and only if no missing-target finding already explains it.
             && chain_errors.insert(why.clone())
             && linter.report.findings.len() == before

@@ -13,7 +13,10 @@ pub mod tracing;
 
 pub use escape_hatch::EscapeHatch;
 
-use crate::rules::patterns;
+use crate::{
+    refusal::{Checked, Refusal, ensure},
+    rules::patterns,
+};
 use serde_json::Value as Json;
 use service_config::settings::Settings;
 use std::{collections::BTreeSet, net::IpAddr};
@@ -32,19 +35,19 @@ pub const SNI_BYTES_MAX: usize = 255;
 /// Longest name of a query parameter that a route matches on, in bytes.
 pub const QUERY_NAME_BYTES_MAX: usize = 1024;
 
-type Checked = Result<(), String>;
-
 fn require(holds: bool, demand: impl std::fmt::Display) -> Checked {
-    if holds { Ok(()) } else { Err(demand.to_string()) }
+    ensure(holds, || demand.to_string())
 }
 
 /// Prefixes an error with its field name.
 fn within(field: &str, checked: Checked) -> Checked {
-    checked.map_err(|why| format!("{field}: {why}"))
+    checked.map_err(|why| format!("{field}: {why}").into())
 }
 
 fn each<'a, T>(field: &str, list: &'a [T], mut check: impl FnMut(&'a T) -> Checked) -> Checked {
-    list.iter().enumerate().try_for_each(|(i, one)| check(one).map_err(|why| format!("{field}[{i}]: {why}")))
+    list.iter()
+        .enumerate()
+        .try_for_each(|(i, one)| check(one).map_err(|why| format!("{field}[{i}]: {why}").into()))
 }
 
 fn one_line(field: &str, text: &str) -> Checked {
@@ -85,7 +88,7 @@ fn splits(splits: &[Split]) -> Checked {
 ///
 /// # Errors
 /// Envoy would reject the name.
-pub fn check_sni(field: &str, name: &str) -> Result<(), String> {
+pub fn check_sni(field: &str, name: &str) -> Result<(), Refusal> {
     require(name.len() <= SNI_BYTES_MAX, format_args!("{field} exceeds maximum length {SNI_BYTES_MAX}"))?;
     one_line(field, name)
 }
@@ -94,7 +97,7 @@ pub fn check_sni(field: &str, name: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// Envoy would reject the route.
-pub fn check_route(route: &Route) -> Result<(), String> {
+pub fn check_route(route: &Route) -> Result<(), Refusal> {
     route.matches.iter().flat_map(|m| &m.http).try_for_each(route_match)?;
     route.destination.iter().try_for_each(|to| one_line("PrefixRewrite", &to.prefix_rewrite))
 }
@@ -103,11 +106,11 @@ pub fn check_route(route: &Route) -> Result<(), String> {
 ///
 /// # Errors
 /// Envoy would reject the expression.
-pub fn check_regex(field: &str, regex: &str) -> Result<(), String> {
+pub fn check_regex(field: &str, regex: &str) -> Result<(), Refusal> {
     if regex.is_empty() {
         Ok(())
     } else {
-        patterns::check_stored(regex).map_err(|why| format!("{field}: {why}"))
+        patterns::check_stored(regex).map_err(|why| format!("{field}: {why}").into())
     }
 }
 
@@ -151,7 +154,7 @@ pub(crate) fn load_balancer(balancer: &LoadBalancer) -> Checked {
 ///
 /// # Errors
 /// Envoy would reject the policy.
-pub fn check_hash_policy(policy: &HashPolicy) -> Result<(), String> {
+pub fn check_hash_policy(policy: &HashPolicy) -> Result<(), Refusal> {
     one_line("FieldValue", &policy.field_value)?;
     policy.cookie_config.iter().try_for_each(|cookie| {
         require(cookie.ttl.0 >= 0, "CookieConfig.TTL cannot be negative")?;
@@ -177,7 +180,7 @@ fn proxy_defaults(b: &ProxyDefaults) -> Checked {
     }
     within("Config", bootstrap::check(&config))?;
     if let Some(key) = types::legacy::proxy::reserved_key(b.config.as_ref()) {
-        return Err(format!("Config: {key} is reserved; set LocalServicePorts on the proxy"));
+        return Err(format!("Config: {key} is reserved; set LocalServicePorts on the proxy").into());
     }
     within("AccessLogs", check_access_logs(&b.access_logs))?;
     b.tracing.iter().try_for_each(|settings| tracing::Collector::of(settings).map(drop))?;
@@ -198,14 +201,16 @@ fn listeners(expose: &ExposeConfig, transparent: &TransparentProxy) -> Checked {
 ///
 /// # Errors
 /// Envoy would reject a format.
-pub fn check_access_logs(logs: &AccessLogs) -> Result<(), String> {
+pub fn check_access_logs(logs: &AccessLogs) -> Result<(), Refusal> {
     within("TextFormat", log_format(&logs.text_format.as_str().into()))?;
     within("JSONFormat", log_format(&serde_json::from_str(&logs.json_format).unwrap_or_default()))
 }
 
 fn log_format(format: &Json) -> Checked {
     match format {
-        Json::String(text) => envoy::format::errors(text).next().map_or(Ok(()), |(_, e)| Err(e.to_string())),
+        Json::String(text) => {
+            envoy::format::errors(text).next().map_or(Ok(()), |(_, e)| Err(e.to_string().into()))
+        }
         Json::Array(list) => list.iter().try_for_each(log_format),
         Json::Object(fields) => fields.values().try_for_each(log_format),
         _ => Ok(()),

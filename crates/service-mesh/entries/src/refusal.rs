@@ -2,7 +2,7 @@
 
 use types::{error::text::CONTROLLER_ONLY, validate::error_list};
 
-/// Why an entry cannot be stored. `Display` is the message that clients see.
+/// Why an entry, or a value in it, is not accepted. `Display` is the message that clients see.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Refusal {
     /// The entry violates a rule.
@@ -22,6 +22,12 @@ impl From<String> for Refusal {
 impl From<&str> for Refusal {
     fn from(text: &str) -> Self {
         Self::Invalid(text.to_owned())
+    }
+}
+
+impl From<Refusal> for String {
+    fn from(error: Refusal) -> Self {
+        error.to_string()
     }
 }
 

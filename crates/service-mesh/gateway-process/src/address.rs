@@ -6,6 +6,17 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 /// The default gateway port.
 pub(crate) const PORT: u16 = 8443;
 
+/// A flag that cannot be used. The message names it and the reason.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidFlag(pub(crate) String);
+
+impl From<InvalidFlag> for String {
+    fn from(error: InvalidFlag) -> Self {
+        error.0
+    }
+}
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Address {
     /// IP address or DNS name; empty for all local addresses.
@@ -14,13 +25,13 @@ pub(crate) struct Address {
 }
 
 impl Address {
-    pub(crate) fn read(flag: &str, value: &str, interfaces: &[IfAddr]) -> Result<Self, String> {
+    pub(crate) fn read(flag: &str, value: &str, interfaces: &[IfAddr]) -> Result<Self, InvalidFlag> {
         let is_template = value.contains("{{");
-        let text = expand(value, interfaces).map_err(|e| format!("{flag}: {e}"))?;
+        let text = expand(value, interfaces).map_err(|e| InvalidFlag(format!("{flag}: {e}")))?;
         let text = text.trim();
         let fail = |reason: &str| {
             let from = if is_template { format!(" (from {value:?})") } else { String::new() };
-            format!("{flag} {text:?}{from}: {reason}")
+            InvalidFlag(format!("{flag} {text:?}{from}: {reason}"))
         };
         if text.contains(char::is_whitespace) {
             return Err(fail("found several addresses; choose one, with GetInterfaceIP or a limit of 1"));
@@ -121,8 +132,8 @@ fn no_result(interfaces: &[IfAddr]) -> String {
 ///
 /// # Errors
 /// The value does not resolve to an IP address and port.
-pub fn bindable(flag: &str, value: &str, interfaces: &[IfAddr]) -> Result<SocketAddr, String> {
-    let text = expand(value, interfaces).map_err(|e| format!("{flag}: {e}"))?;
+pub fn bindable(flag: &str, value: &str, interfaces: &[IfAddr]) -> Result<SocketAddr, InvalidFlag> {
+    let text = expand(value, interfaces).map_err(|e| InvalidFlag(format!("{flag}: {e}")))?;
     let text = text.trim().replace("localhost:", "127.0.0.1:");
     let found = match text.strip_prefix(':') {
         Some(port) if !value.contains("{{") => {
@@ -136,6 +147,6 @@ pub fn bindable(flag: &str, value: &str, interfaces: &[IfAddr]) -> Result<Socket
         } else {
             "write ip:port, such as 127.0.0.1:19000".to_owned()
         };
-        format!("{flag} {value:?}: {reason}")
+        InvalidFlag(format!("{flag} {value:?}: {reason}"))
     })
 }

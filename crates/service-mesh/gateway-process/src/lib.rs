@@ -18,7 +18,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub use address::bindable;
+pub use address::{InvalidFlag, bindable};
 pub use limits::limits;
 pub use plan::{Plan, Registration};
 pub use run::run;

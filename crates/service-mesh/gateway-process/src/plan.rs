@@ -1,7 +1,7 @@
 //! A gateway's service registration and bind addresses.
 
 use crate::{
-    address::{self, Address, PORT},
+    address::{self, Address, InvalidFlag, PORT},
     table::HostPort,
 };
 use config::sockaddr::IfAddr;
@@ -53,7 +53,7 @@ impl Plan {
     ///
     /// # Errors
     /// Names the invalid `connect gateway` flag and the reason.
-    pub fn new(flags: &Registration, interfaces: &[IfAddr]) -> Result<Self, String> {
+    pub fn new(flags: &Registration, interfaces: &[IfAddr]) -> Result<Self, InvalidFlag> {
         let address = |flag: &'static str, text: &str| {
             (!text.is_empty()).then(|| Address::read(flag, text, interfaces)).transpose()
         };
@@ -69,19 +69,21 @@ impl Plan {
             } else {
                 "name the host that other datacenters connect to, as in 203.0.113.7:8443"
             };
-            return Err(format!("-wan-address {given:?}: {reason}"));
+            return Err(InvalidFlag(format!("-wan-address {given:?}: {reason}")));
         }
         if expose_servers && wan.is_none() {
-            return Err("'-expose-servers' needs '-wan-address': servers and gateways of other datacenters connect to the WAN \
+            return Err(InvalidFlag("'-expose-servers' needs '-wan-address': servers and gateways of other datacenters connect to the WAN \
                         address. Give the host:port at which they reach this gateway, such as \
                         -wan-address '{{ GetInterfaceIP \"eth0\" }}:8443'"
-                .to_owned());
+                .to_owned()));
         }
         let after = if flags.deregister_after.is_empty() { "6h" } else { &flags.deregister_after };
-        api::duration::parse(after)
-            .map_err(|e| format!("-deregister-after-critical {after:?}: {e}; write a duration such as 6h"))?;
+        api::duration::parse(after).map_err(|e| {
+            InvalidFlag(format!("-deregister-after-critical {after:?}: {e}; write a duration such as 6h"))
+        })?;
         let named = bind_addresses(&flags.bind_addresses, interfaces)?;
-        let (listen, config) = binding(lan.as_ref(), wan.as_ref(), &named, interfaces)?;
+        let (listen, config) =
+            binding(lan.as_ref(), wan.as_ref(), &named, interfaces).map_err(InvalidFlag)?;
         let registration = registration(&service, lan.as_ref(), wan.as_ref(), expose_servers, config, after);
         Ok(Self {
             id: service.clone(),
@@ -168,10 +170,13 @@ struct Tagged {
     port: u16,
 }
 
-fn bind_addresses(given: &[String], interfaces: &[IfAddr]) -> Result<BTreeMap<String, SocketAddr>, String> {
+fn bind_addresses(
+    given: &[String],
+    interfaces: &[IfAddr],
+) -> Result<BTreeMap<String, SocketAddr>, InvalidFlag> {
     let one = |text: &String| {
         let (name, address) = text.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or_else(|| {
-            format!("-bind-address {text:?}: write name=ip:port, such as wan=10.0.0.1:8443")
+            InvalidFlag(format!("-bind-address {text:?}: write name=ip:port, such as wan=10.0.0.1:8443"))
         })?;
         Ok((name.to_owned(), address::bindable("-bind-address", address, interfaces)?))
     };

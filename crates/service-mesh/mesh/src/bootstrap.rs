@@ -6,7 +6,10 @@ use crate::{
     access_log,
     write::{self, json::typed},
 };
-use entries::proxy::bootstrap::{bind_address, flush_interval, messages, tracer};
+use entries::{
+    Refusal,
+    proxy::bootstrap::{bind_address, flush_interval, messages, tracer},
+};
 use serde_json::{Map, Value as Json, json};
 use service_config::settings::{Settings, overlay};
 use sha1::{Digest as _, Sha1};
@@ -98,11 +101,11 @@ impl Bootstrap<'_> {
     }
 
     /// A user-supplied override: comma-separated JSON values.
-    fn overrides(&self, key: &str) -> Result<Vec<Json>, String> {
+    fn overrides(&self, key: &str) -> Result<Vec<Json>, Refusal> {
         messages(&self.config, key)
     }
 
-    fn first_override(&self, key: &str) -> Result<Option<Json>, String> {
+    fn first_override(&self, key: &str) -> Result<Option<Json>, Refusal> {
         let mut found = self.overrides(key)?;
         Ok(if found.is_empty() { None } else { Some(found.remove(0)) })
     }
@@ -111,7 +114,7 @@ impl Bootstrap<'_> {
     ///
     /// # Errors
     /// Names the invalid setting and the reason.
-    pub fn document(&self) -> Result<Json, String> {
+    pub fn document(&self) -> Result<Json, Refusal> {
         let mut clusters = vec![self.agent()];
         let (mut listeners, mut secrets) = (Vec::new(), Vec::new());
         self.metrics(&mut clusters, &mut listeners, &mut secrets)?;
@@ -215,7 +218,7 @@ impl Bootstrap<'_> {
         clusters: &mut Vec<Json>,
         listeners: &mut Vec<Json>,
         secrets: &mut Vec<Json>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Refusal> {
         let address = |key: &str| bind_address(&self.config, key);
         let backend = self.prometheus.backend.map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
         let from = match backend {
@@ -279,7 +282,7 @@ impl Bootstrap<'_> {
     }
 
     /// The stats sinks and the flush interval.
-    fn sinks(&self) -> Result<(Vec<Json>, Option<String>), String> {
+    fn sinks(&self) -> Result<(Vec<Json>, Option<String>), Refusal> {
         let mut out = self.overrides("envoy_extra_stats_sinks_json")?;
         for (key, name, message) in [
             ("envoy_statsd_url", "envoy.stat_sinks.statsd", "envoy.config.metrics.v3.StatsdSink"),
@@ -298,7 +301,7 @@ impl Bootstrap<'_> {
                     })?)
                 }
                 "unix" if key == "envoy_dogstatsd_url" => json!({ "pipe": { "path": rest } }),
-                other => return Err(format!("unsupported address protocol {other:?} for {name} sink")),
+                other => return Err(format!("unsupported address protocol {other:?} for {name} sink").into()),
             };
             out.push(json!({ "name": name, "typedConfig": typed(message, json!({ "address": address })) }));
         }
@@ -332,7 +335,7 @@ impl Bootstrap<'_> {
         )
     }
 
-    fn stats(&self) -> Result<Json, String> {
+    fn stats(&self) -> Result<Json, Refusal> {
         if let Some(own) = self.first_override("envoy_stats_config_json")? {
             return Ok(own);
         }

@@ -67,7 +67,10 @@ pub(crate) fn chain(
     let answer = inputs.read(query)?;
     let QueryResult::Chain(parts) = &*answer else { return None };
     let request = Request { service, datacenter, trust_domain: &parts.trust_domain, overrides };
-    Some(compile(&View::new(&service_config::chain::EntryIndex::new(&parts.entries), owner), &request))
+    Some(
+        compile(&View::new(&service_config::chain::EntryIndex::new(&parts.entries), owner), &request)
+            .map_err(String::from),
+    )
 }
 
 /// The name prefix of the members of an aggregate cluster.

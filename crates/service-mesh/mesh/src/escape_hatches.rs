@@ -32,7 +32,7 @@ pub(crate) fn add_cluster(
     match EscapeHatch::CLUSTER.read(settings) {
         Ok(None) => return false,
         Ok(Some(custom)) => add_discovered(out, custom, plan.clone(), found()),
-        Err(text) => out.refused.push((Kind::Cluster, name.clone(), text)),
+        Err(why) => out.refused.push((Kind::Cluster, name.clone(), why.into())),
     }
     true
 }
@@ -68,7 +68,7 @@ pub(crate) fn add_application(out: &mut Resources, name: &str, settings: &Settin
             custom["name"] = name.into();
             out.add(Kind::Cluster, name, &custom);
         }
-        Err(text) => out.refused.push((Kind::Cluster, Str::new(name), text)),
+        Err(why) => out.refused.push((Kind::Cluster, Str::new(name), why.into())),
     }
     true
 }
@@ -82,7 +82,7 @@ pub(crate) fn add_listener(out: &mut Resources, name: &str, settings: &Settings)
             custom["name"] = name.into();
             out.add(Kind::Listener, name, &custom);
         }
-        Err(text) => out.refused.push((Kind::Listener, Str::new(name), text)),
+        Err(why) => out.refused.push((Kind::Listener, Str::new(name), why.into())),
     }
     true
 }

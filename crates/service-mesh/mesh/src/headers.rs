@@ -17,7 +17,7 @@ pub(crate) fn plan(
         for name in &given.remove {
             match check_name(name) {
                 Ok(()) => out.remove.push(name.clone()),
-                Err(why) => left_out.push(why),
+                Err(why) => left_out.push(why.into()),
             }
         }
         for (headers, replace) in [(&given.add, false), (&given.set, true)] {
@@ -27,7 +27,7 @@ pub(crate) fn plan(
                     continue;
                 }
                 let checked = match out.add.len() < HEADERS_MAX {
-                    true => value(name, text),
+                    true => value(name, text).map_err(String::from),
                     false => Err(format!("more than {HEADERS_MAX} headers are added or set")),
                 };
                 match checked {

@@ -84,17 +84,21 @@ pub struct Plan {
     pub networks: BTreeSet<Network>,
 }
 
+/// A proxy's registration has no port to redirect inbound traffic to.
+#[derive(Debug, thiserror::Error)]
+#[error("the proxy has no inbound port")]
+pub struct NoInboundPort;
+
 impl Plan {
     /// Reads the listener ports from a proxy's registration, and excludes its metrics and exposed-path ports.
     ///
     /// # Errors
     /// The registration has no inbound port.
-    pub fn read_registration(&mut self, proxy: &Json) -> Result<(), String> {
+    pub fn read_registration(&mut self, proxy: &Json) -> Result<(), NoInboundPort> {
         let port = |value: &Json| value.as_u64().and_then(|p| u16::try_from(p).ok()).filter(|p| *p > 0);
         let config = Settings::of(Some(proxy["Proxy"]["Config"].clone()));
-        self.inbound = port(&config.number("bind_port").into())
-            .or_else(|| port(&proxy["Port"]))
-            .ok_or("the proxy has no inbound port")?;
+        self.inbound =
+            port(&config.number("bind_port").into()).or_else(|| port(&proxy["Port"])).ok_or(NoInboundPort)?;
         if let Some(outbound) = port(&proxy["Proxy"]["TransparentProxy"]["OutboundListenerPort"]) {
             self.outbound = outbound;
         }

@@ -54,7 +54,7 @@ impl Traced {
             };
             Ok((plan, cluster(&collector, &agent.system_roots)?))
         };
-        applies.then(|| Self(Collector::of(tracing).and_then(plan)))
+        applies.then(|| Self(Collector::of(tracing).map_err(String::from).and_then(plan)))
     }
 
     pub(crate) fn plan(&self) -> Option<&Tracing> {

@@ -8,7 +8,7 @@ mod hash;
 mod index;
 
 pub use compile::{
-    CHAIN_BYTES_MAX, ExportValidator, SHARES_MAX, Size, Validator, compile, effective_locality,
+    CHAIN_BYTES_MAX, ExportValidator, InvalidChain, SHARES_MAX, Size, Validator, compile, effective_locality,
     effective_policy, protocol, trace,
 };
 pub use index::EntryIndex;

@@ -73,7 +73,7 @@ fn prepared(entry: &ConfigEntry) -> Result<ConfigEntry, String> {
 
 impl State {
     /// Stores an entry, unless a server would refuse it.
-    pub fn write(&mut self, entry: &ConfigEntry) -> Result<(), String> {
+    pub(crate) fn write(&mut self, entry: &ConfigEntry) -> Result<(), String> {
         let entry = prepared(entry)?;
         let (kind, key) = (entry.kind(), (entry.tenancy.clone(), entry.key()));
         let before = self.0.insert(key.clone(), entry);

@@ -5,8 +5,8 @@ pub use super::documents::{Manifest, NotAnObject, collect};
 use super::{Finding, documents::Content, objects::PodOwner, services::Services};
 use crate::{
     annotations::{Annotations, PREFIX},
-    inject::{self, Injector, InvalidValue, Quotas, Target},
-    install::Install,
+    inject::{self, Injector, Quotas, Target},
+    install::{Install, InvalidValue},
     registration, resources, sync,
 };
 use k8s_openapi::api::core::v1::{LimitRange, Pod, PodStatus, ResourceQuota, Service, ServiceAccount};
@@ -76,9 +76,9 @@ struct Checker<'a> {
 
 impl<'a> Checker<'a> {
     fn new(install: &'a Install) -> Result<Self, InvalidValue> {
-        let syncs: bool = install.section("syncCatalog.enabled").map_err(InvalidValue)?;
-        let sync = syncs.then(|| sync::Config::new(install)).transpose().map_err(InvalidValue)?;
-        let settings = registration::Settings::new(install, "").map_err(InvalidValue)?;
+        let syncs: bool = install.section("syncCatalog.enabled")?;
+        let sync = syncs.then(|| sync::Config::new(install)).transpose()?;
+        let settings = registration::Settings::new(install, "")?;
         Ok(Self {
             install,
             sync: sync.filter(|config| config.to_consul),
@@ -135,9 +135,9 @@ impl<'a> Checker<'a> {
                     Err(invalid) => Err(invalid.to_string()),
                 }
             }
-            Content::Other(other) => {
-                resources::check(other, self.install)?.map(|entry| (Outcome::Synced, entry))
-            }
+            Content::Other(other) => resources::check(other, self.install)?
+                .map(|entry| (Outcome::Synced, entry))
+                .map_err(|e| e.to_string()),
             Content::Invalid(reason) => Err(reason.clone()),
             _ => return None,
         };

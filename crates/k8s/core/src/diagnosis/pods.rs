@@ -3,8 +3,8 @@
 use super::{Finding, Log, objects::PodOwner, sidecars::settings};
 use crate::{
     annotations::{Annotations, MANAGED_BY, MANAGER, PREFIX},
-    inject::{self, Injector, InvalidValue, Target},
-    install::Install,
+    inject::{self, Injector, Target},
+    install::{Install, InvalidValue},
     registration::Workload,
     sidecar::{ADMIN_PORT, Settings},
 };

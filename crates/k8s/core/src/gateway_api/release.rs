@@ -5,7 +5,7 @@ use super::{
     spec::{class::Config, meta::Labels},
 };
 use crate::{
-    install::{Install, Login, MeshNamespaces, NamespaceMapping, Servers},
+    install::{Install, InvalidValue, Login, MeshNamespaces, NamespaceMapping, Servers},
     sidecar::{CA_BUNDLE_DIR, CA_BUNDLE_KEY, MeshProxy, Settings},
 };
 use k8s_openapi::api::core::v1::LocalObjectReference;
@@ -73,9 +73,9 @@ impl Release {
         install: &Install,
         cluster: &str,
         parse_yaml: &dyn Fn(&str) -> Result<Value, String>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, InvalidValue> {
         let managed_spec = managed_spec(install, parse_yaml)?;
-        let invalid = |why: String| format!("chart value {CLASS_SECTION}: {why}");
+        let invalid = |why: String| InvalidValue::new(CLASS_SECTION, why);
         let managed_config: Config = decode(&managed_spec).map_err(|e| invalid(e.to_string()))?;
         managed_config.check().map_err(invalid)?;
         let custom = Some(install.section::<String>("connectInject.overrideAuthMethodName")?);
@@ -166,14 +166,14 @@ struct InstanceValues {
 fn managed_spec(
     install: &Install,
     parse_yaml: &dyn Fn(&str) -> Result<Value, String>,
-) -> Result<Value, String> {
+) -> Result<Value, InvalidValue> {
     const ANNOTATIONS: &str = "copyAnnotations.service.annotations";
     let values = decode::<Option<ClassValues>>(&install.section(CLASS_SECTION)?);
-    let values = values.map_err(|e| format!("chart value {CLASS_SECTION}: {e}"))?.unwrap_or_default();
+    let values = values.map_err(|e| InvalidValue::new(CLASS_SECTION, e))?.unwrap_or_default();
     let annotations = install.section(&format!("{CLASS_SECTION}.{ANNOTATIONS}"))?;
     let block = |path: &str, value: Value| match value {
         Value::String(text) => {
-            parse_yaml(&text).map_err(|e| format!("chart value {CLASS_SECTION}.{path}: {e}"))
+            parse_yaml(&text).map_err(|e| InvalidValue::new(&format!("{CLASS_SECTION}.{path}"), e))
         }
         other => Ok(other),
     };

@@ -30,6 +30,7 @@ fn release(namespaces: NamespaceMapping, values: Value) -> Result<Release, Strin
     let values = json!({ "connectInject": { "apiGateway": { "managedGatewayClass": values } } });
     let install = Install { partition: "default".into(), namespaces, values, ..Install::default() };
     Release::new(&install, "cluster", &|text| serde_json::from_str(text).map_err(|e| e.to_string()))
+        .map_err(|e| e.to_string())
 }
 
 impl World {

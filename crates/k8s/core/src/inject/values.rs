@@ -1,14 +1,12 @@
 //! The chart values that set the defaults of injection.
 
-use crate::{install::Install, sidecar::MeshProxy};
+use crate::{
+    install::{Install, InvalidValue},
+    sidecar::MeshProxy,
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-
-/// A chart value that cannot be used. The message names it.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct InvalidValue(pub(crate) String);
 
 /// The section `connectInject`.
 #[derive(Clone, Debug, Deserialize)]
@@ -135,18 +133,18 @@ impl TryFrom<Value> for Quantity {
 }
 
 impl Values {
-    pub(super) fn read(install: &Install) -> Result<Self, String> {
+    pub(super) fn read(install: &Install) -> Result<Self, InvalidValue> {
         let switch = |path: &str, default: bool| match install.section::<Value>(path)? {
             value if is_unset(&value) => Ok(default),
             _ => install.section::<bool>(path),
         };
         let mut section = defaults(switch("global.metrics.enabled", false)?);
         overlay(&mut section, &install.section("connectInject")?, "connectInject")?;
-        let mut values = Self::deserialize(section).map_err(|e| format!("chart value connectInject: {e}"))?;
+        let mut values = Self::deserialize(section).map_err(|e| InvalidValue::new("connectInject", e))?;
         values.consul_dns = switch("dns.enabled", true)? && switch("dns.enableRedirection", true)?;
         values.mesh_proxy = install.section(MeshProxy::VALUE)?;
         if shlex::split(&values.envoy_extra_args).is_none() {
-            return Err("chart value connectInject.envoyExtraArgs: a quote is not closed".to_owned());
+            return Err(InvalidValue::new("connectInject.envoyExtraArgs", "a quote is not closed"));
         }
         Ok(values)
     }
@@ -204,7 +202,7 @@ fn is_unset(value: &Value) -> bool {
 }
 
 /// Replaces the defaults with the values that are set. A value must have the type of its default.
-fn overlay(default: &mut Value, value: &Value, path: &str) -> Result<(), String> {
+fn overlay(default: &mut Value, value: &Value, path: &str) -> Result<(), InvalidValue> {
     match (&mut *default, value) {
         _ if is_unset(value) => {}
         (Value::Object(defaults), Value::Object(values)) => {
@@ -213,7 +211,7 @@ fn overlay(default: &mut Value, value: &Value, path: &str) -> Result<(), String>
             for (name, value) in values.iter().filter(|(_, value)| !is_unset(value)) {
                 let path = format!("{path}.{name}");
                 if quantities {
-                    Quantity::try_from(value.clone()).map_err(|e| format!("chart value {path}: {e}"))?;
+                    Quantity::try_from(value.clone()).map_err(|e| InvalidValue::new(&path, e))?;
                     defaults.insert(name.clone(), value.clone());
                 } else if let Some(default) = defaults.get_mut(name) {
                     overlay(default, value, &path)?;
@@ -222,7 +220,7 @@ fn overlay(default: &mut Value, value: &Value, path: &str) -> Result<(), String>
         }
         (old, new) if std::mem::discriminant(old) == std::mem::discriminant(new) => old.clone_from(new),
         (old, new) => {
-            return Err(format!("chart value {path}: {new} has the wrong type; the default is {old}"));
+            return Err(InvalidValue::new(path, format!("{new} has the wrong type; the default is {old}")));
         }
     }
     Ok(())

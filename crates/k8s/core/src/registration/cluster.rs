@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     annotations::{Annotations, Invalid},
-    install::{Install, MeshNamespaces, NamespaceMapping},
+    install::{Install, InvalidValue, MeshNamespaces, NamespaceMapping},
 };
 use k8s_openapi::{
     api::core::v1::{Node, Pod, Service},
@@ -41,7 +41,7 @@ impl Settings {
     ///
     /// # Errors
     /// A chart value has the wrong type.
-    pub fn new(install: &Install, cluster_id: &str) -> Result<Self, String> {
+    pub fn new(install: &Install, cluster_id: &str) -> Result<Self, InvalidValue> {
         let exclude: Option<bool> = install.section(EXCLUDE_EXPOSED_PORTS)?;
         let check: Option<bool> = install.section("connectInject.checkServiceAccount")?;
         let method: String = install.section("connectInject.overrideAuthMethodName")?;

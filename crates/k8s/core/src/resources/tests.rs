@@ -28,7 +28,7 @@ fn read(object: &Value, install: &Install) -> Resource {
 }
 
 fn error(kind: &str, name: &str, spec: Value) -> String {
-    check(&object(kind, name, spec), &install()).unwrap().unwrap_err()
+    check(&object(kind, name, spec), &install()).unwrap().unwrap_err().to_string()
 }
 
 fn intentions(sources: Value) -> Value {
@@ -172,7 +172,7 @@ fn dry_run_intentions_are_stable() {
 
 #[test]
 fn mistakes_are_named_by_their_path() {
-    let source = |source| check(&intentions(json!([source])), &install()).unwrap().unwrap_err();
+    let source = |source| check(&intentions(json!([source])), &install()).unwrap().unwrap_err().to_string();
     assert_eq!(
         source(
             json!({ "name": "web", "permissions": [{ "action": "allow", "http": { "path_prefix": "/a" } }] })
@@ -196,7 +196,10 @@ fn mistakes_are_named_by_their_path() {
     let mut misplaced = intentions(json!([{ "name": "web", "action": "allow" }]));
     assert_eq!(check(&misplaced, &install()), Some(Ok("service-intentions default/api".into())));
     misplaced["jwt"] = json!({});
-    assert_eq!(check(&misplaced, &install()), Some(Err("jwt: unknown field outside spec".into())));
+    assert_eq!(
+        check(&misplaced, &install()),
+        Some(Err(InvalidManifest("jwt: unknown field outside spec".into())))
+    );
     assert_eq!(check(&json!({ "apiVersion": "other.io/v1alpha1", "kind": "Mesh" }), &install()), None);
 }
 

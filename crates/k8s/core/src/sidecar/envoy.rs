@@ -29,7 +29,7 @@ pub fn bootstrap(
     socket: &str,
     scraper_cas: &str,
     env: &dyn Fn(&str) -> Option<String>,
-) -> Result<Value, String> {
+) -> Result<Value, entries::Refusal> {
     let mut config = proxy.registration.proxy.config.clone();
     let mut prometheus = Prometheus { path: "/metrics", backend: None, tls: None };
     if let Some(metrics) = &settings.metrics {

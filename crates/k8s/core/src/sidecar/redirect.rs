@@ -2,7 +2,7 @@
 
 use super::{Redirect, Settings, UID, dns, proxy::Proxy, report::Installed};
 use ipnet::IpNet;
-use mesh::redirect::{CHAINS, DEFAULT_OUTBOUND_PORT, Plan};
+use mesh::redirect::{CHAINS, DEFAULT_OUTBOUND_PORT, NoInboundPort, Plan};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt::Write as _, net::IpAddr};
 
@@ -16,6 +16,22 @@ const CLOSED_PORT: u16 = 0;
 
 /// The first and last port of a range.
 type Ports = (u16, u16);
+
+/// Why the rules of a pod cannot be built.
+#[derive(Debug, thiserror::Error)]
+pub enum RedirectError {
+    /// An item of an exclusion list is malformed.
+    #[error("invalid excluded {what} {item:?}")]
+    Exclusion {
+        /// What the list holds.
+        what: &'static str,
+        /// The item as written.
+        item: String,
+    },
+    /// The proxy's registration is incomplete.
+    #[error(transparent)]
+    Registration(#[from] NoInboundPort),
+}
 
 /// The traffic that is not redirected.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -37,10 +53,14 @@ fn network(text: &str) -> Option<IpNet> {
     text.parse().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from))
 }
 
-fn each<T: Ord>(items: &[String], what: &str, parse: fn(&str) -> Option<T>) -> Result<BTreeSet<T>, String> {
+fn each<T: Ord>(
+    items: &[String],
+    what: &'static str,
+    parse: fn(&str) -> Option<T>,
+) -> Result<BTreeSet<T>, RedirectError> {
     items
         .iter()
-        .map(|item| parse(item.trim()).ok_or_else(|| format!("invalid excluded {what} {item:?}")))
+        .map(|item| parse(item.trim()).ok_or_else(|| RedirectError::Exclusion { what, item: item.clone() }))
         .collect()
 }
 
@@ -49,7 +69,7 @@ impl Exclusions {
     ///
     /// # Errors
     /// An item is invalid. The message names it.
-    pub fn parse(redirect: &Redirect) -> Result<Self, String> {
+    pub fn parse(redirect: &Redirect) -> Result<Self, RedirectError> {
         Ok(Self {
             inbound: each(&redirect.exclude_inbound_ports, "inbound port", ports)?,
             outbound: each(&redirect.exclude_outbound_ports, "outbound port", ports)?,
@@ -65,9 +85,9 @@ impl Exclusions {
 }
 
 impl TryFrom<Redirect> for Exclusions {
-    type Error = String;
+    type Error = RedirectError;
 
-    fn try_from(redirect: Redirect) -> Result<Self, String> {
+    fn try_from(redirect: Redirect) -> Result<Self, RedirectError> {
         Self::parse(&redirect)
     }
 }
@@ -114,7 +134,7 @@ impl Rules {
         proxy: &Proxy,
         api_server: Option<IpAddr>,
         is_built_in: bool,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, RedirectError> {
         let mut plan = Plan { outbound: DEFAULT_OUTBOUND_PORT, ..Plan::default() };
         plan.read_registration(&proxy.document)?;
         let own = settings.open_ports();
@@ -276,7 +296,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn exclusions(redirect: serde_json::Value) -> Result<Exclusions, String> {
+    fn exclusions(redirect: serde_json::Value) -> Result<Exclusions, RedirectError> {
         Exclusions::parse(&serde_json::from_value(redirect).unwrap())
     }
 
@@ -357,7 +377,7 @@ mod tests {
             ("excludeOutboundCidrs", "10.0.0.0/33"),
             ("excludeUids", "root"),
         ] {
-            assert!(exclusions(json!({ key: [item] })).unwrap_err().contains(item));
+            assert!(exclusions(json!({ key: [item] })).unwrap_err().to_string().contains(item));
             let request =
                 json!({ "excluded": { key: [item] }, "inboundPort": 1, "outboundPort": 2, "dns": false });
             assert!(serde_json::from_value::<Rules>(request).unwrap_err().to_string().contains(item));

@@ -142,7 +142,7 @@ fn values_and_annotations_select_and_name_services() {
 #[test]
 fn a_bad_value_is_named() {
     for (key, value) in [("nodePortSyncType", "External"), ("consulWriteInterval", "30"), ("toK8S", "no")] {
-        let error = Config::new(&install(json!({ key: value }))).unwrap_err();
+        let error = Config::new(&install(json!({ key: value }))).unwrap_err().to_string();
         assert!(error.starts_with(&format!("chart value syncCatalog.{key}: ")), "{error}");
     }
 }

@@ -1,6 +1,7 @@
 //! Validates settings for Envoy's bootstrap. An invalid value in proxy-defaults would prevent every proxy from starting.
 
 use super::{Checked, require};
+use crate::refusal::Refusal;
 use serde_json::Value as Json;
 use service_config::settings::{Settings, duration_ns};
 use std::net::SocketAddr;
@@ -18,7 +19,7 @@ const MESSAGES: [(&str, &str); 5] = [
 ///
 /// # Errors
 /// The value is not JSON.
-pub fn messages(config: &Settings, key: &str) -> Result<Vec<Json>, String> {
+pub fn messages(config: &Settings, key: &str) -> Result<Vec<Json>, Refusal> {
     let text = config.text(key).trim();
     let list = if text.starts_with('[') { text.to_owned() } else { format!("[{text}]") };
     let mut list: Vec<Json> =
@@ -34,15 +35,15 @@ pub fn messages(config: &Settings, key: &str) -> Result<Vec<Json>, String> {
 ///
 /// # Errors
 /// It is invalid, or of a type that only a custom build of Envoy knows.
-pub fn tracer(provider: &Json) -> Result<Json, String> {
-    envoy::validate("envoy.config.trace.v3.Tracing.Http", provider).map_err(|e| e.to_string())
+pub fn tracer(provider: &Json) -> Result<Json, Refusal> {
+    envoy::validate("envoy.config.trace.v3.Tracing.Http", provider).map_err(|e| e.to_string().into())
 }
 
 /// The address of a listener for metrics.
 ///
 /// # Errors
 /// The value is not an IP address with a port.
-pub fn bind_address(config: &Settings, key: &str) -> Result<Option<SocketAddr>, String> {
+pub fn bind_address(config: &Settings, key: &str) -> Result<Option<SocketAddr>, Refusal> {
     match config.text(key).trim() {
         "" => Ok(None),
         text => text.parse().map(Some).map_err(|_e| {
@@ -50,6 +51,7 @@ pub fn bind_address(config: &Settings, key: &str) -> Result<Option<SocketAddr>, 
                 "invalid {key}: {:?} is no address with a port such as 0.0.0.0:9102",
                 format!("{text:.64}")
             )
+            .into()
         }),
     }
 }
@@ -58,12 +60,12 @@ pub fn bind_address(config: &Settings, key: &str) -> Result<Option<SocketAddr>, 
 ///
 /// # Errors
 /// The value is not a duration in Envoy's range.
-pub fn flush_interval(config: &Settings) -> Result<Option<String>, String> {
+pub fn flush_interval(config: &Settings) -> Result<Option<String>, Refusal> {
     let text = config.text("envoy_stats_flush_interval").trim();
     match duration_ns(text).map(|ns| ns / 1_000_000) {
         _ if text.is_empty() => Ok(None),
         Some(ms @ 1..300_000) => Ok(Some(format!("{}s", ms as f64 / 1000.0))),
-        _ => Err("envoy_stats_flush_interval must be a duration of at least 1ms and less than 5m".to_owned()),
+        _ => Err("envoy_stats_flush_interval must be a duration of at least 1ms and less than 5m".into()),
     }
 }
 
@@ -72,7 +74,7 @@ pub(super) fn check(config: &Settings) -> Checked {
         for value in messages(config, key)? {
             match envoy::validate(message, &value) {
                 Err(error) if !error.unknown_type => {
-                    return Err(format!("{key}: {:.512}", error.to_string()));
+                    return Err(format!("{key}: {:.512}", error.to_string()).into());
                 }
                 _ => {}
             }

@@ -1,5 +1,6 @@
 //! Escape hatches: settings whose JSON replaces a generated message.
 
+use crate::refusal::Refusal;
 use serde_json::{Value as Json, json};
 use service_config::settings::Settings;
 use types::entry::UpstreamSettings;
@@ -30,9 +31,9 @@ impl EscapeHatch {
     ///
     /// # Errors
     /// Envoy would reject the message.
-    pub fn read(self, config: &Settings) -> Result<Option<Json>, String> {
+    pub fn read(self, config: &Settings) -> Result<Option<Json>, Refusal> {
         let Self(key, message) = self;
-        let Some(mut value) = config.json(key)? else { return Ok(None) };
+        let Some(mut value) = config.json(key).map_err(|e| e.to_string())? else { return Ok(None) };
         if message == CLUSTER_TYPE && value["name"].as_str().is_none_or(str::is_empty) {
             // Envoy requires a name, and the cluster of an upstream is renamed anyway.
             value["name"] = "local_app".into();
@@ -40,7 +41,7 @@ impl EscapeHatch {
         let value = envoy::validate(message, &value).map_err(|e| format!("{key}: {:.512}", e.to_string()))?;
         let has_chain = value.get("filter_chains").or_else(|| value.get("default_filter_chain")).is_some();
         if message == LISTENER_TYPE && !(has_chain && value.get("address").is_some()) {
-            return Err(format!("{key}: a listener needs an address and a filter chain"));
+            return Err(format!("{key}: a listener needs an address and a filter chain").into());
         }
         Ok(Some(value))
     }
@@ -55,4 +56,5 @@ pub(crate) fn of_upstream(upstream: &UpstreamSettings) -> impl Iterator<Item = S
     given
         .into_iter()
         .filter_map(|(hatch, text)| hatch.read(&Settings::of(Some(json!({ hatch.0: text.as_str() })))).err())
+        .map(String::from)
 }

@@ -1,6 +1,7 @@
 //! Header modifiers.
 
 use super::{Checked, each, one_line, require, within};
+use crate::refusal::Refusal;
 use envoy::format::{self, FormatError};
 use types::{
     Str,
@@ -29,14 +30,14 @@ pub fn is_host_rewrite(name: &str, value: &str) -> bool {
 }
 
 fn about(name: &str, checked: Checked) -> Checked {
-    checked.map_err(|why| format!("header {:?}: {why}", format!("{name:.64}")))
+    checked.map_err(|why| format!("header {:?}: {why}", format!("{name:.64}")).into())
 }
 
 /// Validates the name of a header to add, set or remove.
 ///
 /// # Errors
 /// Envoy would reject the name.
-pub fn check_name(name: &str) -> Result<(), String> {
+pub fn check_name(name: &str) -> Result<(), Refusal> {
     about(name, require(!is_host(name), "can only be changed by Set on a request, to a literal host"))?;
     about(name, require(!name.starts_with(':'), "pseudo-headers cannot be changed"))?;
     about(name, require(format::is_header_name(name) && name.len() <= HEADER_BYTES_MAX, "invalid name"))
@@ -46,7 +47,7 @@ pub fn check_name(name: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// Envoy would reject the header, or the value has a disallowed operator.
-pub fn value(name: &str, value: &str) -> Result<String, String> {
+pub fn value(name: &str, value: &str) -> Result<String, Refusal> {
     let fits = |text: &str| {
         about(
             name,
@@ -61,7 +62,7 @@ pub fn value(name: &str, value: &str) -> Result<String, String> {
     about(name, one_line("value", value))?;
     about(name, check_operators(value))?;
     let misspelt = format::errors(value).find(|(_, error)| *error != FormatError::Percent);
-    about(name, misspelt.map_or(Ok(()), |(_, error)| Err(error.to_string())))?;
+    about(name, misspelt.map_or(Ok(()), |(_, error)| Err(error.to_string().into())))?;
     let escaped = format::escape(value);
     fits(&escaped).map(|()| escaped)
 }
@@ -73,7 +74,7 @@ fn check_operators(value: &str) -> Checked {
     let escaped = format::escape(value);
     let found = format::operators(&escaped).find(|name| !is_safe(name));
     found.or(rewritten).map_or(Ok(()), |name| {
-        Err(format!("%{name}% is not allowed in a header value, because it can expose secrets of the proxy that expands it"))
+        Err(format!("%{name}% is not allowed in a header value, because it can expose secrets of the proxy that expands it").into())
     })
 }
 
@@ -85,7 +86,7 @@ pub fn remove_unsafe(body: &mut EntryBody) -> Vec<String> {
         for (headers, replaces) in [(add, false), (set, true)] {
             headers.retain(|name, text| {
                 let Err(why) = about(name, check_operators(text)) else { return true };
-                reasons.push(why);
+                reasons.push(why.into());
                 remove.extend((replaces && check_name(name).is_ok()).then(|| name.clone()));
                 false
             });

@@ -89,5 +89,5 @@ pub(super) fn check(gateway: &IngressGateway) -> Checked {
             headers::check_both(service.request_headers.as_ref(), service.response_headers.as_ref())
         })
     })?;
-    certificate_hosts(gateway).1.map_or(Ok(()), Err)
+    certificate_hosts(gateway).1.map_or(Ok(()), |why| Err(why.into()))
 }

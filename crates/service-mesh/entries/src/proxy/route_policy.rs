@@ -1,7 +1,7 @@
 //! Faults, mirrors, retries, rewrites, local responses and CORS on routes. Each error starts with the full path of its field.
 
 use super::{Checked, require};
-use crate::refusal::quote;
+use crate::refusal::{Refusal, quote};
 use envoy::format::is_header_name;
 use pattern::{Budget, Dialect, Regex};
 use types::{
@@ -86,31 +86,17 @@ pub fn grpc_code(name: &str) -> Option<u32> {
 }
 
 /// Validates a route's policy. `at` is the route's field path.
-///
-/// # Errors
-/// Names the first field that is invalid or could have no effect.
-pub fn check_policy(
-    at: &str,
-    policy: &RoutePolicy,
-    context: Context,
-    budget: &mut Budget,
-) -> Result<(), String> {
+pub(crate) fn check_policy(at: &str, policy: &RoutePolicy, context: Context, budget: &mut Budget) -> Checked {
     below(at, fields(policy, context, budget))
 }
 
 /// Validates `RouteDefaults`.
-///
-/// # Errors
-/// Names the first field that is invalid or could have no effect.
-pub fn check_defaults(defaults: &RouteDefaults) -> Result<(), String> {
+pub(crate) fn check_defaults(defaults: &RouteDefaults) -> Checked {
     below("RouteDefaults", route_defaults(defaults))
 }
 
 /// Validates the arguments of [`FAULT_EXTENSION`], and ignores other extensions. `http` is false for a TCP service.
-///
-/// # Errors
-/// Names the first argument that is invalid or could have no effect.
-pub fn check_fault_extension(extension: &EnvoyExtension, http: bool) -> Result<(), String> {
+pub(crate) fn check_fault_extension(extension: &EnvoyExtension, http: bool) -> Checked {
     if extension.name != FAULT_EXTENSION {
         return Ok(());
     }
@@ -122,13 +108,13 @@ pub fn check_fault_extension(extension: &EnvoyExtension, http: bool) -> Result<(
 ///
 /// # Errors
 /// Names the first invalid argument.
-pub fn read_fault_extension(extension: &EnvoyExtension) -> Result<(Fault, bool), String> {
+pub fn read_fault_extension(extension: &EnvoyExtension) -> Result<(Fault, bool), Refusal> {
     let mut arguments = extension.arguments.as_ref().map(types::Opaque::to_json).unwrap_or_default();
     let settings = super::Settings::of(Some(arguments.clone()));
     let outbound = match settings.text("Listener").to_ascii_lowercase().as_str() {
         "" | "inbound" => false,
         "outbound" => true,
-        _ => return Err("Arguments.Listener must be \"inbound\" or \"outbound\"".to_owned()),
+        _ => return Err("Arguments.Listener must be \"inbound\" or \"outbound\"".into()),
     };
     let sidecar = matches!(settings.text("ProxyType"), "" | "connect-proxy");
     require(sidecar || outbound, "Arguments.Listener must be \"outbound\" for a gateway")?;
@@ -141,7 +127,7 @@ pub fn read_fault_extension(extension: &EnvoyExtension) -> Result<(Fault, bool),
     }
     let unknown = reading.unknown.iter().map(|key| format!("{key} is not an argument"));
     if let Some(why) = reading.wrong.iter().cloned().chain(unknown).next() {
-        return Err(why);
+        return Err(why.into());
     }
     require(
         fault.at.is_empty() || (fault.at == "callee" && !outbound),
@@ -158,7 +144,7 @@ pub(crate) fn status(field: &str, status: u32) -> Checked {
 
 /// Prepends `at` to the field path in an error.
 fn below(at: &str, checked: Checked) -> Checked {
-    checked.map_err(|why| format!("{at}.{why}"))
+    checked.map_err(|why| format!("{at}.{why}").into())
 }
 
 fn percent(percent: Option<Decimal>) -> Checked {
@@ -191,7 +177,7 @@ fn host(field: &str, host: &str) -> Checked {
 
 fn regex(field: &str, text: &str, budget: &mut Budget) -> Checked {
     let checked = budget.lend(|budget| pattern::check(text, budget));
-    checked.map_err(|why| format!("{field} is not a valid regular expression: {why}"))
+    checked.map_err(|why| format!("{field} is not a valid regular expression: {why}").into())
 }
 
 fn fields(policy: &RoutePolicy, context: Context, budget: &mut Budget) -> Checked {
@@ -239,7 +225,7 @@ fn check_response(policy: &RoutePolicy, context: Context) -> Checked {
         (policy.cors.is_some(), "CORS"),
     ];
     if let Some((_, other)) = conflicts.iter().find(|(set, _)| *set) {
-        return Err(format!("{field} cannot be combined with {other}"));
+        return Err(format!("{field} cannot be combined with {other}").into());
     }
     if let Some(response) = &policy.direct_response {
         status("DirectResponse.Status", response.status)?;
@@ -285,7 +271,7 @@ fn check_fault(fault: &Fault) -> Checked {
     }
     let Some(abort) = &fault.abort else { return Ok(()) };
     match (abort.status, abort.grpc_status.as_str()) {
-        (0, "") => Err("Abort needs Status or GRPCStatus".to_owned()),
+        (0, "") => Err("Abort needs Status or GRPCStatus".into()),
         (code, "") => status("Abort.Status", code),
         (0, name) => require(
             grpc_code(name).is_some(),
@@ -294,7 +280,7 @@ fn check_fault(fault: &Fault) -> Checked {
                 quote(name)
             ),
         ),
-        _ => Err("Abort.Status cannot be combined with GRPCStatus".to_owned()),
+        _ => Err("Abort.Status cannot be combined with GRPCStatus".into()),
     }?;
     below("Abort", percent(abort.percent))
 }
@@ -373,7 +359,7 @@ fn check_cors(cors: &Cors, budget: &mut Budget) -> Checked {
     ];
     for (field, names) in lists {
         if let Some(i) = names.iter().position(|name| !is_header_name(name)) {
-            return Err(format!("{field}[{i}] is not a valid name"));
+            return Err(format!("{field}[{i}] is not a valid name").into());
         }
     }
     require(

@@ -1,6 +1,7 @@
 //! `Tracing` of proxy-defaults.
 
 use super::require;
+use crate::refusal::Refusal;
 use types::entry::{Decimal, Tracing};
 use url::{Host, Url};
 
@@ -27,7 +28,7 @@ impl Collector {
     ///
     /// # Errors
     /// Names the invalid field. The text never repeats the address, which may hold a password.
-    pub fn of(tracing: &Tracing) -> Result<Self, String> {
+    pub fn of(tracing: &Tracing) -> Result<Self, Refusal> {
         let percent = tracing.sampling.unwrap_or_default();
         require((0..=Decimal::HUNDRED.0).contains(&percent.0), "Tracing.Sampling must be between 0 and 100")?;
         require(tracing.tags.len() <= TAGS_MAX, format_args!("Tracing.Tags has more than {TAGS_MAX} tags"))?;
@@ -42,7 +43,7 @@ impl Collector {
         }
         Self::at(&tracing.address).ok_or_else(|| {
             "Tracing.Address must be HOST:PORT for OTLP/gRPC, or an http or https URL without credentials for OTLP/HTTP"
-                .to_owned()
+                .into()
         })
     }
 
@@ -113,7 +114,7 @@ mod tests {
             (Tracing { tags: [("env".into(), "".into())].into(), ..good.clone() }, "Tracing.Tags[\"env\"]"),
             (Tracing { tags: many, ..good }, "Tracing.Tags has"),
         ] {
-            assert!(Collector::of(&bad).unwrap_err().starts_with(field), "{field}");
+            assert!(Collector::of(&bad).unwrap_err().to_string().starts_with(field), "{field}");
         }
     }
 }

@@ -48,7 +48,7 @@ pub struct Reply {
 }
 
 /// The HTTP API of an agent.
-pub trait AgentApi: Send + Sync + 'static {
+pub(crate) trait AgentApi: Send + Sync + 'static {
     /// Sends a GET request. `path` and `query` must not be percent-encoded. Cancel safe. The error names the address and the cause.
     fn get<'a>(
         &'a self,
@@ -84,7 +84,7 @@ pub struct CatalogWatcher {
 
 impl CatalogWatcher {
     /// Creates a watcher, whose tasks stop when it is dropped. See [`crate::table::RoutingInputs`] for `expose_servers` and `own`.
-    pub fn new(
+    pub(crate) fn new(
         api: Arc<dyn AgentApi>,
         metrics: Arc<Metrics>,
         expose_servers: bool,

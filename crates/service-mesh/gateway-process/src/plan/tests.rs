@@ -31,7 +31,7 @@ fn plan(args: &[&str]) -> Result<Plan, String> {
             other => panic!("{other}"),
         }
     }
-    Plan::new(&wanted, &interfaces())
+    Plan::new(&wanted, &interfaces()).map_err(String::from)
 }
 
 fn listens(plan: &Plan) -> Vec<String> {

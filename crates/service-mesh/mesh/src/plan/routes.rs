@@ -260,7 +260,7 @@ struct Planner<'a> {
 
 impl<'a> Planner<'a> {
     fn routed(&mut self, Routed { route, next, mirrors }: &Routed) -> Option<Route> {
-        check_route(route).map_err(|why| self.left_out.push(why)).ok()?;
+        check_route(route).map_err(|why| self.left_out.push(why.into())).ok()?;
         self.route(
             route.matches.as_ref().and_then(|m| m.http.as_ref()),
             route.destination.as_ref(),
@@ -349,7 +349,8 @@ impl<'a> Planner<'a> {
         out.mirrors =
             mirrors.filter_map(|(mirror, key)| Some((self.cluster(key)?, share(mirror.percent)))).collect();
         let hash = balancer.iter().flat_map(|balancer| &balancer.hash_policies);
-        let valid = hash.filter(|p| check_hash_policy(p).map_err(|why| self.left_out.push(why)).is_ok());
+        let valid =
+            hash.filter(|p| check_hash_policy(p).map_err(|why| self.left_out.push(why.into())).is_ok());
         out.hash = valid.filter_map(hash_policy).collect();
         Some(out)
     }

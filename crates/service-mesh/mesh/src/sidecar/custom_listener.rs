@@ -23,7 +23,12 @@ pub(super) struct Custom(Result<Json, String>);
 impl Custom {
     /// Returns `None` if the key is unset, or for the built-in proxy, whose public listener is then closed.
     pub(super) fn read(out: &Resources, settings: &Settings) -> Option<Self> {
-        EscapeHatch::PUBLIC_LISTENER.read(settings).transpose().filter(|_| !out.is_planned()).map(Self)
+        EscapeHatch::PUBLIC_LISTENER
+            .read(settings)
+            .map_err(String::from)
+            .transpose()
+            .filter(|_| !out.is_planned())
+            .map(Self)
     }
 
     /// Adds the listener under `name`. `closed` is the filter chain that rejects named ports.

@@ -91,7 +91,11 @@ impl Clusters<'_> {
         let entries: Vec<_> = parts.entries.iter().filter_map(without_routing).collect();
         let datacenter = if datacenter.is_empty() { &self.agent.datacenter } else { datacenter };
         let request = Request { service, datacenter, trust_domain: &parts.trust_domain, overrides };
-        Some(compile(&View::new(&entries, owner), &request).and_then(|chain| to_port(chain, port)))
+        Some(
+            compile(&View::new(&entries, owner), &request)
+                .map_err(String::from)
+                .and_then(|chain| to_port(chain, port)),
+        )
     }
 
     /// The name of the port that callers dial by a number, or `""` for the default port; `None` until the instances are known.

@@ -52,7 +52,7 @@ impl RateLimiter {
             (per_second > 0).then(|| RateLimit { per_second: clamped(per_second), burst, per_caller })
         };
         let paths = limits.routes.iter().filter_map(|route| {
-            check_regex("PathRegex", &route.path_regex).map_err(|why| report(&why)).ok()?;
+            check_regex("PathRegex", &route.path_regex).map_err(|why| report(&why.to_string())).ok()?;
             let path = path_match(&route.path_exact, &route.path_regex, route.path_prefix.clone());
             Some((path, bucket(route.requests_per_second, route.requests_max_burst)?))
         });

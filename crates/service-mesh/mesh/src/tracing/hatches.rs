@@ -43,7 +43,7 @@ impl TracingHatches {
     ) -> Self {
         let provider = serde_json::from_str(&proxy.tracer).ok().map(|value| tracer(&value));
         let [settings, provider] = [EscapeHatch::TRACING.read(settings), provider.transpose()]
-            .map(|read| read.map_err(|why| out.report(Kind::Listener, "tracing", why)).ok().flatten());
+            .map(|read| read.map_err(|why| out.report(Kind::Listener, "tracing", why.into())).ok().flatten());
         Self {
             settings: settings.or_else(|| plan.map(tracing::settings)),
             provider: plan.map(tracing::provider).or(provider),

@@ -30,12 +30,23 @@ const STEPS_MAX: usize = 64;
 /// Maximum splits in a flattened splitter, since each has at least 0.01%.
 pub const SHARES_MAX: usize = 10_000;
 
+/// Why entries do not form a usable chain. The message is returned to clients.
+#[derive(PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidChain(String);
+
+impl From<InvalidChain> for String {
+    fn from(error: InvalidChain) -> Self {
+        error.0
+    }
+}
+
 /// Compiles the chain of a service.
 ///
 /// # Errors
-/// The entries are inconsistent. The message is returned to clients.
-pub fn compile(view: &View<'_>, request: &Request<'_>) -> Result<Chain, String> {
-    Compiler::new(view, request).compile()
+/// The entries are inconsistent.
+pub fn compile(view: &View<'_>, request: &Request<'_>) -> Result<Chain, InvalidChain> {
+    Compiler::new(view, request).compile().map_err(InvalidChain)
 }
 
 /// Looks up every entry that [`compile`] depends on, without expanding nested splitters.

@@ -4,7 +4,7 @@
 use serde_json::{Value as Json, json};
 use service_config::{
     View,
-    chain::{Chain, ExportValidator, Node, Request, compile},
+    chain::{Chain, ExportValidator, InvalidChain, Node, Request, compile},
 };
 use std::sync::Arc;
 use types::{Tenancy, entry::ConfigEntry};
@@ -23,7 +23,7 @@ fn router(destination: Json) -> Arc<ConfigEntry> {
     entry("service-router", "web", json!({ "Routes": [{ "Destination": destination }] }))
 }
 
-fn chain(entries: Vec<Arc<ConfigEntry>>) -> Result<Chain, String> {
+fn chain(entries: Vec<Arc<ConfigEntry>>) -> Result<Chain, InvalidChain> {
     let request =
         Request { service: "web", datacenter: "dc1", trust_domain: "t", overrides: &Default::default() };
     compile(&View::new(&entries, &Tenancy::default()), &request)
@@ -66,15 +66,22 @@ fn splits_and_mirrors_are_checked_as_targets() {
         let to = |target: Json| {
             vec![defaults(json!({})), tcp.clone(), away.clone(), router(json!({ field: [target] }))]
         };
-        assert!(chain(to(json!({ "Service": "db" }))).unwrap_err().contains("inconsistent protocols"));
-        assert!(chain(to(json!({ "ServiceSubset": "v9" }))).unwrap_err().contains("does not have a subset"));
+        assert!(
+            chain(to(json!({ "Service": "db" }))).unwrap_err().to_string().contains("inconsistent protocols")
+        );
+        assert!(
+            chain(to(json!({ "ServiceSubset": "v9" })))
+                .unwrap_err()
+                .to_string()
+                .contains("does not have a subset")
+        );
         for (target, why) in [
             (json!({ "Service": "far" }), "cross-datacenter"),
             (json!({ "Partition": "p" }), "cross-partition"),
         ] {
             let refusal =
                 ExportValidator::default().check(&View::new(&to(target), &Tenancy::default()), "web");
-            assert!(refusal.unwrap_err().contains(why), "{field}");
+            assert!(refusal.unwrap_err().to_string().contains(why), "{field}");
         }
     }
 }

@@ -66,7 +66,7 @@ fn discovery_chains() {
             Request { service: "main", datacenter: "dc1", trust_domain: TRUST_DOMAIN, overrides: &overrides };
         let chain = match compile(&View::new(&entries, &tenancy), &request) {
             Ok(chain) => chain,
-            Err(text) => return (text.into(), case["chain"].clone()),
+            Err(error) => return (error.to_string().into(), case["chain"].clone()),
         };
         let mut out = Vec::new();
         api::chain::encode(&mut out, &chain, None);

@@ -116,7 +116,7 @@ fn an_explicit_source_wins_over_a_group_and_deny_among_groups() {
 fn an_exported_chain_stays_in_its_partition() {
     let check = |entries: Vec<Arc<ConfigEntry>>| {
         let checked = ExportValidator::default().check(&View::new(&entries, &Tenancy::default()), "web");
-        checked.err().unwrap_or_default().replace("peer exported service \"web\" ", "")
+        checked.err().map(String::from).unwrap_or_default().replace("peer exported service \"web\" ", "")
     };
     let failover = |to: Json| json!({ "Failover": { "*": { "Targets": [to] } } });
     for (fields, expected) in [

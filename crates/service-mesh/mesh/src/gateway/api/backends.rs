@@ -178,7 +178,7 @@ impl Gateway<'_> {
         entries.push(entry(&name, tenancy, EntryBody::ServiceRouter(Box::new(router))));
         let (datacenter, overrides) = (&self.clusters.agent.datacenter, &Overrides::default());
         let request = Request { service: &name, datacenter, trust_domain: &trust_domain, overrides };
-        Some(compile(&View::new(&entries, tenancy), &request).map(|chain| {
+        Some(compile(&View::new(&entries, tenancy), &request).map_err(String::from).map(|chain| {
             let mut chain = self.clusters.name_peer_targets(without_catch_all(chain));
             for target in chain.targets.values_mut() {
                 if let Some(cluster) = placeholders.get(&target.service) {

@@ -1,6 +1,6 @@
 //! Rules for the chain of a service that is exported to a peer. A mesh gateway serves it from local instances only.
 
-use super::{Compiler, STEPS_MAX, TargetRef};
+use super::{Compiler, InvalidChain, STEPS_MAX, TargetRef};
 use crate::{View, chain::Request, is_http};
 use std::collections::BTreeMap;
 use types::{Str, Tenancy, names::fold};
@@ -19,8 +19,8 @@ impl ExportValidator {
     /// Checks that a service can be exported to a peer. [`super::Validator`] checks the chain's general validity.
     ///
     /// # Errors
-    /// The message for the client.
-    pub fn check(&mut self, view: &View<'_>, service: &str) -> Result<(), String> {
+    /// A mesh gateway cannot serve the chain.
+    pub fn check(&mut self, view: &View<'_>, service: &str) -> Result<(), InvalidChain> {
         // Compile with an empty datacenter, so that a target has one only if an entry names it.
         let request = Request { service, datacenter: "", trust_domain: "", overrides: &Default::default() };
         let (compiler, here) = (Compiler::new(view, &request), view.tenancy());
@@ -35,15 +35,17 @@ impl ExportValidator {
                 true => self.destination(&compiler, splits, target_ref, 0),
                 false => Some("cross-partition route destination"),
             });
-        violation.map_or(Ok(()), |what| Err(format!("peer exported service {service:?} contains {what}")))
+        violation.map_or(Ok(()), |what| {
+            Err(InvalidChain(format!("peer exported service {service:?} contains {what}")))
+        })
     }
 
     /// Checks a change to a service that stays exported. The gateway passes TCP through, so the peer verifies the target's identity,
     /// and would refuse a new one until it has been replicated.
     ///
     /// # Errors
-    /// The message for the client.
-    pub fn check_change(before: &View<'_>, after: &View<'_>, service: &str) -> Result<(), String> {
+    /// The change gives a TCP service a new target.
+    pub fn check_change(before: &View<'_>, after: &View<'_>, service: &str) -> Result<(), InvalidChain> {
         let protocol = super::protocol(after, service);
         if is_http(&protocol) {
             return Ok(());
@@ -62,9 +64,9 @@ impl ExportValidator {
             return Ok(());
         };
         let id = format!("{name}.{}.{}", owner.namespace(), owner.partition());
-        Err(format!(
+        Err(InvalidChain(format!(
             "peer exported service {service:?} uses protocol={protocol:?} and cannot introduce new discovery chain targets like {id:?}"
-        ))
+        )))
     }
 
     fn destination(

@@ -2,7 +2,7 @@
 //!
 //! One write can affect thousands of chains that share splitters and resolvers. Each of those is visited once.
 
-use super::{Compiler, SHARES_MAX, STEPS_MAX, TargetRef, compile};
+use super::{Compiler, InvalidChain, SHARES_MAX, STEPS_MAX, TargetRef, compile};
 use crate::{View, chain::Request};
 use std::collections::{BTreeMap, BTreeSet};
 use types::{Str, Tenancy, entry::Split, names::fold};
@@ -35,7 +35,7 @@ impl Validator {
     ///
     /// # Errors
     /// The error of [`compile`].
-    pub fn check(&mut self, view: &View<'_>, service: &str) -> Result<(), String> {
+    pub fn check(&mut self, view: &View<'_>, service: &str) -> Result<(), InvalidChain> {
         if self.size(view, service).is_some_and(|size| size.shares <= SHARES_MAX && size.depth <= STEPS_MAX) {
             return Ok(());
         }
