@@ -19,9 +19,6 @@ use types::{
 
 impl Store {
     /// Checks that the partition and namespace exist.
-    ///
-    /// # Errors
-    /// The message for the client.
     pub(crate) fn owner_exists(&self, owner: &Tenancy) -> Result<(), Str> {
         if owner.is_default() || self.tenancies.namespace(owner.partition(), owner.namespace()).is_some() {
             return Ok(());
@@ -42,9 +39,6 @@ impl Store {
     }
 
     /// Checks that the owner of every row that `command` creates exists. Deletes, replication and restores are exempt.
-    ///
-    /// # Errors
-    /// The message for the client.
     pub(crate) fn owners_exist(&self, command: &Command) -> Result<(), Str> {
         match command {
             Command::Revised(command) | Command::Stamped { command, .. } => self.owners_exist(command),

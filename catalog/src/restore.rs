@@ -39,9 +39,6 @@ impl Store {
     }
 
     /// Stages a chunk.
-    ///
-    /// # Errors
-    /// The message for the client.
     pub(crate) fn stage(&mut self, id: &Str, at: u32, data: &Bytes) -> Result<(), Str> {
         if at == 0 {
             self.staging = Some(Staging { id: id.clone(), ..Staging::default() });
@@ -57,9 +54,6 @@ impl Store {
     }
 
     /// Replaces the state with the staged snapshot, unless that is invalid. `loader` holds the chunks that were already loaded.
-    ///
-    /// # Errors
-    /// The message for the client.
     pub(crate) fn commit_restore(
         &mut self,
         ctx: &ApplyCtx,

@@ -35,9 +35,6 @@ fn depends_on(session: &Session) -> impl Iterator<Item = (&Str, RowKey)> {
 
 impl Store {
     /// Validates the session for acquiring or releasing a lock. For a release, the session need not exist.
-    ///
-    /// # Errors
-    /// The message for the client.
     pub(crate) fn may_lock(&self, tenancy: &Tenancy, session: &Str, acquires: bool) -> Result<(), Str> {
         if session.is_empty() {
             return Err("missing session".into());

@@ -43,9 +43,6 @@ pub(crate) struct DiskLossGuard {
 
 impl DiskLossGuard {
     /// Loads the state from `dir`; `lacks_log` means that the log is empty or has lost its end. Blocks.
-    ///
-    /// # Errors
-    /// The disk fails.
     pub(crate) fn load(files: Arc<dyn Files>, dir: PathBuf, lacks_log: bool) -> io::Result<Self> {
         let marked = files.list(&dir)?.iter().any(|name| name == MARKER);
         let state = if lacks_log || marked { State::NotAdmitted } else { State::Complete };
@@ -58,9 +55,6 @@ impl DiskLossGuard {
     }
 
     /// Creates the marker file. Blocks.
-    ///
-    /// # Errors
-    /// The disk fails.
     pub(crate) fn mark(&self) -> io::Result<()> {
         self.files.create(&self.dir.join(MARKER))?.sync()?;
         self.files.sync_dir(&self.dir)
@@ -73,9 +67,6 @@ impl DiskLossGuard {
     }
 
     /// Removes the marker file from `dir`, so that the server starts as a voter with the log it has. Blocks.
-    ///
-    /// # Errors
-    /// The disk fails.
     pub(crate) fn remove_marker(files: &dyn Files, dir: &std::path::Path) -> io::Result<()> {
         if files.list(dir)?.iter().any(|name| name == MARKER) {
             files.remove(&dir.join(MARKER))?;

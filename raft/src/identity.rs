@@ -107,9 +107,6 @@ impl Stored {
     }
 
     /// Replaces the file atomically. Blocks.
-    ///
-    /// # Errors
-    /// The disk fails.
     pub(crate) fn save(self, files: &dyn Files, dir: &Path) -> io::Result<()> {
         let file = files.create(&dir.join(TEMPORARY))?;
         file.write_at(self.text().as_bytes(), 0)?;
@@ -119,9 +116,6 @@ impl Stored {
     }
 
     /// Removes the file, if there is one. Blocks.
-    ///
-    /// # Errors
-    /// The disk fails.
     pub(crate) fn remove(files: &dyn Files, dir: &Path) -> io::Result<()> {
         if exists(files, dir)? {
             files.remove(&dir.join(FILE))?;

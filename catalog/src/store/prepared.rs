@@ -66,9 +66,6 @@ impl QueryTable {
     }
 
     /// Renders a template for `name`.
-    ///
-    /// # Errors
-    /// The template is invalid.
     pub(crate) fn rendered(&self, template: &PreparedQuery, name: &str) -> Result<PreparedQuery, String> {
         template::render(template, self.expressions.get(&template.id), name, "")
     }
@@ -189,9 +186,6 @@ impl QueryTable {
 }
 
 /// Validates a query, and returns the lowest-format command that can store it.
-///
-/// # Errors
-/// The message for the client.
 pub(crate) fn command(query: Box<PreparedQuery>, create: bool) -> Result<Command, Str> {
     template::check(&query).map_err(bad_template)?;
     Ok(if Expression::of(&query).is_none() || pattern::legacy::accepts(&query.template.regexp) {

@@ -136,10 +136,7 @@ impl TenancyTable {
 
 impl TenancyTable {
     /// Stores a partition.
-    ///
-    /// # Errors
-    /// The message for the client.
-    pub fn set_partition(
+    pub(crate) fn set_partition(
         &mut self,
         index: u64,
         row: &Partition,
@@ -161,10 +158,12 @@ impl TenancyTable {
     }
 
     /// Stores a namespace.
-    ///
-    /// # Errors
-    /// The message for the client.
-    pub fn set_namespace(&mut self, index: u64, row: &Namespace, changes: &mut ChangeSet) -> Result<(), Str> {
+    pub(crate) fn set_namespace(
+        &mut self,
+        index: u64,
+        row: &Namespace,
+        changes: &mut ChangeSet,
+    ) -> Result<(), Str> {
         owner_name("namespace", &row.name)?;
         if self.partition(&row.partition).is_none() {
             return Err(Str::from(format!("partition {:?} does not exist", row.partition.as_str())));
@@ -195,10 +194,7 @@ impl TenancyTable {
     }
 
     /// Checks that a partition may be deleted.
-    ///
-    /// # Errors
-    /// The message for the client.
-    pub fn check_partition_delete(&self, name: &str, mut held: Held) -> Result<(), Str> {
+    pub(crate) fn check_partition_delete(&self, name: &str, mut held: Held) -> Result<(), Str> {
         if name == DEFAULT {
             return Err("the default partition cannot be deleted".into());
         }
@@ -291,9 +287,6 @@ fn touch_namespace(partition: &str, name: &str, changes: &mut ChangeSet) {
 }
 
 /// Checks that a namespace may be deleted.
-///
-/// # Errors
-/// The message for the client.
 pub(crate) fn check_namespace_delete(name: &str, held: &[(&'static str, usize)]) -> Result<(), Str> {
     if name == DEFAULT {
         return Err("the default namespace cannot be deleted".into());

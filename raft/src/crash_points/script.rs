@@ -279,7 +279,7 @@ impl Action {
         let disk_state: &mut DiskState = &mut next.disk_state;
         match self {
             Self::Append(entries) => {
-                disk_state.log.extend(entries.iter().map(|e| (e.log_id.index, e.clone())))
+                disk_state.log.extend(entries.iter().map(|e| (e.log_id.index, e.clone())));
             }
             Self::Vote(vote) => disk_state.vote = Some(*vote),
             Self::Truncate(last) => {

@@ -30,10 +30,7 @@ impl AclTable {
     }
 
     /// Rejects a new name that matches another policy or role case-insensitively.
-    ///
-    /// # Errors
-    /// The message for the client.
-    pub fn admit_name(&self, command: &AclCommand) -> Result<(), Str> {
+    pub(crate) fn admit_name(&self, command: &AclCommand) -> Result<(), Str> {
         let taken = |kind: &str, name: &str| {
             Err(format!("Invalid {kind}: A {kind} with Name {name:?} already exists").into())
         };

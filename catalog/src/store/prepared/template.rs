@@ -62,17 +62,11 @@ struct Values<'a> {
 }
 
 /// Validates a template before it is proposed. Other queries always pass.
-///
-/// # Errors
-/// The template is invalid.
 pub(super) fn check(query: &PreparedQuery) -> Result<(), String> {
     check_with(query, |text, name| Regex::capturing(text, Dialect::Re2).map(|regex| regex.captures(name)))
 }
 
 /// Validates a template in a format 1 log entry, with the same result as every earlier release.
-///
-/// # Errors
-/// The template is invalid.
 pub(super) fn check_legacy(query: &PreparedQuery) -> Result<(), String> {
     check_with(query, |text, name| pattern::legacy::compile(text).map(|regex| regex.captures(name)))
 }
@@ -90,9 +84,6 @@ fn check_with<'q>(
 }
 
 /// Renders a template for `name`.
-///
-/// # Errors
-/// The template is invalid.
 pub(super) fn render(
     template: &PreparedQuery,
     expression: Option<&Expression>,

@@ -1,5 +1,6 @@
 //! The error of entry validation, and the functions that build it.
 
+pub(crate) use api::decode::quote;
 use types::{error::text::CONTROLLER_ONLY, validate::error_list};
 
 /// Why an entry, or a value in it, is not accepted. `Display` is the message that clients see.
@@ -32,10 +33,6 @@ impl From<Refusal> for String {
 }
 
 pub(crate) type Checked = Result<(), Refusal>;
-
-pub(crate) fn quote(text: &str) -> String {
-    api::decode::quote(text)
-}
 
 /// Returns an error with `text` unless the condition holds.
 pub(crate) fn ensure(holds: bool, text: impl FnOnce() -> String) -> Checked {

@@ -1,5 +1,6 @@
 //! Parses address flags: templates, `ip`, `ip:port` and `host:port`.
 
+use crate::table::HostPort;
 use config::sockaddr::{IfAddr, expand};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -17,14 +18,8 @@ impl From<InvalidFlag> for String {
     }
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Address {
-    /// IP address or DNS name; empty for all local addresses.
-    pub(crate) host: String,
-    pub(crate) port: u16,
-}
-
-impl Address {
+impl HostPort {
+    /// Parses the value of `flag`. An empty host stands for all local addresses.
     pub(crate) fn read(flag: &str, value: &str, interfaces: &[IfAddr]) -> Result<Self, InvalidFlag> {
         let is_template = value.contains("{{");
         let text = expand(value, interfaces).map_err(|e| InvalidFlag(format!("{flag}: {e}")))?;
@@ -95,16 +90,6 @@ impl Address {
         let ip = self.ip()?;
         let loopback = matches!(ip, IpAddr::V4(v4) if v4.is_loopback());
         (loopback || interfaces.iter().any(|i| i.ip == ip)).then(|| SocketAddr::new(ip, self.port))
-    }
-}
-
-impl std::fmt::Display for Address {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        if self.host.contains(':') {
-            write!(f, "[{}]:{}", self.host, self.port)
-        } else {
-            write!(f, "{}:{}", self.host, self.port)
-        }
     }
 }
 

@@ -7,6 +7,7 @@ use crate::{
     plan::Plan,
 };
 use api_client::{ApiResponse, Client, ClientError, Path};
+use bytes::Bytes;
 use http::Method;
 use runtime::BoxFuture;
 use serde_json::Value;
@@ -73,13 +74,10 @@ impl Agent {
     /// Registers the gateway if the agent does not have it.
     async fn restore(&self) -> Result<(), ClientError> {
         let path = Path::of("/v1/agent/service/", &self.plan.id);
-        let response = self
-            .api
-            .client()
-            .call(Method::GET, path, &self.api.client().tenancy(), "", REQUEST_TIMEOUT)
-            .await?;
+        let client = self.api.client();
+        let response = client.call(Method::GET, path, &client.tenancy(), "", REQUEST_TIMEOUT).await?;
         if response.status != 404 {
-            return require_ok(response).map(drop);
+            return response.ok().map(drop);
         }
         self.register().await?;
         tracing::info!(service = self.plan.service, "registered again: the agent had lost it");
@@ -91,12 +89,8 @@ impl Agent {
         let Some(body) = &self.plan.registration else { return Ok(()) };
         let query = self.api.client().tenancy();
         let body = body.to_string();
-        require_ok(
-            self.api
-                .client()
-                .call(Method::PUT, "/v1/agent/service/register", &query, body, REQUEST_TIMEOUT)
-                .await?,
-        )?;
+        let client = self.api.client();
+        client.call(Method::PUT, "/v1/agent/service/register", &query, body, REQUEST_TIMEOUT).await?.ok()?;
         self.registered.store(true, Relaxed);
         Ok(())
     }
@@ -107,23 +101,9 @@ impl Agent {
             return Ok(false);
         }
         let path = Path::of("/v1/agent/service/deregister/", &self.plan.id);
-        require_ok(
-            self.api
-                .client()
-                .call(Method::PUT, path, &self.api.client().tenancy(), "", REQUEST_TIMEOUT)
-                .await?,
-        )?;
+        let client = self.api.client();
+        client.call(Method::PUT, path, &client.tenancy(), "", REQUEST_TIMEOUT).await?.ok()?;
         Ok(true)
-    }
-}
-
-fn require_ok(response: ApiResponse) -> Result<ApiResponse, ClientError> {
-    match response.status {
-        200 => Ok(response),
-        status => Err(ClientError::Status {
-            status,
-            body: String::from_utf8_lossy(&response.body).trim().to_owned(),
-        }),
     }
 }
 
@@ -132,8 +112,8 @@ pub(crate) async fn read(
     client: &Client,
     path: &str,
     query: &[(&'static str, String)],
-) -> Result<ApiResponse, Failure> {
-    let response = client.call(Method::GET, path, query, "", REQUEST_TIMEOUT).await.and_then(require_ok);
+) -> Result<Bytes, Failure> {
+    let response = client.call(Method::GET, path, query, "", REQUEST_TIMEOUT).await.and_then(ApiResponse::ok);
     response.map_err(Failure::request("Error connecting to Consul agent"))
 }
 

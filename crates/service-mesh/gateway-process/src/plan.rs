@@ -1,7 +1,7 @@
 //! A gateway's service registration and bind addresses.
 
 use crate::{
-    address::{self, Address, InvalidFlag, PORT},
+    address::{self, InvalidFlag, PORT},
     table::HostPort,
 };
 use config::sockaddr::IfAddr;
@@ -41,7 +41,7 @@ pub struct Plan {
     pub(crate) id: String,
     pub(crate) expose_servers: bool,
     pub(crate) listen: BTreeSet<SocketAddr>,
-    pub(crate) wan: Option<Address>,
+    pub(crate) wan: Option<HostPort>,
     /// Non-fatal problems to show to the user.
     pub(crate) warnings: Vec<String>,
     /// The body for `/v1/agent/service/register`; `None` if the gateway is already registered.
@@ -55,7 +55,7 @@ impl Plan {
     /// Names the invalid `connect gateway` flag and the reason.
     pub fn new(flags: &Registration, interfaces: &[IfAddr]) -> Result<Self, InvalidFlag> {
         let address = |flag: &'static str, text: &str| {
-            (!text.is_empty()).then(|| Address::read(flag, text, interfaces)).transpose()
+            (!text.is_empty()).then(|| HostPort::read(flag, text, interfaces)).transpose()
         };
         let lan = address("-address", &flags.address)?;
         let warnings = lan.iter().filter_map(|a| a.template_warning("-address", &flags.address)).collect();
@@ -121,8 +121,8 @@ impl Plan {
         }
         let port = |port: u16| if port == 0 { this.port } else { port };
         let tagged = this.tagged_addresses.get("wan");
-        let wan = tagged.map(|t| Address { host: t.address.clone(), port: port(t.port) });
-        let lan = Address { host: this.address.clone(), port: this.port };
+        let wan = tagged.map(|t| HostPort { host: t.address.clone(), port: port(t.port) });
+        let lan = HostPort { host: this.address.clone(), port: this.port };
         let (listen, _) = binding(Some(&lan), wan.as_ref(), &BTreeMap::new(), interfaces)?;
         let expose_servers = this.meta.get(FEDERATION).is_some_and(|v| v == "1");
         Ok(Self {
@@ -145,8 +145,7 @@ impl Plan {
     pub(crate) fn own(&self) -> BTreeSet<HostPort> {
         let listen = self.listen.iter().filter(|at| !at.ip().is_unspecified());
         let listen = listen.map(|at| HostPort { host: at.ip().to_string(), port: at.port() });
-        let wan = self.wan.iter().map(|a| HostPort { host: a.host.clone(), port: a.port });
-        listen.chain(wan).collect()
+        listen.chain(self.wan.clone()).collect()
     }
 }
 
@@ -185,8 +184,8 @@ fn bind_addresses(
 
 /// Returns the bind addresses, and the proxy `Config` keys that describe them.
 fn binding(
-    lan: Option<&Address>,
-    wan: Option<&Address>,
+    lan: Option<&HostPort>,
+    wan: Option<&HostPort>,
     named: &BTreeMap<String, SocketAddr>,
     interfaces: &[IfAddr],
 ) -> Result<(BTreeSet<SocketAddr>, Map<String, Value>), String> {
@@ -223,8 +222,8 @@ fn binding(
 
 fn registration(
     service: &str,
-    lan: Option<&Address>,
-    wan: Option<&Address>,
+    lan: Option<&HostPort>,
+    wan: Option<&HostPort>,
     expose_servers: bool,
     config: Map<String, Value>,
     after: &str,
@@ -235,7 +234,7 @@ fn registration(
         .into_iter()
         .filter_map(|(tag, a)| a.map(|a| (tag.to_owned(), json!({ "Address": a.host, "Port": a.port }))))
         .collect();
-    let checked = Address { host: if host.is_empty() { "127.0.0.1" } else { host }.to_owned(), port };
+    let checked = HostPort { host: if host.is_empty() { "127.0.0.1" } else { host }.to_owned(), port };
     let mut body = json!({
         "Kind": KIND,
         "ID": service,

@@ -111,11 +111,11 @@ async fn prepare(client: Client, plan: Option<Plan>, service: Option<&str>) -> R
         Some(plan) => plan,
         None => {
             let services = read(&client, "/v1/agent/services", &client.tenancy()).await?;
-            Plan::from_agent(&services.body, service, &config::load::interfaces()).map_err(Failure::new)?
+            Plan::from_agent(&services, service, &config::load::interfaces()).map_err(Failure::new)?
         }
     };
     if plan.expose_servers {
-        check_federation(&agent_self.body, client.shown())?;
+        check_federation(&agent_self, client.shown())?;
     }
     Ok(Agent::new(client, plan))
 }

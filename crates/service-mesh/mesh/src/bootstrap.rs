@@ -106,8 +106,7 @@ impl Bootstrap<'_> {
     }
 
     fn first_override(&self, key: &str) -> Result<Option<Json>, Refusal> {
-        let mut found = self.overrides(key)?;
-        Ok(if found.is_empty() { None } else { Some(found.remove(0)) })
+        Ok(self.overrides(key)?.into_iter().next())
     }
 
     /// Builds the bootstrap configuration.

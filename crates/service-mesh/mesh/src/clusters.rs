@@ -8,7 +8,7 @@ use crate::{
     function::Function,
     http::{self, sees_requests},
     imports::Import,
-    input::{AgentContext, Inputs, Proxy, proxy_defaults},
+    input::{AgentContext, Inputs, Proxy, health, peer_health, proxy_defaults},
     peers,
     plan::{
         clusters::{
@@ -179,7 +179,10 @@ impl Clusters<'_> {
         let found = match self.peer(target) {
             None if target.peer.is_empty() => self.rows(target),
             None => None,
-            Some(peer) => self.inputs.read(health(target, PeerName::new(peer.name()))),
+            Some(peer) => {
+                let peer = PeerName::new(peer.name());
+                self.inputs.read(peer_health(&target.tenancy, peer, &target.service, ServiceLookup::Connect))
+            }
         };
         let Some(QueryResult::ServiceHealth(rows)) = found.as_deref() else { return Vec::new() };
         rows.iter().map(|row| locality::of_instance(Some(&row.node), &row.service)).collect()
@@ -266,7 +269,8 @@ impl Clusters<'_> {
             return Some(Arc::new(QueryResult::ServiceHealth(Vec::new())));
         }
         let datacenter = Some(&target.datacenter).filter(|name| **name != self.agent.datacenter);
-        self.inputs.instances(datacenter, health(target, PeerName::default()), &target.instances.filter)
+        let query = health(&target.tenancy, &target.service, ServiceLookup::Connect);
+        self.inputs.instances(datacenter, query, &target.instances.filter)
     }
 
     /// Returns the loaded instances of the chain's targets in the local datacenter.
@@ -372,18 +376,6 @@ pub(crate) fn is_dialed_directly(proxy: &ServiceProxy) -> bool {
 /// Returns the LAN IP addresses of instances, skipping host names.
 fn ips<'a>(rows: impl Iterator<Item = &'a CheckServiceNode>) -> BTreeSet<IpAddr> {
     rows.filter_map(|row| endpoints::dial_address(row, AddressScope::Lan).0.parse().ok()).collect()
-}
-
-/// Builds the query for a target's mesh instances, regardless of health.
-fn health(target: &Target, peer: PeerName) -> Query {
-    Query::ServiceHealth {
-        tenancy: target.tenancy.clone(),
-        peer,
-        service: ServiceName::from(target.service.clone()),
-        lookup: ServiceLookup::Connect,
-        tags: Vec::new(),
-        passing_only: false,
-    }
 }
 
 /// Adds the cluster of an upstream with its endpoints, which are `None` while they are not known.

@@ -8,6 +8,7 @@ mod direct;
 use crate::{
     endpoints::{self, AddressScope},
     http,
+    input::health,
     kind::Kind,
     plan::clusters::{self as plan, lifetime},
     resources::{Resources, Style},
@@ -26,9 +27,9 @@ use std::{
     net::IpAddr,
 };
 use types::{
-    ServiceName, Str, Tenancy,
+    Str, Tenancy,
     entry::{EntryBody, EntryKind},
-    query::{Query, QueryResult, ServiceLookup},
+    query::{QueryResult, ServiceLookup},
 };
 
 /// Returns the SNI and cluster name for one address of a destination.
@@ -180,14 +181,7 @@ impl Upstreams<'_> {
     ) -> Option<Str> {
         let (clusters, tenancy) = (&self.clusters, self.clusters.tenancy);
         let (datacenter, trust) = (&clusters.agent.datacenter, &clusters.identity.roots.trust_domain);
-        let query = Query::ServiceHealth {
-            tenancy: tenancy.clone(),
-            peer: Default::default(),
-            service: ServiceName::from(service.clone()),
-            lookup: ServiceLookup::Connect,
-            tags: Vec::new(),
-            passing_only: false,
-        };
+        let query = health(tenancy, service, ServiceLookup::Connect);
         let rows = clusters.inputs.read(query)?;
         let QueryResult::ServiceHealth(rows) = &*rows else { return None };
         let name = name(address, service, tenancy, datacenter, trust);

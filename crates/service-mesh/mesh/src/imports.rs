@@ -2,14 +2,14 @@
 
 use crate::{
     endpoints::{self, AddressScope, Endpoint},
-    input::Inputs,
+    input::{Inputs, peer_health},
     peers::{self, Peer},
 };
 use std::{collections::BTreeSet, net::IpAddr};
 use types::{
-    PeerName, ServiceName, Str, Tenancy,
+    PeerName, Str, Tenancy,
     peering::PeerMeta,
-    query::{Query, QueryResult, ServiceLookup},
+    query::{QueryResult, ServiceLookup},
 };
 
 /// The tagged address that holds a service's virtual IP. The local catalog sets it, never the peer.
@@ -31,14 +31,8 @@ pub(crate) struct Import {
 impl Import {
     /// `None` while the service has no usable instance.
     pub(crate) fn read(inputs: &Inputs<'_>, peer: &Peer, owner: &Tenancy, service: &str) -> Option<Self> {
-        let found = inputs.read(Query::ServiceHealth {
-            tenancy: owner.clone(),
-            peer: PeerName::new(peer.name()),
-            service: ServiceName::new(service),
-            lookup: ServiceLookup::Connect,
-            tags: Vec::new(),
-            passing_only: false,
-        })?;
+        let found =
+            inputs.read(peer_health(owner, PeerName::new(peer.name()), service, ServiceLookup::Connect))?;
         let QueryResult::ServiceHealth(rows) = &*found else { return None };
         let mut rows = rows
             .iter()

@@ -3,10 +3,10 @@
 use crate::{bind_host::BindHost, plan::clusters::locality};
 use std::{cell::RefCell, collections::HashSet, net::IpAddr, num::NonZeroU32, sync::Arc};
 use types::{
-    DatacenterName, NodeName, Str, Tenancy,
+    DatacenterName, NodeName, PeerName, ServiceName, Str, Tenancy,
     ca::ServiceLeaf,
     entry::{EntryBody, EntryKind, Mesh, ProxyDefaults},
-    query::{Query, QueryResult},
+    query::{Query, QueryResult, ServiceLookup},
     record::{ExposePath, Locality, NodeService, ServiceKind},
 };
 
@@ -274,6 +274,31 @@ impl<'a> Inputs<'a> {
             InputValue::Checks(checks) => Some(checks),
             InputValue::Read(_) | InputValue::Leaf(_) => None,
         }
+    }
+}
+
+/// Builds the query for a service's instances, regardless of health.
+pub(crate) fn health(tenancy: &Tenancy, service: &str, lookup: ServiceLookup) -> Query {
+    peer_health(tenancy, PeerName::default(), service, lookup)
+}
+
+/// Like [`health`], for the instances imported from `peer`.
+pub(crate) fn peer_health(tenancy: &Tenancy, peer: PeerName, service: &str, lookup: ServiceLookup) -> Query {
+    Query::ServiceHealth {
+        tenancy: tenancy.clone(),
+        peer,
+        service: ServiceName::new(service),
+        lookup,
+        tags: Vec::new(),
+        passing_only: false,
+    }
+}
+
+/// The body of a single entry, if it exists.
+pub(crate) fn entry_body(result: &QueryResult) -> Option<&EntryBody> {
+    match result {
+        QueryResult::ConfigEntry(Some(entry)) => Some(&entry.body),
+        _ => None,
     }
 }
 

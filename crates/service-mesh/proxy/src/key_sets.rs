@@ -76,7 +76,7 @@ impl KeyRegistry {
     /// Starts fetching new key sets. Call it after their clusters are active.
     pub(crate) fn start(&mut self, shared: &Arc<Shared>) {
         self.new.drain(..).for_each(|(source, server)| {
-            shared.common.spawn("jwks", refresh_loop(shared.clone(), source, server))
+            shared.common.spawn("jwks", refresh_loop(shared.clone(), source, server));
         });
     }
 }

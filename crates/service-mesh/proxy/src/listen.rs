@@ -10,7 +10,7 @@ use proxy_plan::{Address, Str};
 use runtime::Shutdown;
 use std::{
     collections::BTreeMap,
-    fmt, io,
+    io,
     net::{Ipv4Addr, SocketAddr},
     sync::{Arc, Weak},
     time::Duration,
@@ -23,21 +23,14 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const LAST_CONNECTIONS: usize = 4096;
 
 /// A listener that could not be bound.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("cannot listen for {listener}: {why}")]
 pub struct BindError {
     /// The listener's name.
     pub listener: Str,
     /// The reason.
     pub why: String,
 }
-
-impl fmt::Display for BindError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "cannot listen for {}: {}", self.listener, self.why)
-    }
-}
-
-impl std::error::Error for BindError {}
 
 struct Open {
     address: Address,

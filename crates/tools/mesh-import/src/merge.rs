@@ -153,7 +153,7 @@ fn overlay(old: &mut Json, new: Json) {
     for (key, value) in new {
         match (&mut old[&key], value) {
             (members @ Json::Object(_), value) if MERGED_MAPS.contains(&key.as_str()) => {
-                overlay(members, value)
+                overlay(members, value);
             }
             (Json::Array(items), Json::Array(new)) if NAMED_LISTS.contains(&key.as_str()) => {
                 let positions: BTreeMap<_, _> = items.iter().map(identity).zip(0..).collect();

@@ -29,6 +29,11 @@ impl Name {
         if self.namespace == namespace { Str::default() } else { self.namespace.clone() }
     }
 
+    /// Returns the service and namespace fields for a reference from the entry `from`. Both are empty for a self-reference.
+    pub(crate) fn relative_to(&self, from: &Self) -> (Str, Str) {
+        (if self == from { Str::default() } else { self.name.clone() }, self.namespace_from(&from.namespace))
+    }
+
     /// Builds a reference to this service from an entry in `namespace`.
     pub fn reference_from(&self, namespace: &str) -> ServiceRef {
         ServiceRef { namespace: self.namespace_from(namespace), ..ServiceRef::from(self.name.clone()) }

@@ -10,8 +10,8 @@ use serde_json::Value;
 use types::{
     Str, Tenancy,
     entry::{
-        ApiGateway, ApiGatewayListener, Condition, ConfigEntry, EntryBody, EntryKind, ExternalService,
-        HttpRoute, HttpRule, Reading, ResourceReference,
+        ApiGateway, ApiGatewayListener, Condition, ConfigEntry, EntryBody, EntryKind, HttpRoute, HttpRule,
+        Reading, ResourceReference,
     },
     record::Map,
 };
@@ -113,14 +113,6 @@ pub(super) fn listeners(entry: &ConfigEntry) -> &[ApiGatewayListener] {
 pub(super) fn rules(entry: &ConfigEntry) -> &[HttpRule] {
     match &entry.body {
         EntryBody::HttpRoute(route) => &route.rules,
-        _ => &[],
-    }
-}
-
-pub(super) fn externals(entry: &ConfigEntry) -> &[ExternalService] {
-    match &entry.body {
-        EntryBody::HttpRoute(route) => &route.external_services,
-        EntryBody::TcpRoute(route) => &route.external_services,
         _ => &[],
     }
 }

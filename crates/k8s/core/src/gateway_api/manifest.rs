@@ -11,7 +11,7 @@ pub(super) const DIGEST_ANNOTATION: &str = "gateway.consul.hashicorp.com/digest"
 
 /// Returns the first 16 hex digits of the SHA-256 of `value`.
 pub(super) fn digest(value: &Value) -> String {
-    Sha256::digest(value.to_string()).iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+    types::text::hex(&Sha256::digest(value.to_string())[..8])
 }
 
 /// Serializes an object with a digest annotation. The digest makes the removal of a field detectable.

@@ -4,7 +4,6 @@
 
 use super::{
     endpoints::{Endpoint, Impact, PodSummary, Slice, WatchedEndpoints, is_routable, parse_address},
-    entry,
     keys::{Key, Kind, MeshName},
     release::Release,
     snapshot::{Instances, Snapshot},
@@ -229,7 +228,7 @@ fn cluster_ips(service: &Service) -> impl Iterator<Item = IpAddr> {
 fn mesh_services(entry: &ConfigEntry) -> Vec<(MeshName, Option<u32>)> {
     let mut found = Vec::new();
     let mut add = |namespace: &str, name: &str, port: u32| {
-        if entry::externals(entry).iter().all(|external| external.name != name) {
+        if entry.body.external_services().iter().all(|external| external.name != name) {
             let namespace = if namespace.is_empty() { entry.tenancy.namespace() } else { namespace };
             found.push((MeshName::new(namespace, name), (port != 0).then_some(port)));
         }

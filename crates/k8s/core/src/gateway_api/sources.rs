@@ -144,7 +144,7 @@ impl<'a> Sources<'a> {
             _ => return,
         };
         for service in services {
-            let old = entry::externals(stored).iter().find(|old| old.name == service.name);
+            let old = stored.body.external_services().iter().find(|old| old.name == service.name);
             let Some(old) = old.filter(|old| !is_plaintext(old) && is_plaintext(service)) else { continue };
             if self.is_lost(kind, Some(created)) {
                 match old.tls {

@@ -28,7 +28,7 @@ pub fn fingerprints(pem: &str) -> BTreeSet<String> {
     let fingerprint = |block: &str| {
         let text: String = block.split_once('-')?.0.split_whitespace().collect();
         let digest = Sha256::digest(BASE64_STANDARD.decode(text).ok()?);
-        Some(digest.iter().map(|byte| format!("{byte:02x}")).collect())
+        Some(types::text::hex(&digest))
     };
     pem.split("-----BEGIN CERTIFICATE-----").skip(1).filter_map(fingerprint).collect()
 }

@@ -6,6 +6,7 @@ use crate::{
     refusal::{Checked, ensure, quote},
     rules::patterns,
 };
+use envoy::format::is_header_name;
 use pattern::Budget;
 use service_config::permissions::has_conditions;
 use std::collections::BTreeSet;
@@ -118,9 +119,4 @@ pub(crate) fn check_claims(field_path: &str, jwt: &IntentionJwt) -> Checked {
         }
     }
     Ok(())
-}
-
-/// Whether a name is an HTTP token (RFC 9110 section 5.6.2).
-pub(crate) fn is_header_name(name: &str) -> bool {
-    !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b))
 }

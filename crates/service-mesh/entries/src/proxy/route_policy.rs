@@ -26,7 +26,7 @@ const SECOND_NS: i64 = 1_000_000_000;
 const MILLISECOND_NS: i64 = 1_000_000;
 
 /// Failures after which a request may be retried.
-pub(crate) const RETRY_CONDITIONS: [&str; 12] = [
+pub const RETRY_CONDITIONS: [&str; 12] = [
     "5xx",
     "gateway-error",
     "reset",

@@ -2,10 +2,11 @@
 
 use crate::{
     fields::named,
-    intentions::{admission::is_header_name, jwks::KeySet},
+    intentions::jwks::KeySet,
     refusal::{Checked, all_of, ensure, quote},
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use envoy::format::is_header_name;
 use std::collections::BTreeSet;
 use types::entry::{
     JsonWebKeySet, JwtLocation, JwtProvider, KeySetCluster, LocalKeySet, Nanos, RemoteKeySet,

@@ -18,7 +18,7 @@ use crate::{
     bind_host::BindHost,
     clusters::Clusters,
     http::{self, alpn},
-    input::{AgentContext, Inputs, Proxy, mesh},
+    input::{AgentContext, Inputs, Proxy, entry_body, mesh},
     kind::Kind,
     resources::Resources,
     routes,
@@ -62,11 +62,8 @@ pub(crate) fn api_gateway(
     let (entry, roots, mesh_config, leaf, referenced) = (entry?, roots?, mesh_config?, leaf?, referenced?);
     let QueryResult::CaRoots(roots) = &*roots else { return None };
     let none = ApiGateway::default();
-    let body = match &*entry {
-        QueryResult::ConfigEntry(Some(entry)) => match &entry.body {
-            EntryBody::ApiGateway(body) => &**body,
-            _ => &none,
-        },
+    let body = match entry_body(&entry) {
+        Some(EntryBody::ApiGateway(body)) => &**body,
         _ => &none,
     };
     let mesh = mesh(&mesh_config);

@@ -6,7 +6,7 @@ use crate::{
     clusters::{self, Clusters},
     headers,
     http::{self, alpn, sees_requests},
-    input::{AgentContext, Inputs, Proxy, mesh},
+    input::{AgentContext, Inputs, Proxy, entry_body, mesh},
     kind::Kind,
     paths,
     resources::Resources,
@@ -45,11 +45,7 @@ pub(crate) fn ingress(
     let (name, none) = (service.service.0.clone(), IngressGateway::default());
     let kind = EntryKind::IngressGateway;
     let entry = inputs.read(Query::ConfigEntry { tenancy: tenancy.clone(), kind, name: name.clone() })?;
-    let entry = match &*entry {
-        QueryResult::ConfigEntry(Some(entry)) => Some(entry.clone()),
-        _ => None,
-    };
-    let body = match entry.as_deref().map(|e| &e.body) {
+    let body = match entry_body(&entry) {
         Some(EntryBody::IngressGateway(body)) => &**body,
         _ => &none,
     };

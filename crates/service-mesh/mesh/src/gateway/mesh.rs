@@ -7,7 +7,7 @@ use super::{Dialing, add_by_server_name, binds};
 use crate::{
     endpoints::{self, AddressScope, Endpoint},
     http::{self, tcp_proxy},
-    input::{AgentContext, Inputs, Proxy, ProxyKind, bodies, mesh, proxy_defaults},
+    input::{AgentContext, Inputs, Proxy, ProxyKind, bodies, entry_body, health, mesh, proxy_defaults},
     peers,
     plan::clusters::{self as plan, count, locality::Preference},
     resources::{Resources, Style},
@@ -24,7 +24,7 @@ use service_config::{
 };
 use std::collections::BTreeMap;
 use types::{
-    Opaque, ServiceName, Str, Tenancy,
+    Opaque, Str, Tenancy,
     entry::{DestinationPolicy, EntryBody, EntryKind, ServiceResolver, Subset},
     names::{SERVER_SERVICE, fold},
     query::{Query, QueryResult, ServiceLookup},
@@ -124,25 +124,9 @@ pub(crate) fn mesh_gateway(
     Some(out)
 }
 
-/// Builds the query for a service's instances, regardless of health.
-fn health(tenancy: &Tenancy, service: &str, lookup: ServiceLookup) -> Query {
-    Query::ServiceHealth {
-        tenancy: tenancy.clone(),
-        peer: Default::default(),
-        service: ServiceName::from(Str::new(service)),
-        lookup,
-        tags: Vec::new(),
-        passing_only: false,
-    }
-}
-
 /// Returns the limits for all of the gateway's clusters, from the gateway's own service-defaults.
 fn limits_of(own: &QueryResult) -> Settings {
-    let body = match own {
-        QueryResult::ConfigEntry(Some(entry)) => Some(&entry.body),
-        _ => None,
-    };
-    let found = match body {
+    let found = match entry_body(own) {
         Some(EntryBody::ServiceDefaults(body)) => body.upstream_config.as_ref(),
         _ => None,
     };

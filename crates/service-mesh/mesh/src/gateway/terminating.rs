@@ -7,7 +7,7 @@ use crate::{
     function::Function,
     guard::{Callers, Chain, Guard, intentions_for},
     http::{self, alpn, sees_requests, tcp_proxy},
-    input::{AgentContext, Inputs, Proxy, mesh},
+    input::{AgentContext, Inputs, Proxy, health, mesh},
     kind::Kind,
     peers::Consumers,
     plan::{
@@ -284,14 +284,7 @@ impl Gateway<'_> {
         if let Some(function) = origin.function {
             return out.add_cluster(function.cluster(name, CONNECT_TIMEOUT), Style::Plain);
         }
-        let query = Query::ServiceHealth {
-            tenancy: origin.tenancy.clone(),
-            peer: Default::default(),
-            service: service.clone(),
-            lookup: ServiceLookup::Plain,
-            tags: Vec::new(),
-            passing_only: false,
-        };
+        let query = health(origin.tenancy, &service.0, ServiceLookup::Plain);
         let found = self.inputs.read_in(None, query, &which.filter);
         let found = match found.as_deref() {
             Some(QueryResult::ServiceHealth(rows)) => {

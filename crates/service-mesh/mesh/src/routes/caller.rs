@@ -1,6 +1,6 @@
 //! Evaluates `Match.Callers` against a proxy.
 
-use crate::input::{Inputs, Proxy};
+use crate::input::{Inputs, Proxy, health};
 use service_config::View;
 use types::{
     ServiceName, Str, Tenancy,
@@ -43,17 +43,10 @@ impl Caller<'_> {
     /// Whether the filter of a subset selects this instance, whatever its health; `None` without such a subset.
     fn is_in(&self, service: &Str, lookup: ServiceLookup, subset: &Str) -> Option<bool> {
         let (tenancy, name) = (&self.instance.tenancy, ServiceName::from(service.clone()));
-        let chain = self.inputs.read(Query::Chain { tenancy: tenancy.clone(), service: name.clone() })?;
+        let chain = self.inputs.read(Query::Chain { tenancy: tenancy.clone(), service: name })?;
         let QueryResult::Chain(parts) = &*chain else { return None };
         let filter = &View::new(&parts.entries, tenancy).resolver(service)?.subsets.get(subset)?.filter;
-        let query = Query::ServiceHealth {
-            tenancy: tenancy.clone(),
-            peer: Default::default(),
-            service: name,
-            lookup,
-            tags: Vec::new(),
-            passing_only: false,
-        };
+        let query = health(tenancy, service, lookup);
         let found = self.inputs.read_in(None, query, filter)?;
         let QueryResult::ServiceHealth(rows) = &*found else { return None };
         Some(rows.iter().any(|row| {

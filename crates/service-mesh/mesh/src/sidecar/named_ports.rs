@@ -5,6 +5,7 @@
 
 use crate::{
     clusters::Clusters,
+    input::health,
     kind::Kind,
     resources::Resources,
     settings::Settings,
@@ -106,14 +107,7 @@ impl Clusters<'_> {
 
     pub(crate) fn sidecars(&self, called: Called<'_>) -> Option<Arc<QueryResult>> {
         let remote = Some(called.datacenter).filter(|dc| !dc.is_empty() && **dc != self.agent.datacenter);
-        let query = Query::ServiceHealth {
-            tenancy: called.owner.clone(),
-            peer: Default::default(),
-            service: ServiceName::from(called.service.clone()),
-            lookup: ServiceLookup::Connect,
-            tags: Vec::new(),
-            passing_only: false,
-        };
+        let query = health(called.owner, called.service, ServiceLookup::Connect);
         self.inputs.read_in(remote, query, &Str::default())
     }
 }

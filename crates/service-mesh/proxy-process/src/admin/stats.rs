@@ -103,7 +103,7 @@ fn write_series(out: &mut String, name: &str, labels: &Labels, value: &Value<'_>
     match value {
         Value::Counter(number) | Value::Gauge(number) => family.series(labels, number),
         Value::Histogram { counts, sum_ms } => {
-            family.histogram(Some(labels), &BUCKETS_MS, &counts[..], sum_ms)
+            family.histogram(Some(labels), &BUCKETS_MS, &counts[..], sum_ms);
         }
     }
 }

@@ -6,23 +6,15 @@ use h2::{Reason, RecvStream};
 use http::HeaderMap;
 use hyper::body::{Body as _, Frame, Incoming};
 use std::{
-    fmt,
     future::poll_fn,
     pin::Pin,
     task::{Context, Poll, ready},
 };
 
 /// A body ended prematurely. Holds the reason with which to reset an HTTP/2 stream.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("the body is incomplete")]
 pub(crate) struct Broken(pub(crate) Reason);
-
-impl fmt::Display for Broken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the body is incomplete")
-    }
-}
-
-impl std::error::Error for Broken {}
 
 impl From<h2::Error> for Broken {
     fn from(error: h2::Error) -> Self {

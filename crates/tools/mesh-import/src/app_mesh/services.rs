@@ -244,11 +244,6 @@ pub(super) fn redirect(to: &Name, subset: &Str, from: &Name) -> Redirect {
     }
 }
 
-/// Returns the service and namespace fields with which an entry of `from` references `to`.
-fn relative(to: &Name, from: &Name) -> (Str, Str) {
-    (if to == from { Str::default() } else { to.name.clone() }, to.namespace_from(&from.namespace))
-}
-
 fn router<'a>(
     cx: &mut Context<'a>,
     service: &mut Service<'a>,
@@ -273,7 +268,7 @@ fn router<'a>(
                 let weights: Vec<u32> = route.targets.iter().map(|(_, weight)| *weight).collect();
                 for ((node, _), weight) in route.targets.iter().zip(percentages(&weights)) {
                     let node = &nodes.all[*node];
-                    let (service, namespace) = relative(&node.service, &name);
+                    let (service, namespace) = node.service.relative_to(&name);
                     let split = Split {
                         weight,
                         service,
@@ -289,7 +284,7 @@ fn router<'a>(
         let mut to = route.policy.clone();
         match &destination {
             Some((name, subset)) => {
-                ((to.service, to.namespace), to.service_subset) = (relative(name, own), subset.clone());
+                ((to.service, to.namespace), to.service_subset) = (name.relative_to(own), subset.clone());
             }
             None => to = entry::RouteDestination { policy: respond(UNAVAILABLE), ..Default::default() },
         }

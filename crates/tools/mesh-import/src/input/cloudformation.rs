@@ -137,7 +137,7 @@ impl Found<'_> {
                     || name.ends_with("::MODULE")
                 {
                     true => {
-                        self.note(Level::Lost, &location, &field, "this type is not converted".to_owned())
+                        self.note(Level::Lost, &location, &field, "this type is not converted".to_owned());
                     }
                     false => others += 1,
                 }

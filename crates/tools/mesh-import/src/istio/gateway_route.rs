@@ -53,7 +53,7 @@ pub(super) fn path_of(http: &RouteHttpMatch) -> (&'static str, &str) {
     given.into_iter().find(|(_, path)| !path.is_empty()).map_or(("prefix", "/"), |(how, path)| (how, path))
 }
 
-fn named_match(name: &Str, options: &[(&str, &Str)], invert: bool) -> HttpNamedMatch {
+pub(crate) fn named_match(name: &Str, options: &[(&str, &Str)], invert: bool) -> HttpNamedMatch {
     let given = options.iter().find(|(_, value)| !value.is_empty());
     let (matching, value) = given.map_or(("present", ""), |(how, value)| (*how, value.as_str()));
     HttpNamedMatch {

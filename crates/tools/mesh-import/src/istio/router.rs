@@ -9,10 +9,7 @@ use crate::{
     names::{Name, percentages},
     object::{Field, Object},
 };
-use types::{
-    Str,
-    entry::{self, EntryKind, Redirect, RouteDestination, RouteHttpMatch, RouteMatch, Split},
-};
+use types::entry::{self, EntryKind, Redirect, RouteDestination, RouteHttpMatch, RouteMatch, Split};
 
 /// How calls to one service are routed.
 #[allow(clippy::large_enum_variant, reason = "there is one per routed service")]
@@ -34,19 +31,11 @@ impl Route<'_> {
     }
 }
 
-/// Returns the name and namespace with which the entry `from` references `service`. Both are empty for a self-reference.
-fn relative(service: &Name, from: &Name) -> (Str, Str) {
-    match service == from {
-        true => Default::default(),
-        false => (service.name.clone(), service.namespace_from(&from.namespace)),
-    }
-}
-
 fn splits(backends: &[Backend], from: &Name) -> Vec<Split> {
     let weights: Vec<u32> = backends.iter().map(|backend| backend.weight).collect();
     let mut splits: Vec<Split> = Vec::new();
     for (backend, weight) in backends.iter().zip(percentages(&weights)) {
-        let (service, namespace) = relative(&backend.service, from);
+        let (service, namespace) = backend.service.relative_to(from);
         let split = Split {
             weight,
             service,
@@ -133,12 +122,12 @@ impl<'a> Converter<'_, 'a> {
         let mut out = settings.clone();
         for mirror in &mut out.policy.mirrors {
             (mirror.service, mirror.namespace) =
-                relative(&Name::new(&mirror.namespace, &mirror.service), service);
+                Name::new(&mirror.namespace, &mirror.service).relative_to(service);
         }
         match &backends[..] {
             [] => {}
             [one] => {
-                (out.service, out.namespace) = relative(&one.service, service);
+                (out.service, out.namespace) = one.service.relative_to(service);
                 out.service_subset = one.subset.clone();
             }
             _ if route.matches_all() && !self.reached_whole.contains(service) => {
@@ -155,7 +144,7 @@ impl<'a> Converter<'_, 'a> {
                 if is_usable {
                     self.cx.entries.defaults(&name, origin).protocol = protocol.into();
                     self.cx.entries.splitter(&name, origin).splits = shares;
-                    (out.service, out.namespace) = relative(&name, service);
+                    (out.service, out.namespace) = name.relative_to(service);
                 } else {
                     out.splits = splits(backends, service);
                 }
@@ -180,7 +169,7 @@ impl<'a> Converter<'_, 'a> {
         } else {
             // The target's own policy applies instead, as it did in Istio.
             resolver.policy = None;
-            let (target, namespace) = relative(&backend.service, service);
+            let (target, namespace) = backend.service.relative_to(service);
             let redirect = Redirect {
                 service: target,
                 namespace,

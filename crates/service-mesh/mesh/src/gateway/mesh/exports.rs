@@ -1,10 +1,11 @@
 //! Services that a mesh gateway offers to peers. TCP is passed through; HTTP is terminated and follows the exporter's routes.
 
-use super::{Gateway, health};
+use super::Gateway;
 use crate::{
     clusters,
     endpoints::{self, AddressScope},
     http::{self, Via, alpn, sees_requests},
+    input::health,
     kind::Kind,
     paths,
     peers::{self, Peer},

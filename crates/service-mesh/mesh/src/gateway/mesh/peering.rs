@@ -1,9 +1,10 @@
 //! A mesh gateway's SNI passthrough routes for cluster peering: imported services, and the servers' peering streams.
 
-use super::{Gateway, SniRoute, health};
+use super::{Gateway, SniRoute};
 use crate::{
     endpoints::{self, AddressScope, Endpoint},
     imports::{Import, dialable},
+    input::health,
     kind::Kind,
     peers::{self, Peer},
     resources::{Resources, Style},

@@ -3,10 +3,10 @@
 //! App Mesh sends the rewritten request through the virtual router. An `http-route` bypasses any `service-router`, so each
 //! combination of gateway route and router route becomes one rule.
 
-use crate::object::Field;
+use crate::{istio::gateway_route::named_match, object::Field};
 use types::{
     Str,
-    entry::{HeaderMatch, HttpMatch, HttpNamedMatch, HttpPathMatch, QueryMatch, RouteHttpMatch},
+    entry::{HeaderMatch, HttpMatch, HttpPathMatch, QueryMatch, RouteHttpMatch},
 };
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -91,11 +91,11 @@ impl Paths {
         let header = |h: &HeaderMatch| {
             named_match(
                 &h.name,
-                h.invert,
                 &[("exact", &h.exact), ("prefix", &h.prefix), ("suffix", &h.suffix), ("regex", &h.regex)],
+                h.invert,
             )
         };
-        let query = |q: &QueryMatch| named_match(&q.name, false, &[("exact", &q.exact), ("regex", &q.regex)]);
+        let query = |q: &QueryMatch| named_match(&q.name, &[("exact", &q.exact), ("regex", &q.regex)], false);
         HttpMatch {
             headers: conditions.iter().flat_map(|m| &m.header).map(header).collect(),
             method: conditions.iter().find_map(|m| m.methods.first().cloned()).unwrap_or_default(),
@@ -108,11 +108,4 @@ impl Paths {
             ..Default::default()
         }
     }
-}
-
-fn named_match(name: &Str, invert: bool, values: &[(&str, &Str)]) -> HttpNamedMatch {
-    let set = values.iter().find(|(_, value)| !value.is_empty());
-    let (matching, value) =
-        set.map_or(("present", Str::default()), |(matching, value)| (*matching, (*value).clone()));
-    HttpNamedMatch { matching: matching.into(), name: name.clone(), value, invert, ..Default::default() }
 }

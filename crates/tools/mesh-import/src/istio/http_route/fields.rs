@@ -11,6 +11,7 @@ use crate::{
     object::Field,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
+use entries::proxy::route_policy::RETRY_CONDITIONS;
 use types::{
     Str,
     entry::{
@@ -21,21 +22,6 @@ use types::{
 
 /// The maximum body size of a direct response, in bytes.
 const BODY_MAX: usize = 4096;
-
-const RETRY_CONDITIONS: [&str; 12] = [
-    "5xx",
-    "gateway-error",
-    "reset",
-    "connect-failure",
-    "envoy-ratelimited",
-    "retriable-4xx",
-    "refused-stream",
-    "cancelled",
-    "deadline-exceeded",
-    "internal",
-    "resource-exhausted",
-    "unavailable",
-];
 
 fn string_match(name: &str, field: &Field<'_>) -> HeaderMatch {
     let mut out = HeaderMatch { name: name.to_ascii_lowercase().into(), ..HeaderMatch::default() };
