@@ -523,7 +523,7 @@ fn sweep(flags: &Flags) -> Result<u8> {
         };
         match &task.work {
             Work::Scenario(name) => {
-                conclusions.push(scenario(*name, &setup(name.name()), OBSERVE, &capabilities))
+                conclusions.push(scenario(*name, &setup(name.name()), OBSERVE, &capabilities));
             }
             Work::Attack(workload, nemesis) => {
                 let mut setup = setup(&format!("{}-{nemesis}", workload.name()));

@@ -20,7 +20,7 @@ fn the_secondary_converges_after_kills_and_partitions() -> Result<()> {
     let (plan, capabilities) = (Plan::new(Duration::from_secs(8), seed), Capabilities::probe(dir.path()));
     match attack(&setup, workload, &mix, &plan, &capabilities, false, &|| false)? {
         Attempt::Done(outcomes) => {
-            ensure!(outcomes.passed(), "seed {seed}: {}", report::text(&outcomes, None))
+            ensure!(outcomes.passed(), "seed {seed}: {}", report::text(&outcomes, None));
         }
         Attempt::Skipped(why) => {
             skipped(&why);

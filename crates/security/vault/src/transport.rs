@@ -73,7 +73,7 @@ impl Transport {
                 // A performance standby has not replicated a new token or issuer yet. It did not execute the request, so a retry is
                 // safe.
                 Err(error) if error.has_status(412) && Instant::now() < deadline => {
-                    sleep(backoff.advance()).await
+                    sleep(backoff.advance()).await;
                 }
                 other => return other,
             }

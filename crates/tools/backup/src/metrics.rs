@@ -14,7 +14,7 @@ pub async fn serve_metrics(backups: &Backups<'_>, listener: TcpListener) -> Infa
         "/metrics" => response(StatusCode::OK, PROMETHEUS_CONTENT_TYPE, render(backups)),
         _ => response(StatusCode::NOT_FOUND, TEXT, "metrics are at /metrics\n"),
     };
-    tokio::join!(http_endpoint::serve_until(&listener, respond, || false), backups.follow()).1
+    tokio::join!(http_endpoint::serve_until(&listener, respond, || false), backups.poll_destinations()).1
 }
 
 fn render(backups: &Backups<'_>) -> String {
