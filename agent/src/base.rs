@@ -34,9 +34,6 @@ pub(crate) struct Base {
 
 impl Base {
     /// Locks the data directory, loads certificates and starts metrics.
-    ///
-    /// # Errors
-    /// [`StartError`]
     pub(crate) async fn start(
         config: RuntimeConfig,
         world: World,

@@ -322,9 +322,6 @@ pub(crate) fn start(gauges: &Arc<Gauges>) {
 }
 
 /// Dumps the metrics to stderr on each SIGUSR1, until shutdown.
-///
-/// # Errors
-/// The signal handler cannot be installed.
 pub(crate) fn dump_on_signal(gauges: &Arc<Gauges>) -> std::io::Result<()> {
     let mut signals = Signals::new(&[Signal::User1])?;
     let (gauges, shutdown) = (gauges.clone(), gauges.base.tasks.shutdown().clone());

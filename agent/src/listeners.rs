@@ -28,9 +28,6 @@ pub(crate) struct Listeners {
 
 impl Listeners {
     /// Binds all listeners.
-    ///
-    /// # Errors
-    /// [`StartError::Listen`]
     pub(crate) async fn bind(base: &Base) -> Result<Self, StartError> {
         let config = base.config.load_full();
         let (http, mut unix) = bind_http(&config, &base.tls)?;

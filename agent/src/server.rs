@@ -31,9 +31,6 @@ pub(crate) struct Server {
 
 impl Server {
     /// Opens the log and snapshots, and starts Raft. Returns `None` on a client agent.
-    ///
-    /// # Errors
-    /// [`StartError`]
     pub(crate) async fn start(base: &Base, connections: &Connections) -> Result<Option<Self>, StartError> {
         let config = base.config.load_full();
         if !config.server {

@@ -13,9 +13,6 @@ use types::Str;
 const OUTPUT_BYTES: usize = 4096;
 
 /// Runs `handler` to completion. Dropping the future kills a running script.
-///
-/// # Errors
-/// The handler could not be started, or failed.
 pub(super) async fn call(client: &Client, handler: &Handler, index: &str, json: &str) -> Result<(), String> {
     match handler {
         Handler::Args(words) => {

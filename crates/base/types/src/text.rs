@@ -2,6 +2,8 @@
 //!
 //! [`decode`] accepts UTF-8 with or without a byte-order mark, UTF-16, and LF, CRLF or CR line endings. Legacy encodings are
 //! ambiguous, so they are rejected with the position of the first invalid byte. Errors never quote the content, which may be secret.
+//!
+//! Also has the small text formats that several crates share.
 
 use std::borrow::Cow;
 
@@ -61,11 +63,7 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     })
 }
 
-/// Validates `bytes` as UTF-8 without changing them.
-///
-/// # Errors
-/// [`NotText`] with the position of the first invalid byte.
-pub fn utf8(bytes: &[u8]) -> Result<&str, NotText> {
+fn utf8(bytes: &[u8]) -> Result<&str, NotText> {
     std::str::from_utf8(bytes).map_err(|e| {
         let (before, rest) = bytes.split_at(e.valid_up_to());
         let before = String::from_utf8_lossy(before);
@@ -106,6 +104,28 @@ fn not_text(before: &str, why: ErrorKind) -> NotText {
         .map_or((0, &*before), |(all, last)| (1 + all.bytes().filter(|b| *b == b'\n').count(), last));
     let number = |n: usize| u32::try_from(n + 1).unwrap_or(u32::MAX);
     NotText { line: number(lines), column: number(last.chars().count()), why }
+}
+
+/// Returns the message of an OS error, in lower case and without the error number. Scripts match this wording, which is Go's.
+pub fn os_words(error: &std::io::Error) -> String {
+    let text = error.to_string();
+    let text = text.split(" (os error").next().unwrap_or(&text);
+    let mut chars = text.chars();
+    chars.next().map_or_else(String::new, |first| first.to_lowercase().chain(chars).collect())
+}
+
+/// Whether `text` is a UUID, in either letter case.
+pub fn is_uuid(text: &str) -> bool {
+    text.len() == 36
+        && text.bytes().enumerate().all(|(at, b)| match at {
+            8 | 13 | 18 | 23 => b == b'-',
+            _ => b.is_ascii_hexdigit(),
+        })
+}
+
+/// Encodes bytes as lower-case hexadecimal digits.
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Parses an unsigned Go duration in stored, free-form configuration, such as `1h30m`. Unlike `api::duration`, it has no upper limit,

@@ -33,7 +33,7 @@ pub fn address_of(name: &str) -> Ipv6Addr {
 }
 
 /// Whether an address is synthetic.
-pub fn is_synthetic(addr: SocketAddr) -> bool {
+pub(crate) fn is_synthetic(addr: SocketAddr) -> bool {
     matches!(addr.ip(), IpAddr::V6(ip) if ip.octets().starts_with(&PREFIX))
 }
 

@@ -172,7 +172,7 @@ pub fn published(rows: &[CheckServiceNode]) -> Vec<CheckServiceNode> {
 }
 
 /// Whether two gateway lists are equivalent. Check output is ignored, because it is not worth a write in every datacenter.
-pub fn same_instances(a: &[CheckServiceNode], b: &[CheckServiceNode]) -> bool {
+pub(crate) fn same_instances(a: &[CheckServiceNode], b: &[CheckServiceNode]) -> bool {
     let same_checks = |a: &CheckServiceNode, b: &CheckServiceNode| {
         a.checks.len() == b.checks.len()
             && a.checks

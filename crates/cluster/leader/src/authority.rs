@@ -30,9 +30,6 @@ impl RootPlan {
 }
 
 /// Plans the initial root.
-///
-/// # Errors
-/// The CA configuration is invalid.
 pub(crate) fn first_root(
     provider: &str,
     cluster_id: Option<&Str>,

@@ -128,7 +128,7 @@ impl Access {
     ) -> Self {
         let mut own = [0u8; 32];
         seed.fork("own token").fill_bytes(&mut own);
-        let own: String = own.iter().map(|b| format!("{b:02x}")).collect();
+        let own = types::text::hex(&own);
         Self {
             config,
             datacenter: Str::new(datacenter),

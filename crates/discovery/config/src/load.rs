@@ -109,10 +109,7 @@ pub fn sources(flags: AgentFlags) -> Result<Sources, LoadError> {
 }
 
 /// The format that `-config-format` names.
-///
-/// # Errors
-/// [`LoadError::Format`].
-pub fn format_of_name(name: &str) -> Result<Format, LoadError> {
+pub(crate) fn format_of_name(name: &str) -> Result<Format, LoadError> {
     match name {
         "hcl" => Ok(Format::Hcl),
         "json" => Ok(Format::Json),

@@ -1,6 +1,6 @@
 //! Node ID validation. The agent generates and stores the ID.
 
-use types::Str;
+use types::{Str, text::is_uuid};
 
 /// An invalid node ID. `Display` is the user-facing message.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -23,11 +23,7 @@ fn uuid(text: &str) -> Result<Str, &'static str> {
     if text.len() != 36 {
         return Err("uuid string is wrong length");
     }
-    let fits = text
-        .bytes()
-        .enumerate()
-        .all(|(i, b)| if matches!(i, 8 | 13 | 18 | 23) { b == b'-' } else { b.is_ascii_hexdigit() });
-    if fits { Ok(Str::from(text.to_ascii_lowercase())) } else { Err("uuid is improperly formatted") }
+    if is_uuid(text) { Ok(Str::from(text.to_ascii_lowercase())) } else { Err("uuid is improperly formatted") }
 }
 
 /// The id of the setting `node_id`; `None` if it is not set.

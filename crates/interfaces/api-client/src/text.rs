@@ -3,6 +3,8 @@
 use std::{borrow::Cow, io};
 use types::text::NotText;
 
+pub use types::text::os_words;
+
 /// Why text cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum TextError {
@@ -27,14 +29,6 @@ pub enum TextError {
 /// Formats an OS error as Go does: `open x: no such file or directory`.
 pub fn os_error(action: &str, error: &io::Error) -> String {
     format!("{action}: {}", os_words(error))
-}
-
-/// Returns the message of an OS error, in lower case and without the error number.
-pub fn os_words(error: &io::Error) -> String {
-    let text = error.to_string();
-    let text = text.split(" (os error").next().unwrap_or(&text);
-    let mut chars = text.chars();
-    chars.next().map_or_else(String::new, |first| first.to_lowercase().chain(chars).collect())
 }
 
 /// Reads a text file in any supported encoding.

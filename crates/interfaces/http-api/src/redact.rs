@@ -114,11 +114,7 @@ fn scrub(text: &str) -> String {
 }
 
 fn starts_with_uuid(text: &str) -> bool {
-    let fits = |(at, byte): (usize, &u8)| match at {
-        8 | 13 | 18 | 23 => *byte == b'-',
-        _ => byte.is_ascii_hexdigit(),
-    };
-    text.as_bytes().get(..UUID_BYTES).is_some_and(|bytes| bytes.iter().enumerate().all(fits))
+    text.get(..UUID_BYTES).is_some_and(types::text::is_uuid)
 }
 
 #[cfg(test)]

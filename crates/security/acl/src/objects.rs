@@ -14,6 +14,7 @@ use types::{
         TOKEN_LIFE_MIN_MS, TokenPurpose, TokenWrite,
         builtin::{IDENTITY_NAMES, Template, is_identity_name},
     },
+    text::is_uuid,
 };
 
 /// Maximum length of a policy, role or auth method name.
@@ -68,15 +69,6 @@ pub fn prepare(command: &mut AclCommand, now_ms: u64) -> Result<(), RequestError
         | AclCommand::BindingRuleDelete { .. }
         | AclCommand::Replicate(_) => Ok(()),
     }
-}
-
-/// Whether `text` is a UUID, in either letter case.
-pub fn is_uuid(text: &str) -> bool {
-    text.len() == 36
-        && text.bytes().enumerate().all(|(at, b)| match at {
-            8 | 13 | 18 | 23 => b == b'-',
-            _ => b.is_ascii_hexdigit(),
-        })
 }
 
 fn uuid(text: &str, field: &str) -> Result<(), RequestError> {

@@ -99,9 +99,6 @@ impl Settings {
 }
 
 /// Verifies a bearer token with AWS and returns the caller's identity.
-///
-/// # Errors
-/// The login is rejected.
 pub(crate) async fn identify(s: &Settings, bearer: &str, fetch: &dyn Fetch) -> Result<Identity, String> {
     let request = Signed::from_bearer(bearer)?;
     request.check_headers(&s.allowed_headers)?;

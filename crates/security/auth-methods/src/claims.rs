@@ -41,9 +41,6 @@ impl Mappings {
 
     /// The identity from an incomplete set of claims. A missing claim is unknown rather than empty, so that a selector such as
     /// `guests not in list.groups` does not match.
-    ///
-    /// # Errors
-    /// As [`Self::identity`].
     pub(crate) fn partial_identity(&self, claims: &Object<String, Value>) -> Result<Identity, String> {
         let mut present = self.clone();
         for map in [&mut present.values, &mut present.lists] {

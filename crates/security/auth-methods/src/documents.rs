@@ -54,9 +54,6 @@ impl Documents {
 
     /// Returns a document no older than `age`, or the cached one while the provider is unavailable. An age of zero bypasses the
     /// cache.
-    ///
-    /// # Errors
-    /// The document cannot be fetched.
     pub(crate) async fn get(&self, endpoint: &ProviderUrl, age: Duration) -> Result<Arc<Value>, String> {
         let key = (endpoint.url.clone(), endpoint.authorities.clone());
         let entry = self.cache.lock().get_or_insert(key, Entry::default).clone();
@@ -128,18 +125,12 @@ impl Documents {
     }
 
     /// Returns a provider's issuer.
-    ///
-    /// # Errors
-    /// As [`Self::provider`].
     pub(crate) async fn issuer(&self, endpoint: &ProviderUrl) -> Result<String, String> {
         let provider = self.provider(endpoint, AGE_MAX).await?;
         Ok(provider["issuer"].as_str().unwrap_or_default().to_owned())
     }
 
     /// Returns the verification keys of `source`.
-    ///
-    /// # Errors
-    /// The keys cannot be fetched or parsed.
     pub(crate) async fn keys(&self, source: &KeySource, age: Duration) -> Result<Vec<Key>, String> {
         let endpoint = match source {
             KeySource::Static(keys) => return Ok(keys.clone()),
@@ -155,9 +146,6 @@ impl Documents {
     }
 
     /// Returns the keys to verify `token` with. Refetches them if none matches, because the provider may have rotated its keys.
-    ///
-    /// # Errors
-    /// The keys cannot be fetched or parsed.
     pub(crate) async fn keys_for(&self, source: &KeySource, token: &Token<'_>) -> Result<Vec<Key>, String> {
         let keys = self.keys(source, AGE_MAX).await?;
         if matches!(source, KeySource::Static(_)) || token.is_signed_by(&keys) {

@@ -71,9 +71,6 @@ pub(crate) struct Parts<'a> {
 
 impl<'a> Parts<'a> {
     /// Splits and decodes a token.
-    ///
-    /// # Errors
-    /// The token is malformed.
     pub(crate) fn read(text: &'a str) -> Result<Self, String> {
         if text.is_empty() {
             return Err("missing jwt".to_owned());

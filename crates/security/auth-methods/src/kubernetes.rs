@@ -9,9 +9,6 @@ use types::Str;
 const ANNOTATION: &str = "consul.hashicorp.com/service-name";
 
 /// Verifies a service account token. Returns its identity and, with `MapNamespaces`, the namespace for the new ACL token.
-///
-/// # Errors
-/// The login is rejected.
 pub(crate) async fn identify(
     method: &Kubernetes,
     bearer: &str,

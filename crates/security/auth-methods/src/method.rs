@@ -145,9 +145,6 @@ pub(crate) fn claim_shape(name: &str) -> Option<Shape> {
 
 impl Method {
     /// Parses and validates a method's `Config`.
-    ///
-    /// # Errors
-    /// The configuration is invalid.
     pub(crate) fn read(method: &AuthMethod) -> Result<Self, String> {
         let config = method.config.as_ref().map_or(Value::Null, |config| config.to_json());
         let read = match method.kind.as_str() {

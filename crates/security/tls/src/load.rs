@@ -16,7 +16,7 @@ use std::{
     path::{Path, PathBuf},
     sync::Arc,
 };
-use types::Str;
+use types::{Str, text::os_words};
 
 /// Maximum size of a PEM file.
 const FILE_BYTES_MAX: u64 = 8 << 20;
@@ -36,16 +36,8 @@ impl ErrorContext {
     }
 }
 
-/// Formats an OS error in Go's wording, which scripts match.
-fn os_error_text(e: &io::Error) -> String {
-    let text = e.to_string();
-    let text = text.split(" (os error").next().unwrap_or(&text);
-    let mut chars = text.chars();
-    chars.next().map_or_else(String::new, |first| first.to_lowercase().chain(chars).collect())
-}
-
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, String> {
-    let fail = |e: &io::Error| format!("open {}: {}", path.display(), os_error_text(e));
+    let fail = |e: &io::Error| format!("open {}: {}", path.display(), os_words(e));
     let facts = fs::metadata(path).map_err(|e| fail(&e))?;
     if facts.len() > FILE_BYTES_MAX {
         return Err(format!("{} is larger than {FILE_BYTES_MAX} bytes", path.display()));
@@ -111,7 +103,7 @@ pub(crate) fn authority_texts(part: &Part) -> Vec<Str> {
 
 /// All files below `dir`, sorted.
 pub(crate) fn walk(dir: &Path, out: &mut Vec<PathBuf>) -> Result<(), String> {
-    let fail = |e: &io::Error| format!("open {}: {}", dir.display(), os_error_text(e));
+    let fail = |e: &io::Error| format!("open {}: {}", dir.display(), os_words(e));
     let mut entries: Vec<_> = fs::read_dir(dir)
         .and_then(|entries| entries.map(|e| e.map(|e| e.path())).collect::<io::Result<_>>())
         .map_err(|e| fail(&e))?;

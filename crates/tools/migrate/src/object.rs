@@ -189,7 +189,7 @@ fn hash(value: &Value) -> [u8; 32] {
 
 /// A hash that is short enough for a name.
 pub(crate) fn short_hash(value: &Value) -> String {
-    hash(value)[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+    types::text::hex(&hash(value)[..8])
 }
 
 /// Why an object is not copied. A destination object with either hold must not be changed.

@@ -22,7 +22,7 @@ impl<R: RngCore> Duties<'_, R> {
         }
         let mut secret = [0u8; 32];
         self.rng.fill_bytes(&mut secret);
-        let secret: String = secret.iter().map(|b| format!("{b:02x}")).collect();
+        let secret = types::text::hex(&secret);
         let mut commands = vec![AclCommand::ServerSecret(SecretToken::new(secret))];
         if !self.config.initial_management.is_empty() {
             let (accessor, secret) = (self.new_id(), self.config.initial_management.clone());

@@ -18,10 +18,9 @@ use types::{
         CheckServiceNode, HealthCheck, Locality, Node, NodeService, ServiceAddress, ServiceKind, Weights,
         status,
     },
+    text::is_uuid,
     validate::limits::{self, TAGS_MAX},
 };
-
-const UUID_LEN: usize = 36;
 
 /// Decodes an instance of the service `key`. A sidecar needs the peer's `trust_domain`.
 ///
@@ -282,10 +281,4 @@ fn locality(value: Value<'_>) -> Result<Locality, Refusal> {
         Ok(())
     })?;
     Ok(locality)
-}
-
-fn is_uuid(text: &str) -> bool {
-    let fits =
-        |(at, b): (usize, u8)| if matches!(at, 8 | 13 | 18 | 23) { b == b'-' } else { b.is_ascii_hexdigit() };
-    text.len() == UUID_LEN && text.bytes().enumerate().all(fits)
 }

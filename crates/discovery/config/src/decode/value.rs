@@ -117,16 +117,10 @@ impl Decoder {
 
     fn map_of(&mut self, node: &Node, path: &Path, fields: &[Field]) -> Option<Value> {
         // Names of audit sinks are left out of paths.
-        let anonymous = path.0 == "audit.sink";
-        let members = self.object(node, path)?;
-        let mut out = Settings::default();
-        for m in members {
-            let at = if anonymous { path.index("") } else { path.index(&m.key) };
-            if let Some(v) = self.stanza(&m.value, &at, fields) {
-                out.0.insert(Str::new(&m.key), Value::Map(v));
-            }
-        }
-        Some(Value::Map(out))
+        let anonymous = (path.0 == "audit.sink").then(|| path.index(""));
+        self.map(node, path, |decoder, value, at| {
+            decoder.stanza(value, anonymous.as_ref().unwrap_or(at), fields).map(Value::Map)
+        })
     }
 }
 

@@ -4,7 +4,7 @@ use super::{ConfigError, Env, Reader, rule};
 use crate::settings::NodeSettings;
 use types::{DatacenterName, NodeName, Str, Tenancy, record::Locality, validate};
 
-fn is_datacenter_name(s: &str) -> bool {
+pub(super) fn is_lowercase_name(s: &str) -> bool {
     s.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_'))
 }
 
@@ -17,7 +17,7 @@ fn is_dns_label(s: &str) -> bool {
 }
 
 fn check_datacenter_name(key: &str, name: &str) -> Result<(), ConfigError> {
-    if is_datacenter_name(name) {
+    if is_lowercase_name(name) {
         return Ok(());
     }
     Err(rule(format!(

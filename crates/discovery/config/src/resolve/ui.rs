@@ -1,16 +1,12 @@
 //! Web UI settings.
 
-use super::{ConfigError, Reader, rule};
+use super::{ConfigError, Reader, names::is_lowercase_name, rule};
 use crate::{
     merge::Value,
     settings::{MetricsProxy, UiSettings},
 };
 use std::path::PathBuf;
 use types::Str;
-
-fn is_name(s: &str) -> bool {
-    s.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_'))
-}
 
 /// `http://host…` or `https://host…`.
 fn is_web_url(s: &str) -> bool {
@@ -69,7 +65,7 @@ pub(super) fn check(ui: &UiSettings) -> Result<(), ConfigError> {
     if inner.strip_prefix('v').is_some_and(|d| !d.is_empty() && d.bytes().all(|b| b.is_ascii_digit())) {
         return Err(rule(format!("ui-content-path cannot have 'v[0-9]'. received: {}", quoted(path))));
     }
-    if !is_name(&ui.metrics_provider) {
+    if !is_lowercase_name(&ui.metrics_provider) {
         return Err(rule(format!(
             "ui_config.metrics_provider can only contain lowercase alphanumeric, - or _ characters. received: {}",
             quoted(&ui.metrics_provider)
@@ -97,7 +93,7 @@ pub(super) fn check(ui: &UiSettings) -> Result<(), ConfigError> {
         )));
     }
     for (name, url) in &ui.dashboard_url_templates {
-        if !is_name(name) {
+        if !is_lowercase_name(name) {
             return Err(rule(format!(
                 "ui_config.dashboard_url_templates key names can only contain lowercase alphanumeric, - or _ characters. received: {}",
                 quoted(name)

@@ -1,7 +1,7 @@
 //! Bodies of `/v1/query`.
 
 use crate::{
-    decode::{DecodeError, Json, fields, first_value, ignore},
+    decode::{DecodeError, Json, fields, first_value, ignore, str_map},
     duration,
 };
 use types::{
@@ -154,18 +154,8 @@ fn list(v: &Json, to: &mut Option<Vec<Str>>) -> Result<bool, DecodeError> {
 }
 
 fn map(v: &Json, to: &mut Option<Map>) -> Result<bool, DecodeError> {
-    match v {
-        Json::Null => {}
-        Json::Object(all) => {
-            let mut out = Map::default();
-            for (k, v) in all {
-                let mut s = Str::default();
-                v.set_str(&mut s)?;
-                out.insert(Str::new(k), s);
-            }
-            *to = Some(out);
-        }
-        other => return wrong(other, "map[string]string"),
+    if let Some(map) = str_map(v)? {
+        *to = Some(map);
     }
     Ok(true)
 }

@@ -72,7 +72,7 @@ pub(super) fn bad(what: &'static str) -> impl Fn(DecodeError) -> HttpError {
 
 /// Validates and lower-cases an ID; the error is Consul's index lookup error.
 pub(super) fn uuid(id: &str, what: &str) -> Result<Str, HttpError> {
-    if acl::objects::is_uuid(id) {
+    if types::text::is_uuid(id) {
         return Ok(Str::from(id.to_lowercase()));
     }
     let why = if id.len() == 36 { "Invalid UUID" } else { "UUID must be 36 characters" };

@@ -41,6 +41,12 @@ pub(super) fn refused(e: local::LocalError) -> HttpError {
     PortError::from(e).into()
 }
 
+/// Submits a write with the request's datacenter and token.
+pub(super) async fn submit(ctx: &Ctx<'_>, command: Command) -> Result<(), HttpError> {
+    ctx.server.submit.submit(ctx.datacenter().as_deref(), &ctx.token(), command).await?;
+    Ok(())
+}
+
 /// The error for a server response whose type does not match the request.
 pub(super) fn unexpected() -> HttpError {
     HttpError::internal("unexpected answer from a server")

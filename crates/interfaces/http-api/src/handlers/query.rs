@@ -1,5 +1,6 @@
 //! `/v1/query*`: prepared queries.
 
+use super::common::submit;
 use crate::{
     context::{Ctx, parse_bool},
     error::HttpError,
@@ -113,7 +114,7 @@ async fn kept_id(ctx: &Ctx<'_>, id: &str) -> Result<Str, HttpError> {
         let caller = ctx.agent().caller(&ctx.token()).await?;
         caller.require(&Permission::of(Resource::Acl, Level::Write))?;
     }
-    if !acl::objects::is_uuid(id) {
+    if !types::text::is_uuid(id) {
         return Err(HttpError::bad_request("keep-id needs a UUID in the field ID"));
     }
     Ok(types::names::fold(id))
@@ -148,11 +149,6 @@ fn id(ctx: &Ctx<'_>) -> Result<Str, HttpError> {
         return Err(HttpError::internal(format!("Prepared Query lookup failed: {INVALID_ID}")));
     }
     Ok(fold_id(ctx.tail))
-}
-
-async fn submit(ctx: &Ctx<'_>, command: Command) -> Result<(), HttpError> {
-    ctx.server.submit.submit(ctx.datacenter().as_deref(), &ctx.token(), command).await?;
-    Ok(())
 }
 
 pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {

@@ -1,6 +1,6 @@
 //! `/v1/partition*` and `/v1/namespace*`, and the check that a request's partition and namespace exist.
 
-use super::read_back::or_submitted;
+use super::{common::submit, read_back::or_submitted};
 use crate::{
     context::Ctx,
     error::HttpError,
@@ -125,11 +125,6 @@ fn name(ctx: &Ctx<'_>, body: &str) -> Result<Str, HttpError> {
             api::decode::quote(name)
         ))),
     }
-}
-
-async fn submit(ctx: &Ctx<'_>, command: Command) -> Result<(), HttpError> {
-    ctx.server.submit.submit(ctx.datacenter().as_deref(), &ctx.token(), command).await?;
-    Ok(())
 }
 
 /// The row as it was stored, with its indexes.

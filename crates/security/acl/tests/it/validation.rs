@@ -1,11 +1,12 @@
 //! Validation of tokens, policies and roles before they are proposed.
 
 use crate::support::*;
-use acl::objects::{is_uuid, prepare};
+use acl::objects::prepare;
 use serde_json::{Value, json};
 use types::{
     SecretToken,
     acl::{AclCommand, AclPolicy, GLOBAL_READ_ONLY, TokenPurpose, TokenWrite},
+    text::is_uuid,
 };
 
 const ID: &str = "00000000-0000-4000-8000-00000000000a";

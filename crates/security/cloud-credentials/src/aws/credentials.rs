@@ -222,7 +222,7 @@ impl Chain<'_> {
             None => (profile, profile.require("sso_start_url")?),
         };
         let hash = digest(&SHA1_FOR_LEGACY_USE_ONLY, cache_key.as_bytes());
-        let hash: String = hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+        let hash = types::text::hex(hash.as_ref());
         let path = format!("{}/.aws/sso/cache/{hash}.json", self.machine.variable("HOME"));
         let cached: Value =
             serde_json::from_str(&(self.machine.file)(path.as_ref()).unwrap_or_default()).unwrap_or_default();

@@ -159,7 +159,7 @@ impl Lines {
             return;
         }
         if let Some(hash) = &record.hash {
-            self.label("Hash", hex(hash));
+            self.label("Hash", types::text::hex(&STANDARD.decode(hash).unwrap_or_default()));
         }
         self.label("Create Index", record.create_index);
         self.label("Modify Index", record.modify_index);
@@ -169,14 +169,6 @@ impl Lines {
     pub(super) fn finish(self) -> String {
         self.text
     }
-}
-
-/// Converts base64 to hex.
-fn hex(base64: &str) -> String {
-    STANDARD.decode(base64).unwrap_or_default().iter().fold(String::new(), |mut out, byte| {
-        let _ = write!(out, "{byte:02x}");
-        out
-    })
 }
 
 /// Converts an RFC 3339 time to Go's default format: `2006-01-02 15:04:05.9 +0000 UTC`.

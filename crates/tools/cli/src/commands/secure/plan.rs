@@ -39,9 +39,6 @@ pub(super) struct Agent {
 }
 
 /// Parses an agent argument: `ADDRESS`, `NAME` or `NAME=ADDRESS`.
-///
-/// # Errors
-/// The name or address is invalid.
 pub(super) fn parse_agent(text: &str, server: bool, number: usize) -> Result<(String, String), String> {
     let (name, address) = match text.split_once('=') {
         Some((name, address)) => (name.to_owned(), address),
