@@ -23,9 +23,6 @@ pub(crate) struct Http {
 }
 
 /// Starts serving DNS on `sockets`.
-///
-/// # Errors
-/// A DNS setting is invalid.
 pub(crate) async fn start_dns(
     base: &Base,
     requests: &Requests,
@@ -115,6 +112,6 @@ pub(crate) fn start_http(
     }
     let api = Loopback::new(server.clone(), tasks.shutdown().clone());
     let watches = Watches::new(api, outbound::Client::new(environment), tasks.clone());
-    watches.set(config::watch::parse_all(&config.watches).map_err(StartError::Setting)?);
+    watches.set(config::watch::parse_all(&config.watches).map_err(|e| StartError::Setting(e.to_string()))?);
     Ok(Http { server, watches })
 }

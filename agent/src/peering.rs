@@ -12,7 +12,7 @@ use types::{SecretToken, Str, member::Member};
 struct Certificate(Arc<PeeringLeaf>);
 
 impl tls::PeeringCertificate for Certificate {
-    fn current(&self) -> Result<(Str, SecretToken), String> {
+    fn current(&self) -> Result<(Str, SecretToken), tls::PeeringCertificateError> {
         self.0.current()
     }
 }

@@ -42,7 +42,7 @@ pub(crate) fn settings(config: &RuntimeConfig) -> Result<(), StartError> {
 /// The subset of [`settings`] that must pass before logging can start.
 pub(crate) fn logging(config: &RuntimeConfig) -> Result<(), StartError> {
     features::check(config, platform::Os::CURRENT)?;
-    config::startup::log_level(config).map_err(StartError::Setting)?;
+    config::startup::log_level(config).map_err(|e| StartError::Setting(e.to_string()))?;
     match config.log.syslog_facility.parse::<telemetry::logs::Facility>() {
         Err(e) if config.log.syslog => {
             let text = format!("Syslog setup error: {e}; use one such as DAEMON, or LOCAL0 to LOCAL7");

@@ -8,7 +8,7 @@ use raft::{Peer, Server, ServerId, recovery, storage::Storage};
 use std::{io, net::SocketAddr, path::Path};
 
 /// Path of the new Raft configuration that operators supply, relative to the data directory.
-pub const PEERS: &str = "raft/peers.json";
+const PEERS: &str = "raft/peers.json";
 /// Path of Raft's storage, relative to the data directory.
 const RAFT_DIR: &str = "raft/raft";
 /// Path of the recovery instructions for operators.
@@ -32,7 +32,7 @@ A server that is not in the list must not come back with its old data: remove it
 ///
 /// # Errors
 /// The file is invalid, or the membership cannot be rewritten. The file is kept, and the agent must not start.
-pub fn recover_from_peers_json(data: &DataDir, id: ServerId) -> Result<bool, String> {
+pub(crate) fn recover_from_peers_json(data: &DataDir, id: ServerId) -> Result<bool, String> {
     let path = data.path(PEERS);
     let text = match read_text(&path) {
         Ok(text) => text,
@@ -95,7 +95,7 @@ fn open(data_dir: &Path) -> Result<(DataDir, ServerId, Storage), String> {
 ///
 /// # Errors
 /// The directory is in use, corrupt or not a server's.
-pub fn server_record(data_dir: &Path) -> Result<ServerRecord, String> {
+pub(crate) fn server_record(data_dir: &Path) -> Result<ServerRecord, String> {
     let (_lock, id, storage) = open(data_dir)?;
     let found = recovery::inspect(id, &storage).map_err(|e| e.to_string())?;
     let servers = found.membership.servers.iter().map(|s| RecoveryServer {
@@ -118,7 +118,7 @@ pub fn server_record(data_dir: &Path) -> Result<ServerRecord, String> {
 ///
 /// # Errors
 /// The directory is in use, corrupt or not a server's, or the membership is invalid.
-pub fn recover(data_dir: &Path, plan: &RecoveryPlan) -> Result<(), String> {
+pub(crate) fn recover(data_dir: &Path, plan: &RecoveryPlan) -> Result<(), String> {
     let (_lock, id, storage) = open(data_dir)?;
     let servers = plan.servers.iter().map(|s| {
         let addr: SocketAddr = s.address.parse().map_err(|_e| {

@@ -34,7 +34,7 @@ impl Agent {
     ///
     /// # Errors
     /// A message for the operator. If reading or validation fails, nothing has changed.
-    pub async fn reload_config(&self) -> Result<(), String> {
+    pub(crate) async fn reload_config(&self) -> Result<(), String> {
         // Concurrent reloads would interleave their changes.
         let _guard = self.reloading.mutex.lock().await;
         // First, so that log rotation also works while the configuration is invalid.

@@ -78,12 +78,13 @@ async fn step(api: &Loopback, progress: &mut Progress) -> Result<Step, String> {
     let token = progress.plan().token.clone();
     let response = api
         .call(http::Method::GET, &request.path, &request.query, &token, bytes::Bytes::new(), REQUEST_TIMEOUT)
-        .await?;
+        .await
+        .map_err(|e| e.to_string())?;
     let text = String::from_utf8_lossy(&response.body);
     let body = match response.status {
         200 => Some(text.as_ref()),
         status if request.absent.contains(&status) => None,
         status => return Err(format!("Unexpected response code: {status} ({})", text.trim())),
     };
-    progress.answered(response.index, response.hash.as_deref(), body)
+    progress.answered(response.index, response.hash.as_deref(), body).map_err(|e| e.to_string())
 }

@@ -69,7 +69,7 @@ impl Reply {
     ///
     /// # Errors
     /// A description of any other result.
-    pub fn read(self) -> Result<(Option<serde_json::Value>, u64), String> {
+    pub(crate) fn read(self) -> Result<(Option<serde_json::Value>, u64), String> {
         match self {
             Self::NotSent(why) | Self::Lost(why) => Err(why),
             Self::Response { status: 404, index, .. } => Ok((None, index)),

@@ -41,7 +41,7 @@ pub async fn start(config: &RuntimeConfig, world: &World, tasks: &Tasks) -> Resu
     );
     for (number, sink) in sinks.into_iter().enumerate() {
         if !t.retry_failed_connection {
-            sink.try_out(&*world.net).await.map_err(StartError::Setting)?;
+            sink.try_out(&*world.net).await.map_err(|e| StartError::Setting(e.to_string()))?;
         }
         let shutdown = tasks.shutdown().clone();
         tasks.spawn("metrics sink", sink.run(number, metrics.clone(), world.net.clone(), shutdown));

@@ -7,7 +7,7 @@ use crate::{
     host::LOOKUP_TIMEOUT,
     kubernetes,
 };
-use config::auto_join::{Query, is_query, redact};
+use config::auto_join::{InvalidQuery, Query, is_query, redact};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ impl Targets {
 /// A query and its latest result.
 pub struct Source {
     redacted: String,
-    query: Result<Query, String>,
+    query: Result<Query, InvalidQuery>,
     addresses: Mutex<Vec<Address>>,
     /// Keeps blocking work from piling up, since a timeout cannot cancel it.
     blocking: Arc<Semaphore>,
@@ -86,7 +86,7 @@ impl Source {
     }
 
     pub(crate) async fn lookup(&self, host: &Host) -> Result<Vec<Address>, String> {
-        let query = self.query.as_ref().map_err(Clone::clone)?;
+        let query = self.query.as_ref().map_err(ToString::to_string)?;
         let mut found = Found::default();
         let lookup = Box::pin(async {
             match query {

@@ -41,13 +41,21 @@ impl fmt::Display for Endpoint {
     }
 }
 
+/// A malformed gateway address.
+#[derive(Debug, thiserror::Error)]
+#[error("{text:?} is not an address of a mesh gateway: {reason}")]
+pub struct InvalidEndpoint {
+    text: String,
+    reason: &'static str,
+}
+
 impl Endpoint {
     /// Parses `host:port` or `[v6]:port`.
     ///
     /// # Errors
     /// The address is malformed.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let wrong = |why: &str| format!("{text:?} is not an address of a mesh gateway: {why}");
+    pub fn parse(text: &str) -> Result<Self, InvalidEndpoint> {
+        let wrong = |reason| InvalidEndpoint { text: text.to_owned(), reason };
         let (host, port) = text.rsplit_once(':').ok_or_else(|| wrong("it has no port, give host:port"))?;
         let port = port.parse().map_err(|_e| wrong("its port is not a number up to 65535"))?;
         let bare = host.strip_prefix('[').and_then(|h| h.strip_suffix(']'));
@@ -396,7 +404,7 @@ mod tests {
             (":443", "missing"),
             ("2001:db8::1:443", "brackets"),
         ] {
-            let message = Endpoint::parse(bad).unwrap_err();
+            let message = Endpoint::parse(bad).unwrap_err().to_string();
             assert!(message.contains(why) && message.contains(bad), "{bad}: {message}");
         }
     }

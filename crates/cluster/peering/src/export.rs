@@ -297,7 +297,7 @@ impl Exporter {
         let (datacenter, trust_domain) = (self.datacenter.as_str(), parts.trust_domain.as_str());
         let request = chain::Request { service, datacenter, trust_domain, overrides: &Overrides::default() };
         let chain = chain::compile(&View::new(&EntryIndex::new(&parts.entries), tenancy), &request)
-            .map_err(Refusal::Invalid)?;
+            .map_err(|e| Refusal::Invalid(e.to_string()))?;
 
         let own = SpiffeId::service(trust_domain, tenancy, datacenter, service);
         let gateway =

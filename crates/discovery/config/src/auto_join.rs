@@ -253,13 +253,18 @@ fn reader(provider: &str) -> Option<Reader> {
     }
 }
 
+/// Why a query is invalid. The message names the provider and the key, but no value.
+#[derive(PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidQuery(String);
+
 impl Query {
     /// Parses and validates a query.
     ///
     /// # Errors
-    /// A message that names the provider and the key, but no value.
-    pub fn parse(entry: &str) -> Result<Self, String> {
-        Self::read(entry).map(|(query, _warnings)| query)
+    /// The query is invalid.
+    pub fn parse(entry: &str) -> Result<Self, InvalidQuery> {
+        Self::read(entry).map(|(query, _warnings)| query).map_err(InvalidQuery)
     }
 
     /// The query, and a warning for each mistake that Consul tolerates.

@@ -4,18 +4,18 @@ use crate::{gossip_key, hint, node_id, origin::located, settings::RuntimeConfig,
 
 const LEVELS: [&str; 6] = ["TRACE", "DEBUG", "INFO", "WARN", "ERR", "ERROR"];
 
-/// Whether `level` is a log level; case does not matter.
-pub fn is_log_level(level: &str) -> bool {
-    LEVELS.iter().any(|l| l.eq_ignore_ascii_case(level))
-}
+/// An unknown log level, with the valid ones and the place where it was set.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidLogLevel(String);
 
 /// Validates the log level.
 ///
 /// # Errors
-/// A message for the operator.
-pub fn log_level(c: &RuntimeConfig) -> Result<(), String> {
+/// The level is unknown. Case does not matter.
+pub fn log_level(c: &RuntimeConfig) -> Result<(), InvalidLogLevel> {
     let level = c.log.level.as_str();
-    if is_log_level(level) {
+    if LEVELS.iter().any(|l| l.eq_ignore_ascii_case(level)) {
         return Ok(());
     }
     let meant = if level.eq_ignore_ascii_case("warning") { "warn" } else { level };
@@ -24,7 +24,7 @@ pub fn log_level(c: &RuntimeConfig) -> Result<(), String> {
         LEVELS.join(" "),
         hint::suggestion(meant, &LEVELS)
     );
-    Err(located(text, c.written.origin("log_level")))
+    Err(InvalidLogLevel(located(text, c.written.origin("log_level"))))
 }
 
 /// Runs the startup checks that need no I/O, in startup order.
@@ -33,7 +33,7 @@ pub fn log_level(c: &RuntimeConfig) -> Result<(), String> {
 /// A message for the operator.
 pub fn check(c: &RuntimeConfig) -> Result<(), String> {
     let at = |path: &str, text: String| located(text, c.written.origin(path));
-    log_level(c)?;
+    log_level(c).map_err(|e| e.to_string())?;
     node_id::configured(&c.node.id)
         .map_err(|e| at("node_id", format!("{e}; write a UUID, or omit node_id")))?;
     gossip_key::key(c.gossip.encrypt.expose()).map_err(|e| at("encrypt", e.to_string()))?;
@@ -54,7 +54,7 @@ pub fn check(c: &RuntimeConfig) -> Result<(), String> {
             return Err(at(&format!("acl.{which}_policy"), failed(text)));
         }
     }
-    watch::parse_all(&c.watches).map_err(|e| at("watches", e))?;
+    watch::parse_all(&c.watches).map_err(|e| at("watches", e.to_string()))?;
     if !c.watches.is_empty() && c.net.http.is_empty() && c.net.https.is_empty() {
         return Err("watch plans require an HTTP or HTTPS endpoint".to_owned());
     }

@@ -13,5 +13,5 @@ mod request;
 mod result;
 
 pub use json::{compact, indent};
-pub use progress::{Position, Progress, Step};
+pub use progress::{InvalidResponse, Position, Progress, Step};
 pub use request::{Request, request};

@@ -47,6 +47,11 @@ pub enum Step {
     },
 }
 
+/// A response body that is not what the watched endpoint returns.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot decode the agent's answer: {0}")]
+pub struct InvalidResponse(serde_json::Error);
+
 impl Progress {
     /// Creates a watch in its initial state.
     pub fn new(plan: Plan) -> Self {
@@ -74,12 +79,17 @@ impl Progress {
     ///
     /// # Errors
     /// The body is malformed. This counts as a failure: see [`Progress::failed`].
-    pub fn answered(&mut self, index: u64, hash: Option<&str>, body: Option<&str>) -> Result<Step, String> {
+    pub fn answered(
+        &mut self,
+        index: u64,
+        hash: Option<&str>,
+        body: Option<&str>,
+    ) -> Result<Step, InvalidResponse> {
         if let Some(replica) = self.replica.take() {
-            return self.apply_changes(replica, body).map_err(result::invalid_response);
+            return self.apply_changes(replica, body).map_err(InvalidResponse);
         }
         let seen = if let Position::Index(seen) = self.position { seen } else { 0 };
-        let json = result::of(&self.plan.target, body, seen)?;
+        let json = result::of(&self.plan.target, body, seen).map_err(InvalidResponse)?;
         if self.changes_path.is_some() && index > 0 {
             // If the listing has an unexpected shape, keep fetching it in full.
             self.replica = Replica::new(&self.plan.target, &json, index).ok();
@@ -153,7 +163,7 @@ mod tests {
         Progress::new(config::watch::plan(params.as_object().unwrap().clone()).unwrap())
     }
 
-    fn fires(step: Result<Step, String>) -> bool {
+    fn fires(step: Result<Step, InvalidResponse>) -> bool {
         matches!(step.unwrap(), Step::Fire { .. })
     }
 

@@ -29,25 +29,25 @@ struct Event {
 }
 
 /// Converts a response body to compact JSON. `None` means not found. Only events after `seen` are kept.
-pub(crate) fn of(target: &Target, body: Option<&str>, seen: u64) -> Result<String, String> {
+pub(crate) fn of(target: &Target, body: Option<&str>, seen: u64) -> serde_json::Result<String> {
     let Some(body) = body else {
         return Ok(if matches!(target, Target::Key(_)) { "null" } else { "[]" }.to_owned());
     };
     match target {
         Target::Key(_) => {
-            let found: Option<Vec<Pair>> = serde_json::from_str(body).map_err(invalid_response)?;
+            let found: Option<Vec<Pair>> = serde_json::from_str(body)?;
             let first = found.unwrap_or_default().into_iter().next();
-            serde_json::to_string(&first).map_err(invalid_response)
+            serde_json::to_string(&first)
         }
         Target::KeyPrefix(_) => {
-            let found: Option<Vec<Pair>> = serde_json::from_str(body).map_err(invalid_response)?;
-            serde_json::to_string(&found.unwrap_or_default()).map_err(invalid_response)
+            let found: Option<Vec<Pair>> = serde_json::from_str(body)?;
+            serde_json::to_string(&found.unwrap_or_default())
         }
         Target::Event(_) => {
-            let all: Option<Vec<&RawValue>> = serde_json::from_str(body).map_err(invalid_response)?;
+            let all: Option<Vec<&RawValue>> = serde_json::from_str(body)?;
             let mut fresh = Vec::new();
             for event in all.unwrap_or_default() {
-                let Event { id } = serde_json::from_str(event.get()).map_err(invalid_response)?;
+                let Event { id } = serde_json::from_str(event.get())?;
                 if event_index(&id) == Some(seen) {
                     fresh.clear();
                 } else {
@@ -58,14 +58,10 @@ pub(crate) fn of(target: &Target, body: Option<&str>, seen: u64) -> Result<Strin
         }
         _ => {
             // Invalid JSON must not reach a handler.
-            let raw: &RawValue = serde_json::from_str(body).map_err(invalid_response)?;
+            let raw: &RawValue = serde_json::from_str(body)?;
             Ok(crate::compact(raw.get()))
         }
     }
-}
-
-pub(crate) fn invalid_response(error: impl std::fmt::Display) -> String {
-    format!("cannot decode the agent's answer: {error}")
 }
 
 /// The index of an event list that ends with event `id`: the XOR of the UUID's two halves.

@@ -72,6 +72,11 @@ const TEMPLATES: &str = "`acl templated-policy list` shows the names, such as bu
 
 /// Fragments of Consul-compatible error messages, each with a remedy to show alongside.
 const REMEDIES: &[(&str, &str)] = &[
+    // This 403 is about the peering token, not the ACL token.
+    (
+        "a new peering token must be generated",
+        "A peering token works once. Run \"peering generate-token\" in the other cluster.",
+    ),
     ("ACL support disabled", "Set acl.enabled = true in the configuration of every agent, and restart them."),
     (
         "No path to datacenter",

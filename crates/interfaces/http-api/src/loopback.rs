@@ -6,7 +6,7 @@ use http::{Method, Request, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::rt::TokioIo;
 use runtime::Shutdown;
-use std::{fmt::Display, time::Duration};
+use std::time::Duration;
 use types::SecretToken;
 
 /// Buffer size of the in-memory pipe, per direction.
@@ -34,6 +34,23 @@ pub struct LoopbackAnswer {
     pub body: Bytes,
 }
 
+/// Why a request got no complete response.
+#[derive(Debug, thiserror::Error)]
+pub enum LoopbackError {
+    /// The path or token is not valid in HTTP. Nothing was sent.
+    #[error(transparent)]
+    Request(#[from] http::Error),
+    /// The connection failed.
+    #[error(transparent)]
+    Connection(#[from] hyper::Error),
+    /// The response body broke off or is too large.
+    #[error("{0}")]
+    Body(Box<dyn std::error::Error + Send + Sync>),
+    /// The time limit passed. The request may have taken effect.
+    #[error("no response to {path} within {limit:?}")]
+    Timeout { path: String, limit: Duration },
+}
+
 impl Loopback {
     /// Creates a client whose requests are cancelled by `shutdown`.
     pub fn new(http: HttpServer, shutdown: Shutdown) -> Self {
@@ -52,11 +69,11 @@ impl Loopback {
         token: &SecretToken,
         body: Bytes,
         limit: Duration,
-    ) -> Result<LoopbackAnswer, String> {
+    ) -> Result<LoopbackAnswer, LoopbackError> {
         let in_flight = self.ask(method, uri(path, query), token, body);
         match tokio::time::timeout(limit, in_flight).await {
             Ok(answer) => answer,
-            Err(_elapsed) => Err(format!("no response to {path} within {limit:?}")),
+            Err(_elapsed) => Err(LoopbackError::Timeout { path: path.to_owned(), limit }),
         }
     }
 
@@ -66,36 +83,34 @@ impl Loopback {
         uri: String,
         token: &SecretToken,
         body: Bytes,
-    ) -> Result<LoopbackAnswer, String> {
-        fn text(e: impl Display) -> String {
-            e.to_string()
-        }
+    ) -> Result<LoopbackAnswer, LoopbackError> {
         let (ours, theirs) = tokio::io::duplex(PIPE_BYTES);
         let server = drive(self.http.dispatcher(), Box::new(theirs), None, self.shutdown.clone());
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(ours)).await.map_err(text)?;
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(ours)).await?;
         let mut request = Request::builder().method(method).uri(uri).header(header::HOST, "localhost");
         if !token.is_empty() {
-            let mut value = header::HeaderValue::from_str(token.expose()).map_err(text)?;
+            let mut value = header::HeaderValue::from_str(token.expose()).map_err(http::Error::from)?;
             value.set_sensitive(true);
             request = request.header("x-consul-token", value);
         }
-        let request = request.body(Full::new(body)).map_err(text)?;
+        let request = request.body(Full::new(body))?;
         let answer = async {
-            let response = sender.send_request(request).await.map_err(text)?;
+            let response = sender.send_request(request).await?;
             let header = |name: &str| response.headers().get(name).and_then(|v| v.to_str().ok());
             let index = header("x-consul-index").and_then(|v| v.parse().ok()).unwrap_or(0);
             let hash = header("x-consul-contenthash").map(str::to_owned);
             let status = response.status().as_u16();
-            let body =
-                Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await.map_err(text)?;
+            let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
+                .collect()
+                .await
+                .map_err(LoopbackError::Body)?;
             Ok(LoopbackAnswer { status, index, hash, body: body.to_bytes() })
         };
         // Drive the client and server sides in this future, so that dropping it cancels both. The connection closes only after the
         // response.
         let ends = async {
             let _ = tokio::join!(server, connection);
-            std::future::pending::<Result<LoopbackAnswer, String>>().await
+            std::future::pending::<Result<LoopbackAnswer, LoopbackError>>().await
         };
         tokio::select! {
             answer = answer => answer,

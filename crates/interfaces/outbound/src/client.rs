@@ -41,6 +41,28 @@ pub struct ResponseTail {
     pub body: String,
 }
 
+/// Why a request failed. Each variant holds the message for operators, with credentials redacted.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub enum FetchError {
+    /// The request is invalid. Nothing was sent.
+    Request(String),
+    /// Connecting or sending failed, or the response headers are invalid.
+    Transport(String),
+    /// The timeout passed. The request may have taken effect.
+    Timeout(String),
+    /// A redirect cannot be followed, or there are too many.
+    Redirect(String),
+    /// The response body is truncated, too long or not UTF-8.
+    Body(String),
+}
+
+impl From<FetchError> for String {
+    fn from(error: FetchError) -> Self {
+        error.to_string()
+    }
+}
+
 /// Sends HTTP requests. Cheap to clone.
 #[derive(Clone)]
 pub struct Client(Arc<Dialer>);
@@ -66,13 +88,15 @@ impl Client {
     ///
     /// # Errors
     /// The request fails or times out, or the body is truncated, longer than `limit` bytes or not UTF-8.
-    pub async fn fetch(&self, request: &Request, limit: usize) -> Result<Response, String> {
+    pub async fn fetch(&self, request: &Request, limit: usize) -> Result<Response, FetchError> {
         const TIMED_OUT: &str = "context deadline exceeded";
         let deadline = Instant::now() + request.effective_timeout();
         let (hop, response) = self.final_response(request, deadline, TIMED_OUT).await?;
         let (head, body) = response.into_parts();
         let body = timeout_at(deadline, read_text(body, limit)).await;
-        let body = body.map_err(|_elapsed| hop.error(TIMED_OUT))?.map_err(|e| hop.error(&e))?;
+        let body = body
+            .map_err(|_elapsed| FetchError::Timeout(hop.error(TIMED_OUT)))?
+            .map_err(|e| FetchError::Body(hop.error(&e)))?;
         let text = |name| head.headers.get(name).and_then(|v| v.to_str().ok()).unwrap_or_default().to_owned();
         let (content_type, location) = (text(header::CONTENT_TYPE), text(header::LOCATION));
         Ok(Response { status: head.status.as_u16(), content_type, location, body })
@@ -82,7 +106,7 @@ impl Client {
     ///
     /// # Errors
     /// The request fails, or the response headers do not arrive within the timeout.
-    pub async fn fetch_tail(&self, request: &Request, limit: usize) -> Result<ResponseTail, String> {
+    pub async fn fetch_tail(&self, request: &Request, limit: usize) -> Result<ResponseTail, FetchError> {
         const TIMED_OUT: &str = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)";
         let deadline = Instant::now() + request.effective_timeout();
         let (_, response) = self.final_response(request, deadline, TIMED_OUT).await?;
@@ -103,23 +127,24 @@ impl Client {
         request: &Request,
         deadline: Instant,
         timeout_message: &str,
-    ) -> Result<(Hop, http::Response<Incoming>), String> {
-        let mut hop = Hop::first(request)?;
+    ) -> Result<(Hop, http::Response<Incoming>), FetchError> {
+        let mut hop = Hop::first(request).map_err(FetchError::Request)?;
         for _ in 0..REQUESTS_MAX {
             let response = timeout_at(deadline, round_trip(&self.0, &hop, &request.tls)).await;
-            let response =
-                response.map_err(|_elapsed| hop.error(timeout_message))?.map_err(|e| hop.error(&e))?;
+            let response = response
+                .map_err(|_elapsed| FetchError::Timeout(hop.error(timeout_message)))?
+                .map_err(|e| FetchError::Transport(hop.error(&e)))?;
             let next = if request.follow_redirects {
                 hop.next(response.status(), response.headers())
             } else {
                 Ok(None)
             };
-            match next.map_err(|e| hop.error(&e))? {
+            match next.map_err(|e| FetchError::Redirect(hop.error(&e)))? {
                 Some(next) => hop = next,
                 None => return Ok((hop, response)),
             }
         }
-        Err(hop.error(&format!("stopped after {REQUESTS_MAX} redirects")))
+        Err(FetchError::Redirect(hop.error(&format!("stopped after {REQUESTS_MAX} redirects"))))
     }
 }
 
@@ -170,7 +195,7 @@ async fn round_trip(
                 dialer.connect_to_proxy(proxy).await?
             }
         };
-        return send(stream, request).await;
+        return send(stream, request).await.map_err(|e| e.to_string());
     }
     let stream = dialer.connect_proxied(&host, port).await?;
     let (stream, http2) = dialer.handshake(stream, &host, tls, dial::HTTP).await?;
@@ -183,7 +208,7 @@ async fn round_trip(
     }
     request.headers_mut().entry(header::CONNECTION).or_insert(HeaderValue::from_static("close"));
     *request.uri_mut() = uri(hop.target.path())?;
-    send(stream, request).await
+    send(stream, request).await.map_err(|e| e.to_string())
 }
 
 fn uri(text: &str) -> Result<Uri, String> {

@@ -17,7 +17,7 @@ use runtime::resolver::{self, Resolver};
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
     net::TcpStream,
-    task::JoinSet,
+    task::{JoinError, JoinSet},
     time::{Instant, sleep},
 };
 
@@ -26,14 +26,67 @@ pub(crate) const HTTP: &[&[u8]] = &[b"h2", b"http/1.1"];
 /// ALPN protocols for HTTP/2 only.
 pub const HTTP2: &[&[u8]] = &[b"h2"];
 
-/// Suffix of the error when a [confined](Dialer::confined) dialer fails locally, before trying its target.
-const LOCAL_FAILURE: &str = "the checker's resolver or sockets failed";
-
 /// Delay before the next address of a host is tried in parallel (RFC 8305).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(300);
 
 /// A separate resolver for host names from the catalog, so that they cannot delay the agent's own lookups.
 static CONFINED: Resolver = Resolver::system();
+
+/// Why a connection could not be opened. Each message includes its cause.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages show what the fields hold")]
+pub enum DialError {
+    /// The target is malformed.
+    #[error("dial {network} {target}: address must be host:port")]
+    Address { network: &'static str, target: String },
+    /// The name did not resolve.
+    #[error("dial tcp: lookup {host}: {}", lookup_failure(.cause))]
+    Lookup { host: String, cause: io::Error },
+    /// None of the host's addresses is on the allow list.
+    #[error("dial tcp {0}: {NOT_ALLOWED}")]
+    NotAllowed(SocketAddr),
+    /// No address accepted the connection; this one failed first.
+    #[error("dial tcp {address}: connect: {}", io_text(.cause))]
+    Connect { address: SocketAddr, cause: io::Error },
+    /// The task of a connection attempt panicked or was cancelled.
+    #[error("dial tcp: {0}")]
+    Task(JoinError),
+    /// A [confined](Dialer::confined) dialer failed locally, before trying its target.
+    #[error("{0}: the checker's resolver or sockets failed")]
+    Local(Box<Self>),
+    /// The TLS settings are invalid, or the handshake failed.
+    #[error("{0}")]
+    Tls(String),
+    /// The proxy variable is invalid.
+    #[error("{0}")]
+    ProxySetting(String),
+    /// The proxy is unreachable.
+    #[error("proxyconnect tcp: {0}")]
+    Proxy(Box<Self>),
+    /// The proxy did not open a tunnel.
+    #[error("proxyconnect tcp: CONNECT {authority}: {reason}")]
+    Tunnel { authority: String, reason: String },
+}
+
+impl DialError {
+    fn lookup(host: &str, cause: io::Error) -> Self {
+        Self::Lookup { host: host.to_owned(), cause }
+    }
+
+    fn is_local(&self) -> bool {
+        match self {
+            Self::Lookup { cause, .. } | Self::Connect { cause, .. } => is_local(cause),
+            Self::Task(_) | Self::Local(_) => true,
+            _ => false,
+        }
+    }
+}
+
+impl From<DialError> for String {
+    fn from(error: DialError) -> Self {
+        error.to_string()
+    }
+}
 
 /// Splits `host:port` and removes the brackets of an IPv6 address.
 fn split(target: &str) -> Option<(&str, u16)> {
@@ -61,20 +114,20 @@ impl Confinement {
         &self,
         host: &str,
         lookup: impl Future<Output = io::Result<Vec<SocketAddr>>>,
-    ) -> Result<Stream, String> {
+    ) -> Result<Stream, DialError> {
         let progress = &self.trace.0;
         let fail = |error: DialError| {
-            progress.lock().target_untried = error.is_local;
-            if error.is_local { format!("{}: {LOCAL_FAILURE}", error.text) } else { error.text }
+            progress.lock().target_untried = error.is_local();
+            if error.is_local() { DialError::Local(Box::new(error)) } else { error }
         };
         progress.lock().target_untried = true;
         let started = Instant::now();
-        let mut addresses = lookup.await.map_err(|cause| fail(DialError::lookup(host, &cause)))?;
+        let mut addresses = lookup.await.map_err(|cause| fail(DialError::lookup(host, cause)))?;
         progress.lock().lookup_time += started.elapsed();
         if let Some(&first) = addresses.first() {
             addresses.retain(|address| self.allowed.allows(address.ip()));
             if addresses.is_empty() {
-                return Err(format!("dial tcp {first}: {NOT_ALLOWED}"));
+                return Err(DialError::NotAllowed(first));
             }
         }
         progress.lock().target_untried = false;
@@ -107,7 +160,7 @@ impl Dialer {
     }
 
     /// Opens a TCP connection. All of this dialer's connections go through this method.
-    pub(crate) async fn tcp(&self, host: &str, port: u16) -> Result<Stream, String> {
+    pub(crate) async fn tcp(&self, host: &str, port: u16) -> Result<Stream, DialError> {
         match &self.confinement {
             Some(confinement) => confinement.connect(host, self.resolver.lookup(host, port)).await,
             None => resolve_and_connect(self.resolver, host, port).await,
@@ -123,7 +176,7 @@ impl Dialer {
         target: &str,
         tls: &TlsOptions,
         protocols: Option<&[&[u8]]>,
-    ) -> Result<Stream, String> {
+    ) -> Result<Stream, DialError> {
         let (host, port) = host_port("tcp", target)?;
         let stream = self.tcp(host, port).await?;
         match protocols {
@@ -142,8 +195,8 @@ impl Dialer {
         host: &str,
         tls: &TlsOptions,
         protocols: &[&[u8]],
-    ) -> Result<(Stream, bool), String> {
-        let session = self.tls.connect(stream, host, tls, protocols).await?;
+    ) -> Result<(Stream, bool), DialError> {
+        let session = self.tls.connect(stream, host, tls, protocols).await.map_err(DialError::Tls)?;
         let http2 = session.get_ref().1.alpn_protocol() == Some(b"h2");
         Ok((Box::pin(session), http2))
     }
@@ -152,15 +205,15 @@ impl Dialer {
     ///
     /// # Errors
     /// The proxy setting is invalid, or the connection fails.
-    pub async fn connect_proxied(&self, host: &str, port: u16) -> Result<Stream, String> {
-        match self.proxies.choose(true, host, port)? {
+    pub async fn connect_proxied(&self, host: &str, port: u16) -> Result<Stream, DialError> {
+        match self.proxies.choose(true, host, port).map_err(DialError::ProxySetting)? {
             None => self.tcp(host, port).await,
             Some(proxy) => self.tunnel(proxy, host, port).await,
         }
     }
 
-    pub(crate) async fn connect_to_proxy(&self, proxy: &Proxy) -> Result<Stream, String> {
-        let failed = |e: String| format!("proxyconnect tcp: {e}");
+    pub(crate) async fn connect_to_proxy(&self, proxy: &Proxy) -> Result<Stream, DialError> {
+        let failed = |e| DialError::Proxy(Box::new(e));
         let (host, port) = proxy.target.host_port();
         let stream = self.tcp(&host, port).await.map_err(failed)?;
         if !proxy.target.secure() {
@@ -171,11 +224,14 @@ impl Dialer {
     }
 
     /// Opens a `CONNECT` tunnel.
-    async fn tunnel(&self, proxy: &Proxy, host: &str, port: u16) -> Result<Stream, String> {
+    async fn tunnel(&self, proxy: &Proxy, host: &str, port: u16) -> Result<Stream, DialError> {
         let stream = self.connect_to_proxy(proxy).await?;
         let authority =
             if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-        let failed = |e: &dyn std::fmt::Display| format!("proxyconnect tcp: CONNECT {authority}: {e}");
+        let failed = |e: &dyn std::fmt::Display| DialError::Tunnel {
+            authority: authority.clone(),
+            reason: e.to_string(),
+        };
         let mut request = Request::new(Full::new(Bytes::new()));
         *request.method_mut() = Method::CONNECT;
         *request.uri_mut() = authority.parse::<Uri>().map_err(|e| failed(&e))?;
@@ -198,9 +254,9 @@ impl Dialer {
 ///
 /// # Errors
 /// `target` is not `host:port`.
-pub fn host_port<'a>(network: &str, target: &'a str) -> Result<(&'a str, u16), String> {
+pub fn host_port<'a>(network: &'static str, target: &'a str) -> Result<(&'a str, u16), DialError> {
     let (host, port) =
-        split(target).ok_or_else(|| format!("dial {network} {target}: address must be host:port"))?;
+        split(target).ok_or_else(|| DialError::Address { network, target: target.to_owned() })?;
     Ok((if host.is_empty() { "localhost" } else { host }, port))
 }
 
@@ -208,28 +264,17 @@ pub fn host_port<'a>(network: &str, target: &'a str) -> Result<(&'a str, u16), S
 ///
 /// # Errors
 /// The name does not resolve, or no address accepts the connection.
-pub async fn tcp(host: &str, port: u16) -> Result<Stream, String> {
+pub async fn tcp(host: &str, port: u16) -> Result<Stream, DialError> {
     resolve_and_connect(&resolver::DEFAULT, host, port).await
 }
 
-async fn resolve_and_connect(resolver: &'static Resolver, host: &str, port: u16) -> Result<Stream, String> {
-    let addresses =
-        resolver.lookup(host, port).await.map_err(|cause| DialError::lookup(host, &cause).text)?;
-    connect_any(host, addresses).await.map_err(|error| error.text)
-}
-
-struct DialError {
-    text: String,
-    is_local: bool,
-}
-
-impl DialError {
-    fn lookup(host: &str, cause: &io::Error) -> Self {
-        Self {
-            text: format!("dial tcp: lookup {host}: {}", lookup_failure(cause)),
-            is_local: is_local(cause),
-        }
-    }
+async fn resolve_and_connect(
+    resolver: &'static Resolver,
+    host: &str,
+    port: u16,
+) -> Result<Stream, DialError> {
+    let addresses = resolver.lookup(host, port).await.map_err(|cause| DialError::lookup(host, cause))?;
+    connect_any(host, addresses).await
 }
 
 /// Describes a failed name lookup: Go's "no such host", unless the resolver itself failed.
@@ -252,7 +297,7 @@ async fn connect_any(host: &str, addresses: Vec<SocketAddr>) -> Result<Stream, D
             Some(address) => drop(open.spawn(connect(address))),
             None if open.is_empty() => {
                 return Err(
-                    failure.unwrap_or_else(|| DialError::lookup(host, &io::ErrorKind::NotFound.into()))
+                    failure.unwrap_or_else(|| DialError::lookup(host, io::ErrorKind::NotFound.into()))
                 );
             }
             None => {}
@@ -262,7 +307,7 @@ async fn connect_any(host: &str, addresses: Vec<SocketAddr>) -> Result<Stream, D
                 Ok(Ok(stream)) => return Ok(Box::pin(stream)),
                 // Report the first failure, which is usually that of the preferred address.
                 Ok(Err(error)) => failure = failure.or(Some(error)),
-                Err(e) => failure = failure.or(Some(DialError { text: format!("dial tcp: {e}"), is_local: true })),
+                Err(e) => failure = failure.or(Some(DialError::Task(e))),
             },
             () = sleep(ATTEMPT_DELAY), if waiting.len() > 0 => {}
         }
@@ -270,10 +315,7 @@ async fn connect_any(host: &str, addresses: Vec<SocketAddr>) -> Result<Stream, D
 }
 
 async fn connect(address: SocketAddr) -> Result<TcpStream, DialError> {
-    let stream = TcpStream::connect(address).await.map_err(|e| DialError {
-        text: format!("dial tcp {address}: connect: {}", io_text(&e)),
-        is_local: is_local(&e),
-    })?;
+    let stream = TcpStream::connect(address).await.map_err(|cause| DialError::Connect { address, cause })?;
     // Only a hint to the kernel.
     let _ = stream.set_nodelay(true);
     Ok(stream)
@@ -319,7 +361,7 @@ mod tests {
                 sleep(Duration::from_secs(lookup_seconds)).await;
                 Ok(vec![listener.local_addr()?])
             };
-            assert_eq!(dialer.connect("db", lookup).await.err(), None);
+            dialer.connect("db", lookup).await.map(drop).unwrap();
             let is_conclusive = dialer.trace.is_conclusive(Duration::from_secs(total_seconds), TIMEOUT);
             assert_eq!(is_conclusive, expected, "{lookup_seconds} of {total_seconds} s");
         }

@@ -2,7 +2,7 @@
 //! and metrics backends.
 //!
 //! Start with [`Client`] and [`Request`]. Each request uses a new connection, honours the proxy and CA variables of the
-//! [`Environment`], and has a timeout and a size limit. Errors are messages for operators, worded like Go's, with credentials
+//! [`Environment`], and has a timeout and a size limit. Error messages are for operators, worded like Go's, with credentials
 //! redacted. [`dial`] and [`wire`] are the lower layers, for protocols other than plain HTTP.
 
 mod address;
@@ -20,7 +20,7 @@ pub mod wire;
 
 pub use address::redact_url;
 pub use allow_list::AllowList;
-pub use client::{Client, Response, ResponseTail};
+pub use client::{Client, FetchError, Response, ResponseTail};
 pub use environment::{Environment, NoCertificate};
 pub use request::{Request, TlsOptions, USER_AGENT};
 pub use tail::Tail;

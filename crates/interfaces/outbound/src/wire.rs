@@ -42,11 +42,16 @@ impl Tasks {
     }
 }
 
+/// A failed HTTP exchange. The message includes its cause.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", with_cause(.0))]
+pub struct SendError(hyper::Error);
+
 /// Sends an HTTP/1.1 request and waits for the response headers. Dropping the response's extensions closes the connection.
 ///
 /// # Errors
 /// The connection fails, or the response is invalid.
-pub async fn send(stream: Stream, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, String> {
+pub async fn send(stream: Stream, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, SendError> {
     let tasks = Tasks::default();
     let mut builder = http1::Builder::new();
     builder
@@ -56,10 +61,10 @@ pub async fn send(stream: Stream, request: Request<Full<Bytes>>) -> Result<Respo
         .allow_spaces_after_header_name_in_responses(true)
         .ignore_invalid_headers_in_responses(true);
     let io = TokioIo::new(WriteFirst { inner: stream, has_written: false, reader: None });
-    let (mut sender, connection) = builder.handshake(io).await.map_err(|e| with_cause(&e))?;
+    let (mut sender, connection) = builder.handshake(io).await.map_err(SendError)?;
     // `CONNECT` needs upgrades.
     tasks.drive(connection.with_upgrades());
-    let mut response = sender.send_request(request).await.map_err(|e| with_cause(&e))?;
+    let mut response = sender.send_request(request).await.map_err(SendError)?;
     response.extensions_mut().insert(tasks.0);
     Ok(response)
 }

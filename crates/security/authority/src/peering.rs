@@ -12,6 +12,7 @@ use rand_chacha::ChaCha8Rng;
 use rpc::ViewHub;
 use runtime::{RngSeed, Tasks, WallClock};
 use std::{error::Error, fmt, sync::Arc, time::Duration};
+use tls::PeeringCertificateError;
 use types::{
     DatacenterName, SecretToken, Str,
     ca::{CaAnswer, CaRequest},
@@ -80,17 +81,15 @@ impl PeeringLeaf {
     ///
     /// # Errors
     /// The CA is not initialized, or cannot sign.
-    pub fn current(&self) -> Result<(Str, SecretToken), String> {
-        let stored = Stored::of(&self.hub.load()).ok_or("the mesh CA is not initialized")?;
+    pub fn current(&self) -> Result<(Str, SecretToken), PeeringCertificateError> {
+        let stored = Stored::of(&self.hub.load()).ok_or(PeeringCertificateError::NoAuthority)?;
         let now = unix_s(&*self.clock);
         let mut cached = self.cached.lock();
         let issued = match cached.take() {
             Some(issued) if issued.is_current(&stored.state.root_pem, now) => issued,
             Some(issued) if stored.config.is_vault() && now < issued.not_after => issued,
-            _ if stored.config.is_vault() => {
-                return Err("Vault has not signed this server's certificate yet".into());
-            }
-            _ => self.issue(&stored, now).map_err(|e| format!("the mesh CA cannot sign: {e}"))?,
+            _ if stored.config.is_vault() => return Err(PeeringCertificateError::AwaitingVault),
+            _ => self.issue(&stored, now).map_err(|e| PeeringCertificateError::Signing(e.to_string()))?,
         };
         let issued = cached.insert(issued);
         Ok((issued.chain.clone(), issued.key.clone()))

@@ -58,8 +58,10 @@ impl Fetch for HttpFetch {
                 ..outbound::Request::default()
             }
             .with_headers(request.headers);
-            let outbound::Response { status, content_type, location, body } =
-                client.fetch(&request, self.bytes_max).await.map_err(FetchError::Transport)?;
+            let outbound::Response { status, content_type, location, body } = client
+                .fetch(&request, self.bytes_max)
+                .await
+                .map_err(|e| FetchError::Transport(e.to_string()))?;
             Ok(FetchResponse { status, content_type, location, body })
         })
     }

@@ -37,7 +37,7 @@ pub use listen::{Accepted, linger};
 pub use load::key_pair;
 pub use material::{Material, OwnCertificate};
 pub use p521::algorithms as signature_algorithms;
-pub use peering::{PeeringCertificate, connect_peer};
+pub use peering::{PeeringCertificate, PeeringCertificateError, connect_peer};
 pub use reason::refusal;
 pub use refusals::Refusals;
 pub use settings::{LoadError, Part, Settings, server_name};

@@ -17,13 +17,27 @@ use std::{fmt, io, sync::Arc};
 use tokio_rustls::TlsConnector;
 use types::{SecretToken, Str};
 
+/// Why a server has no certificate to present to peers. A later attempt may succeed.
+#[derive(Debug, thiserror::Error)]
+pub enum PeeringCertificateError {
+    /// There is no CA yet.
+    #[error("the mesh CA is not initialized")]
+    NoAuthority,
+    /// Vault is the CA, and signs in the background.
+    #[error("Vault has not signed this server's certificate yet")]
+    AwaitingVault,
+    /// Signing failed for this reason.
+    #[error("the mesh CA cannot sign: {0}")]
+    Signing(String),
+}
+
 /// Supplies the certificate for `server.<datacenter>.peering.<trust domain>`.
 pub trait PeeringCertificate: Send + Sync + fmt::Debug {
     /// The current chain and its key, as PEM.
     ///
     /// # Errors
     /// No certificate is available.
-    fn current(&self) -> Result<(Str, SecretToken), String>;
+    fn current(&self) -> Result<(Str, SecretToken), PeeringCertificateError>;
 }
 
 /// Whether an SNI has the form `server.<datacenter>.peering.<trust domain>`.
@@ -37,7 +51,7 @@ pub(crate) fn server_config(
     part: &Part,
     clock: &Arc<Clock>,
 ) -> Result<Arc<ServerConfig>, String> {
-    let (chain, key) = source.current()?;
+    let (chain, key) = source.current().map_err(|e| e.to_string())?;
     let provider = suites::provider(part).map_err(|e| e.to_string())?;
     let identity = auto_encrypt::own(&chain, &key, &provider).map_err(|e| e.to_string())?;
     let mut config = ServerConfig::builder_with_details(Arc::new(provider), clock.clone())

@@ -4,10 +4,9 @@ use crate::maker::{Step, make};
 use serde::{Serialize, de::DeserializeOwned};
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    fmt::Write as _,
     path::PathBuf,
 };
-use types::{codec, format::TAGGED, hash::fnv1a};
+use types::{codec, format::TAGGED, hash::fnv1a, text::hex};
 
 const MOVED: &str = "The encoding differs from that of released versions. Stored and wire types are frozen: leave them as \
 they were, and add a tagged field, a variant at the end, or a new type (ARCHITECTURE.md, \"Formats\"). If only a name of a field or \
@@ -30,14 +29,6 @@ pub struct Book {
     tagged: bool,
     changed: Vec<String>,
     new: Vec<String>,
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, b| {
-        // Writing to a `String` cannot fail.
-        let _ = write!(text, "{b:02x}");
-        text
-    })
 }
 
 fn bytes(hex: &str) -> Option<Vec<u8>> {
@@ -140,7 +131,7 @@ impl Book {
         while let Some(steps) = waiting.pop_front() {
             let key = key(name, &steps);
             let made = make::<T>(&steps);
-            let encoded = made.as_ref().map_err(Clone::clone).and_then(|m| encode(&m.value));
+            let encoded = made.as_ref().map_err(ToString::to_string).and_then(|m| encode(&m.value));
             match encoded {
                 Ok(encoded) => self
                     .line(&key, &encoded, |old| encode(&codec::decode::<T>(old).map_err(|e| e.to_string())?)),

@@ -8,4 +8,4 @@ mod book;
 mod maker;
 
 pub use book::Book;
-pub use maker::{Choice, Dice, Made, Step, make, throw, variants};
+pub use maker::{Choice, Dice, Made, Refused, Step, make, throw, variants};

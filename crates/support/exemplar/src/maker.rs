@@ -45,11 +45,11 @@ pub struct Made<T> {
 ///
 /// # Errors
 /// A step names an unknown enum or variant, or the type needs a serde feature that the codec lacks.
-pub fn make<T: for<'de> Deserialize<'de>>(steps: &[Step]) -> Result<Made<T>, String> {
+pub fn make<T: for<'de> Deserialize<'de>>(steps: &[Step]) -> Result<Made<T>, Refused> {
     let mut maker = Maker { steps, ..Maker::default() };
-    let value = T::deserialize(&mut maker).map_err(|e| e.0)?;
+    let value = T::deserialize(&mut maker)?;
     match maker.steps.first() {
-        Some(step) => Err(format!("{}::{} does not occur", step.name, step.variant)),
+        Some(step) => Err(Refused(format!("{}::{} does not occur", step.name, step.variant))),
         None => Ok(Made { value, choices: maker.choices, shapes: maker.shapes }),
     }
 }
@@ -85,21 +85,17 @@ pub fn variants<T: for<'de> Deserialize<'de>>() -> &'static [&'static str] {
 ///
 /// # Errors
 /// As for [`make`].
-pub fn throw<T: for<'de> Deserialize<'de>>(variant: &str, dice: Dice<'_>) -> Result<T, String> {
+pub fn throw<T: for<'de> Deserialize<'de>>(variant: &str, dice: Dice<'_>) -> Result<T, Refused> {
     let steps = [Step { name: String::new(), variant: variant.to_owned() }];
     let mut maker = Maker { steps: &steps, dice: Some(dice), ..Maker::default() };
-    T::deserialize(&mut maker).map_err(|e| e.0)
+    T::deserialize(&mut maker)
 }
 
-#[derive(Debug)]
-struct Refused(String);
+/// Why no example of a type can be generated.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Refused(String);
 
-impl fmt::Display for Refused {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-impl std::error::Error for Refused {}
 impl de::Error for Refused {
     fn custom<M: fmt::Display>(msg: M) -> Self {
         Self(msg.to_string())

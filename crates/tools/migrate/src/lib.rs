@@ -17,4 +17,4 @@ mod select;
 mod shape;
 
 pub use cluster::{Cluster, Error};
-pub use select::Selection;
+pub use select::{InvalidSelector, Selection};

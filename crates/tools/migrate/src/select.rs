@@ -51,15 +51,23 @@ impl Selector {
     }
 }
 
+/// An invalid value of `-include` or `-exclude`.
+#[derive(Debug, thiserror::Error)]
+#[error("Invalid -{flag} {reason}")]
+pub struct InvalidSelector {
+    flag: &'static str,
+    reason: String,
+}
+
 impl Selection {
     /// Parses `-include` and `-exclude`. Without `-include` everything is included, and exclusions take precedence.
     ///
     /// # Errors
     /// A selector is invalid.
-    pub fn parse(include: &[String], exclude: &[String]) -> Result<Self, String> {
-        let all = |flag: &str, texts: &[String]| {
+    pub fn parse(include: &[String], exclude: &[String]) -> Result<Self, InvalidSelector> {
+        let all = |flag, texts: &[String]| {
             let parsed: Result<Vec<_>, _> = texts.iter().map(|text| Selector::parse(text)).collect();
-            parsed.map(|lists| lists.concat()).map_err(|e| format!("Invalid -{flag} {e}"))
+            parsed.map(|lists| lists.concat()).map_err(|reason| InvalidSelector { flag, reason })
         };
         Ok(Self { include: all("include", include)?, exclude: all("exclude", exclude)? })
     }
@@ -106,7 +114,7 @@ mod tests {
 
     fn parse(include: &str, exclude: &str) -> Result<Selection, String> {
         let words = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
-        Selection::parse(&words(include), &words(exclude))
+        Selection::parse(&words(include), &words(exclude)).map_err(|e| e.to_string())
     }
 
     #[test]

@@ -109,18 +109,27 @@ fn dogstatsd(given: &str) -> Option<Target> {
     }
 }
 
+/// A sink that cannot be reached at startup.
+#[derive(Debug, thiserror::Error)]
+#[error("telemetry.{key}: cannot reach {target}: {cause}")]
+pub struct Unreachable {
+    key: &'static str,
+    target: String,
+    cause: io::Error,
+}
+
 impl Sink {
     /// Tests the connection at startup, for `retry_failed_connection = false`. As in Consul, this applies only to `dogstatsd_addr`
     /// over UDP.
     ///
     /// # Errors
-    /// A message for the operator.
-    pub async fn try_out(&self, net: &dyn Net) -> Result<(), String> {
+    /// The socket cannot be opened.
+    pub async fn try_out(&self, net: &dyn Net) -> Result<(), Unreachable> {
         if self.key != DOGSTATSD || !matches!(self.target, Target::Udp(_)) {
             return Ok(());
         }
         let tried = Link::open(&self.target, net, TIMEOUT).await;
-        tried.map(drop).map_err(|e| format!("telemetry.{}: cannot reach {}: {e}", self.key, self.target))
+        tried.map(drop).map_err(|cause| Unreachable { key: self.key, target: self.target.to_string(), cause })
     }
 
     /// Sends the updates for sink `number` until `shutdown`, then flushes once more.

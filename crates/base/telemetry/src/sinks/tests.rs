@@ -91,7 +91,7 @@ async fn dogstatsd_gets_tags_and_what_came_while_it_was_away() {
     };
     let sink = config.sinks().remove(0);
     let metrics = metrics(1);
-    assert_eq!(sink.try_out(&TokioNet).await, Ok(()));
+    sink.try_out(&TokioNet).await.unwrap();
     flush(&sink, 0, &metrics).await;
     let socket = UnixDatagram::bind(&path).unwrap();
     flush(&sink, 0, &metrics).await;

@@ -87,6 +87,14 @@ pub const TEMPLATES: [Template; 6] = [
     },
 ];
 
+/// An invalid `name` variable. In the client's error message, it follows the template name.
+#[derive(PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{kind} identity {name:?} has an invalid name. {IDENTITY_NAMES}")]
+pub struct InvalidIdentityName {
+    kind: &'static str,
+    name: String,
+}
+
 impl Template {
     /// Looks up a template by name.
     pub fn of_name(name: &str) -> Option<&'static Self> {
@@ -107,16 +115,15 @@ impl Template {
     /// Validates the `name` variable.
     ///
     /// # Errors
-    /// The part of the client's error message that follows the template name.
-    pub fn check(&self, name: &str) -> Result<(), String> {
-        match self.name {
-            _ if !self.has_name || is_identity_name(name) => Ok(()),
-            "builtin/node" => Err(format!("node identity {name:?} has an invalid name. {IDENTITY_NAMES}")),
-            "builtin/api-gateway" => {
-                Err(format!("api gateway identity {name:?} has an invalid name. {IDENTITY_NAMES}"))
-            }
-            _ => Err(format!("service identity {name:?} has an invalid name. {IDENTITY_NAMES}")),
-        }
+    /// The name is not valid for an identity.
+    pub fn check(&self, name: &str) -> Result<(), InvalidIdentityName> {
+        let kind = match self.name {
+            _ if !self.has_name || is_identity_name(name) => return Ok(()),
+            "builtin/node" => "node",
+            "builtin/api-gateway" => "api gateway",
+            _ => "service",
+        };
+        Err(InvalidIdentityName { kind, name: name.to_owned() })
     }
 }
 

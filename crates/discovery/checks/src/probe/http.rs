@@ -17,7 +17,7 @@ pub(super) async fn probe(c: &CheckDefinition, client: &Client, limit: usize, ti
         timeout,
     };
     match client.fetch_tail(&request, limit).await {
-        Err(text) => Outcome::critical(text),
+        Err(error) => Outcome::critical(error.to_string()),
         Ok(ResponseTail { status, status_line, body }) => {
             let (method, url) = (request.effective_method(), redact_url(&c.http));
             let output = format!("HTTP {method} {url}: {status_line} Output: {body}");

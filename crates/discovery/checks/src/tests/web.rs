@@ -70,17 +70,21 @@ async fn a_full_response_is_read_verbatim_or_rejected() {
     assert_eq!(client.fetch(&url("/moved"), 10).await.unwrap().status, 302, "nobody else is asked");
     let why = |e: &str| format!("Get \"http://127.0.0.1:{}{e}", t.port);
     assert_eq!(
-        client.fetch(&url("/long"), 9).await.unwrap_err(),
+        client.fetch(&url("/long"), 9).await.unwrap_err().to_string(),
         why("/long\": the response is longer than 9 bytes")
     );
     let slow = Request { timeout: Duration::from_millis(20), ..url("/hang") };
-    assert_eq!(client.fetch(&slow, 9).await.unwrap_err(), why("/hang\": context deadline exceeded"));
+    assert_eq!(
+        client.fetch(&slow, 9).await.unwrap_err().to_string(),
+        why("/hang\": context deadline exceeded")
+    );
     for (sent, wanted) in [
         (&b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nok"[..], "the response is truncated"),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n\xff", "not valid UTF-8"),
     ] {
         let t = servers::raw(sent, false, false).await;
-        let why = client.fetch(&get(format!("http://127.0.0.1:{}/", t.port)), 100).await.unwrap_err();
+        let why =
+            client.fetch(&get(format!("http://127.0.0.1:{}/", t.port)), 100).await.unwrap_err().to_string();
         assert!(why.contains(wanted), "{why}");
     }
 }
@@ -103,7 +107,8 @@ async fn passwords_are_sent_and_not_shown() {
         assert!(status == "critical" && !output.contains("pa%20ss") && !output.contains("pa ss"), "{output}");
         let request =
             Request { url: c.http, timeout: c.timeout, follow_redirects: true, ..Request::default() };
-        let error = Client::new(&Environment::default()).fetch_tail(&request, 4096).await.unwrap_err();
+        let error =
+            Client::new(&Environment::default()).fetch_tail(&request, 4096).await.unwrap_err().to_string();
         assert!(!error.contains("pa%20ss") && !error.contains("pa ss"), "{error}");
     }
 }

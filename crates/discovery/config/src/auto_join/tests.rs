@@ -2,7 +2,7 @@ use super::*;
 use proptest::prelude::*;
 
 fn selector(text: &str) -> Result<String, String> {
-    match Query::parse(&format!("provider=k8s label_selector{text}"))? {
+    match Query::parse(&format!("provider=k8s label_selector{text}")).map_err(|e| e.to_string())? {
         Query::Kubernetes(query) => Ok(query.label_selector.unwrap_or_default()),
         other => panic!("{other:?}"),
     }
@@ -48,7 +48,7 @@ fn errors_name_the_provider_and_the_key() {
         ("provider=gce project_name=a", "set tag_value"),
         ("provider=gce tag_value=a zone_pattern=(", "zone_pattern is not"),
     ] {
-        let got = Query::parse(entry).unwrap_err();
+        let got = Query::parse(entry).unwrap_err().to_string();
         assert!(got.contains(error), "{entry}: {got}");
     }
 }
@@ -156,7 +156,7 @@ fn a_command_is_split_into_words_and_its_arguments_are_hidden() {
     for (entry, cause) in
         [("exec=", "missing"), ("exec=find 'xyzzy", "quote"), ("exec=TOKEN=xyzzy find", "shell")]
     {
-        let error = Query::parse(entry).unwrap_err();
+        let error = Query::parse(entry).unwrap_err().to_string();
         assert!(error.contains(cause) && !error.contains("xyzzy"), "{error}");
         assert_eq!(redact(entry), "exec=hidden");
     }

@@ -86,19 +86,20 @@ pub struct Watch {
     pub handler: Handler,
 }
 
+/// Why a watch is invalid, as a message for the operator.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidWatch(String);
+
 /// Parses and validates watches.
 ///
 /// # Errors
 /// The message for the first invalid watch.
-pub fn parse_all(list: &[WatchDefinition]) -> Result<Vec<Watch>, String> {
-    list.iter().map(parse).collect()
+pub fn parse_all(list: &[WatchDefinition]) -> Result<Vec<Watch>, InvalidWatch> {
+    list.iter().map(|definition| parse(definition).map_err(InvalidWatch)).collect()
 }
 
-/// Parses and validates one watch.
-///
-/// # Errors
-/// A message for the operator.
-pub fn parse(definition: &WatchDefinition) -> Result<Watch, String> {
+fn parse(definition: &WatchDefinition) -> Result<Watch, String> {
     let raw = &definition.0;
     if raw.contains_key("handler") && raw.contains_key("args") {
         return Err("Only one watch handler allowed".to_owned());
@@ -128,8 +129,8 @@ pub fn parse(definition: &WatchDefinition) -> Result<Watch, String> {
 ///
 /// # Errors
 /// A message for the operator.
-pub fn plan(params: serde_json::Map<String, serde_json::Value>) -> Result<Plan, String> {
-    general(&mut Params::new(params)).map(|(half, _)| half.plan)
+pub fn plan(params: serde_json::Map<String, serde_json::Value>) -> Result<Plan, InvalidWatch> {
+    general(&mut Params::new(params)).map(|(half, _)| half.plan).map_err(InvalidWatch)
 }
 
 /// A watch whose script handler is not parsed yet.

@@ -33,14 +33,25 @@ pub fn take_key(written: &mut ConfigEntry) -> bool {
     written.meta.remove(FIELDS_KEY).is_some() && written.body.praetor_fields().is_empty()
 }
 
+/// Why the fields of a stored entry cannot be added back, as a message for the client.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct RestoreError(String);
+
+impl From<RestoreError> for String {
+    fn from(error: RestoreError) -> Self {
+        error.to_string()
+    }
+}
+
 /// Returns the submitted entry with the Praetor fields of the stored entry added back.
 ///
 /// # Errors
 /// A field that restricts access cannot be matched to exactly one list item.
-pub fn restore(written: &ConfigEntry, stored: &ConfigEntry) -> Result<ConfigEntry, String> {
+pub fn restore(written: &ConfigEntry, stored: &ConfigEntry) -> Result<ConfigEntry, RestoreError> {
     let mut merged = to_json(written, true);
-    graft("", &to_json(stored, true), &to_json(stored, false), &mut merged)?;
-    decode_for(&merged, &written.tenancy).map_err(|e| e.to_string())
+    graft("", &to_json(stored, true), &to_json(stored, false), &mut merged).map_err(RestoreError)?;
+    decode_for(&merged, &written.tenancy).map_err(|e| RestoreError(e.to_string()))
 }
 
 /// Returns the entry without Praetor's fields. Anything that those fields restricted is denied or omitted.
@@ -158,7 +169,7 @@ mod tests {
         let stored = decode(stored).unwrap();
         let mut seen = to_json(&stored, false);
         edit(&mut seen);
-        restore(&decode(&seen).unwrap(), &stored).map(|entry| to_json(&entry, true))
+        Ok(to_json(&restore(&decode(&seen).unwrap(), &stored)?, true))
     }
 
     #[test]

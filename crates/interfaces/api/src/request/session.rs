@@ -23,6 +23,24 @@ pub struct SessionRequest {
     serf_is_optional: bool,
 }
 
+/// Why a session request is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum SessionError {
+    /// The behavior is unknown.
+    #[error("Invalid Behavior setting '{0}'")]
+    Behavior(String),
+    /// The TTL is not a duration.
+    #[error("Session TTL '{ttl}' invalid: {reason}")]
+    TtlSyntax { ttl: String, reason: String },
+    /// The TTL is too short or too long.
+    #[error("Invalid Session TTL '{ns}', must be between [{}={}]", format_ns(*.min_ns), format_ns(TTL_MAX_NS))]
+    TtlRange { ns: i64, min_ns: i64 },
+}
+
+fn format_ns(ns: i64) -> String {
+    duration::format(duration::from_ns(ns))
+}
+
 impl SessionRequest {
     /// Whether the default check `serfHealth` is to be dropped on a node that does not have it.
     pub fn serf_is_optional(&self) -> bool {
@@ -32,18 +50,16 @@ impl SessionRequest {
     /// Validates the request. The caller sets the session's ID and tenancy, and its node if none was given.
     ///
     /// # Errors
-    /// The validation message for the client.
-    pub fn check(mut self, ttl_min_ns: i64) -> Result<Session, String> {
+    /// The behavior or the TTL is invalid.
+    pub fn check(mut self, ttl_min_ns: i64) -> Result<Session, SessionError> {
         self.session.behavior = SessionBehavior::parse(&self.behavior)
-            .ok_or_else(|| format!("Invalid Behavior setting '{}'", self.behavior))?;
+            .ok_or_else(|| SessionError::Behavior(self.behavior.to_string()))?;
         if !self.session.ttl.is_empty() {
             let ttl = self.session.ttl.as_str();
             let ns = duration::parse_ns(ttl)
-                .map_err(|e| format!("Session TTL '{ttl}' invalid: {}", e.explain()))?;
+                .map_err(|e| SessionError::TtlSyntax { ttl: ttl.to_owned(), reason: e.explain() })?;
             if ns != 0 && !(ttl_min_ns..=TTL_MAX_NS).contains(&ns) {
-                let text = |ns: i64| duration::format(duration::from_ns(ns));
-                let (low, high) = (text(ttl_min_ns), text(TTL_MAX_NS));
-                return Err(format!("Invalid Session TTL '{ns}', must be between [{low}={high}]"));
+                return Err(SessionError::TtlRange { ns, min_ns: ttl_min_ns });
             }
             self.session.ttl_ns = u64::try_from(ns).unwrap_or(0);
         }

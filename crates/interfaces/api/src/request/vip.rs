@@ -1,7 +1,7 @@
 //! Body of `PUT /v1/internal/service-virtual-ip`.
 
 use crate::decode::{DecodeError, fields, first_value, str_list};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use types::{ServiceName, Str};
 
 /// Maximum number of manual virtual IPs per service.
@@ -21,22 +21,33 @@ pub struct ManualVips {
     addresses: Vec<Str>,
 }
 
+/// Why a list of manual virtual IPs is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum AddressError {
+    /// The list is too long.
+    #[error("cannot associate more than {ADDRESSES_MAX} manual virtual IPs with the same service")]
+    TooMany,
+    /// An address is of the wrong family.
+    #[error("\"{0}\" is not a valid IPv4 address")]
+    Ipv6(Ipv6Addr),
+    /// An address cannot be parsed. Consul prints it as `<nil>`.
+    #[error("\"<nil>\" is not a valid IPv4 address")]
+    Malformed,
+}
+
 impl ManualVips {
     /// Parses and validates the addresses.
     ///
     /// # Errors
-    /// The validation message for the client.
-    pub fn addresses(&self) -> Result<Vec<Ipv4Addr>, String> {
+    /// There are too many, or one is not an IPv4 address.
+    pub fn addresses(&self) -> Result<Vec<Ipv4Addr>, AddressError> {
         if self.addresses.len() > ADDRESSES_MAX {
-            return Err(format!(
-                "cannot associate more than {ADDRESSES_MAX} manual virtual IPs with the same service"
-            ));
+            return Err(AddressError::TooMany);
         }
         let address = |text: &Str| match text.parse() {
             Ok(IpAddr::V4(ip)) => Ok(ip),
-            Ok(IpAddr::V6(ip)) => Err(format!("\"{ip}\" is not a valid IPv4 address")),
-            // Consul prints an unparsable address as `<nil>`.
-            Err(_) => Err("\"<nil>\" is not a valid IPv4 address".to_owned()),
+            Ok(IpAddr::V6(ip)) => Err(AddressError::Ipv6(ip)),
+            Err(_) => Err(AddressError::Malformed),
         };
         self.addresses.iter().map(address).collect()
     }
@@ -69,6 +80,7 @@ mod tests {
             manual_vips(format!("{{\"Service\":\"web\",\"ManualVIPs\":[{list}]}}").as_bytes())
                 .unwrap()
                 .addresses()
+                .map_err(|e| e.to_string())
         };
         assert_eq!(of(r#""1.2.3.4""#).unwrap(), [Ipv4Addr::new(1, 2, 3, 4)]);
         assert_eq!(of(r#""::1""#).unwrap_err(), "\"::1\" is not a valid IPv4 address");

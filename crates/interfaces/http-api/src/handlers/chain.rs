@@ -61,6 +61,6 @@ pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {
             api::chain::encode(&mut out, &chain, parts.addresses.as_ref());
             Reply::json(out)
         }
-        Err(text) => read.fail(RequestError::Refused(Str::from(text))),
+        Err(error) => read.fail(RequestError::Refused(Str::from(error.to_string()))),
     }
 }

@@ -30,7 +30,7 @@ pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<
         }
         let ttl_min = i64::try_from(ctx.config.session_ttl_min.as_nanos()).unwrap_or(i64::MAX);
         let serf_is_optional = request.serf_is_optional();
-        let mut session = request.check(ttl_min).map_err(HttpError::internal)?;
+        let mut session = request.check(ttl_min).map_err(|e| HttpError::internal(e.to_string()))?;
         session.id = ctx.agent().fresh_id();
         session.tenancy = ctx.tenancy();
         if session.node.is_empty() {

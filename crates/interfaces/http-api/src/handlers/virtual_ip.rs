@@ -12,7 +12,7 @@ use types::{
 pub(crate) fn assign<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
     Box::pin(async move {
         let given = api::request::manual_vips(&body).map_err(|e| HttpError::decode(&e))?;
-        let addresses = given.addresses().map_err(HttpError::internal)?;
+        let addresses = given.addresses().map_err(|e| HttpError::internal(e.to_string()))?;
         let own = ctx.tenancy();
         let or = |given: &Str, own: &str| if given.is_empty() { Str::new(own) } else { given.clone() };
         let tenancy =

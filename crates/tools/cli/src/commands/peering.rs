@@ -169,22 +169,9 @@ fn establish(session: &mut Context<'_, '_>) -> Outcome {
         .map_err(|e| Failure::new(format!("Could not read the peering token: {e}")))?;
     let client = session.client()?;
     let body = json!({ "PeerName": name, "PeeringToken": token.trim(), "Meta": session.flags.map("meta") });
-    client.post("/v1/peering/establish", client.scoped(Params::new()), body.to_string()).map_err(
-        |error| {
-            let mut failure = Failure::request(format!("Error establishing peering for {name}"))(error);
-            // This 403 is about the peering token, not the ACL token.
-            if failure
-                .message
-                .as_ref()
-                .is_some_and(|message| message.contains("a new peering token must be generated"))
-            {
-                failure.hint = Some(
-                    "A peering token works once. Run \"peering generate-token\" in the other cluster.".into(),
-                );
-            }
-            failure
-        },
-    )?;
+    client
+        .post("/v1/peering/establish", client.scoped(Params::new()), body.to_string())
+        .map_err(Failure::request(format!("Error establishing peering for {name}")))?;
     session.io.say(format!("Successfully established peering connection with {name}"));
     Ok(())
 }

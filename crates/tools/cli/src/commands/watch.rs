@@ -82,7 +82,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
         let wrong = || format!("Failed to parse passingonly flag: write true or false, not {text:?}");
         put("passingonly", Value::from(parse_bool(text).ok_or_else(|| Failure::new(wrong()))?));
     }
-    let plan = config::watch::plan(params).map_err(Failure::with_help)?;
+    let plan = config::watch::plan(params).map_err(|e| Failure::with_help(e.to_string()))?;
     session.with_link(async |session, client| {
         // Fail if the agent is unreachable at startup. Later failures are retried.
         send_request(client, Method::GET, "/v1/status/leader", &[])
@@ -140,7 +140,7 @@ async fn step(client: &Client, watch: &mut Progress) -> Result<Step, String> {
     let missing = request.absent.contains(&answer.status);
     let body = if missing { None } else { Some(answer.ok().map_err(|e| e.to_string())?) };
     let text = body.as_deref().map(std::str::from_utf8).transpose().map_err(|e| e.to_string())?;
-    watch.answered(index, hash.as_deref(), text)
+    watch.answered(index, hash.as_deref(), text).map_err(|e| e.to_string())
 }
 
 /// Runs the handler to completion. Returns whether to keep watching.

@@ -113,7 +113,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
             .get(Path::of("/v1/agent/service/", &id), client.scoped(Params::new()))
             .and_then(|answer| answer.json())
             .map_err(Failure::request("failed to fetch proxy service from Consul Agent"))?;
-        plan.read_registration(&proxy).map_err(Failure::new)?;
+        plan.read_registration(&proxy).map_err(|e| Failure::new(e.to_string()))?;
     }
     install(&plan, families, session.flags.text("netns"))
         .map_err(|why| Failure::new(format!("Error setting up traffic redirection rules: {why}")))?;

@@ -86,7 +86,8 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     session.at_most(0)?;
     let flags = &session.flags;
     let options = Options {
-        selection: Selection::parse(flags.list("include"), flags.list("exclude")).map_err(Failure::new)?,
+        selection: Selection::parse(flags.list("include"), flags.list("exclude"))
+            .map_err(|e| Failure::new(e.to_string()))?,
         follow: flags.bool("follow"),
         dry_run: flags.bool("dry-run"),
         overwrite: flags.bool("overwrite"),
