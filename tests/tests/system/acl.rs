@@ -8,7 +8,10 @@ use harness::{
     process::{HttpResponse, call, now},
 };
 use serde_json::{Value, json};
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 const MANAGEMENT: &str = "e0000000-0000-4000-8000-00000000000e";
 const ACL: &str = r#"
@@ -63,6 +66,40 @@ fn token(node: &Node, name: &str, rules: &str) -> Result<(String, String)> {
 /// A marker value that only authorized tokens may read.
 const HIDDEN: &str = "behind-closed-doors";
 
+/// Whether `text` contains [`HIDDEN`], plain or in Base64.
+fn reveals(text: &str) -> bool {
+    text.contains(HIDDEN) || text.contains("YmVoaW5kLWNsb3NlZC1kb29ycw")
+}
+
+/// The methods of each path, with `x` for its parameters. The reference is generated from the route table, so new endpoints are included.
+fn endpoints() -> Result<BTreeMap<String, BTreeSet<String>>> {
+    let mut endpoints = BTreeMap::<_, BTreeSet<_>>::new();
+    let examples = include_str!("../../../crates/interfaces/http-api/src/route/endpoints.txt");
+    for (path, methods) in
+        examples.lines().filter(|line| line.starts_with('/')).filter_map(|line| line.split_once(' '))
+    {
+        let path = path.replace("/config/kind", "/config/service-defaults");
+        endpoints.entry(path).or_default().extend(methods.split(',').map(str::to_owned));
+    }
+    let openapi: Value = serde_json::from_str(include_str!("../../../docs/reference/openapi.json"))?;
+    let mut add = |method: &str, path: &str| {
+        let segments = path.split('/').map(|segment| if segment.starts_with('{') { "x" } else { segment });
+        endpoints.entry(Vec::from_iter(segments).join("/")).or_default().insert(method.to_uppercase());
+    };
+    for (path, methods) in openapi["paths"].as_object().context("no paths")? {
+        for method in methods.as_object().context("no methods")?.keys() {
+            add(method, path);
+        }
+    }
+    let index = include_str!("../../../docs/reference/http-routes.md");
+    let (_, internal) = index.split_once("## Internal routes").context("no internal routes")?;
+    for row in internal.lines().filter(|line| line.starts_with("| `")) {
+        let (method, path) = row.split('`').nth(1).and_then(|route| route.split_once(' ')).context(row)?;
+        add(method, path);
+    }
+    Ok(endpoints)
+}
+
 /// Calls every endpoint on a server and a client: without a token, with an unrelated token, and with the management token. Only the
 /// management token may see the hidden data or change anything.
 #[test]
@@ -73,6 +110,9 @@ fn every_endpoint_denies_unauthorized_tokens() -> Result<()> {
     let own = |token| ask(client, "GET", "/v1/acl/token/self", "", token).status;
     ensure!((own(""), own("anonymous")) == (403, 200));
     let meta = json!({"m": HIDDEN});
+    manage(server, "PUT", "/v1/kv-history/prefix/x", &Value::Null)?;
+    manage(server, "PUT", "/v1/namespace", &json!({"Name": "x", "Description": HIDDEN}))?;
+    manage(server, "PUT", "/v1/partition", &json!({"Name": "x", "Description": HIDDEN}))?;
     ensure!(ask(server, "PUT", "/v1/kv/x", HIDDEN, MANAGEMENT).status == 200);
     manage(
         server,
@@ -93,20 +133,16 @@ fn every_endpoint_denies_unauthorized_tokens() -> Result<()> {
     }
     let (_, other) = token(server, "other", "key \"other\" { policy = \"write\" }")?;
 
-    let table = include_str!("../../../crates/interfaces/http-api/src/route/endpoints.txt");
-    let endpoints = table.lines().filter(|l| !l.is_empty() && !l.starts_with('#'));
     let (mut seen, mut asked) = (0, 0);
-    for line in endpoints {
-        let (path, methods) = line.split_once(' ').context("no methods")?;
-        let path = path.replace("/config/kind", "/config/service-defaults");
-        for method in methods.split(',') {
+    for (path, methods) in endpoints()? {
+        for method in &methods {
             for node in [server, client] {
                 for token in ["", &other] {
                     let answer = ask(node, method, &path, "{}", token);
                     asked += 1;
                     ensure!(answer.status != 0, "{method} {path}: {}", answer.body);
                     ensure!(
-                        !answer.body.contains(HIDDEN) && !answer.head.contains(HIDDEN),
+                        !reveals(&answer.body) && !reveals(&answer.head),
                         "{method} {path} of {} tells {token:?}: {}",
                         node.name,
                         answer.body
@@ -114,7 +150,7 @@ fn every_endpoint_denies_unauthorized_tokens() -> Result<()> {
                 }
                 // Skip streams, which never end, and writes, which would succeed.
                 if method == "GET" && !path.contains("/monitor") && !path.contains("/stream") {
-                    seen += usize::from(ask(node, "GET", &path, "", MANAGEMENT).body.contains(HIDDEN));
+                    seen += usize::from(reveals(&ask(node, "GET", &path, "", MANAGEMENT).body));
                 }
             }
         }
@@ -123,17 +159,16 @@ fn every_endpoint_denies_unauthorized_tokens() -> Result<()> {
     // The denied requests changed nothing.
     for path in [
         "/v1/kv/x",
+        "/v1/changes/kv/x",
+        "/v1/namespace/x",
+        "/v1/partition/x",
         "/v1/catalog/service/x",
         "/v1/config/service-defaults/x",
         "/v1/session/node/x",
         "/v1/query",
     ] {
         let answer = ask(server, "GET", path, "", MANAGEMENT);
-        ensure!(
-            answer.body.contains(HIDDEN) || path == "/v1/kv/x" && answer.status == 200,
-            "{path}: {}",
-            answer.body
-        );
+        ensure!(reveals(&answer.body), "{path}: {}", answer.body);
     }
     ensure!(cluster.panics().is_empty(), "{:?}", cluster.panics());
     Ok(())
