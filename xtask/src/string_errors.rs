@@ -14,7 +14,7 @@ use syn::{
 };
 
 /// The number of public functions with a `String` error in the workspace. It may only decrease.
-const FUNCTIONS_MAX: usize = 79;
+const FUNCTIONS_MAX: usize = 11;
 
 /// Checks the crates of the workspace.
 ///

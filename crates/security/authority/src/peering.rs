@@ -82,7 +82,7 @@ impl PeeringLeaf {
     /// # Errors
     /// The CA is not initialized, or cannot sign.
     pub fn current(&self) -> Result<(Str, SecretToken), PeeringCertificateError> {
-        let stored = Stored::of(&self.hub.load()).ok_or(PeeringCertificateError::NoAuthority)?;
+        let stored = Stored::of(&self.hub.load()).ok_or(PeeringCertificateError::NoCa)?;
         let now = unix_s(&*self.clock);
         let mut cached = self.cached.lock();
         let issued = match cached.take() {

@@ -22,7 +22,7 @@ use types::{SecretToken, Str};
 pub enum PeeringCertificateError {
     /// There is no CA yet.
     #[error("the mesh CA is not initialized")]
-    NoAuthority,
+    NoCa,
     /// Vault is the CA, and signs in the background.
     #[error("Vault has not signed this server's certificate yet")]
     AwaitingVault,

@@ -4,25 +4,6 @@ use serde_json::{Map, Value as Json};
 use std::collections::BTreeSet;
 use types::Opaque;
 
-/// A setting that does not hold a JSON object.
-#[derive(Debug, thiserror::Error)]
-pub enum JsonError {
-    /// The text is not JSON.
-    #[error("{name} is not valid JSON: {cause}")]
-    Syntax {
-        /// The setting's key.
-        name: String,
-        /// The parser's error.
-        cause: serde_json::Error,
-    },
-    /// The text is another JSON value.
-    #[error("{name} is not a JSON object")]
-    NotAnObject {
-        /// The setting's key.
-        name: String,
-    },
-}
-
 /// A JSON object whose key lookups ignore case and underscores, and whose numbers may be strings.
 #[derive(Clone, Default, Debug)]
 pub struct Settings(Map<String, Json>);
@@ -119,21 +100,6 @@ impl Settings {
         };
         value.is_object().then(|| Self::of(Some(value)))
     }
-    /// Parses a user-supplied JSON message.
-    ///
-    /// # Errors
-    /// The value is not a JSON object.
-    pub fn json(&self, name: &str) -> Result<Option<Json>, JsonError> {
-        let text = self.text(name);
-        if text.trim().is_empty() {
-            return Ok(None);
-        }
-        match serde_json::from_str(text) {
-            Ok(value @ Json::Object(_)) => Ok(Some(value)),
-            Ok(_) => Err(JsonError::NotAnObject { name: name.to_owned() }),
-            Err(cause) => Err(JsonError::Syntax { name: name.to_owned(), cause }),
-        }
-    }
 }
 
 /// Parses a duration such as `1h30m`, `1.5s` or `200ms`.
@@ -179,7 +145,6 @@ mod tests {
         let lists = json!({ "one": "a", "two": ["a", "b"], "of": { "Name": "x" }, "none": null });
         let lists = Settings::of(Some(lists));
         assert_eq!(["one", "two", "of", "none", "no"].map(|name| lists.list(name).len()), [1, 2, 1, 0, 0]);
-        assert!(s.json("interval").unwrap_err().to_string().contains("interval is not valid JSON"));
         assert_eq!(
             (duration_ns("1.5s"), duration_ns("5"), duration_ns("x")),
             (Some(1_500_000_000), None, None)

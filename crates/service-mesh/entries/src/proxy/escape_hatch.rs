@@ -33,7 +33,13 @@ impl EscapeHatch {
     /// Envoy would reject the message.
     pub fn read(self, config: &Settings) -> Result<Option<Json>, Refusal> {
         let Self(key, message) = self;
-        let Some(mut value) = config.json(key).map_err(|e| e.to_string())? else { return Ok(None) };
+        let text = config.text(key);
+        if text.trim().is_empty() {
+            return Ok(None);
+        }
+        let mut value: Json =
+            serde_json::from_str(text).map_err(|e| format!("{key} is not valid JSON: {e}"))?;
+        super::require(value.is_object(), format_args!("{key} is not a JSON object"))?;
         if message == CLUSTER_TYPE && value["name"].as_str().is_none_or(str::is_empty) {
             // Envoy requires a name, and the cluster of an upstream is renamed anyway.
             value["name"] = "local_app".into();
@@ -57,4 +63,19 @@ pub(crate) fn of_upstream(upstream: &UpstreamSettings) -> impl Iterator<Item = S
         .into_iter()
         .filter_map(|(hatch, text)| hatch.read(&Settings::of(Some(json!({ hatch.0: text.as_str() })))).err())
         .map(String::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_value_must_be_a_json_object() {
+        let key = EscapeHatch::PUBLIC_LISTENER.0;
+        for (text, problem) in [("1m30s", "is not valid JSON"), ("[]", "is not a JSON object")] {
+            let error =
+                EscapeHatch::PUBLIC_LISTENER.read(&Settings::of(Some(json!({ key: text })))).unwrap_err();
+            assert!(error.to_string().starts_with(&format!("{key} {problem}")), "{error}");
+        }
+    }
 }

@@ -54,18 +54,13 @@ pub(super) fn check(name: &Str, tenancy: &Tenancy, b: &RequestLimit) -> Checked 
     for (i, token) in tokens.overrides.iter().enumerate() {
         let field_path = format!("Tokens.Overrides[{i}].");
         // The error omits the value, which may be a secret pasted by mistake.
-        ensure(is_uuid(&token.accessor), || format!("{field_path}AccessorID must be a UUID"))?;
+        ensure(types::text::is_uuid(&token.accessor), || format!("{field_path}AccessorID must be a UUID"))?;
         ensure(seen.insert(token.accessor.to_ascii_lowercase()), || {
             format!("{field_path}AccessorID is listed more than once")
         })?;
         check_rates(&field_path, &token.rates)?;
     }
     Ok(())
-}
-
-fn is_uuid(text: &str) -> bool {
-    text.split('-').map(str::len).eq([8, 4, 4, 4, 12])
-        && text.bytes().all(|b| b == b'-' || b.is_ascii_hexdigit())
 }
 
 fn check_rates(field_path: &str, rates: &RequestRates) -> Checked {
