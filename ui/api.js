@@ -70,7 +70,7 @@ export function remember(who, stay = false) {
   setExpired('');
 }
 
-/** Emits `connection` when `condition` changes, and `login` when `expired` does. */
+/** Emits `connection` when `condition` changes, and `login` when `expired` changes. */
 export const events = new EventTarget();
 const changed = () => events.dispatchEvent(new Event('connection'));
 
@@ -206,7 +206,7 @@ function setExpired(secret) {
 }
 
 /**
- * Looks the token up in the local datacenter: `ACL not found` may also refer to another token, or come from a datacenter where this one is not valid.
+ * Checks in the local datacenter whether the token is gone. `ACL not found` alone may refer to another token, or come from a datacenter where this token is not valid.
  * @param {string} secret @returns {Promise<boolean>}
  */
 async function hasExpired(secret) {
@@ -276,7 +276,7 @@ function interrupt() {
   turn.abort();
   turn = new AbortController();
 }
-// Browsers allow six connections per agent across all tabs, so hidden tabs release theirs.
+// Browsers allow six connections per agent across all tabs, so a hidden tab aborts its blocking queries.
 document.addEventListener('visibilitychange', () => document.hidden && interrupt());
 
 /** Whether an error is transient, so that a retry may succeed. @param {unknown} error */
@@ -363,7 +363,7 @@ const alive = alone(async () => {
     await greet(first.signal).catch(() => {});
     clearTimeout(timer);
     if (!first.signal.aborted) return;
-    // Other windows may hold all other connections to the agent, so free this window's for the probe.
+    // Abort this window's blocking queries to free a connection for the probe. Other windows may hold all the rest.
     interrupt();
   }
   await greet(AbortSignal.timeout(LIMIT));

@@ -91,7 +91,7 @@ export function copy(text, label = 'Copy') {
 function selected(text) {
   const area = /** @type {HTMLTextAreaElement} */ (h('textarea', { 'aria-hidden': 'true' }));
   area.value = text;
-  // Nothing outside an open dialog can be selected.
+  // Append to the open dialog, if any, because text outside a modal dialog cannot be selected.
   (document.querySelector('dialog[open]') ?? document.body).append(area);
   area.select();
   document.execCommand('copy');
@@ -218,7 +218,7 @@ export const heading = (title, ...actions) => h('div.heading', null, h('h1', nul
 /** The maximum numbers of tags and characters in a table cell. */
 const [TAGS_MAX, TAGS_LENGTH_MAX] = [4, 24];
 
-/** The first tags on one line, and the count of the others. @param {string[]} all @param {string} address of the page that shows them all */
+/** Shows the first few tags on one line, followed by the number of remaining tags. @param {string[]} all @param {string} address of the page that shows them all */
 export function tagLine(all, address) {
   const shown = all.slice(0, TAGS_MAX);
   while (shown.length > 1 && shown.join('').length > TAGS_LENGTH_MAX) shown.pop();

@@ -30,7 +30,7 @@ function matchAt(sticky, line, at) {
   return sticky.exec(line);
 }
 
-/** Reads to the end of a string with its interpolations, or of the line. @param {string} line @param {number} at @param {string[]} nesting */
+/** Scans to the end of a string, including its interpolations, or to the end of the line. @param {string} line @param {number} at @param {string[]} nesting */
 function stringEnd(line, at, nesting) {
   while (at < line.length && nesting.length) {
     const quoted = nesting.at(-1) === '"';

@@ -52,7 +52,7 @@ function report(view, format, status) {
   replace(status, h('button.quiet', { type: 'button', click: jump }, mark('critical', `Line ${line.number}, column ${from - line.from + 1}: ${mistake.message}`)));
 }
 
-/** Edits the text of `area`, which it hides. @param {HTMLTextAreaElement} area @param {import('./editor.js').Options} options @param {AbortSignal} signal */
+/** Hides the text area `area`, and edits its text with CodeMirror. @param {HTMLTextAreaElement} area @param {import('./editor.js').Options} options @param {AbortSignal} signal */
 export function mount(area, { label, readOnly = false, format, name }, signal) {
   const host = h('div.code');
   // In a shadow root CodeMirror uses a constructed style sheet, and not the <style> element that the Content-Security-Policy forbids.
@@ -85,7 +85,7 @@ export function mount(area, { label, readOnly = false, format, name }, signal) {
 
   function refresh() {
     const detected = format ?? detect(name?.() ?? '', area.value);
-    // A syntax error in the first line defeats detection, and must not turn the check off.
+    // Keep the previous format if detection fails: a syntax error in the first line must not turn syntax checking off.
     if (format || detected !== 'Text') chooser.value = detected;
     view.dispatch({ effects: language.reconfigure(FORMATS.get(chooser.value)?.language ?? []) });
     report(view, chooser.value, status);

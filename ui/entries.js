@@ -32,13 +32,13 @@ export const KINDS = {
 const PARTITION_KINDS = ['proxy-defaults', 'mesh', 'exported-services', 'sameness-group'];
 /** Each datacenter has its own entries of these kinds. */
 const LOCAL_KINDS = ['exported-services', 'sameness-group'];
-/** Responses of these kinds spell out every unset field, and have no opaque map in which `null` is a value. */
+/** Responses for these kinds include every unset field. The kinds have no opaque maps, so `null` always means unset. */
 const VERBOSE_KINDS = ['api-gateway', 'http-route', 'tcp-route', 'ingress-gateway'];
 
 /** The `mesh` entry has no name. @param {Reference} entry */
 export const nameOf = ({ Kind, Name }) => (Kind === 'mesh' ? 'mesh' : Name ?? '');
 
-/** The label that problems and plans give an entry, in lower case. @param {Reference} entry */
+/** The lowercase label that identifies an entry in `config check` and `config plan` results. @param {Reference} entry */
 export function label(entry) {
   const namespace = entry.Namespace || 'default';
   const partition = entry.Partition || scope.partition || settings.LocalPartition || 'default';
@@ -136,7 +136,7 @@ export async function store(reference, loaded, next) {
   }
   if (await attempt(loaded)) return null;
   const now = await load(reference);
-  // The index of a gateway or route also rises with the entries that its status depends on.
+  // Compare the content: a gateway's or route's index also rises when a related entry affects its status.
   const unchanged = now && loaded && toText(now) === toText(loaded);
   return unchanged && (await attempt(now)) ? null : { now };
 }

@@ -9,7 +9,7 @@ import { h, mark, table } from './dom.js';
 /** @typedef {{ Problem: string, Entry: string, Field: string, Message: string }} Problem */
 /** @typedef {{ Problems?: Problem[], FilteredByACLs?: boolean, error?: string }} Checked `Problems` is absent if they are unknown */
 
-/** Milliseconds between checks. Problems also depend on the catalog, and the endpoint does not block. */
+/** The polling interval in ms. Problems can change with the catalog, and the endpoint has no blocking queries. */
 const CHECK_INTERVAL = 30_000;
 
 /**

@@ -104,7 +104,7 @@ export function layout(boxes, links) {
   const top = all.reduce((y, s) => Math.min(y, s.y), Infinity);
   for (const s of all) s.y = Math.round(s.y - top + MARGIN);
 
-  // A column of boxes is as wide as its widest one.
+  // Each column is as wide as its widest box.
   /** @type {number[]} */
   const widths = columns.map((_, column) => (column % 2 ? LABEL : 0));
   for (const { id, width } of boxes) widths[box(id).column] = Math.max(widths[box(id).column], width);

@@ -21,7 +21,7 @@
 
 /** The maximum numbers of services and edges drawn. */
 export const [NODES_MAX, EDGES_MAX] = [60, 150];
-/** The maximum number of edges drawn that only a wildcard intention or the default policy implies. */
+/** The maximum number of edges drawn for calls that are allowed only by a wildcard intention or the default policy. */
 const IMPLIED_MAX = 20;
 
 /** @param {string} name @param {Place} [place] */
@@ -30,7 +30,7 @@ export const nodeId = (name, place = {}) => [name.toLowerCase(), place.namespace
 /** @param {Traffic | undefined} t */
 export const active = (t) => Boolean(t?.rate || t?.bytes);
 
-/** The share of requests that fail. A proxy answers 403 to those that intentions deny. @param {Traffic | undefined} t */
+/** The share of requests that fail, including the 403 responses for requests that intentions deny. @param {Traffic | undefined} t */
 export const failures = (t) => Math.min(1, (t?.errors ?? 0) + (t?.forbidden ?? 0));
 
 /** Classifies the failure rate with Kiali's thresholds. @param {Traffic | undefined} t */
@@ -104,7 +104,7 @@ export function join({ Services, Graph }, measured, here, filtered) {
     const to = node(e.Destination, e.Place);
     const edge = { from: node(e.Source).id, fromVersion: '', to: to.id, toVersion: version(to, e.Subset), weight: e.Weight, mirror: e.Mirror, fault: e.Fault, denied: e.Denied, implied: e.Implied && !e.Denied };
     const first = configured.get(route(edge)) ?? edge;
-    // Several routes may lead to one version. It is a mirror only if all of them are.
+    // Several routes may lead to one version. The edge is drawn as a mirror only if all those routes are mirrors.
     configured.set(route(edge), { ...first, weight: first.weight ?? edge.weight, fault: first.fault ?? edge.fault, mirror: edge.mirror === undefined ? undefined : first.mirror, implied: first.implied && edge.implied });
   }
 
@@ -140,7 +140,7 @@ export function join({ Services, Graph }, measured, here, filtered) {
       for (const receiver of [own, ...own.versions.filter((v) => v.name === name)]) receiver.traffic = add(receiver.traffic, traffic);
       continue;
     }
-    // The caller's proxy injects a fault before it picks a cluster, so only its listener counts the result, and only per service.
+    // The caller's proxy injects faults before picking a cluster, so they appear only in listener metrics, which have no subset.
     const id = nodeId(labels.consul_upstream_service, relative(here, { namespace: labels.consul_upstream_namespace }));
     const [to, [only, ...more] = []] = [nodes.get(id), pairs.get(`${own.id}\n${id}`)];
     if (!to || !only?.fault || more.length) continue;
@@ -200,7 +200,7 @@ function distances(edges, start) {
 }
 
 /**
- * Selects the edges to draw. Over the limits, it prefers the nearest, then the failing, then the busiest.
+ * Selects the edges to draw. If there are too many, prefers the nearest edges, then failing edges, then the busiest.
  * @param {ReturnType<typeof join>} graph
  * @param {{ idle: boolean, focus: string }} options `focus` is a service whose application is shown, or empty for all
  */

@@ -61,7 +61,7 @@ const ruler = /** @type {HTMLCanvasElement} */ (h('canvas')).getContext('2d');
 function textWidth(text, font) {
   if (!ruler) return text.length * 14;
   ruler.font = `${font} system-ui, sans-serif`;
-  // Text does not shrink quite in proportion when the graph is zoomed out.
+  // Add a margin, because text shrinks slightly less than its box when the graph is zoomed out.
   return Math.ceil(ruler.measureText(text).width * 1.06);
 }
 
@@ -142,7 +142,7 @@ export function draw({ nodes, edges }, available) {
   const picture = h('div.stage', { pointerover: highlight, pointerleave: highlight, focusin: highlight, focusout: highlight },
     svg('svg', { width, height, role: 'img', 'aria-label': `${quantity(edges.length, 'edges')}, also listed in the table below` }, lines),
     order.map((i) => box(nodes[i], boxes[i])));
-  // Smaller text is unreadable, so a wider graph scrolls.
+  // Limit zooming out, so that text stays readable. A graph that is still too wide scrolls.
   Object.assign(picture.style, { width: `${width}px`, zoom: String(Math.min(1, Math.max(0.75, available / width))) });
   return { picture, rows: table(['Source', 'Destination', 'Traffic', 'Policy'], edges.map((e, i) => [...names[i], traffic(e), policy(e).join(' · ')]), 'Edges of the graph') };
 }

@@ -8,7 +8,7 @@ import { h, input, put, quantity, replace, select } from './dom.js';
 
 /** The height of a row of one line in pixels, as in the style sheet. */
 const ROW_HEIGHT = 44;
-/** Pixels that are drawn above and below the visible rows, so that Tab always finds the next one. */
+/** Extra pixels rendered above and below the viewport, so that the Tab key always finds the next row. */
 const OVERSCAN = 240;
 
 /**

@@ -129,7 +129,7 @@ async function open(retry) {
   }
 }
 
-/** Handles a failed module import. Browsers never retry one, and an agent upgrade changes the module's URL. @returns {Promise<never>} */
+/** Handles a failed module import. Browsers never retry a failed import, and an agent upgrade changes the module's URL. @returns {Promise<never>} */
 async function missing() {
   await ask('status/leader', { params: { dc: undefined, ns: undefined, partition: undefined } });
   if (performance.now() > 5000) location.reload();
@@ -250,7 +250,7 @@ let known = { asked: '', datacenters: [], partitions: [], namespaces: [] };
 async function owners(page) {
   choosers();
   const asked = [login()?.SecretID, scope.dc, scope.partition].join('\0');
-  // Bypass the cache on the two pages that create and delete these.
+  // Bypass the cache on the pages that create and delete namespaces and partitions.
   if (asked === known.asked && !['namespaces', 'partitions'].includes(page)) return;
   const names = async (/** @type {string} */ path) => (await read(path).catch((error) => {
     if (passes(error)) throw error;

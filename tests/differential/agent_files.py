@@ -1,4 +1,4 @@
-"""Compares the verdict of `validate` on generated agent files, and the agent's settings, services and checks, with Consul's. See README.md."""
+"""Compares Praetor with Consul on generated agent files: `validate` results, settings, services and checks. See README.md."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ LEFT_OUT = re.compile(
     r"|(.*\.)?(destination_)?(namespace|partition)$|service\.ports|.*local_service_ports|.*destination_port|service\.proxy\.expose\.port"
     r"|enable_syslog|enable_(local_)?script_checks|check\.(docker_container_id|os_service)"
 )
-# With these keys, an agent does not respond at the usual address, or only after reaching a server or joining its own pool.
+# With these keys, an agent responds at another address, or only after reaching a server or joining its gossip pool.
 NOT_STARTED = re.compile(
     r"client_addr|addresses\.http$|ports\.http$|auto_config\.enabled|auto_encrypt\.tls|acl\.tokens\.agent_recovery|serf_.an_allowed_cidrs"
 )
@@ -186,7 +186,7 @@ class File(NamedTuple):
 
 @cache
 def keys() -> dict[str, list[Json]]:
-    """The keys of the reference pages, each with values of its type, its default and the words that its description quotes."""
+    """Maps each documented config key to test values: samples of its type, its default, and values quoted in its description."""
     rows = re.findall(
         r"^\| `([a-z0-9_.]+)` \| ([a-z ]+) \| (.*)$",
         "".join((REFERENCE / page).read_text() for page in ("configuration.md", "definitions.md")),

@@ -39,7 +39,7 @@ class Answer(NamedTuple):
 
 
 def comparable(value: Json) -> Json:
-    """Drops run-dependent values, sorts lists that Consul builds from maps, and reduces a record's indexes to whether they are equal."""
+    """Drops run-dependent values and sorts map-ordered lists. Keeps only whether `CreateIndex` equals `ModifyIndex`."""
     if isinstance(value, list):
         return [comparable(item) for item in value]
     if not isinstance(value, dict):
@@ -73,7 +73,7 @@ def sort_by(rows: Json, key: Callable[[Json], object]) -> None:
 
 
 def settle_order(label: str, body: Json) -> None:
-    """Sorts the lists that Consul orders at random, or by generated IDs. The order of all others is compared."""
+    """Sorts the lists that Consul orders at random or by generated ID. For all other lists, order is compared."""
     if not body:
         return
     if re.fullmatch(r"GET (session/(list|node)|query|acl/(policies|roles|tokens|binding-rules))", label):
@@ -130,7 +130,7 @@ def by_identity(rows: list[Json]) -> dict[str | None, Json] | None:
 
 
 def list_differences(praetor: list[Json], consul: list[Json], place: str) -> Iterator[Difference]:
-    """Pairs rows by identity where possible, so that accepting a missing row or another order hides no difference in other rows."""
+    """Pairs rows by identity where possible, so that a tolerated missing or reordered row hides no other difference."""
     ours, theirs = by_identity(praetor), by_identity(consul)
     pairs = []
     if len(praetor) != len(consul):

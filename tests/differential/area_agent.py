@@ -35,7 +35,7 @@ def register(r: Dice) -> Step:
         Address=r.one("10.1.0.9", "2001:db8::9", "host.example"),
     )
     body |= r.some(0.1, Weights={"Passing": r.one(0, 3), "Warning": 1}, TaggedAddresses={"wan": {"Address": "192.0.2.9", "Port": 90}})
-    # The sidecar has its own check, because the default ones would connect and change their status at any time.
+    # Give the sidecar a TTL check, because the default sidecar checks could change their status at any time.
     body |= r.some(0.1, Connect={"SidecarService": {"Check": {"TTL": "1h"}} | r.some(0.3, Port=21500, Tags=["s"])})
     return write("agent register", "PUT", r.options("agent/service/register", replace_existing_checks="true"), body)
 

@@ -54,7 +54,7 @@ class Connection:
 
     def finish(self) -> Response:
         response = self.http.getresponse()
-        # Latin-1 keeps the bytes of a snapshot.
+        # Decode non-JSON bodies as Latin-1, which preserves the bytes of a snapshot.
         encoding = "utf-8" if "json" in response.headers.get("Content-Type", "") else "latin-1"
         return Response(response.status, response.read().decode(encoding), response.headers)
 
@@ -111,7 +111,7 @@ class Datacenter:
         self.empty = b""
 
     def start(self) -> None:
-        """Replaces the agents, if there are any, with empty ones."""
+        """Stops any running agents, and starts new agents with empty state."""
         self.stop()
         shutil.rmtree(self.directory, ignore_errors=True)
         self.directory.mkdir()

@@ -144,7 +144,7 @@ def a_failover_may_be_unused(steps: list[Step]) -> bool:
 
 
 def a_chain_reached_the_service_through_another(steps: list[Step], chain: str | None = None) -> bool:
-    """The `chain` that an error names must be one that leads to the written service."""
+    """The discovery `chain` named in the error must lead to the service whose entry was written."""
     written = subject(steps[-1])
     earlier = [entry for kind in ("service-router", "service-splitter", "service-resolver", "ingress-gateway") for entry in entries(steps[:-1], kind)]
 
@@ -159,7 +159,7 @@ def a_chain_reached_the_service_through_another(steps: list[Step], chain: str | 
 
 
 def a_distant_chain_used_the_subset(steps: list[Step], service: str, subset: str) -> bool:
-    """The `service` that an error names must be the written one, or one to which its entries lead."""
+    """The `service` named in the error must be the written service, or be reachable through its config entries."""
     written = subject(steps[-1])
     chain_entries = [entry for kind in ("service-router", "service-splitter", "service-resolver") for entry in entries(steps, kind)]
     is_reached = service == written or any(entry["Name"] == written and f'"Service": "{service}"' in json.dumps(entry) for entry in chain_entries)
@@ -266,7 +266,7 @@ def writes_beside_an_intention_with_an_id(step: Step, earlier: list[Step]) -> bo
     return pair is not None and not step.is_read and any(body["DestinationName"] == pair[1] for body in bodies(earlier, "intention create"))
 
 
-# Skipped requests, by their row in the compatibility page. They would make the states diverge too much for a rule.
+# Requests to skip, by compatibility page row. After them, the states would differ more than `known.txt` can describe.
 LEFT_OUT: dict[str, Callable[[Step, list[Step]], bool]] = {
     "`Checks` of a session": has_checks_but_no_node_checks,
     "`${name.suffix}` in a query template": takes_a_suffix_in_another_case,

@@ -55,7 +55,7 @@ def blame(step: Step, praetor: Answer, consul: Answer) -> Step:
     """Labels a transaction with only the first operation whose error differs, so that rules for other operations do not match."""
     if not (step.label.startswith("txn ") and isinstance(praetor.body, dict) and isinstance(consul.body, dict)):
         return step
-    # A denial ends the transaction before any operation can fail otherwise.
+    # An ACL denial aborts the transaction before any other error can occur, so denials sort first.
     ours, theirs = ({(not error["Denied"], error["OpIndex"]) for error in answer.body.get("Errors") or []} for answer in (praetor, consul))
     operations = step.label.removeprefix("txn ").split(", ")
     return step._replace(label="txn " + operations[min(ours ^ theirs)[1]]) if ours != theirs else step
@@ -108,7 +108,7 @@ def require_row(name: str | None, place: str) -> None:
 
 
 def known_rules() -> Iterator[Rule]:
-    """The rules of `known.txt`. Each must follow the name of its row in the compatibility page."""
+    """The rules of `known.txt`. Each rule must be preceded by the name of its row in the compatibility page."""
     for name in LEFT_OUT:
         require_row(name, "departures.py")
     row, condition = None, None

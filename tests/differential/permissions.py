@@ -162,7 +162,7 @@ def is_allowed(row: Row, before: State, after: State, rights: set[Right]) -> boo
         return False
     if row.table == "session":
         return any(other.table in ("node", "check") and (other.partition, other.node) == (row.partition, row.node) for other in changed)
-    # Removing a proxy needs no right to its destination, and the right to a node allows removing its services and checks.
+    # Removing a proxy needs no write access to its destination. Node write access allows removing its services and checks.
     if old and row.table == "service" and Right("service", old["Service"], row.partition, row.namespace) in rights:
         return True
     return row.table in ("service", "check") and Right("node", row.node, row.partition) in rights
@@ -199,12 +199,12 @@ def prepare(server: Connection, rights: set[Right]) -> None:
 def episode(datacenter: Datacenter, area: str, seed: int, changes: Counter[str]) -> bool:
     """Prints the first unauthorized change, and counts the authorized changes by table."""
     r = Dice(f"permissions {area} {seed}")
-    # The player's reset empties only the agents' default namespace, since Consul has no others.
+    # `Player` resets only the agents' default namespace, because Consul has no other namespaces.
     datacenter.empty_agents("?ns=shop")
     rights, player = generate_rights(r), Player(datacenter, CLIENT if seed % 2 else SERVER)
     prepare(datacenter.agents[SERVER], rights)
     writes = [in_tenancy(r, step) for step in (AREAS[area].step(r) for _ in range(2 * LENGTH)) if not step.is_read]
-    # The management token first creates data for the tested token to modify. These writes must not change that token.
+    # The management token first creates data for the token under test to modify. Setup must not alter that token.
     setup = [step for step in writes[: len(writes) // 2] if area != "acl-objects" or "token" not in step.label]
     for step in setup:
         player.play(step)

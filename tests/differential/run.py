@@ -84,7 +84,7 @@ def recorded(directory: Path, area: str) -> Iterator[Case]:
 
 
 def run(praetor: Datacenter, consul: Datacenter | None, area: str, flags: Namespace) -> bool:
-    """Prints each kind of undocumented difference once. Returns whether there is none."""
+    """Prints each kind of undocumented difference once. Returns true if there are no such differences."""
     report = Report(area)
     for seed, episode, expected in live(consul, area, flags.seeds) if consul else recorded(flags.recordings, area):
         for finding in report.add(f"seed {seed}", findings_of(praetor, episode, expected)):

@@ -1,4 +1,4 @@
-"""Checks, without Consul, that a response which changes has a higher index and wakes its blocking query."""
+"""Checks, without Consul, that every change to a response raises its index and wakes its blocking query."""
 
 from __future__ import annotations
 

@@ -110,7 +110,7 @@ def plain_pod() -> Json:
 
 
 def wait_for_pods(release: Release, count: int) -> None:
-    """Waits until that many pods have a service and a proxy."""
+    """Waits until the given number of pods have a registered service and proxy."""
     until(f"{count} pods are registered", lambda: release.api.get("/v1/operator/usage")["Usage"]["dc1"]["ServiceInstances"] > 2 * count)
 
 
@@ -146,7 +146,7 @@ def measure(release: Release, pods: int) -> dict[str, str]:
         def start(number: int) -> None:
             api.send("PATCH", f"pods/pod-{number}/status", status(number))
 
-        # Pods become ready while the controller is down, since the API server's update rate would otherwise limit the measurement.
+        # Make the pods ready while the controller is down, or the API server's update rate would limit the measurement.
         for_each(range(1000), create)
         scale(0)
         for_each(range(1000), start)
@@ -166,7 +166,7 @@ def measure(release: Release, pods: int) -> dict[str, str]:
         wait_for_pods(release, pods)
         figures[f"{pods:,} pods registered, after the last one is ready"] = f"{time.monotonic() - began:.1f} s"
 
-        # Only a full resync restores a deleted row, so this makes the peak memory include a resync.
+        # Delete a catalog row, which only a full resync restores, so that the peak memory includes a resync.
         row = {"Node": f"{node}-virtual", "ServiceID": "pod-0-app-0", "Namespace": release.consul_namespace(NAMESPACE)}
         release.api.put("/v1/catalog/deregister", row)
         wait_for_pods(release, pods)

@@ -45,7 +45,7 @@ def endpoints(name: str, node: str, ready: Mapping[str, bool]) -> Json:
 
 
 def wait_for(release: Release, namespace: str, name: str, expected: list[str]) -> None:
-    """Waits until the instances of a service are `ADDRESS:PORT STATUS`."""
+    """Waits until a service has the expected instances, each given as `ADDRESS:PORT STATUS`."""
 
     def probe() -> bool:
         rows = release.api.get(f"/v1/health/service/{name}?ns={namespace}") or []

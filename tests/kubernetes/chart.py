@@ -362,7 +362,7 @@ def a_parent_chart_may_have_a_condition_and_its_own_globals() -> None:
         expect(text == template(parent, {"consul": SECURE}), "the parent's values change the manifests")
         equal(template(parent, shared, {"consul": {"enabled": False}}).strip(), "")
     refused({"global.tsl.enabled": True, "enabled": False}, "global.tsl is not a value", "only as the condition")
-    # The templates cannot read the schema, so they have their own list of its keys.
+    # Helm templates cannot read values.schema.json, so they duplicate its list of keys.
     known = json.loads((CHART / "values.schema.json").read_text())["properties"]["global"]["properties"]
     listed = (CHART / "templates/_values.tpl").read_text().partition("$known := list")[2].partition("-}}")[0].replace('"', "").split()
     equal(set(listed), {key for key in known if f"global.{key}" not in (CHART / "ignored.txt").read_text().split()})

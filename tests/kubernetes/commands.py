@@ -257,7 +257,7 @@ def check_warns_about_a_service_of_another_port(release: Release) -> None:
 
 @slow_scenario
 def status_compares_pods_with_their_services(release: Release) -> None:
-    """The ports that bypass the proxy are fixed at pod start, so `status` reports pods that predate a change to them."""
+    """The ports that bypass the proxy are fixed at pod start, so `status` reports pods whose port list is outdated."""
     cluster = release.cluster
     with cluster.namespace("commands-services") as ns:
         cluster.apply(ns, account("pay"), account("web"), service("pay", "pay", "NodePort"), service("web", "web", "ClusterIP"))

@@ -40,7 +40,7 @@ def resource(kind: str, name: str, spec: Json) -> Json:
 
 
 def grant(namespace: str, source: str, target: str) -> Json:
-    """Lets objects of the kind `source` in `namespace` refer to the core kind `target`."""
+    """A ReferenceGrant that lets objects of kind `source` in `namespace` refer to the core kind `target`."""
     spec = {"from": [{"group": GROUP, "kind": source, "namespace": namespace}], "to": [{"group": "", "kind": target}]}
     return resource("ReferenceGrant", target.lower(), spec)
 
@@ -55,7 +55,7 @@ class Edge:
         self.address = until("the Service exists", lambda: self.cluster.get(namespace, "service", GATEWAY))["spec"]["clusterIP"]
 
     def at_pod(self) -> Edge:
-        """The Gateway at its pod's address, which preserves the client's address. Through the Service, kube-proxy replaces it."""
+        """The Gateway, reached at its pod IP. Going through the Service would let kube-proxy replace the client's address."""
         selector = f"kubernetes.io/service-name={GATEWAY}"
         path = "jsonpath={.items[*].endpoints[*].addresses[0]}"
         direct = copy.copy(self)
@@ -138,7 +138,7 @@ def check_unusable_filter(edge: Edge) -> None:
 
 
 def check_own_kinds(edge: Edge) -> None:
-    """A MeshService is a backend, retry and timeout filters are accepted, and a JWT policy guards its listener even without its CRD."""
+    """Covers MeshService backends, retry and timeout filters, and a JWT policy that stays enforced after its CRD is deleted."""
     extended = route(edge, "extended", "/mesh", [extension("RouteRetryFilter", "f"), extension("RouteTimeoutFilter", "f")])
     extended["spec"]["rules"][0]["backendRefs"] = [{"group": "consul.hashicorp.com", "kind": "MeshService", "name": "alias"}]
     edge.cluster.apply(
@@ -188,7 +188,7 @@ def check_own_kinds(edge: Edge) -> None:
 
 
 def check_misnamed_backend(edge: Edge) -> None:
-    """A route's status reports a Service whose pods have another mesh name, whether or not the Service's name has a protocol."""
+    """A route's status reports a backend whose pods are registered under another name, with or without a configured protocol."""
     cluster, namespace = edge.cluster, edge.namespace
     spec = {"selector": cluster.get(namespace, "service", "api-v1")["spec"]["selector"], "ports": [{"port": 9091}]}
     service = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": "renamed"}, "spec": spec}
@@ -329,7 +329,7 @@ def check_backend_grant(edge: Edge, other: str) -> None:
 
 
 def check_added_certificate(edge: Edge, other: str, context: ssl.SSLContext) -> None:
-    """A port's first host stays available during the rollout that mounts a second host's certificate, and while it is renamed."""
+    """A port's first host stays available while a second host's certificate is rolled out, and during a listener rename."""
     cluster, deployment = edge.cluster, f"deployment/{GATEWAY}"
 
     def call() -> None:
@@ -401,7 +401,7 @@ def check_tcp(edge: Edge) -> None:
 
 
 def check_passthrough(edge: Edge) -> None:
-    """A TLSRoute forwards the handshakes for its hostname. The backend speaks HTTP, so it answers them with an error."""
+    """A TLSRoute forwards TLS handshakes for its hostname. The plain HTTP backend answers them with an error."""
     edge.listen({"name": "tls", "protocol": "TLS", "port": 9443, "tls": {"mode": "Passthrough"}})
     spec = {"parentRefs": [{"name": GATEWAY}], "hostnames": ["db.test"], "rules": [{"backendRefs": [{"name": "api-v1", "port": 9091}]}]}
     edge.cluster.apply(edge.namespace, resource("TLSRoute", "db", spec))

@@ -14,7 +14,7 @@ from pathlib import Path
 from harness import ROOT, Cluster, execute, expect
 
 MODULE = Path(__file__).resolve().with_name("conformance")
-# The backend of the mesh tests is Istio's. It has a module of its own, so that its dependencies do not change the suite's.
+# The mesh tests use Istio's echo server. It is a separate Go module, to keep its dependencies out of the suite's module.
 ECHO = MODULE / "echo"
 OUT = ROOT / "target/conformance"
 API = "sigs.k8s.io/gateway-api"
@@ -41,7 +41,7 @@ def source(module: str = API, pinned_in: Path = MODULE) -> Path:
 def install_crds(cluster: Cluster, *kinds: str) -> None:
     """Installs CRDs of the experimental channel, which has `retry`."""
     files = [f"--filename={source()}/config/crd/experimental/{GROUP}_{PLURALS[kind]}.yaml" for kind in kinds]
-    # The CRDs are too large for the annotation of a client-side apply.
+    # Apply server-side: the CRDs are too large for the last-applied-configuration annotation.
     cluster.kubectl("apply", "--server-side", "--force-conflicts", *files)
     for kind in kinds:
         cluster.wait("default", f"crd/{PLURALS[kind]}.{GROUP}", "condition=Established")

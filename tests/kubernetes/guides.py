@@ -66,7 +66,7 @@ class Shop:
         return done.stdout
 
     def istio(self, *names: str) -> None:
-        """Replaces the cluster's resources with those converted from these Istio files."""
+        """Replaces the cluster's resources with the result of importing these Istio files."""
         manifests = self.run_import("istio", ("gateway", *names), "-format", "crd")
         applied = set(self.cluster.kubectl("apply", "-n", NAMESPACE, "-o", "name", "-f", "-", stdin=manifests).split())
         if stale := self.applied - applied:
@@ -143,7 +143,7 @@ def bookshop(release: Release, gateway: str, port: int, path: str) -> Iterator[S
 
 
 def delete_entries(release: Release) -> None:
-    """Deletes what `-apply` has written, each entry before those that it depends on."""
+    """Deletes the config entries that `import -apply` wrote, in reverse dependency order."""
     query = f"ns={release.consul_namespace(NAMESPACE)}"
     services = (f"service-{kind}" for kind in ("intentions", "router", "splitter", "resolver", "defaults"))
     for kind in ("http-route", "api-gateway", *services):

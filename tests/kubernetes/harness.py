@@ -167,7 +167,7 @@ def clean_environment() -> dict[str, str]:
 
 
 class Cluster:
-    """A running lab."""
+    """A running test cluster (a "lab")."""
 
     def __init__(self, directory: Path, programs: Programs, scratch: Path) -> None:
         self.programs = programs
@@ -345,7 +345,7 @@ SCENARIOS: list[Scenario] = []
 
 
 def scenario(function: Callable[[Release], None]) -> Callable[[Release], None]:
-    """Registers a quick scenario. Those of different modules run concurrently, so none may disturb the release."""
+    """Registers a quick scenario. Quick scenarios of different modules run concurrently, so they must not disturb the release."""
     SCENARIOS.append(Scenario(f"{function.__module__}.{function.__name__}", function, slow=False))
     return function
 

@@ -33,7 +33,7 @@ def build_image(programs: Programs, scratch: Path, *flags: str) -> Path:
 
 
 def build_release_image(programs: Programs, scratch: Path) -> Path:
-    """Builds the image as users do, and copies its binaries to the paths in `programs`, so that the host runs the same ones."""
+    """Builds the image as users do, and extracts its binaries to the paths in `programs` for use on the host."""
     # A release build exceeds the timeout of `execute`, and its progress should be visible.
     done = subprocess.run(xtask_image(programs.envoy, scratch), cwd=ROOT, stdin=subprocess.DEVNULL, check=False)
     expect(done.returncode == 0, f"cargo xtask image exited with {done.returncode}")

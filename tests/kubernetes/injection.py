@@ -73,7 +73,7 @@ def api_proxy(cluster: Cluster) -> Iterator[Callable[[str, str, Json], Json]]:
 
 @scenario
 def admission_explains_mistakes(release: Release) -> None:
-    """A refusal names the key and the item, and a misspelt key gets a suggestion."""
+    """A rejection names the annotation and the invalid item, and a misspelt annotation gets a suggestion."""
     cluster = release.cluster
     with cluster.namespace("injection-admission") as namespace:
         cluster.apply(namespace, ACCOUNT)
@@ -115,7 +115,7 @@ def namespace_labels_apply_at_once(release: Release) -> None:
 
 @scenario
 def quota_admits_injected_containers(release: Release) -> None:
-    """A pod that satisfies a ResourceQuota still does with its sidecar."""
+    """A pod that satisfies a ResourceQuota still satisfies it after injection."""
     cluster = release.cluster
     with cluster.namespace("injection-quota") as namespace:
         hard = {"requests.cpu": "1", "requests.memory": "1Gi", "limits.cpu": "1", "limits.memory": "1Gi"}

@@ -61,7 +61,7 @@ def load_images(cluster: Cluster, *archives: Path) -> None:
 
 @contextlib.contextmanager
 def second_cluster(first: Cluster) -> Iterator[Cluster]:
-    """A cluster with the images of `first`, in the next address range. Each reaches the other's node, but not its pods."""
+    """A second cluster with the images of `first`, in the next address range. The clusters reach each other's nodes, not pods."""
     high, low, *_ = first.node.split(".")
     with running_lab(fetch(), "a second cluster", K8S_LAB_NET=f"{high}.{(int(low) + 1) % 256}") as directory:
         second = Cluster(directory, first.programs, Path(tempfile.mkdtemp(dir=first.scratch)))

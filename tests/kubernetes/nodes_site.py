@@ -159,7 +159,7 @@ class Site:
 
     @contextlib.contextmanager
     def measure(self, name: str, calls: float = 0, writes: float = 0, gateway: str = "") -> Iterator[None]:
-        """Runs an operation under load. `calls` and `writes` are the tolerated outages of each, in seconds."""
+        """Runs an operation under load. `calls` and `writes` are the tolerated mesh and KV outages, in seconds."""
         admitted: list[str] = []
         # Callers that must be denied: a service without an intention, and plaintext from outside the mesh.
         intruders = itertools.cycle(self.addresses[service] for service in ("stranger", "api-v1"))

@@ -57,7 +57,7 @@ class Outside:
         until("the outside server leads", lambda: self.api.get("/v1/status/leader"))
 
     def envoy(self, name: str, *args: str) -> None:
-        """Starts a sidecar or gateway: Envoy, or the built-in proxy if the tests have none."""
+        """Starts a sidecar or gateway. Uses the built-in proxy if the tests have no Envoy."""
         admin = f"{self.address}:{next(self.admin_ports)}"
         binary = self.cluster.programs.envoy
         proxy = f"-envoy-binary={binary}" if binary else "-built-in"

@@ -147,7 +147,7 @@ def a_pod_cannot_claim_another_service(release: Release) -> None:
 
 @slow_scenario
 def health_is_reported_despite_faults(release: Release) -> None:
-    """Registered pods stay, and their health is current, while ServiceAccounts cannot be read or a watch is silent."""
+    """Pods stay registered, with current health, while ServiceAccounts cannot be read or a watch stalls."""
     cluster = release.cluster
     with idle_node(cluster, "idle-faults") as node, cluster.namespace("registration-faults") as ns:
         cluster.apply(ns, account("web"), pod("old", "web", node), pod("new", "web", node))
@@ -171,7 +171,7 @@ def health_is_reported_despite_faults(release: Release) -> None:
 
 @slow_scenario
 def several_services_select_a_pod(release: Release) -> None:
-    """Equivalent Services route into the mesh, up to the servers' limit. Events report those that do not, or that miss the mesh port."""
+    """Alias Services get virtual IPs, up to the servers' limit. Events report Services that get none or miss the mesh port."""
     cluster = release.cluster
 
     def service(name: str, app: str, port: int = 8080, **labels: str) -> Json:

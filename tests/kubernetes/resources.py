@@ -246,7 +246,7 @@ def intentions_cover_all_namespaces(release: Release) -> None:
 
 @slow_scenario
 def a_needed_entry_blocks_its_deletion(release: Release) -> None:
-    """The HTTP protocol stays while a router needs it."""
+    """The entry that sets the HTTP protocol is not deleted while a router needs it."""
     name = PREFIX + "routed"
     with space(release, "needed") as here:
         here.apply(resource("ServiceDefaults", name, {"protocol": "http"}), resource("ServiceRouter", name, {}))
@@ -260,7 +260,7 @@ def a_needed_entry_blocks_its_deletion(release: Release) -> None:
 
 @slow_scenario
 def external_services_are_registered(release: Release) -> None:
-    """A Registration creates, moves and removes an instance, and a gateway that links it may represent it."""
+    """A Registration creates, moves and removes an instance. A terminating gateway that links the service gets ACL access."""
     name, gateway = PREFIX + "database", PREFIX + "egress"
     with space(release, "external") as here:
         namespace = release.consul_namespace(here.name)

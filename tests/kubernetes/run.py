@@ -74,13 +74,13 @@ WALKS: dict[str, Callable[[Release], None]] = {
     "secondary": walk_secondary.run,
 }
 
-# The walk that needs --old-chart and --old-binaries.
+# The end-to-end test (a "walk", in walk_*.py) that needs --old-chart and --old-binaries.
 UPGRADE = "upgrade"
 
-# The walk on several nodes. It runs last, and only when it is named. With --old-chart it includes an upgrade and a rollback.
+# The multi-node test. It runs last, and only when named. With --old-chart it includes an upgrade and a rollback.
 NODES = "nodes"
 
-# The walks that run only by themselves, because they build a Go test suite and leave their release installed.
+# The conformance tests must run alone, because they build a Go test suite and leave their release installed.
 MESH_CONFORMANCE = "mesh-conformance"
 CONFORMANCE = {"conformance": walk_conformance, MESH_CONFORMANCE: walk_mesh_conformance}
 
@@ -94,7 +94,7 @@ Test = tuple[str, Callable[[], None]]
 
 
 def build_images(args: argparse.Namespace, programs: Programs, scratch: Path) -> list[Path]:
-    """Builds our image, and that of the earlier release if a test needs it."""
+    """Builds the current image and, if a test needs it, the earlier release's image."""
     archives = [build_image(programs, scratch) if args.binaries else build_release_image(programs, scratch)]
     if args.old_binaries:
         binaries = args.old_binaries.resolve()
@@ -137,7 +137,7 @@ def run_scenarios(release: Release, scenarios: Sequence[Scenario], *beside: Test
 
 
 def mesh(release: Release, scenarios: Sequence[Scenario]) -> None:
-    """The first walk, whose release the scenarios share."""
+    """Runs the first end-to-end test, whose Helm release the scenarios share."""
     walk_mesh.install(release)
     run_scenarios(release, scenarios, ("intentions, redirection and Jobs", lambda: walk_mesh.use(release)))
     walk_mesh.upgrade(release)
@@ -204,7 +204,7 @@ def conformance(args: argparse.Namespace, cluster: Cluster) -> None:
 
 
 def run_tests(args: argparse.Namespace, cluster: Cluster) -> bool:
-    """Runs the selected tests, and stops after a walk that fails, because it leaves its release behind."""
+    """Runs the selected tests. Stops after a failed end-to-end test, because its Helm release is left installed."""
     if CONFORMANCE.keys() & args.names:
         return passes(args.names[0], lambda: conformance(args, cluster))
     selected = (one for one in SCENARIOS if {one.name, one.name.partition(".")[0]} & set(args.names))

@@ -72,7 +72,7 @@ class Pod:
         self, d: Deployment, name: str, number: int, account: str = "", **settings: Json
     ) -> None:
         self.d, self.name, self.ip = d, name, f"10.1.0.{number}"
-        # The IPv6 counterparts of its IPv4 addresses.
+        # Maps each of the pod's IPv4 addresses to its IPv6 counterpart.
         self.ipv6 = {self.ip: f"fd00::{number}"}
         self.shared = d.dir / f"{name}-shared"
         self.shared.mkdir()
@@ -289,7 +289,7 @@ def wrap(d: Deployment, program: str, script: str) -> str:
 
 
 def check_interrupted_init(d: Deployment, pod: Pod, uid: int, launcher: str = "") -> None:
-    """The first run fails after installing its rules. The second reports those rules' ports, not the new registration's."""
+    """`connect-init` fails after installing rules. Its rerun reports the installed ports, not the new registration's ports."""
     pod.register(exposed="8080", Mode="transparent")
     assert "interrupted" in pod.run(f"{launcher} praetor-k8s connect-init", uid, fails=True)
     pod.register(Mode="transparent")
@@ -415,7 +415,7 @@ def check_metrics(d: Deployment, web: Pod, api: Pod) -> None:
 
 
 def check_new_token(d: Deployment, web: Pod, api: Pod) -> None:
-    """The xDS stream fails at the next change, and resumes with a new token."""
+    """After the token is deleted, the xDS stream fails at the next update and resumes with a new token."""
     (old,) = api.tokens()
     d.run(f"praetor acl token delete -accessor-id {old}", ADMIN)
     allow(d, "/other")
@@ -548,7 +548,7 @@ def check_built_in_proxy(d: Deployment, db: Pod, client: Pod) -> None:
     d.run(f"curl -fsS -H 'X-Consul-Token: {MANAGEMENT}' -X DELETE 127.0.0.1:8500/v1/config/service-intentions/db")
     wait_for("db's proxy follows the server with the new CA", lambda: client.run("curl -sS -m 5 127.0.0.1:5432", fails=True))
     assert db.status() == "200"
-    # The hook ends a sidecar whose application still listens.
+    # The shutdown hook stops a sidecar even while its application is still listening.
     db.get("-X POST 127.0.0.1:20600/graceful_shutdown")
     assert db.exit_status() == 0
 
@@ -573,7 +573,7 @@ def check_namespace(d: Deployment) -> Pod:
 
 
 def check_shutdown(d: Deployment, web: Pod, api: Pod, idle: Pod) -> None:
-    """A request in progress completes, late requests are served, and the idle sidecars leave before the grace period."""
+    """In-flight and late requests are served, and idle sidecars exit before the grace period ends."""
     d.start("slow", web.inside(f"curl -fsS {CLUSTER_IP}/slow"))
     active = "127.0.0.1:19000/stats?filter=public_listener.downstream_rq_active"
     wait_for("a request is in progress", lambda: api.get(active).endswith(": 1"))

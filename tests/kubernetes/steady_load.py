@@ -32,7 +32,7 @@ class Result:
 
 @contextlib.contextmanager
 def steady_load(senders: Mapping[str, Callable[[], object]]) -> Iterator[dict[str, list[Result]]]:
-    """Calls each sender throughout the block, and then until all have recovered. A sender fails by raising."""
+    """Calls each sender during the `with` block, and afterwards until all succeed. A sender reports failure by raising."""
     results: dict[str, list[Result]] = {name: [] for name in senders}
     stop = threading.Event()
     start = time.monotonic()

@@ -37,7 +37,7 @@ def store(release: Release, secret: str, key: str, text: str) -> None:
 
 
 def nudge(release: Release) -> None:
-    """The kubelet refreshes the volumes of a pod that changes, and otherwise only every 60 to 90 s."""
+    """Modifies pods to make the kubelet refresh their volumes now, instead of within 60 to 90 s."""
     release.cluster.kubectl("annotate", "pods", "--all", "-A", "--overwrite", f"nudge={next(NUDGES) // 5}")
 
 
@@ -57,7 +57,7 @@ def lifetimes(release: Release) -> dict[str, int]:
 
 
 def trust(release: Release, bundle: str) -> None:
-    """Stores a bundle, and waits until the servers have it and `status` finds that all sidecars do."""
+    """Stores a CA bundle, and waits until the servers and, according to `status`, all sidecars have loaded it."""
     store(release, "ca-cert", "tls.crt", bundle)
 
     def arrived() -> bool:
@@ -105,7 +105,7 @@ def metrics(release: Release) -> set[tuple[str, str]]:
 
 
 def report_problems(release: Release) -> None:
-    """Creates four kinds of problem together, because the checks run only once a minute."""
+    """Creates four kinds of problem together, because the controller's audit runs only once a minute."""
     cluster = release.cluster
     [web] = (pod["metadata"]["name"] for pod in cluster.items("default", "pods", "app=web"))
     container = {"name": "app", "image": APP_IMAGE, "command": ["sleep", "3600"]}

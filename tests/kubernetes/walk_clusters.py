@@ -73,7 +73,7 @@ def run(primary: Release) -> None:
             restart(dc1, primary.namespace, "deployment/consul-mesh-gateway")
             servers_answer(primary, secondary)
 
-        # Proxies keep their last configuration, so only changes show that the new servers and gateways federate.
+        # Proxies keep their last configuration, so create new pods to prove that the new servers and gateways federate.
         with step("new pods in the secondary log in, call and are called"):
             restart(dc2, secondary.namespace, "deployment/consul-connect-injector")
             restart(dc2, "default", "deployment/api-v1", "deployment/client")

@@ -41,7 +41,7 @@ def load_backends(cluster: Cluster) -> None:
     """Imports an image under each name that the suite's manifests use."""
     suite = source(f"{API}/conformance")
     manifests = [suite / "base/manifests.yaml", *suite.glob("tests/*.yaml")]
-    # CoreDNS is the backend of the UDP tests. They do not run, but all tests wait for its pod.
+    # The UDP tests, whose backend is CoreDNS, do not run. A stand-in image is still needed, as all tests wait for that pod.
     idle = cluster.scratch / "idle"
     idle.write_text("#!/bin/sh\nexec sleep 2147483647\n")
     idle.chmod(0o755)
@@ -70,7 +70,7 @@ def install(release: Release) -> None:
 
 
 def static_addresses(cluster: Cluster) -> Json:
-    """A free cluster IP, and an address outside the range. Kubernetes allocates the start of the range last."""
+    """A free cluster IP, and an address outside the Service CIDR. Kubernetes allocates the start of that CIDR last."""
     first = ipaddress.ip_address(cluster.get("default", "service", "kubernetes")["spec"]["clusterIP"])
     return {
         "usableNetworkAddresses": [{"type": "IPAddress", "value": str(first + 12)}],
@@ -82,7 +82,7 @@ def options(tests: Sequence[str], report: Path) -> Json:
     """The suite's options that do not depend on the profiles."""
     common = {
         "cleanupBaseResources": False,
-        # Most tests wait for all gateways of their namespace, including those of other tests. Requests still run in parallel.
+        # Most tests wait for every gateway in their namespace, even other tests' gateways. Requests still run in parallel.
         "disableParallelTests": True,
     }
     timeouts = {"defaultPollInterval": "400ms"}

@@ -154,7 +154,7 @@ def job(release: Release) -> None:
 
 
 def bad_annotation(release: Release) -> None:
-    """The webhook refuses the pod and names the item."""
+    """The webhook rejects the pod and names the invalid annotation item."""
     with step("a bad annotation refuses the pod"):
         annotations = {
             "consul.hashicorp.com/connect-inject": "true",

@@ -110,7 +110,7 @@ def rotate_ca(site: Site) -> None:
 
 
 def uninstall_without_a_node(site: Site) -> None:
-    """A controller on a lost node never reports its exit, and the hook's pod is first scheduled on that node."""
+    """Uninstalls with a node down: its controller pod never reports an exit, and the hook's pod is first scheduled there."""
     cluster = site.cluster
     with step("helm uninstall removes the finalizers while the controller's node is lost"):
         node = controller_node(site)
@@ -148,7 +148,7 @@ def run(release: Release, old_chart: Path | None) -> None:
         upgrade_and_roll_back(site)
     drain_each_node(site)
     rotate_ca(site)
-    # Node losses run last: for two minutes, conntrack routes a connection that reuses an unanswered one's port to the dead pod.
+    # Node losses run last. For two minutes afterwards, stale conntrack entries route reused source ports to the dead pod.
     lose(site, "The leader's node loses power", leader_node(site))
     lose(site, "The controller's node loses power", controller_node(site))
     reboot(site)

@@ -49,7 +49,7 @@ class Caller:
         until(f"{self.name} sends requests", lambda: self.run("head -n 1 /tmp/load"))
 
     def stop(self) -> None:
-        """Stops the load once it has reached every current pod, and fails if any request failed."""
+        """Stops the load after every current pod has received a request. Fails if any request failed."""
         until(f"every pod answers {self.name}", lambda: greetings(self.cluster) <= set(self.run("tail -n 50 /tmp/load").splitlines()))
         self.run("touch /tmp/stop")
         until(f"the last request of {self.name} ends", lambda: self.run("ls /tmp/stopped"))

@@ -86,7 +86,7 @@ def pinned_sidecar(release: Release) -> None:
 
 
 def run(release: Release, old_chart: Path) -> None:
-    """Upgrades the release, then the sidecars of the callee, then those of the callers."""
+    """Upgrades the release, then the callee's sidecars, then the callers' sidecars."""
     cluster = release.cluster
 
     def voters() -> None:

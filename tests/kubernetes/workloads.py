@@ -105,14 +105,14 @@ def stored(here: Space, name: str) -> Json:
 
 
 def events(here: Space, reason: str) -> str:
-    """The messages of the events with a reason."""
+    """The messages of the events with the given reason."""
     selector = f"--field-selector=reason={reason}"
     return here.release.cluster.kubectl("get", "events", "-n", here.name, selector, "-o", "jsonpath={.items[*].message}")
 
 
 @slow_scenario
 def statefulset_pods_call_each_other(release: Release) -> None:
-    """Peers reach each other by name if an intention allows it, also after one is replaced under the same name."""
+    """StatefulSet pods reach each other by name if an intention allows it, even after a pod is replaced."""
     with space(release, "peers", "store") as here:
         here.apply(allow("store", "store"), *store(template("store", server()), 8080))
         ready(here, "store-0", "store-1")
@@ -139,7 +139,7 @@ def peers_form_a_cluster_before_they_are_ready(release: Release) -> None:
 
 @slow_scenario
 def peers_reach_each_named_port(release: Release) -> None:
-    """A pod that is dialed directly answers on the port that was dialed, as a database with a client and a peer port needs."""
+    """A directly dialed pod answers on the dialed port. Databases with separate client and peer ports need this."""
     with space(release, "ports", "store") as here:
         script = f"{SERVE}; mkdir /tmp/peer; echo peer port >/tmp/peer/index.html; httpd -p 9300 -h /tmp/peer; {IDLE}"
         app = container(script, ports=[{"name": "http", "containerPort": 8080}, {"name": "peer", "containerPort": 9300}])
@@ -175,7 +175,7 @@ def https_probes_follow_the_application(release: Release) -> None:
 
 @slow_scenario
 def probes_keep_their_headers(release: Release) -> None:
-    """Rewritten probes, also those of the pod's own native sidecar, send the Host and headers that the kubelet would."""
+    """Rewritten probes send the same Host and headers as the kubelet, including probes of the pod's own native sidecar."""
 
     def recorder(name: str, port: int, headers: dict[str, str], **fields: Json) -> Json:
         # httpd passes no other headers to a CGI script.
@@ -240,7 +240,7 @@ def a_terminating_pod_calls_its_upstreams(release: Release) -> None:
 
 @slow_scenario
 def a_pod_without_an_automounted_token_joins(release: Release) -> None:
-    """A pod that must not automount its token joins with a projected one."""
+    """A pod with token automounting disabled joins the mesh with a projected service account token."""
     with space(release, "token", "web") as here:
         volume = {"name": "token", "projected": {"sources": [{"serviceAccountToken": {"path": "token"}}]}}
         app = server(volumeMounts=[{"name": "token", "mountPath": "/var/run/secrets/kubernetes.io/serviceaccount"}])

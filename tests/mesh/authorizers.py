@@ -163,7 +163,7 @@ def requests_agree(site: Site, protocol: str, body_settings: Json) -> list[str]:
 
 
 def failures_deny(site: Site) -> None:
-    """The built-in proxy denies requests if the authorizer fails. Envoy would allow them, since the extension is not `Required`."""
+    """The built-in proxy denies requests if the authorizer fails. Envoy allows them unless the extension is `Required`."""
     targets = [{"URI": f"127.0.0.1:{site.authorizer.port}", "Timeout": "50ms"}, {"URI": f"127.0.0.1:{free_port()}"}, {"Service": {"Name": "missing"}}]
     for status, target in enumerate(targets, 505):
         site.protect("built-in", {"HttpService": {"Target": target}, "StatusOnError": status}, required=False)

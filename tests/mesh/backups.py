@@ -134,7 +134,7 @@ def election(d: Deployment) -> None:
 
 
 def failures(d: Deployment, storage: Storage) -> None:
-    """Failures are reported, and a backup is deleted only if it reads back differently."""
+    """Failures are reported. A new backup is deleted only if reading it back returns different content."""
     google = f"{AGENT} -gcs-endpoint http://{ADDRESS}"
     storage.objects[f"corrupt/consul-{1:019}-praetor.snap"] = b"old"
     assert "differs" in d.run(f"{google} -gcs-bucket corrupt -interval 0 -retain 1", CLOUDS, fails=True)

@@ -81,7 +81,7 @@ def build(near: Datacenter, far: Datacenter, applications: dict[str, int]) -> di
 def tcp_differences(rng: random.Random, address: Address, listener: socket.socket, *, has_envoy: bool) -> Iterator[str]:
     for ending in ENDINGS:
         life = Life.generate(rng, ending)
-        # Envoy drops data that is followed by a reset.
+        # Envoy drops received data if a TCP reset follows it.
         if has_envoy and ending in ("reset behind data", "early answer"):
             continue
         direct, proxied = (life.play(connect(to, listener)) for to in (listener.getsockname(), address))
@@ -119,7 +119,7 @@ def stream_differences(rng: random.Random, address: Address, application: Applic
 
 
 def idle_close_differences(rng: random.Random, address: Address, application: Application, protocol: str) -> Iterator[str]:
-    """Sends POSTs until one goes over a reused connection. That request must fail, and none may arrive twice."""
+    """Sends POSTs until one uses a pooled connection. That POST must fail, and no POST may reach the application twice."""
     model = replace(Exchange.generate(rng, "idle close", QUERIES), upload=rng.choice((0, 900)), download_framing="length", is_last=False)
     # In HTTP/2, a reset would end only the stream.
     model.is_reset &= protocol == "http"

@@ -34,7 +34,7 @@ SYSTEM_PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 ANY_TTL = {"Name": "none", "TTL": "1h", "Status": "passing"}
 
 PROXIES = {"envoy": (False,), "built-in": (True,), "mixed": (False, True), "mixed-reverse": (True, False)}
-"""For each choice of proxies, a repeating pattern in start order of whether a proxy is the built-in one."""
+"""Maps each proxy mix to a repeating pattern that says, in start order, which proxies are built-in."""
 
 
 def is_built_in(proxies: str, number: int) -> bool:
@@ -43,7 +43,7 @@ def is_built_in(proxies: str, number: int) -> bool:
 
 
 def rotation(number: int, seed: int) -> str:
-    """The choice of proxies for a case. Four consecutive seeds give it each choice once."""
+    """Picks the mix of Envoy and built-in proxies for a case. Four consecutive seeds cover every mix."""
     return list(PROXIES)[(number + seed) % len(PROXIES)]
 
 
@@ -82,7 +82,7 @@ _holding = threading.Lock()
 def free_port() -> int:
     """Reserves a port on 127.0.0.1, so that only a server that binds it explicitly gets it.
 
-    It is held by a socket that is bound and never listens. The socket has the wildcard address, because a proxy that listens
+    A bound socket that never listens holds the port. It binds the wildcard address, because a proxy that listens
     there conflicts with any socket that has the port on another loopback address.
     """
     with _holding:
@@ -239,7 +239,7 @@ ports {{ http = {self.http} dns = {dns} serf_lan = {self.lan} serf_wan = {self.w
         return self
 
     def start_client(self, join: int) -> None:
-        """Starts a client agent that joins the gossip port `join`. From then on it gets all requests."""
+        """Starts a client agent that joins the gossip port `join`. All later API requests go to this agent."""
         self.http, lan, self.grpc = (free_port() for _ in range(3))
         (self.dir / "client.hcl").write_text(
             f"""data_dir = "{self.dir}/client"
@@ -439,10 +439,10 @@ ports {{ http = {self.http} dns = -1 serf_lan = {lan} grpc = {self.grpc} grpc_tl
         return json.dumps([part for part in sections if not part["@type"].endswith("BootstrapConfigDump")], indent=1)
 
     def shows(self, proxy: str, *texts: str, plan: Sequence[str] = ()) -> None:
-        """Waits until the configuration of an Envoy has `texts`, or that of a built-in proxy has those in `plan`."""
+        """Waits until a proxy's configuration contains the expected strings: `texts` for Envoy, `plan` for a built-in proxy."""
         wanted = plan if self.built_in[proxy] else texts
         assert wanted, f"nothing is expected of {proxy}"
-        # A number must not match the beginning of a longer one.
+        # A trailing number must not match a prefix of a longer number.
         patterns = [re.escape(text) + (r"(?!\d)" if text[-1].isdigit() else "") for text in wanted]
         self.until(f"{proxy} has {wanted}", lambda: self.dump(proxy), lambda dump: all(re.search(text, dump) for text in patterns))
 

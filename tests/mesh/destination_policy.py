@@ -121,7 +121,7 @@ def by_subset(dc: Datacenter, port: int, gateway: int) -> None:
 
 
 def hold(dc: Datacenter, port: int, silent: socket.socket) -> list[socket.socket]:
-    """Starts a request and returns both ends once it has reached the application that never answers."""
+    """Sends a request to an application that never responds. Returns the client and server ends once it arrives."""
     caller = socket.create_connection(("127.0.0.1", port))
     caller.sendall(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")
     try:

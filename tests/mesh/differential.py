@@ -77,7 +77,7 @@ class Mesh:
     def configure(self, generation: int, entries: Round) -> None:
         """Writes the entries, and waits until all proxies apply them."""
         self.configure_services(generation, entries)
-        # The agent shares its watches among proxies, so the gateways now get the entries that the sidecars have.
+        # Configure the gateways last: the agent shares watches among proxies, so they get the entries the sidecars already have.
         self.configure_gateways(generation, entries)
         for name in self.proxies:
             self.dc.until(f"{name} drains", partial(self.dc.is_drained, name), bool)

@@ -119,7 +119,7 @@ def healthy(dc: Datacenter, service: str, count: int) -> None:
 
 
 def disrupt(dc: Datacenter, load: Load) -> None:
-    # Agents renew their leaves within 30 s, so the other changes happen during the rotation.
+    # Agents renew leaf certificates within 30 s, so the following changes overlap with the CA rotation.
     old = {proxy: serial_numbers(dc, proxy) for proxy in dc.admins}
     rotate_ca(dc)
     for generation in range(5):

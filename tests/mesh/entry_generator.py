@@ -22,7 +22,7 @@ SUITES = ("TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256", "TLS_RSA_WITH_AES_256_CBC_S
 
 
 class Generator:
-    """Each method returns a random value of one kind; those named after a kind of entry return its fields."""
+    """Each method returns a random value. A method named after a config entry kind returns that entry's fields."""
 
     def __init__(self, seed: int, ports: list[int], certificates: list[Json]) -> None:
         self.random = random.Random(seed)
@@ -104,7 +104,7 @@ class Generator:
     def service_resolver(self) -> Json:
         cookie = {"Field": "cookie", "CookieConfig": self.some(TTL=self.duration(), Path=self.text("/"))}
         hashes = [self.pick(cookie, {"Field": "header"}, {"Field": "query_parameter"}) | {"FieldValue": self.header()}]
-        # Rings near the limit are valid, but take seconds to build.
+        # Hash rings near the size limit are valid, but take seconds to build.
         ring = self.some(MinimumRingSize=self.pick(-1, 1, 2000, 2**23 + 1), MaximumRingSize=self.number())
         balancer = self.pick(
             {"Policy": "ring_hash", "RingHashConfig": ring, "HashPolicies": hashes},

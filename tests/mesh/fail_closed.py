@@ -133,7 +133,7 @@ def gateway_listeners(dc: Datacenter) -> None:
 
 
 def ignored(mesh: Mesh) -> None:
-    """Settings that protect nothing are only reported."""
+    """Unsupported settings that do not restrict access are reported, but block no traffic."""
     dc = mesh.dc
     config = {
         "envoy_listener_tracing_json": '{"random_sampling": {"value": 100}}',

@@ -49,7 +49,7 @@ def access(dc: Datacenter, port: int) -> None:
     provider(dc, "idp", Forwarding={"HeaderName": "x-user"})
     gateway({"Action": "deny", "Hosts": ["staff.example"], "Not": [{"IPs": [OFFICE]}]}, ALLOW)
     admins = [{**ALLOW, "JWT": token("idp", claim("role", "admin"))}, {**ALLOW, "HTTP": {"Methods": ["get"]}}]
-    # A claim header that a client sends selects no route.
+    # A client cannot select a route by forging a JWT claim header.
     by_claim = rule("/", "s2", match={"Headers": [{"Name": "x-user", "Match": "present"}]})
     dc.entry("http-route", "all", Parents=parents("one"), Rules=[rule("/", "s1"), rule("/admin", "s1", Access=admins), by_claim])
     admin, user = ({"path": "/admin", "method": "PUT", "headers": bearer("idp", role=role)} for role in ("admin", "user"))
@@ -78,7 +78,7 @@ def access(dc: Datacenter, port: int) -> None:
 
 
 def priorities(dc: Datacenter, port: int) -> None:
-    """A priority outranks a longer path, on a listener that enables it. The port in `Host` does not select the routes."""
+    """With `RoutePriorities`, a higher priority beats a longer path. The port in `Host` does not affect routing."""
     dc.entry("api-gateway", "api", Listeners=[listener("one", port)])
     blocks = {**rule("/internal", DirectResponse={"Status": 403}), "Priority": 1}
     dc.entry("http-route", "all", Parents=parents("one"), Rules=[blocks, rule("/internal/metrics", "s1")])
@@ -98,7 +98,7 @@ def priorities(dc: Datacenter, port: int) -> None:
 
 
 def mutual_tls_application(dc: Datacenter) -> int:
-    """Starts an application that has the certificate `a` and requires `b` of its clients."""
+    """Starts a TLS application that serves certificate `a` and requires client certificate `b`."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(dc.dir / "a.pem", dc.dir / "a.key")
     context.load_verify_locations(dc.dir / "b.pem")
@@ -110,7 +110,7 @@ def mutual_tls_application(dc: Datacenter) -> int:
 
 
 def backends(dc: Datacenter, port: int, pems: dict[str, str]) -> None:
-    """External services, invalid shares and named ports."""
+    """Covers external services, the traffic share of invalid backends, and named ports."""
     tcp, admin = free_port(), application("admin")
     own: list[Json] = [{"Name": "http", "Port": application("two"), "Default": True}, {"Name": "admin", "Port": admin}]
     dc.service("two", port=own[0]["Port"], proxy={"LocalServicePorts": own})

@@ -55,7 +55,7 @@ def tokens(dc: Datacenter, port: int) -> None:
     assert ask(port, "/admin", method="OPTIONS", headers=preflight).status == 200
     assert "referenced by an http-route" in dc.call("DELETE", "/v1/config/jwt-provider/idp").text
 
-    # A route that is no longer accepted leaves its path closed.
+    # When a route stops being accepted, requests for its path are still denied.
     dc.entry("http-route", "admin", Parents=parents("one"), Rules=[admin, rule("/db", "tls-a")])
     statuses("/admin", 403, 403, 403, 503)
     dc.entry("http-route", "admin", Parents=parents("one"), Rules=[admin])
@@ -75,7 +75,7 @@ def tokens(dc: Datacenter, port: int) -> None:
     has(dc, "api-gateway", "api", "ResolvedRefs", "False", "one")
     dc.call("DELETE", "/v1/config/http-route/admin")
 
-    # A route in another namespace also keeps its provider.
+    # A JWT provider cannot be deleted while a route references it, even a route in another namespace.
     dc.put("/v1/namespace", {"Name": "shop"})
     answer = rule("/shop", JWT=token("idp"), DirectResponse={"Status": 204})
     dc.entry("http-route", "shop", Namespace="shop", Parents=[{"Name": "api", "Namespace": "default"}], Rules=[answer])
@@ -181,7 +181,7 @@ def passthrough(dc: Datacenter, pems: dict[str, str]) -> None:
 
 
 def mixed_termination(dc: Datacenter, pems: dict[str, str]) -> None:
-    """One port terminates TLS for the routes that name that listener, and passes it through for the others."""
+    """On one port, TLS is terminated for routes of the terminating listener, and passed through for other routes."""
     port = free_port()
     through = {**listener("through", port, "tcp"), "TLS": {"Passthrough": True}}
     dc.entry("api-gateway", "api", Listeners=[through, listener("ends", port, "tcp", certificates=("a",))])
@@ -197,7 +197,7 @@ def mixed_termination(dc: Datacenter, pems: dict[str, str]) -> None:
 
 
 def misdirected_requests(dc: Datacenter, pems: dict[str, str]) -> None:
-    """The SNI selects among a port's HTTPS listeners. Each rejects the others' hosts and enforces its own access checks."""
+    """The SNI selects among a port's HTTPS listeners. Each listener serves only its hosts and has its own access checks."""
     port = free_port()
     listeners = [listener("a", port, "http", "a.example", ("a",)), listener("b", port, "http", "*.example", ("b",))]
     access = [{"Action": "deny", "HTTP": {"PathPrefix": "/private"}}, {"Action": "allow"}]

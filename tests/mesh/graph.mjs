@@ -65,7 +65,7 @@ const SPLIT = [...SHOP, 'frontpage > reviews v2', 'frontpage > reviews v3'];
 await route('ratings', { Fault: { Delay: { Fixed: '120ms' }, Abort: { Status: 503, Percent: picture ? 5 : 50 } } });
 
 if (!picture) {
-  // Without traffic, the graph comes from the entries.
+  // Without traffic, the graph is drawn from config entries alone.
   await open(`dc1/mesh?window=${SECONDS}s`);
   await shows(({ edges, marks }) => {
     hasEdges(edges, ...SPLIT, 'reviews > ratings');
@@ -99,7 +99,7 @@ if (picture) {
   const height = await page.$eval('.legend', (legend) => Math.ceil(legend.getBoundingClientRect().bottom) + 8);
   await page.screenshot({ path: picture, clip: { x: 0, y: 0, width: 1300, height } });
 } else {
-  // A short window is noisy, so each figure is awaited on its own.
+  // A short metrics window is noisy, so wait for each value separately.
   await shows(({ edges }) => near(edges['gateway > frontpage'].rate, sent()));
   await shows(({ edges }) => near(['v1', 'v2', 'v3'].reduce((sum, v) => sum + edges[`frontpage > reviews ${v}`].rate, 0), edges['frontpage > details'].rate));
   await shows(({ edges }) => near(edges['reviews v2 > ratings'].rate, edges['frontpage > reviews v2'].rate));

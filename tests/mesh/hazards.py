@@ -182,7 +182,8 @@ def ambiguous_lengths(site: Site, at: Entrance) -> None:
     for field in ("Transfer-Encoding : chunked", "X-A: 1\r\n Transfer-Encoding: chunked", "X-A: a\0b", "X-A: a\rb", ": a"):
         site.refuses(at, {400}, field, method="POST", body=chunks(b"abc"))
 
-    # With both framing headers, the request is rejected or its Content-Length is removed, and no later request is served.
+    # With both Content-Length and Transfer-Encoding, the proxy rejects the request or drops Content-Length.
+    # Either way, it serves no further request on the connection.
     target = site.unique()
     answer = at.exchange(head(target, "Content-Length: 4", CHUNKED, method="POST") + chunks(SECRET) + LAST)
     assert statuses(answer) in ([200], [400]), answer
@@ -217,7 +218,7 @@ def unread_bodies(site: Site, at: Entrance) -> None:
     inner = site.unique()
     at.exchange(head("/secret", f"Content-Length: {len(head(inner))}", method="POST") + head(inner) + LAST)
     assert not site.received(inner)
-    # After an early response, no other request may continue the unfinished body.
+    # After an early response, the application must not read a later request as the rest of the unfinished body.
     target = site.unique("/early")
     with at.connect() as connection:
         connection.sendall(head(target, "Content-Length: 5000", method="POST") + b"begun")
@@ -367,7 +368,7 @@ def repeated_headers(site: Site, at: Entrance) -> None:
 
 
 def repeated_forwarded_for(site: Site) -> None:
-    """The client IP is the last entry across all `X-Forwarded-For` fields. An unparsable one matches every `RemoteIPs` denial."""
+    """The client IP is the last `X-Forwarded-For` entry. An unparsable entry matches every `RemoteIPs` deny rule."""
     for at in (site.inbound, site.outbound, site.gateway):
         for values in (("198.51.100.1", "203.0.113.7"), ("198.51.100.1", "203.0.113.7:5"), ("198.51.100.1", "unknown"), ("203.0.113.7", "")):
             site.refuses(at, {403}, *(f"X-Forwarded-For: {value}" for value in values))
@@ -461,7 +462,7 @@ def limits_of_a_gateway(site: Site) -> None:
 
 
 def slow_clients(site: Site) -> None:
-    """Unfinished handshakes and heads end after the gateway's timeout, and stalled streams after the route's."""
+    """The gateway's timeout ends unfinished handshakes and request headers. The route's timeout ends stalled streams."""
     with contextlib.ExitStack() as stack:
         begun = [(site.secure, b""), (site.secure, b"\x16\x03\x01"), (site.gateway.port, b"GET / HTTP/1.1\r\nHo"), (site.gateway.port, b"PRI * HT")]
         connections = [stack.enter_context(Entrance("", port).connect()) for port, _ in begun]
@@ -500,7 +501,7 @@ def misdirected_requests(site: Site) -> None:
 
 
 def removed_roots(site: Site) -> None:
-    """Neither a pooled connection nor a resumed session outlives the root that verified it."""
+    """Removing a root CA invalidates the pooled connections and TLS sessions that it verified."""
     site.dc.reaches(site.legacy, "legacy")
     site.trust("b")
     site.dc.ends(site.legacy, 503)

@@ -87,7 +87,7 @@ def holds(key: str, values: list[str], request: Request) -> bool:
 
 
 def is_authorized(policies: list[Json], request: Request) -> bool:
-    """No DENY policy matches, and an ALLOW policy does if there is any."""
+    """Whether Istio allows the request: no DENY policy matches and, if there are ALLOW policies, one matches."""
 
     def applies(spec: Json) -> bool:
         parts = [[fields for (item,) in rule.values() for fields in item.values()] for rule in spec["rules"]]

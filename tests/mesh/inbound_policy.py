@@ -71,7 +71,7 @@ def rate_limits(dc: Datacenter) -> None:
         dc.reaches(port, "api", "/free")
     dc.shows("api", '"timeout": "0s"', plan=[duration("timeout", 0)])
 
-    # Denied requests take no tokens, the first matching path applies, and each limit has its own bucket.
+    # Denied requests consume no rate limit tokens, the first matching path applies, and each limit has its own bucket.
     assert {ask(first, "/secret").status for _ in range(3 * BURST)} == {403}
     began = time.monotonic()
     for path in ("/other", "/ab", "/123?query"):
@@ -133,7 +133,7 @@ def named_ports(one: Datacenter, two: Datacenter) -> None:
     one.run("simple", command, {"CONSUL_HTTP_ADDR": f"127.0.0.1:{one.http}"})
     one.reaches(simple, "api:Admin")
 
-    # Routes apply to the default port, and intentions to all.
+    # Routes apply only to the default port, and intentions to all ports.
     one.entry("service-router", "api", Routes=[{"Destination": {"PrefixRewrite": "/routed/"}, "Match": {"HTTP": {"PathPrefix": "/"}}}])
     one.reaches(plain, "api:http", has="GET /routed/")
     one.reaches(admin, "api:Admin", has="GET /\n")
@@ -194,7 +194,7 @@ def transparent_callers(dc: Datacenter, admin: int) -> None:
     assert resolve("nope.api.virtual.consul") is None
     dc.reaches(admin, "api:admin", **to(CLUSTER_IP))
     dc.reaches(80, "api:http", **to(CLUSTER_IP))
-    # Another service is still reached on that port, and with any label before its name.
+    # Another service is still reachable on the same port number, with any DNS label before its name.
     dc.reaches(admin, "db", **to(resolve("any.db.virtual.consul")))
 
     outside = application("outside", OUTSIDE)

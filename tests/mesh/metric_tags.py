@@ -1,4 +1,4 @@
-"""A real Envoy makes the same metric names and labels from the bootstrap's tags as from those of release 0.2.0."""
+"""The bootstrap's stats tags give the same Envoy metric names and labels as the stats tags of release 0.2.0."""
 
 from __future__ import annotations
 

@@ -81,7 +81,7 @@ def prometheus(dc: Datacenter, port: int, servers: list[int], proxies: list[int]
         return {"job_name": name, "static_configs": [{"targets": [f"127.0.0.1:{at}" for at in ports]}], **more}
 
     jobs = [job("servers", servers, metrics_path="/v1/agent/metrics", params={"format": ["prometheus"]}), job("mesh", proxies)]
-    # The interval is also the timeout, and a busy machine misses a shorter one.
+    # The scrape interval is also the scrape timeout, and a busy machine would exceed a shorter timeout.
     intervals = {"scrape_interval": "2s", "evaluation_interval": "1s"}
     config = {"global": intervals, "rule_files": [f"{ROOT}/packaging/prometheus/*.yml"], "scrape_configs": jobs}
     (dc.dir / "prometheus.yml").write_text(json.dumps(config))
@@ -89,7 +89,7 @@ def prometheus(dc: Datacenter, port: int, servers: list[int], proxies: list[int]
 
 
 def scrapes(port: int) -> str:
-    """Reports how many scrapes of each target succeeded. A rate needs two in its window, or the graph loses the edge."""
+    """Reports successful scrapes per target. `rate()` needs two samples in its window, or the graph loses the edge."""
 
     def by_target(query: str) -> dict[str, str]:
         answer = ask(port, f"/api/v1/query?{urllib.parse.urlencode({'query': query})}")
@@ -120,7 +120,7 @@ def check_queries(dc: Datacenter, port: int) -> None:
         dashboard = json.loads(file.read_text())
         found = [target["expr"] for panel in dashboard["panels"] for target in panel["targets"]]
         variables = [variable for variable in dashboard["templating"]["list"] if variable["type"] == "query"]
-        # A variable has values if a series of its selector has its label.
+        # A dashboard variable has values if some series matches its selector and has its label.
         found += [re.sub(r"^label_values\((.*), (\w+)\)$", r"\1 unless on (\2) vector(0)", v["query"]) for v in variables]
         for variable in variables:
             found = [query.replace(f"${variable['name']}", variable["allValue"]) for query in found]

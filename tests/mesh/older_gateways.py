@@ -80,7 +80,7 @@ class Site:
         self.write_gateway({})
         primary.entry("http-route", "open", Parents=parents("one"), Rules=[rule("/", "s1")])
         old.service("s1")
-        # Unlike an initial status, an update survives a restart.
+        # A check's status update survives an agent restart, whereas its initial status does not.
         old.put("/v1/agent/check/pass/service:s1-sidecar-proxy")
         old.gateway("api", "api")
         self.wait_open()
@@ -168,7 +168,7 @@ def old_secondary(new: Programs, old: Programs) -> Iterator[Site]:
 
 
 def format_of(binary: Path) -> int:
-    """The format of an old release that has API gateways. Peering came with format 3."""
+    """The storage format of an old release that has API gateways. Peering support indicates format 3."""
     usage = subprocess.run([binary, "peering", "list", "-help"], capture_output=True, text=True, check=True, env={}).stdout
     return 2 if "known but not built yet" in usage else 3
 

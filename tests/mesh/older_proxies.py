@@ -28,7 +28,7 @@ def start(dc: Datacenter, new: Path, old: Path) -> Ports:
         proxy = {"Upstreams": [upstream(to, ports[name, to]) for to in commands]}
         sidecar = {"Port": free_port(), "Address": "127.0.0.1", "Checks": [ANY_TTL], "Proxy": proxy}
         dc.service(name, sidecar=False, Connect={"SidecarService": sidecar})
-        # Unlike an initial status, a status update survives an agent restart.
+        # A check's status update survives an agent restart, whereas its initial status does not.
         dc.put(f"/v1/agent/check/pass/service:{name}-sidecar-proxy")
         dc.run(name, [*command, "-sidecar-for", name], {"CONSUL_HTTP_ADDR": f"127.0.0.1:{dc.http}"})
     return ports

@@ -188,7 +188,7 @@ class Cluster(Network):
         self.entry("service-intentions", destination, Sources=allowed, **fields)
 
     def peer_with(self, acceptor: Cluster, partition: str = "default") -> None:
-        """Dials a partition of another cluster. Each side names the peer after its cluster, or after that partition."""
+        """Peers with a partition of another cluster. Each side names the peering after the remote cluster or partition."""
         name = acceptor.name if partition == "default" else partition
         request = {"PeerName": self.name} | ({} if partition == "default" else {"Partition": partition})
         token = acceptor.api("POST", "peering/token", request, partition)["PeeringToken"]
@@ -248,7 +248,7 @@ class Cluster(Network):
         self.admins[name] = admin = next(self.ports)
         command = f"{self.program} connect envoy {kind} -admin-bind 127.0.0.1:{admin} {flags}"
         options = "--concurrency 1 --log-level warning --drain-time-s 3 --drain-strategy immediate"
-        # With a drain time, Consul leaves hot restart on, which allows only one Envoy per network.
+        # If given a drain time, Consul leaves Envoy's hot restart on, which allows only one Envoy per network namespace.
         options += "" if self.is_praetor else " --disable-hot-restart"
         self.start(name, f"{command} -- {options}", self.environment(token, partition))
 

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 # Upstream ports of `web`, and listeners of the gateways.
 DB, API, ALIAS, SHOP, REDIRECT, SPLIT, LOCAL_DB, EDGE_DB, NAMESPACED, PARTITIONED, INGRESS, API_GATEWAY = range(5000, 5012)
-# Matching statistics against the tag expressions takes most of an Envoy's startup time.
+# Disable stats tags: matching statistics against their regular expressions takes most of Envoy's startup time.
 NO_STATS_TAGS = {"envoy_stats_config_json": '{"use_all_default_tags": false}'}
 XFCC = "x-forwarded-client-cert"
 LUA = """function envoy_on_request(handle)
@@ -51,7 +51,7 @@ class Peers:
         self.d = d
         d.run("ip link add wan up type bridge")
         self.east = Cluster(d, "east", "acceptor", "192.0.2.1", proxies)
-        # In a mixed run, the two gateways differ as well.
+        # In a mixed run, one cluster's mesh gateway is Envoy and the other's is the built-in proxy.
         opposite = {"mixed": "mixed-reverse", "mixed-reverse": "mixed"}.get(proxies, proxies)
         self.west = Cluster(d, "west", "dialer", "192.0.2.2", opposite)
         self.edge = Cluster(d, "edge", "praetor", "192.0.2.3", proxies)
@@ -72,7 +72,7 @@ class Peers:
             cluster.entry("proxy-defaults", "global", MeshGateway={"Mode": "local"}, Config=NO_STATS_TAGS)
             for name in ("api", "admin", "shop", "redirect", "split", "remote-shop"):
                 cluster.entry("service-defaults", name, Protocol="http")
-            # Consul's sidecars deny every peer that an intention names if the protocol is "grpc".
+            # With the protocol "grpc", Consul's sidecars deny callers from a peer even if an intention names that peer.
             cluster.entry("service-defaults", "greeter", Protocol="grpc" if cluster.is_praetor else "http2")
         west.client_agent()
         for cluster in (east, west, edge):
@@ -178,7 +178,7 @@ class Peers:
         until("east calls west", lambda: greet(self.east), lambda reply: reply == "hello from west")
 
     def ca_rotation_begins(self) -> None:
-        """Agents renew their leaves within 30 s, so the next cases run during the rotation."""
+        """Agents renew leaf certificates within 30 s, so the next cases run during the CA rotation."""
         self.traffic.start()
         for cluster in (self.east, self.west):
             self.old_leaves |= {(cluster, proxy): leaves(cluster, proxy) for proxy in ("web", "db", "api", "gateway")}
@@ -318,7 +318,7 @@ class Peers:
             assert edge.call((east.wan, 8443), f"api.default.east.internal.{east.trust_domain}", forged) == "0", uri
 
     def second_identity_in_a_certificate_is_ignored(self) -> None:
-        """Consul's sidecars verify the first URI of a certificate, and authorize by any."""
+        """Consul's sidecars verify only a certificate's first URI SAN, but match intentions against any of its URI SANs."""
         east, edge = self.east, self.edge
         for uri in (east.spiffe_id("web"), self.west.spiffe_id("web"), f"spiffe://{east.trust_domain}/gateway/mesh/dc/east"):
             forged = edge.issue(f"{edge.spiffe_id('stranger')},URI:{uri}")
@@ -330,7 +330,7 @@ class Peers:
         forged = {XFCC: f"By=x;Hash=0;URI={self.west.spiffe_id('web')}"}
         stranger = edge.issue(edge.spiffe_id("stranger"))
         assert self.call(edge, east, "api", stranger, forged) == "403"
-        # The gateway passes internal names through without looking at the request.
+        # The gateway forwards connections with an `internal` SNI without inspecting the request.
         assert edge.call((east.wan, 8443), f"api.default.east.internal.{east.trust_domain}", stranger, forged) in ("0", "403")
         sidecar = ("127.0.0.1", east.public["api"])
         assert east.call(sidecar, "api", east.issue(east.spiffe_id("local"))) == "east/api"
@@ -385,7 +385,7 @@ class Peers:
             cluster.api("PUT", "agent/service/deregister/gateway")
             cluster.kill("gateway")
         for here, there in self.directions:
-            # Only a new stream can carry this change.
+            # This change can only replicate over a newly established peering stream.
             there.api("PUT", "agent/service/register", {"Name": "db", "ID": "db-after-replacement"})
             here.shows(f"catalog/service/db?peer={there.name}", "db-after-replacement")
             here.reaches(DB, f"{there.name}/db")

@@ -35,7 +35,7 @@ RULES = {
     'namespace_prefix "" { acl = "write" service_prefix "" { policy = "read" intentions = "read" } }',
     "gateway": f'mesh = "write" service "gateway" {{ policy = "write" }} agent_prefix "" {{ policy = "read" }} {READ}',
     "dns": READ,
-    # A service identity reads only its own namespace, which is not enough for an upstream in another one.
+    # A service identity grants reads only in its own namespace, but this upstream is in another namespace.
     "api": f'namespace "shop" {{ service_prefix "api" {{ policy = "write" }} }} {READ}',
 }
 TOKEN = {name: str(uuid.uuid4()) for name in ["management", "web", *RULES, *ADDRESS]}
@@ -214,7 +214,7 @@ def check_grpc_services(d: Deployment) -> None:
 
 
 def check_default_gateway(d: Deployment) -> None:
-    """Without Envoy, the same command runs a gateway that routes server and namespaced traffic, and serves Envoy's admin pages too."""
+    """Without Envoy, `connect envoy` runs a built-in gateway that routes server and namespaced traffic and has an admin API."""
     d.kill("dc1-gateway")
     (d.dir / "bin/envoy").unlink()
     start_gateway(d, "dc1-client")

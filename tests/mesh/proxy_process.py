@@ -81,7 +81,7 @@ def set_up(d: Deployment) -> None:
 
 
 def check_xds(d: Deployment) -> None:
-    """Both proxies use xDS over TLS. One has nothing but a bootstrap file, so it cannot fall back."""
+    """Both proxies use xDS over TLS. One has only a bootstrap file, so it cannot fall back to the HTTP API."""
     bootstrap = d.run(f"praetor connect envoy -bootstrap -sidecar-for api -admin-bind 127.0.0.1:{API_ADMIN} {TRUST}")
     (d.dir / "api.json").write_text(bootstrap)
     assert "OK" in d.run("praetor --mode validate -c api.json")

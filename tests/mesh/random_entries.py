@@ -48,7 +48,7 @@ def rejections(dc: Datacenter, proxy: str) -> dict[str, int]:
 
 
 def has_answered(dc: Datacenter, proxy: str, marker: int) -> bool:
-    """Whether a proxy has applied the whole update with the marker's new port, or has rejected a resource."""
+    """Whether a proxy has fully applied the update that changes the port of the service `marker`, or has rejected a resource."""
     if rejections(dc, proxy):
         return True
     arrived = f"127.0.0.1:{marker}::" in ask(dc.admins[proxy], "/clusters").text

@@ -25,7 +25,7 @@ FRAME_BYTES = 16384
 RESET_CODES = (0, 2, 8)
 """NO_ERROR, INTERNAL_ERROR and CANCEL."""
 CLOSED = (ConnectionError, ssl.SSLError)
-"""The errors of a connection that the peer has closed. A timeout is not one of them."""
+"""The exceptions that mean the peer closed the connection. Timeouts are excluded."""
 
 
 @dataclass
@@ -126,7 +126,7 @@ def decode_status(block: bytes) -> int:
     value = block[2 : 2 + (block[1] & 0x7F)]
     if not block[1] & 0x80:
         return int(value)
-    # The Huffman codes of 0 to 2 have five bits, and those of 3 to 9 have six.
+    # In HPACK's Huffman code, the digits 0 to 2 take five bits, and 3 to 9 take six.
     bits, status = "".join(f"{byte:08b}" for byte in value), 0
     for _ in range(3):
         width, first = (5, 0) if bits.startswith("000") else (6, 0x19 - 3)

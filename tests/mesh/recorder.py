@@ -18,7 +18,7 @@ OK = b"HTTP/1.1 200 OK\r\n"
 CHUNKED = b"Transfer-Encoding: chunked\r\n"
 EMPTY = b"Content-Length: 0\r\n\r\n"
 ENDLESS_BYTES = 256 << 20
-"""The length of `/endless`, which is far more than all buffers on the way."""
+"""The body size of `/endless`, far larger than all socket and proxy buffers combined."""
 
 CANNED = {
     "/truncated-length": OK + b"Content-Length: 100\r\n\r\npartial",

@@ -100,7 +100,7 @@ class Traffic:
         settle([*self.probes[WRITES], *self.probes[READS], *self.probes[DNS], *self.allowed.values(), *self.denied.values()])
 
     def finish(self, *lossless: str) -> None:
-        """Stops once all requests succeed again. The kinds of request in `lossless` must never have failed."""
+        """Waits until every probe is succeeding, then stops the probes. Fails if a probe named in `lossless` ever failed."""
         self.settles()
         for host in {*self.allowed, *self.denied}:
             self.stop_from(host)
@@ -111,7 +111,7 @@ class Traffic:
 
 
 def proxies_follow_intentions(site: Site) -> None:
-    """Proves that the running Envoys are configured by the agents that run now."""
+    """Checks that the running Envoys receive configuration updates from the current agents."""
     db = site.clients["db"]
     for sources, outcome in [([{"Name": "*", "Action": "allow"}], site.clients["api"].name), (API_SOURCES, "403")]:
         db.api("PUT", "config", {"Kind": "service-intentions", "Name": "api", "Sources": sources})
@@ -229,7 +229,7 @@ def side_by_side(site: Site) -> Traffic:
             host.shows("config/service-resolver/db", "other")
         for name in ALLOWED.values():
             servers[0].shows(f"health/connect/{name}?peer=other&passing", name)
-    # The middle service goes first, so that each request crosses between the clusters in both directions.
+    # Migrate `api`, the middle of the call chain, first, so that each request crosses between the clusters twice.
     for name in ("api", "web", "db"):
         with stage(f"move {name}"):
             new[name].step("configure")

@@ -143,7 +143,7 @@ class Site:
             self.token(name, ServiceIdentities=[{"ServiceName": name}], Roles=[{"Name": "application"}])
         for key, value in [("text?flags=42", "größe".encode()), ("binary", bytes(range(256))), ("empty", b"")]:
             api("PUT", f"kv/settings/{key}", value)
-        # Matching statistics against the tag expressions takes most of an Envoy's startup time.
+        # Disable stats tags: matching statistics against their regular expressions takes most of Envoy's startup time.
         self.entry("proxy-defaults", "global", Config={"envoy_stats_config_json": '{"use_all_default_tags": false}'})
         self.entry("service-defaults", "api", Protocol="http")
         self.entry("service-intentions", "api", Sources=API_SOURCES)
@@ -187,7 +187,7 @@ class Site:
         host.shows(f"health/connect/{name}?passing", f'"{host.name}"')
 
     def run_gateway(self, host: Host, program: str) -> None:
-        # `-register` would check only every 10 s.
+        # Register the gateway through the API, because the health check of `-register` runs only every 10 s.
         gateway = {"Kind": "mesh-gateway", "Name": "gateway", "Address": host.wan, "Port": 8443}
         host.api("PUT", "agent/service/register", gateway | {"Check": {"TCP": f"{host.wan}:8443", "Interval": "1s"}})
         host.envoy(program, f"-gateway mesh -proxy-id gateway -address {host.wan}:8443", self.secrets["gateway"])

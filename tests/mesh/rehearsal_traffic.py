@@ -1,4 +1,4 @@
-"""Constant requests during a migration, and the pauses that they see."""
+"""Sends continuous requests during a migration, and measures their outages."""
 
 from __future__ import annotations
 

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 ROUNDS = 1
 LOCAL_FAILURES = {"reset": 503, "close": 503, "timeout": 504}
-"""The status that the client gets for each way in which a try fails without a response."""
+"""Maps each kind of upstream failure without a response to the status that the client gets."""
 OUTCOMES = ("200", "404", "409", "429", "500", "502", "503", "504", "reset", "close")
 GATEWAY_ERRORS = ("502", "503", "504", *LOCAL_FAILURES)
 SERVER_ERRORS = ("500", *GATEWAY_ERRORS)
@@ -33,7 +33,7 @@ CONDITIONS = {"5xx": SERVER_ERRORS, "gateway-error": GATEWAY_ERRORS, "reset": tu
 NO_EJECTION = {"OutlierDetection": {"Disabled": True}}
 HASH_FIELDS = ("header", "cookie", "query_parameter")
 KEYS = 48
-"""With this many hash keys, one of three instances gets none only once in 10^8 runs."""
+"""With this many hash keys, the chance that one of three instances gets no key is 1 in 10^8."""
 
 
 def status(outcome: str) -> int:
@@ -90,7 +90,7 @@ class Ejection:
     def generate(cls, rng: random.Random, rule: str) -> Ejection:
         threshold = rng.randint(1, 4)
         thresholds = {rng.choice(cls.RULES): threshold + 1} | {rule: threshold}
-        # Envoy clears the local failure count whenever a request gets a connection, so resets add up only in the built-in proxy.
+        # Envoy clears its local failure count on each connect, so only the built-in proxy counts resets towards ejection.
         if "ConsecutiveLocalFailures" in thresholds:
             thresholds["ConsecutiveLocalFailures"] = 1 if rule == "ConsecutiveLocalFailures" else 1000
         return cls(thresholds, rng.choice(INSTANCES))
@@ -167,7 +167,7 @@ class Hashing:
         dc.until("the instance leaves", partial(self.owner, caller, self.displaced(owners)[0]), self.leaving.__ne__)
         now = {key: self.owner(caller, key) for key in owners}
         expect("instances in use", set(now.values()), set(INSTANCES) - {self.leaving})
-        # Envoy rebuilds its ring or table, which moves some other keys too.
+        # Envoy rebuilds its hash ring or Maglev table, which also remaps some keys of the other instances.
         if dc.built_in[caller.name]:
             expect("moved keys", [key for key in owners if now[key] != owners[key]], self.displaced(owners))
 

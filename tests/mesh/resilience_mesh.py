@@ -42,7 +42,7 @@ class Caller:
     port: int = field(default_factory=free_port)
     service: str = ""
     scripts: dict[str, list[str]] = field(default_factory=dict)
-    """Each instance's next outcomes: a status, `reset`, `close`, `timeout` or `hold`. After them, it answers 200."""
+    """Each instance's queue of outcomes: a status, `reset`, `close`, `timeout` or `hold`. An empty queue means 200."""
     tries: list[Request] = field(default_factory=list)
     releases: queue.Queue[None] = field(default_factory=queue.Queue)
     """Each item lets one held request end with 200."""
@@ -117,7 +117,7 @@ class Mesh:
         self.dc.gateway(role, caller.name)
 
     def deploy(self, policy: Json, instances: Sequence[str] = INSTANCES, retry: Json = None, **route: Json) -> None:
-        """Switches to a new service, so that a proxy that reaches it has the new policy and no state from earlier requests."""
+        """Routes to a new service. A proxy that reaches that service has the new policy, and no state from earlier requests."""
         self.generation += 1
         self.service = f"service-{self.generation}"
         context = self.server_context()

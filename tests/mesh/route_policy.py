@@ -86,7 +86,7 @@ def routes(abort: int = 418) -> list[Json]:
         {"Weight": 50, "ServiceSubset": "v2", "ResponseHeaders": {"Set": {"x-share": "2"}}},
     ]
     back_off = {"BaseInterval": "1ms", "MaxInterval": "2ms"}
-    # 4xx, so that no instance is ejected.
+    # Abort with a 4xx status, so that outlier detection ejects no instance.
     at_callee = {"Abort": {"Status": 429}, "At": "callee"}
     return [
         route("/abort", Fault={"Abort": {"Status": abort}}),
@@ -241,7 +241,7 @@ def route_policy(dc: Datacenter) -> None:
     port, ingress, transparent = free_port(), free_port(), free_port()
     v1, v2 = Backend("v1", broken=True), Backend("v2")
     dc.entry("proxy-defaults", "global", Config={"protocol": "http"})
-    # Random, so that a retry would often pick the same instance again.
+    # Use random load balancing, so that a plain retry would often pick the same instance again.
     dc.entry("service-resolver", "api", Subsets=VERSIONS, LoadBalancer={"Policy": "random"})
     dc.entry("service-resolver", "web", Subsets=VERSIONS)
     dc.entry("service-router", "api", Routes=routes(), Unmatched=404)
@@ -250,7 +250,7 @@ def route_policy(dc: Datacenter) -> None:
     dc.service("api", ident="api-v1", port=v1.port, Meta={"version": "v1"})
     dc.service("api", ident="api-v2", port=v2.port, Meta={"version": "v2"})
     dc.service("web", upstream("api", port), Meta={"version": "v2"})
-    # Without a redirect, the original destination is the listener's own address.
+    # Without iptables redirection, the original destination is the listener's own address, so use that as the virtual IP.
     dc.put("/v1/internal/service-virtual-ip", {"Service": "api", "ManualVIPs": ["127.0.0.1"]})
     redirected = {"Mode": "transparent", "TransparentProxy": {"OutboundListenerPort": transparent}}
     dc.service("job", proxy=redirected, Meta={"version": "v1"})

@@ -88,7 +88,7 @@ class Exchange:
         return b"HTTP/1.1 200 OK\r\n" + fields + b"\r\n" + (body[: len(body) // 2] if self.fault == "response" else body)
 
     def play(self, client: socket.socket) -> str | None:
-        """Runs the exchange, and returns any difference from a direct one. After a fault, the connection is closed."""
+        """Runs the exchange, and returns any difference from an unproxied exchange. A fault closes the connection."""
         request = self.request()
         client.sendall(request[: self.first_piece])
         client.sendall(request[self.first_piece :])

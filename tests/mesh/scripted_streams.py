@@ -1,4 +1,4 @@
-"""Generated HTTP/2 clients with two streams. Whatever happens to one, the other must arrive whole."""
+"""Generated HTTP/2 clients with two streams. A fault on one stream must not affect the other."""
 
 from __future__ import annotations
 

@@ -40,7 +40,7 @@ def connections_are_limited(dc: Datacenter, port: int, limit: int) -> None:
                 return connection.recv(12)
             return b""
 
-        # Earlier connections count until the proxy has seen them end.
+        # Earlier connections count against the connection limit until the proxy has seen them close.
         for _ in range(limit):
             dc.until("a connection within the limit works", hold, bool)
         assert hold() == b""
@@ -64,7 +64,7 @@ def denied_connections(dc: Datacenter) -> None:
     dc.reaches(port, "s2")
     dc.intention("s1", "s2", "deny")
     dc.ends(port, 0)
-    # The previous connection may predate the intention, and only the denial of a new connection is counted.
+    # Connect again: the previous connection may predate the intention, and the counter covers only new connections.
     assert ask(port).status == 0
     dc.counts("s2", "connect_authz.rbac.denied", "denied")
     dc.without_intention("s1", "s2")

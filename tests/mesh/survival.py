@@ -49,7 +49,7 @@ def total(dc: Datacenter, proxy: str, pattern: str) -> int:
 
 
 def fill(connection: socket.socket) -> int:
-    """Writes until all buffers on the way are full."""
+    """Writes until all socket and proxy buffers are full."""
     sent = 0
     connection.settimeout(1)
     with contextlib.suppress(TimeoutError):
@@ -95,7 +95,7 @@ def lost_hosts_are_noticed(dc: Datacenter) -> None:
 
 @case(isolated=True, proxies="built-in")
 def a_silent_instance_is_ejected_until_it_answers(dc: Datacenter) -> None:
-    """One request detects the silent instance: over TCP on a new connection, and over HTTP on a pooled one."""
+    """One request detects the unresponsive instance. TCP uses a new connection, and HTTP a pooled connection."""
     ports = {protocol: free_port() for protocol in ("tcp", "http")}
     for name in ports:
         dc.entry("service-defaults", name, Protocol=name)

@@ -1,4 +1,4 @@
-"""Entries and requests from one small vocabulary, so that rules often match. Other addresses than loopback occur only in headers and rules."""
+"""Generates entries and requests from a small vocabulary, so that rules often match. Only loopback addresses are dialed."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ PROVIDERS: dict[str, Json] = {
 
 
 def signed(issuer: str, key: bytes = KEY, **claims: Json) -> str:
-    """A token that meets every requirement on its provider, unless `claims` change that."""
+    """A JWT that meets all requirements for its provider, unless `claims` overrides a required claim."""
     return bearer(issuer, key, **{"aud": "shop", "role": "admin", "exp": FUTURE} | claims)["Authorization"].removeprefix("Bearer ")
 
 
@@ -193,8 +193,8 @@ class Traffic(Generator):
         usual = presented(issuer, token)
         spellings = (f"bearer {token}", token, f"Bearer  {token}", f"Bearer {token} x", f"Bearer {token},Bearer a.b.c")
         odd = self.pick(("cookie", f"session={token}"), ("authorization", self.pick(*spellings)))
-        # Send a provider's token in one location only. With several, the built-in proxy requires all to be valid, while Envoy does
-        # not, and forwards the claims of each.
+        # Send a provider's token in only one location, because the proxies differ otherwise. The built-in proxy requires
+        # every token to be valid. Envoy does not, and forwards the claims of each token.
         second = ("authorization", f"Bearer {self.token(self.pick(*PROVIDERS))}")
         fields = self.pick([], [usual], [usual], [usual], [usual], [odd], [odd], [usual, second])
         return ([], [f"access_token={token}"]) if self.random.random() < 0.1 else (fields, [])

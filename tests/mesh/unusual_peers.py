@@ -1,4 +1,4 @@
-"""Clients and servers that the proxy's libraries would reject by default, and how the proxy reports those that it rejects."""
+"""Clients and servers that the proxy's libraries would reject by default, and how the proxy reports rejections."""
 
 from __future__ import annotations
 

@@ -41,7 +41,7 @@ class Api:
         status = response.status_code
         self.statuses[name][status] += 1
         chosen = [checks.status_code_conformance, checks.response_headers_conformance]
-        # OpenAPI cannot say that the body of a status is optional, so the description of 400 says it in words.
+        # A 400 may have no body. OpenAPI cannot mark a response body as optional, so only the description text says so.
         if status != 400 or response.content:
             chosen += [checks.content_type_conformance, checks.response_schema_conformance]
         case.validate_response(response, checks=chosen)

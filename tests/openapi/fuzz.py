@@ -114,7 +114,7 @@ def main() -> None:
         scenario.play(api, deployment, start_agent(deployment, "two", "127.0.0.2", {"datacenter": "other"}))
 
         failures = []
-        # Reads come first and deletions last, so that each finds the scenario's data.
+        # Run reads first and deletions last, so that every operation still finds the scenario's data.
         order = ["get", "post", "put", "delete"]
         for name in sorted(api.operations, key=lambda name: order.index(api.operations[name].method)):
             for mode in GenerationMode if has_invalid_input(api, name) else [GenerationMode.POSITIVE]:
@@ -123,7 +123,7 @@ def main() -> None:
                 except AssertionError as failure:
                     failures.append(str(failure))
 
-        # Check that the token still works. Otherwise the later operations were merely denied.
+        # Check that the ACL token still works. If a generated request broke it, later operations tested only the 403 path.
         api("kv_put", b"", key="still-alive")
         read_back(api)
         log = (deployment.dir / f"{scenario.NODE}.log").read_text(errors="replace")

@@ -100,7 +100,7 @@ def main() -> None:
             case = json.loads(line)
             request, expected = case["request"], case["expect"]
             operation = operation_of(document, request["method"], request["path"])
-            # Redirects of unclean paths come before routing.
+            # The agent redirects non-canonical paths before routing, so these responses belong to no operation.
             if operation is None or not isinstance(expected["status"], int) or expected["status"] in (301, 307):
                 continue
             # The recorded edition has no routes for partitions and namespaces.

@@ -64,7 +64,7 @@ def main() -> None:
             node.start()
         client.reports("serfHealth", "passing")
         client.checks("script", "warning", "low", Args=["sh", "-c", "echo low; exit 1"])
-        # Not among the shared steps, because Wine does not report a closed UDP port.
+        # This check is not in secured.py's shared steps, because Wine does not report a closed UDP port.
         client.checks("closed", "critical", "connection refused", UDP="127.0.0.1:1")
         assert client.run("lock job echo $CONSUL_LOCK_HELD") == "true"
         for step in (secured.dns, name_lookups, secured.network_checks, secured.commands, secured.full_disk):

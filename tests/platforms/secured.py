@@ -99,7 +99,7 @@ def network_checks(node: Node) -> None:
         server.bind(("127.0.0.1", 5000))
         server.settimeout(TIMEOUT)
         node.api("agent/check/register", {"Name": "udp", "Interval": "2s", "UDP": "127.0.0.1:5000"})
-        # Windows fails a receive whose buffer is too small. By the second probe, the first has its result.
+        # Windows fails a receive if the buffer is too small. Await two probes, so that the first one's result is known.
         for _ in range(2):
             server.sendto(bytes(1000), server.recvfrom(100)[1])
         assert node.api("agent/checks")["udp"]["Status"] == "passing"
@@ -146,7 +146,7 @@ def full_disk(node: Node) -> None:
 
 
 def mesh(one: Node, other: Node) -> None:
-    """Each node has a service and a built-in sidecar, and calls that of the other."""
+    """Each node runs a service with a built-in sidecar, and calls the other node's service."""
     calls = [(one, other, 9001), (other, one, 9002)]
     for own, peer, port in calls:
         upstreams = [upstream(peer.name, port)]

@@ -14,7 +14,7 @@ import time
 from deployment import Deployment, wait_for
 
 DELAY = 0.1
-"""Seconds in each direction."""
+"""The one-way delay in seconds."""
 
 BOUND, ADVERTISED = "10.9.0.1", "10.9.0.2"
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000

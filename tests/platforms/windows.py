@@ -119,11 +119,11 @@ def main() -> None:
         deployment.env |= {name: value for name, value in os.environ.items() if name.startswith(("WINE", "LANG"))}
         (deployment.dir / "events.log").symlink_to(Path(os.environ["WINEPREFIX"], "events.log"))
         servers = [Node(deployment, f"s{n}", f"127.0.0.{n}", "praetor") for n in (2, 3, 4)]
-        # Use 127.0.0.1: given any other loopback address, Wine binds UDP to all of them.
+        # Use 127.0.0.1: given any other loopback address, Wine binds UDP to all loopback addresses.
         win = Node(deployment, "win", "127.0.0.1", f"wine {deployment.dir}/bin/praetor.exe")
         slow_link.run(deployment, win.program)
         secured.generate(deployment, win.program, servers, [win])
-        # A service runs in the directory of its program.
+        # A Windows service runs in the directory of its executable.
         shutil.copy(deployment.dir / "bin/praetor.exe", win.dir)
         win.spawn("dev", "agent -dev -serf-lan-port 7301 -dns-port 7600 -grpc-tls-port -1 -log-level info")
         wait_for("-dev takes a write", lambda: ask(8500, "/v1/kv/a", method="PUT").status == 200)

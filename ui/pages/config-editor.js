@@ -1,5 +1,5 @@
 // @ts-check
-/** Creates, edits and deletes a config entry. Each change shows its plan first, and never overwrites a concurrent one. */
+/** Creates, edits and deletes a config entry. Shows a plan before each change, and never overwrites a concurrent change. */
 
 import { encode, go, href, link } from '../address.js';
 import { Failure } from '../api.js';

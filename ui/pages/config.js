@@ -135,7 +135,7 @@ function definition(reference, into, signal) {
 /** @param {Reference} reference @param {AbortSignal} signal */
 async function one(reference, signal) {
   const [resource, segment] = resourceOf(reference);
-  // `may` answers for the chosen namespace only. For another one, the servers decide.
+  // `may` checks only the selected namespace. For an entry in another namespace, leave authorization to the servers.
   const can = reference.Namespace !== usualNamespace(reference.Kind) || (await may(resource, 'write', segment));
   const actions = can
     ? [h('a', { href: addressOf(reference, '/edit') }, 'Edit'), h('a.danger', { href: addressOf(reference, '/delete') }, 'Delete')]

@@ -59,7 +59,7 @@ async function stored(caller, to, signal) {
     if (error instanceof Failure && error.status === 404) return { Kind: 'service-intentions', Name, Namespace, Partition, Sources: [], ModifyIndex: 0 };
     throw error;
   });
-  // The editor changes enforced sources only, and sends every field that it keeps.
+  // The editor changes only enforced sources, so move dry-run ones to `DryRunSources`. Fields that it omits are deleted.
   if (entry.DryRun) Object.assign(entry, { DryRun: undefined, DryRunSources: entry.Sources, Sources: [] });
   entry.Sources ??= [];
   delete entry.Meta?.['praetor-fields'];

@@ -31,7 +31,7 @@ const ODD = /(^|\/)(\/|\.\.?(\/|$))|(?! )[\p{C}\p{Z}]/u;
 /** The URL of a key's or folder's page. @param {string} path */
 const at = (path) => (ODD.test(path) ? `kv?at=${encode(path)}` : `kv/${encodeKey(path)}`);
 
-/** Parses JSON with flags as strings, since they have 64 bits and a number holds only 53. @param {string} json @returns {any} */
+/** Parses JSON, keeping KV flags as strings: flags have 64 bits, and a JavaScript number holds only 53. @param {string} json @returns {any} */
 const parsed = (json) => JSON.parse(json.replace(/"(flags)"\s*:\s*(\d+)(?=\s*[,}])/gi, '"$1":"$2"'));
 /** Serializes JSON, turning string flags back into numbers. @param {unknown} value @param {number} [indent] */
 const written = (value, indent) => JSON.stringify(value, null, indent).replace(/"(flags)":( ?)"(\d+)"/gi, '"$1":$2$3');
@@ -194,7 +194,7 @@ async function tree(folder, { signal, again }) {
   const can = !replica && (await may('key', 'write', folder));
   const remove = guarded(note, async () => {
     const all = names(await found(read(`kv/${around(folder)}`, { keys: '' }), []), folder, true);
-    // Offer no command for unusual names: the CLI strips a leading slash, and would delete more.
+    // Show no CLI command for unusual names: the CLI strips a leading slash, and would delete other keys.
     const command = ODD.test(folder) ? '' : ` CLI equivalent: consul kv delete -recurse ${quoted(folder)}`;
     const count = counted(all.length);
     confirmed(`Delete ${count}?`, `Everything under ${folder} will be deleted (${count}).${command}`, `Delete ${count}`, async () => {
@@ -268,7 +268,7 @@ const left = ({ ExpirationTime }) => (ExpirationTime ? `${Math.max(1, Math.round
 
 const ENDS = /\r\n|\r|\n/g;
 /**
- * Restores the line endings that a text area normalizes. Lines outside the edit keep theirs, and the rest get the first line's.
+ * Restores the line endings that a text area normalizes. Unedited lines keep their endings; edited lines use the first line's ending.
  * @param {string} edited @param {string} stored
  */
 function withEnds(edited, stored) {

@@ -18,7 +18,7 @@ export async function show({ signal, again }) {
       const there = await read(`${one}/${encodeURIComponent(name.value)}`).catch((error) => {
         if (!(error instanceof Failure) || error.status !== 404) throw error;
       });
-      // The server would overwrite the existing one.
+      // Check for a duplicate name here, because the server would overwrite the existing namespace or partition.
       if (there) throw new Error(`A ${one} named ${name.value} already exists.`);
       await ask(one, { method: 'PUT', body: { Name: name.value, Description: description.value } });
       again();

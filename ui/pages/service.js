@@ -61,7 +61,7 @@ function renewed(old, next) {
   if (!(old instanceof HTMLElement && next instanceof HTMLElement) || old.localName !== next.localName || old.localName === 'button') return false;
   // Expand a section when it starts failing. Otherwise keep the user's choice.
   if (old instanceof HTMLDetailsElement && next.dataset.fails && !old.dataset.fails) old.open ||= next.hasAttribute('open');
-  // Metrics are filled in later, so keep the old values of the same calls until then.
+  // Metrics load asynchronously, so keep showing each call's previous values until the new values arrive.
   const counted = ['traffic', 'self'].some((name) => name in next.dataset && old.dataset[name] === next.dataset[name]);
   for (const { name } of [...old.attributes]) if (name !== 'open' && !next.hasAttribute(name)) old.removeAttribute(name);
   for (const { name, value } of next.attributes) if (name !== 'open' && old.getAttribute(name) !== value) old.setAttribute(name, value);
@@ -181,7 +181,7 @@ function routing(chain) {
   const nodes = /** @type {any[]} */ (Object.values(chain.Chain.Nodes));
   /** @param {string} id */
   const target = (id) => chain.Chain.Targets[id]?.Name?.split('.internal')[0] || id;
-  /** The first label of a node's name, and the route if the node is a route's split. @param {string} key */
+  /** Shortens a discovery chain node's name to its first label, plus the route if the node is a route's split. @param {string} key */
   const short = (key) => key.replace(/^\w+:/, '').split('.')[0] + (key.match(/\/routes\/\d+$/)?.[0] ?? '');
   const of = (/** @type {string} */ type) => nodes.filter((n) => n.Type === type);
   return h('div.routing', null,
@@ -231,7 +231,7 @@ async function numbers(name, protocol, body, note, signal) {
 }
 
 /**
- * Lists a service's proxies, with the status of those that this agent configures.
+ * Lists a service's proxies. Shows a status only for the proxies that this agent configures.
  * @param {Instance[]} rows @param {any[]} known
  */
 function proxies(rows, known) {

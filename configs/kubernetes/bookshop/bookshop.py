@@ -16,7 +16,7 @@ from typing import Any
 
 # Headers propagated with each call, so that routes can match the user and spans join into one trace.
 PROPAGATED = ("end-user", "traceparent", "tracestate", "x-request-id")
-# Timeout in seconds of each of frontpage's two attempts. Their sum is less than the timeout of reviews v2 for ratings.
+# Seconds per attempt. frontpage's two attempts together end before reviews v2 times out on its call to ratings.
 PAGE_TIMEOUT = 3
 RATINGS_TIMEOUT = {"v2": 10, "v3": 2.5}
 STAR_COLORS = {"v2": "black", "v3": "red"}

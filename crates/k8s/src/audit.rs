@@ -51,10 +51,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The total timeout for the sidecar requests of one audit. It allows for 10,000 unresponsive sidecars.
 const SIDECARS_TIMEOUT: Duration = Duration::from_secs(90);
 const STATE_BYTES_MAX: usize = 64 << 10;
-/// How long the first audit waits to learn which pods are refused.
+/// How long the first audit waits for the registration controller to report the pods that it cannot register.
 const REGISTRATION_WAIT: Duration = Duration::from_secs(10);
 
-/// The metrics of the last audit. Only the leader has any.
+/// The metrics of the last audit. `None` on replicas other than the leader.
 pub(crate) type Metrics = Arc<ArcSwapOption<String>>;
 
 struct ClearOnDrop<'a>(&'a Metrics);
@@ -138,7 +138,7 @@ async fn check_pods(
             if let Some(notice) = refused.as_ref().and_then(|refused| refused.get(&id.uid)) {
                 audit.add_refusal(notice);
             }
-            // Skip warnings: they mean that the sidecar is outdated, which `query_sidecars` reports.
+            // Skip warning-level findings. They only mean that the sidecar is outdated, and `query_sidecars` already reports that.
             for finding in services.bypassed_ports(pod).iter().filter(|f| f.severity == Severity::Error) {
                 audit.add(&id, Reason::PortsOutdated, finding);
             }

@@ -3,7 +3,8 @@
 use anyhow::{Context as _, Error, Result, ensure};
 use k8s_core::{install::Servers, sidecar::report::fingerprints};
 
-/// The current bundle, which the kubelet replaces when its Secret or ConfigMap changes. `None` without TLS, or with the system's CAs.
+/// Reads the current CA bundle. The kubelet updates the file when its Secret or ConfigMap changes. Returns `None` if TLS is off or the
+/// system trust store is used.
 pub(crate) fn current(servers: &Servers) -> Result<Option<String>> {
     servers.ca_path().map(read).transpose()
 }

@@ -27,9 +27,8 @@ pub(crate) type Query<'a> = &'a [(&'static str, String)];
 pub(crate) enum Credentials {
     /// A fixed token. An empty one is the anonymous token.
     Token(SecretToken),
-    /// A login on first use, and again whenever the token has expired or was deleted.
+    /// Logs in on first use, and again whenever the token expires or is deleted.
     Login {
-        /// The auth method.
         login: Login,
         /// The file of the service account token. It is read for each login, because the kubelet rotates it.
         bearer_token_file: String,
@@ -54,14 +53,14 @@ struct LoginResponse {
     secret_id: String,
 }
 
-/// A host, and the token that requests to it carry.
+/// The current server host and ACL token.
 struct Session {
     host: usize,
     token: SecretToken,
     client: Client,
 }
 
-/// A client of the servers. Requests go to the partition given to [`Consul::new`] unless they name one.
+/// An HTTP client for the servers. Requests without an explicit partition use the partition passed to [`Consul::new`].
 pub(crate) struct Consul {
     servers: Servers,
     partition: String,
@@ -123,7 +122,7 @@ impl Consul {
         if answer.status == 404 { Ok(None) } else { decode(answer).map(Some) }
     }
 
-    /// A blocking query. Returns the result and its index once that is above `index`, or after a minute.
+    /// Runs a blocking query. Returns the result and its index when the index exceeds `index`, or after a minute.
     pub(crate) async fn wait<T: DeserializeOwned>(
         &self,
         path: impl Into<Path>,
@@ -147,7 +146,6 @@ impl Consul {
         decode(self.call(Method::DELETE, path, query, None, TIMEOUT).await?)
     }
 
-    /// Creates a namespace unless it exists.
     pub(crate) async fn ensure_namespace(&self, name: &str) -> Result<()> {
         self.namespace_with(name, None).await
     }
@@ -197,7 +195,7 @@ impl Consul {
         if is_usable(&session) {
             return Ok(session);
         }
-        // The timeout keeps a login whose future is no longer polled from blocking all other requests forever.
+        // Time out on the login lock. Its holder may be a future that is no longer polled, which would block all requests forever.
         let _one_at_a_time = tokio::time::timeout(TIMEOUT, self.logging_in.lock()).await.ok();
         let session = self.session.lock().clone();
         if is_usable(&session) {
@@ -243,7 +241,7 @@ impl Consul {
         if answer.is_err() {
             let mut current = self.session.lock();
             if current.host == session.host {
-                // A new client also drops pooled connections to a server that is gone.
+                // Replacing the client also drops its pooled connections to the failed server.
                 let next = (session.host + 1) % self.servers.hosts.len();
                 *current = Arc::new(Session::new(&self.servers, next, current.token.clone(), &self.tasks)?);
             }

@@ -3,7 +3,7 @@
 use crate::{audit, component::Context, gateway_api, lease, registration, resources, webhook};
 use anyhow::Result;
 
-/// Runs until a part fails.
+/// Runs until the webhook or a controller fails.
 pub(crate) async fn run(context: &Context) -> Result<()> {
     let enabled: Option<bool> = context.install.section("connectInject.apiGateway.enabled")?;
     let gateways = || async { if enabled == Some(false) { Ok(()) } else { gateway_api::run(context).await } };

@@ -1,4 +1,4 @@
-//! One HTTP request on a connection of its own.
+//! Sends a single HTTP request on a dedicated connection.
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use bytes::Bytes;
@@ -30,7 +30,7 @@ pub(crate) async fn send(
     }
 }
 
-/// Decodes a sidecar's response to a request for its state. `None` if it is too old to report one.
+/// Decodes the response of a sidecar's state endpoint. `None` if the sidecar is too old to report its state.
 pub(crate) fn sidecar_state((status, body): (StatusCode, Bytes)) -> Result<Option<State>> {
     if status == StatusCode::NOT_FOUND {
         return Ok(None);

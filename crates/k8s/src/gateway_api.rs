@@ -51,10 +51,10 @@ async fn serve(context: &Context) -> Result<()> {
         tracing::info!("serving the Gateway API");
     }
     let mesh_routes: MeshRoutes = context.install.section(MeshRoutes::SECTION)?;
-    // The queries must be polled during a reconciliation too: they can hold the client's login lock, which every request needs.
+    // Keep polling the blocking queries during a reconciliation: they can hold the client's login lock, which every request needs.
     let entries_changed = Notify::new();
     tokio::select! {
-        // The index of this list also covers routes, certificates and service protocols.
+        // The `api-gateway` list's index also advances when routes, certificates or service protocols change.
         never = watch_entries(context, "api-gateway", &entries_changed), if is_active => match never {},
         never = watch_entries(context, "service-router", &entries_changed), if is_active && mesh_routes.enabled => match never {},
         outcome = reconcile_changes(context, &cluster, &entries_changed) => outcome,

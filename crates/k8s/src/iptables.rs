@@ -32,7 +32,6 @@ pub(crate) async fn install(rules: &Rules) -> Result<Outcome> {
     Ok(Outcome::Installed { warning })
 }
 
-/// Whether the rules have been installed.
 pub(crate) async fn is_applied() -> Result<bool> {
     Ok(redirect::is_applied(&run("iptables-save", &["-t", "nat"], "").await?))
 }

@@ -17,7 +17,7 @@ use tokio::{
 
 /// The time after which a Lease that has not been renewed expires.
 const LEASE_SECONDS: u16 = 15;
-/// How long the holder works without a successful renewal. Shorter than the Lease, so that it stops before another replica starts.
+/// How long the leader keeps working without a renewal. Shorter than the Lease duration, so that two leaders never overlap.
 const RENEW_DEADLINE: Duration = Duration::from_secs(10);
 /// The pause between renewals, and between a standby's attempts.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -49,7 +49,7 @@ pub(crate) async fn while_leader<F: Future<Output = Result<()>>>(
     }
 }
 
-/// Returns once the deadline has passed or was withdrawn.
+/// Waits until the leadership deadline passes or is cleared.
 async fn expired(deadline: &mut watch::Receiver<Option<Instant>>) {
     loop {
         let Some(until) = *deadline.borrow_and_update() else { return };
@@ -77,7 +77,7 @@ impl Candidate {
                 let started = Instant::now();
                 match timeout(TIMEOUT, self.attempt()).await {
                     Ok(Ok(held)) => drop(deadline.send_replace(held.then_some(started + RENEW_DEADLINE))),
-                    // Another replica wrote first.
+                    // Another replica updated the Lease first.
                     Ok(Err(kube::Error::Api(status))) if status.code == 409 => {}
                     Ok(Err(error)) => tracing::warn!(lease = self.name, %error, "cannot update the Lease"),
                     Err(_) => tracing::warn!(lease = self.name, "timeout while updating the Lease"),

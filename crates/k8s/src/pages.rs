@@ -5,11 +5,10 @@ use kube::{Api, api::ListParams};
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
 
-/// The position in a list. The API server expires it after about five minutes.
+/// A pagination cursor. The API server expires its continue token after about five minutes.
 pub(crate) struct Pages(Option<ListParams>);
 
 impl Pages {
-    /// Starts a list with at most `size` objects in a page.
     pub(crate) fn new(params: ListParams, size: u32) -> Self {
         Self(Some(params.limit(size)))
     }
@@ -25,7 +24,6 @@ impl Pages {
         self.0 = next.map(|(params, token)| params.continue_token(token));
     }
 
-    /// Requests the next page, if there is one.
     pub(crate) async fn next<K>(&mut self, api: &Api<K>) -> Result<Option<Vec<K>>>
     where
         K: kube::Resource + Clone + DeserializeOwned + Debug,

@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, ensure};
 use std::{process::Stdio, time::Duration};
 use tokio::{io::AsyncWriteExt as _, process::Command, time::timeout};
 
-/// Runs `command` with `input` and returns its output. It is killed after `limit`, or when the future is dropped.
+/// Runs `command` with `input` and returns its output. Kills the process after `limit`, or when the future is dropped.
 pub(crate) async fn run(command: &mut Command, input: &str, limit: Duration) -> Result<String> {
     let name = command.as_std().get_program().display().to_string();
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);

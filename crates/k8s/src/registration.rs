@@ -1,5 +1,5 @@
-//! The registration controller: keeps the catalog equal to the cluster's mesh pods, gives them the CA bundle, and deletes the tokens
-//! of pods that have ended.
+//! The registration controller. It syncs mesh pods to the catalog, publishes the CA bundle for them, and deletes the ACL tokens of
+//! terminated pods.
 
 mod ca_bundle;
 mod catalog;

@@ -51,7 +51,7 @@ struct Controller<'a> {
     context: &'a Context,
     cache: &'a Cache,
     owner: Owner,
-    /// The primary datacenter, unless it is the local one.
+    /// The primary datacenter. `None` if the local datacenter is the primary.
     primary: Option<String>,
     /// Whether the chart manages the ACL roles of gateways.
     manages_acls: bool,
@@ -97,7 +97,7 @@ struct AgentConfig {
     primary_datacenter: Option<String>,
 }
 
-/// The primary datacenter according to the chart's values, the login, or else a server.
+/// Determines the primary datacenter from the chart values or the login settings, or else by querying a server.
 async fn primary(context: &Context, configured: &str) -> Result<Option<String>> {
     if !configured.is_empty() {
         return Ok(Some(configured.to_owned()));
@@ -114,7 +114,7 @@ async fn primary(context: &Context, configured: &str) -> Result<Option<String>> 
 }
 
 impl Controller<'_> {
-    /// Compares each scope that is due, and retries those that failed.
+    /// Reconciles each scope that is due, and retries failed scopes.
     async fn work(&self) {
         let mut retries = BTreeMap::<Scope, (Instant, Poller)>::new();
         let mut resync = Instant::now();
@@ -153,7 +153,8 @@ impl Controller<'_> {
         listed.is_some()
     }
 
-    /// Groups resources by target, and releases those that were deleted with their CRD. `false` if something must be retried.
+    /// Groups resources by target, and removes the finalizers of resources deleted with their CRD. The flag is `false` if a retry is
+    /// needed.
     async fn claims<'r>(
         &self,
         kind: &Kind,

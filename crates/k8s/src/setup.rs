@@ -25,7 +25,7 @@ use types::SecretToken;
 
 /// The pause between attempts.
 const PAUSE: Duration = Duration::from_millis(250);
-/// How long Kubernetes may be unavailable. Requests go to an API server on a lost node until its endpoint expires.
+/// How long to retry while Kubernetes is unavailable. After a node loss, requests go to its API server until that endpoint expires.
 const OUTAGE: Duration = Duration::from_secs(120);
 
 /// The flags of `setup`.
@@ -71,7 +71,6 @@ impl Cluster {
     }
 }
 
-/// Runs one job to completion.
 pub(crate) async fn run(args: Args) -> Result<()> {
     let tasks = Tasks::new(Shutdown::new());
     let job = async {

@@ -59,8 +59,8 @@ struct Sidecar {
 pub(crate) async fn init() -> Result<()> {
     let pod = Pod::from_environment()?;
     let redirection = Redirection::new(&pod)?;
-    // Exit early if the init container is rerun. As root it could not reach the servers, because its traffic is redirected to a
-    // proxy that is not running yet.
+    // Exit early if a previous run installed the rules. This container runs as root, so its traffic would be redirected to a proxy that
+    // has not started, and would never reach the servers.
     let is_applied = tokio::select! {
         applied = async { anyhow::Ok(redirection.is_some() && Redirection::is_applied(&pod).await?) } => applied,
         signalled = terminated() => signalled.and(Err(anyhow!("stopped before traffic was redirected"))),

@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 /// How long changes are collected before they are written together.
 const DEBOUNCE: Duration = Duration::from_millis(200);
 
-/// Runs the enabled directions while this replica is the leader.
+/// Runs catalog sync in each enabled direction while this replica is the leader.
 pub(crate) async fn run(context: &Context) -> Result<()> {
     let config = Config::new(&context.install)?;
     for path in ["syncCatalog.metrics.enabled", "syncCatalog.cleanupNodeOnRemoval"] {

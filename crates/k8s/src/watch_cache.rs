@@ -27,7 +27,7 @@ pub(crate) use watcher::Config;
 pub(crate) enum Update<T> {
     /// A complete list has replaced the `previous` objects.
     Listed { previous: Vec<T> },
-    /// An object was created, modified or deleted. Both values may be equal.
+    /// An object was created, modified or deleted. `old` and `new` may be equal.
     Changed { old: Option<T>, new: Option<T> },
     /// The watch failed and will retry. The cache is unchanged.
     Failed(watcher::Error),
@@ -53,7 +53,7 @@ pub(crate) enum Backoff {
     ByCaller,
 }
 
-/// The objects of one kind, each reduced to a `T`. Clones share them.
+/// The objects of one kind, each reduced to a `T`. Clones share the same store.
 #[derive(Clone)]
 pub(crate) struct Cache<T: 'static>(Arc<OnceLock<Store<Entry<T>>>>);
 
@@ -235,7 +235,7 @@ mod tests {
         let cache = Cache::default();
         let mut writer = cache.writer();
         let mut apply = |event| writer.apply(event, reduce);
-        // The first attempt is interrupted.
+        // The first list is interrupted before it completes.
         for event in [
             Event::Init,
             Event::InitApply(secret("a/gone", "gone")),

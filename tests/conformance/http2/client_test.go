@@ -104,7 +104,7 @@ func TestStreamsCountAgainstTheLimit(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	// The stream resets must have freed every slot of the limit. Each streaming response takes one.
+	// Each streaming response counts against http_max_conns_per_client. The stream resets must have freed all those slots.
 	for open := 0; open < limit; {
 		if response := send(t, "GET", "/v1/agent/monitor"); response.StatusCode == 200 {
 			defer response.Body.Close()

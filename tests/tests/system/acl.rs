@@ -71,7 +71,8 @@ fn reveals(text: &str) -> bool {
     text.contains(HIDDEN) || text.contains("YmVoaW5kLWNsb3NlZC1kb29ycw")
 }
 
-/// The methods of each path, with `x` for its parameters. The reference is generated from the route table, so new endpoints are included.
+/// Returns the HTTP methods of each path in the API reference, with `x` for path parameters. The reference is generated from the route
+/// table, so new endpoints are included.
 fn endpoints() -> Result<BTreeMap<String, BTreeSet<String>>> {
     let mut endpoints = BTreeMap::<_, BTreeSet<_>>::new();
     let examples = include_str!("../../../crates/interfaces/http-api/src/route/endpoints.txt");

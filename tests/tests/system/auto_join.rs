@@ -162,7 +162,7 @@ fn a_command_finds_the_server() -> Result<()> {
     let mut cluster = harness::cluster::Cluster::new(1, 0)?;
     crate::secured::configure(&mut cluster.nodes[0], "bootstrap_expect = 1");
     cluster.start()?;
-    // Another cluster has other ports, so its client knows no working address.
+    // A second test cluster uses different ports, so none of its client's default join addresses work.
     let mut other = harness::cluster::Cluster::new(0, 1)?;
     let client = &mut other.nodes[0];
     client.args.push(format!("-retry-join=exec=env TOKEN={SECRET} echo {}", cluster.nodes[0].gossip()));

@@ -13,7 +13,7 @@ fn backups_are_verified_retained_and_restored() -> Result<()> {
         skipped("backups.py needs root, namespaces and iproute2");
         return Ok(());
     }
-    // Only search the PATH, so that SeaweedFS never runs outside the namespace.
+    // Look for SeaweedFS on the PATH without running it, because it must never run outside the network namespace.
     let path = std::env::var_os("PATH").unwrap_or_default();
     let Some(weed) = std::env::split_paths(&path).map(|dir| dir.join("weed")).find(|file| file.is_file())
     else {

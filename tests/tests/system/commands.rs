@@ -212,7 +212,7 @@ fn exec_runs_where_it_is_permitted() -> Result<()> {
     ensure!(!printed.contains("client1"), "{printed}");
     let (code, printed) = run(&["-node", "client1", "-shell=false", "/no/such/program"])?;
     ensure!(code == Some(2) && printed.contains("cannot start /no/such/program"), "{code:?} {printed}");
-    // Output that spans several keys arrives in order. Lines are split at key boundaries.
+    // Output that spans several KV entries arrives in order. A line may be split where one entry ends.
     let (_, printed) = run(&["-node", "client1", "seq 1 20000"])?;
     let digits: String = printed.lines().filter_map(|l| l.strip_prefix("    client1: ")).collect();
     let expected: String = (1..=20_000).map(|n: u32| n.to_string()).collect();

@@ -288,7 +288,7 @@ fn a_flooded_datacenter_keeps_its_leader() -> Result<()> {
     let end = now() + FLOOD;
     let (served, refused) = (AtomicU32::new(0), AtomicU32::new(0));
     let is_flooded = || refused.load(Relaxed) > served.load(Relaxed) / 10;
-    // On a busy host the clients may stay below the limits for a while, so extend the run until they exceed them.
+    // On a busy host the clients may stay below the servers' limits for a while, so extend the run until a limit is exceeded.
     let should_continue = || now() < end || (!is_flooded() && now() < end + FLOOD * 20);
     let client = |node: &Node, method: &str| -> Result<()> {
         while should_continue() {
@@ -362,7 +362,7 @@ fn a_prepared_query_fails_over_to_a_partition_only_if_it_exports_the_service() -
     Ok(())
 }
 
-/// `Checks` adds to the default `serfHealth` check, which only an agent's node is sure to have.
+/// A session's `Checks` are added to the default `serfHealth` check. A node without an agent may lack `serfHealth`.
 #[test]
 fn a_session_with_checks_depends_on_gossip_where_it_can() -> Result<()> {
     let cluster = cluster(3, 0)?;

@@ -61,7 +61,7 @@ fn a_wiped_server_catches_up_and_votes_again() -> Result<()> {
     let caught_up = || node.get("/v1/status/leader").filter(|leader| leader != "");
     wait_for("the empty server to catch up", caught_up).with_context(|| cluster.logs())?;
     ensure!(node.get("/v1/kv/before?stale").is_some());
-    // The refilled server counts towards the quorum: when another server dies, a leader with all writes is elected.
+    // The wiped server has caught up and counts towards the quorum. When another server dies, the new leader has all writes.
     cluster.node_mut(&other)?.kill();
     wait_for("a write with the server that was empty", || put(cluster.node(&leader).ok()?, "after"))
         .with_context(|| cluster.logs())?;

@@ -182,7 +182,7 @@ fn shared(world: &World) -> Result<()> {
     let read = world.of("dc2-c1")?.call("GET", "/v1/kv/far?raw", "");
     ensure!(read.body == "from dc3", "{read:?}");
     world.of("dc1-c1")?.put("/v1/kv/key", "value")?;
-    // The refusal of `serfHealth` on an external node is recognized after it crossed datacenters.
+    // An external node has no `serfHealth` check. The agent must recognize that session error even from a remote datacenter.
     let (server, own) = (world.of("dc1-s1")?, "?dc=dc2&ns=sessions");
     server.put("/v1/namespace", r#"{"Name": "sessions"}"#)?;
     world.with_logs(wait_for("the namespace in dc2", || {
@@ -218,8 +218,8 @@ fn shared(world: &World) -> Result<()> {
     Ok(())
 }
 
-/// Renaming a node drops its services, so a transaction that fails for another reason also reports an error for a check of such a
-/// service.
+/// Renaming a node drops its services. A transaction that renames a node and fails must therefore also report an error for a check on a
+/// dropped service.
 fn failing_rename(agent: &Process, query: &str) -> Result<()> {
     let id = "b0000000-0000-4000-8000-000000000001";
     let node = json!({ "Datacenter": "dc2", "Node": "old", "ID": id, "Address": "10.9.9.7", "Service": { "Service": "moved" } });
@@ -313,7 +313,7 @@ fn gateways_die(world: &mut World) -> Result<()> {
                 let view = world.of("dc2-s1").ok()?.get("/v1/operator/federation")?;
                 view["Datacenters"].as_array()?.iter().all(|d| d["Reachable"] == true).then_some(())
             };
-            // Stay down long enough that probes, gossip and replication must use another route.
+            // Keep the gateway down long enough that probes, gossip and replication must use another route.
             for _ in 0..30 {
                 wait_for("all datacenters reachable", gone)?;
                 thread::sleep(Duration::from_millis(100));
@@ -360,7 +360,8 @@ fn gateways_die(world: &mut World) -> Result<()> {
     world.with_logs(wait_for("dc2 to use its own gateway again", back)).map(drop)
 }
 
-/// Partitions dc3. The others are unaffected and their requests to dc3 fail fast, dc3 keeps working locally, and all recover.
+/// Partitions dc3, then heals the partition. Meanwhile dc1 and dc2 keep working, their requests to dc3 fail fast, and dc3 serves local
+/// requests.
 fn cut_off(world: &mut World) -> Result<()> {
     let cut = |world: &mut World, cut: bool| -> Result<()> {
         match &world.net {

@@ -123,7 +123,6 @@ impl Agent {
     }
 }
 
-/// A running gateway.
 struct Gateway {
     child: Child,
     log: PathBuf,
@@ -422,7 +421,7 @@ fn a_new_process_without_routes_does_not_take_over() -> Result<()> {
     let address = format!("-http-addr={}", cut_off.local_addr()?);
     let _new = Gateway::start_at(&agent, old.addr, old.admin, &[&socket, &address])?;
     let mut refused_plans = 0;
-    // With backoff, this many requests take longer than a process without a predecessor would wait.
+    // With backoff, this many retries outlast the time that a gateway waits for its plan when it is not replacing another process.
     while refused_plans < 8 {
         let mut stream = cut_off.accept()?.0;
         let line = read_text(&mut stream, 18)?;

@@ -216,7 +216,7 @@ fn refusing(calls: &str) -> Option<[&str; 3]> {
 
 #[test]
 fn a_server_runs_without_optional_system_calls() -> Result<()> {
-    // The errors that seccomp profiles return for unknown calls, and file systems for unsupported ones.
+    // Inject the errors that seccomp profiles return for unknown system calls, and that file systems return for unsupported calls.
     for calls in [
         "flock=ENOLCK,recvmmsg=ENOSYS,sendmmsg=ENOSYS,fallocate=ENOSYS",
         "flock=EPERM,recvmmsg=EPERM,sendmmsg=EPERM,fallocate=EINVAL",

@@ -46,7 +46,7 @@ fn the_go_client_multiplexes_within_its_limit() -> Result<()> {
             .env("CONSUL_CLIENT_CERT", cluster.dir().join("dc1-server-consul-0.pem"))
             .env("CONSUL_CLIENT_KEY", cluster.dir().join("dc1-server-consul-0-key.pem")),
     )?;
-    // The client's streams count against the limit until the server sees its connection close.
+    // The client's streams count against `http_max_conns_per_client` until the server sees the connection close.
     wait_for("the metrics", || {
         let refused = metric(&cluster.nodes[0], "api_client_limit_exceeded")?;
         (refused > 0.0 && metric(&cluster.nodes[0], "api_http2_requests")? > 20.0).then_some(())

@@ -8,7 +8,7 @@ use std::{
     net::TcpStream,
 };
 
-/// Only a state above 16 MiB enters the log before its archive is complete.
+/// Enough keys to exceed 16 MiB. A smaller snapshot does not enter the Raft log until its upload is complete.
 const KEYS: usize = 40;
 
 /// Sends a request for `/v1/snapshot` without the last `withheld` bytes of its body.

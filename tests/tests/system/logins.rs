@@ -46,7 +46,6 @@ impl Signer {
         let signature = self.0.sign(&SystemRandom::new(), message.as_bytes()).expect("a signature");
         format!("{message}.{}", BASE64.encode(signature))
     }
-    /// The public key as PEM.
     pub(super) fn pem(&self) -> String {
         // The SubjectPublicKeyInfo prefix of a P-256 key, through the 0x04 that marks an uncompressed point.
         const PREFIX: &str = "MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAE";

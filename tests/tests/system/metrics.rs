@@ -62,7 +62,7 @@ const DASHBOARD_METRICS: [&str; 53] = [
     "process_resident_memory_bytes",
 ];
 
-/// Metrics of that dashboard that are not implemented. Once one is, move it to the list above.
+/// Metrics of dashboard 13396 that Praetor lacks. Move a metric to `DASHBOARD_METRICS` once it is implemented.
 const NOT_IMPLEMENTED: [&str; 1] = ["consul_acl_apply"];
 
 /// Scrapes the Prometheus metrics, and sums each over its labels, skipping NaN quantiles.

@@ -129,7 +129,7 @@ fn child_count(pid: &str) -> usize {
         .count()
 }
 
-/// Starts a command whose child prints a process ID; returns the command, its own ID and the printed one.
+/// Starts a command whose child prints a PID. Returns the running command, the command's PID and the printed PID.
 fn start_job(mut command: Command) -> Result<(Child, String, String)> {
     let mut process = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
     let (id, stdout) = (process.id().to_string(), process.stdout.take().context("no stdout")?);
@@ -186,7 +186,7 @@ audit { enabled = true sink "all" { type = "file" format = "json" path = "./audi
 fn lines_for_the_journal_carry_a_priority() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let path = dir.path().join("output");
-    // The first fails before logging has started, the second after.
+    // The first flag fails before logging is set up, and the second fails afterwards.
     for (flag, message) in [("-log-level=loud", "==> "), ("-pid-file=.", "[ERROR]")] {
         for connected in [true, false] {
             let output = File::create(&path)?;

@@ -100,7 +100,7 @@ fn systemd_accepts_the_unit() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let unit = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/praetor.service"))?;
     let path = dir.path().join("praetor.service");
-    // The program need not be installed here.
+    // Point the unit at `/bin/true`, so that verifying it does not need an installed `praetor`.
     fs::write(&path, unit.replace("/usr/bin/praetor", "/bin/true"))?;
     let out = Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(&path).output()?;
     let warnings = String::from_utf8_lossy(&out.stderr);

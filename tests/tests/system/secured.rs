@@ -83,7 +83,7 @@ pub fn refused(
 pub struct Token {
     pub secret: String,
     pub accessor: String,
-    /// The ID of its policy.
+    /// The ID of the token's policy.
     pub policy: String,
 }
 

@@ -41,7 +41,7 @@ fn a_backend_outside_the_mesh_is_not_drawn_as_the_mesh_service_of_its_name() -> 
     Ok(())
 }
 
-/// The `source>destination` of the items whose `key` has a value.
+/// Returns `source>destination` for each item whose field `key` equals `value`.
 fn pairs(items: &Value, key: &str, value: bool) -> Vec<String> {
     let chosen = items.as_array().into_iter().flatten().filter(|item| item[key] == value);
     chosen.map(|item| format!("{}>{}", item["Source"], item["Destination"]).replace('"', "")).collect()

@@ -191,7 +191,7 @@ fn administrators(root: &Client<'_>) -> Result<()> {
         }
     }
 
-    // An ID gives no access to an object of a wider scope, whichever namespace the request names.
+    // Knowing an object's ID gives a token no access outside its own scope, whichever namespace the request names.
     let (outer, own) = (admin.get("/v1/acl/token/self")?, inner.get("/v1/acl/token/self")?);
     let (token, policy) = (text(&outer["AccessorID"]), text(&outer["Policies"][0]["ID"]));
     for path in [format!("/v1/acl/token/{token}?{shop}"), format!("/v1/acl/policy/{policy}?{shop}")] {

@@ -118,7 +118,7 @@ fn restore_archive(format: u8) -> Result<()> {
     let empty = tempfile::tempdir()?;
     configure(&recording(format), empty.path())?;
     let both = Datacenter::start(&binary()?, empty.path())?;
-    // Wait for each agent's first sync, which would remove its restored services. The node's WAN address shows that it has happened.
+    // Wait for each agent's first anti-entropy sync, which would delete restored services. The sync sets the node's WAN address.
     for node in ["server", "client"] {
         let path = format!("/v1/catalog/node/{node}");
         let synced = || call(both.server(), "GET", &path, "", "").body.contains(r#""wan":"#).then_some(());

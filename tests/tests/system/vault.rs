@@ -142,7 +142,7 @@ fn edit(node: &Node, key: &str, value: Value) -> Result<String> {
     Ok(answer.body)
 }
 
-/// After `change`, new leaves of both datacenters verify against the old root alone and against the new one alone.
+/// After `change`, new leaf certificates of both datacenters must verify against either the old or the new root on its own.
 fn rotates(cluster: &Cluster, change: impl FnOnce(&Node) -> Result<String>) -> Result<()> {
     let (primary, secondary) = (cluster.node("server1")?, cluster.node("server2")?);
     let root = || roots(primary).and_then(|mut all| all.pop()).context("active root");
@@ -202,7 +202,7 @@ fn scenario(program: &Path, cluster: &mut Cluster) -> Result<()> {
     vault.unseal()?;
     leaf(cluster, "server1", "unsealed")?;
 
-    // If the Vault role adds a name to certificates, none is issued, and the role is rewritten.
+    // If the Vault role adds an extra name to certificates, the server refuses to issue the certificate and rewrites the role.
     let role = json!({ "organization": "x", "allowed_uri_sans": "*", "key_type": "any", "require_cn": false, "use_csr_sans": false });
     vault.put("dc1/roles/praetor-leaf", role)?;
     verify(dir, &leaf(cluster, "server1", "role")?, &trusted)?;

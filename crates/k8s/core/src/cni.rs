@@ -32,7 +32,7 @@ pub enum Outcome {
         /// A warning about the rules, for the pod's owner.
         warning: Option<String>,
     },
-    /// The pod already had rules, which never change.
+    /// The pod already had rules. Installed rules are never replaced.
     Unchanged,
     /// The pod has no rules, and the request had none.
     Absent,

@@ -36,8 +36,7 @@ impl Crd {
         matches!(self, Self::Installed { .. })
     }
 
-    /// Whether the CRD outlived a deleted object with this `creationTimestamp`, so that the object was deleted individually. `None`
-    /// if unknown.
+    /// Whether an object created at `object_created` was deleted individually, and not together with its CRD. `None` if unknown.
     ///
     /// A CRD that is newer than the object has been deleted and recreated.
     pub fn outlived(&self, object_created: &str) -> Option<bool> {

@@ -88,8 +88,7 @@ pub fn plan(release: &Release, snapshot: &Snapshot, now: &str) -> Plan {
     if misordered.is_empty() { plan } else { plan_with(release, snapshot, now, misordered).0 }
 }
 
-/// Plans with route priorities enabled on `ports` and on ports that already use them. Also returns any other ports that need
-/// priorities.
+/// Plans with route priorities enabled on `ports` and wherever they are already enabled. Also returns any other ports that need priorities.
 fn plan_with(
     release: &Release,
     snapshot: &Snapshot,

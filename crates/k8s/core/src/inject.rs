@@ -50,7 +50,7 @@ use values::Values;
 
 /// The annotation and label of an injected pod.
 const STATUS: &str = "connect-inject-status";
-/// The port of the sidecar's `/ready`. The proxy at position `i` of a multi-port pod adds `i`.
+/// The port of the sidecar's `/ready` endpoint. In a multi-port pod, proxy `i` uses this port plus `i`.
 const READY_PORT: u16 = 21000;
 
 /// The injection settings of one release.
@@ -111,7 +111,7 @@ impl Injector {
         })
     }
 
-    /// Whether sidecars log in by the chart's binding rule, so that [`Target::account_service_name`] matters.
+    /// Whether sidecars log in through the chart's binding rule. If so, the caller must set [`Target::account_service_name`].
     pub fn checks_accounts(&self) -> bool {
         self.auth_method.is_some()
             && self.values.check_service_account
@@ -133,7 +133,7 @@ impl Injector {
     pub fn inject(&self, target: &Target<'_>, cluster: &Cluster) -> Result<Injection, Refusal> {
         let reader = Reader::new(target)?;
         containers::check_conflicts(reader.spec)?;
-        // Reject pods that the controller could not register at admission, where the user sees the error.
+        // If the controller could not register the pod, reject it now, at admission, where the user sees the error.
         Workload::from_pod(target.pod)?;
         let mut services = reader.annotations.list("connect-service");
         let of_account =
@@ -251,7 +251,7 @@ impl Injector {
             annotations.insert("prometheus.io/path".to_owned(), metrics.path.clone());
         }
         if !settings.lifecycle.native {
-            // Otherwise `kubectl logs` and `kubectl exec` would pick the sidecar.
+            // Set the default container, or `kubectl logs` and `kubectl exec` would pick the sidecar.
             annotations
                 .entry("kubectl.kubernetes.io/default-container".to_owned())
                 .or_insert_with(|| reader.spec.containers[0].name.clone());

@@ -119,10 +119,10 @@ impl Servers {
 pub struct Login {
     /// The name of the auth method.
     pub method: String,
-    /// The datacenter of the auth method, unless it is the local one.
+    /// The datacenter of the auth method. `None` means the local datacenter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub datacenter: Option<String>,
-    /// The namespace of the auth method, unless it is `default`.
+    /// The namespace of the auth method. `None` means `default`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
 }
@@ -160,7 +160,7 @@ impl MeshNamespaces {
             && !self.k8s_deny_namespaces.iter().flatten().any(|name| name == namespace)
     }
 
-    /// Whether a new pod gets a sidecar, given `connect-inject` as a label of its namespace and as its own annotation.
+    /// Whether a new pod gets a sidecar, given the namespace's `connect-inject` label and the pod's `connect-inject` annotation.
     pub(crate) fn injects(&self, namespace: &str, label: &str, annotation: Option<bool>) -> bool {
         let by_namespace = label == "enabled" || label != "disabled" && self.default == Some(true);
         !["kube-system", "kube-public"].contains(&namespace)

@@ -60,7 +60,7 @@ impl<T: Clone> Watched<T> {
         self.pending.insert(0, (name.to_owned(), object));
     }
 
-    /// Delivers the next event, or a new list if the watch was `lost` or has not begun. Returns the objects before and after.
+    /// Delivers the next watch event, or relists if the watch was `lost` or has not started. Returns the old and the new objects.
     pub(crate) fn advance(&mut self, lost: bool) -> (Vec<T>, Vec<T>) {
         let Some(cache) = self.cache.as_mut().filter(|_| !lost) else {
             self.pending.clear();

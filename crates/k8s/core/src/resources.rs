@@ -153,7 +153,7 @@ impl Resource {
         self.content.is_ok() || ((self.held() || self.vanished) && is_possible)
     }
 
-    /// Whether the desired state equals that of `earlier`, so that only the status or unrelated metadata can differ.
+    /// Whether the desired state is unchanged from `earlier`. Ignores the status and unrelated metadata.
     pub fn same_request(&self, earlier: &Self) -> bool {
         let request = |r: &Self| (r.generation, r.deleting, r.migrate, r.content.is_ok());
         self.uid == earlier.uid && request(self) == request(earlier)
@@ -172,7 +172,7 @@ impl fmt::Display for Resource {
 #[error("{0}")]
 pub struct InvalidManifest(String);
 
-/// Validates a manifest offline, and describes its Consul object. `None` if it is not of one of [`KINDS`] or [`PEERING_KINDS`].
+/// Validates a manifest offline, and describes its Consul object. `None` if its kind is not in [`KINDS`] or [`PEERING_KINDS`].
 ///
 /// Rules that involve other entries, such as the protocol that a splitter needs, are checked only by the servers.
 pub fn check(object: &Value, install: &Install) -> Option<Result<String, InvalidManifest>> {

@@ -83,8 +83,8 @@ pub struct GossipKey {
     pub secret: SecretKey,
     /// The servers' StatefulSet.
     pub stateful_set: String,
-    /// The first server's volume claim. If it exists without the StatefulSet, it is a leftover whose keyring would override a new
-    /// key.
+    /// The first server's PersistentVolumeClaim. A claim without the StatefulSet is left over from an earlier install, and its stored
+    /// keyring would override a new key.
     pub claim: String,
 }
 

@@ -32,9 +32,9 @@ pub const CA_BUNDLE_KEY: &str = "ca.pem";
 pub const UID: u32 = 5995;
 /// The UID of an unprivileged init container. The CNI agent accepts rules only from this UID.
 pub const INIT_UID: u32 = 5996;
-/// The proxy's admin port, on loopback. The proxy at position `i` of a multi-port pod adds `i`.
+/// The proxy's loopback admin port. In a multi-port pod, proxy `i` uses this port plus `i`.
 pub const ADMIN_PORT: u16 = 19000;
-/// The public listener. The proxy at position `i` of a multi-port pod adds `i`.
+/// The public listener's port. In a multi-port pod, proxy `i` uses this port plus `i`.
 pub const INBOUND_PORT: u16 = 20000;
 
 /// The settings of the init container and the sidecar.
@@ -54,7 +54,7 @@ pub struct Settings {
     pub namespace: String,
     /// How to log in. `None` when ACLs are off.
     pub login: Option<Login>,
-    /// The service account token to log in with, unless it is the pod's default one.
+    /// The service account token file to log in with. `None` means the pod's default token.
     pub bearer_token_file: Option<String>,
     /// Log settings.
     pub log: Log,

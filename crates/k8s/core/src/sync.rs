@@ -114,7 +114,7 @@ impl Config {
     pub fn new(install: &Install) -> Result<Self, InvalidValue> {
         let mut values = install.values["syncCatalog"].as_object().cloned().unwrap_or_default();
         drop_unset(&mut values);
-        // One key at a time, because serde's errors do not name the field.
+        // Decode one key at a time, because serde's errors do not name the field.
         for (key, value) in &values {
             Self::deserialize(serde_json::json!({ key: value }))
                 .map_err(|e| InvalidValue::new(&format!("syncCatalog.{key}"), e))?;

@@ -15,21 +15,21 @@ pub struct Upstream {
     pub name: String,
     /// Whether the upstream is a prepared query.
     pub prepared_query: bool,
-    /// The namespace, unless it is the pod's.
+    /// The namespace. `None` means the pod's namespace.
     pub namespace: Option<String>,
-    /// The partition, unless it is the pod's.
+    /// The partition. `None` means the pod's partition.
     pub partition: Option<String>,
     /// The peer that exports the service.
     pub peer: Option<String>,
-    /// The datacenter, unless it is the local one.
+    /// The datacenter. `None` means the local datacenter.
     pub datacenter: Option<String>,
     /// The port of the local listener.
     pub port: u16,
-    /// The address of the local listener, unless it is `127.0.0.1`.
+    /// The address of the local listener. `None` means `127.0.0.1`.
     pub bind_address: Option<IpAddr>,
     /// `none`, `local` or `remote`.
     pub mesh_gateway_mode: Option<String>,
-    /// The named port of the service, unless it is the default one.
+    /// The named port of the service. `None` means the default port.
     pub destination_port: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Requests to the admin ports of the proxy and the sidecar, which listen on the pod's loopback, through a port-forward.
+//! Sends requests to the loopback admin ports of the proxy and the sidecar, through a port-forward.
 
 use super::cluster::{Cluster, TIMEOUT};
 use crate::exchange::send;

@@ -19,7 +19,7 @@ pub(super) fn print(text: &str) -> Result<()> {
     }
 }
 
-/// Writes to standard error, so that the output can still be parsed.
+/// Writes to standard error, so that standard output stays machine-readable.
 pub(super) fn warn(text: &str) {
     let _closed = writeln!(std::io::stderr(), "Warning: {}", text.replace(char::is_control, " "));
 }

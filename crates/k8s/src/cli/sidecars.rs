@@ -25,7 +25,7 @@ use serde_json::Value;
 /// The maximum number of concurrent port-forwards.
 const FORWARDS_MAX: usize = 32;
 
-/// Reports proxies of ready pods that are disconnected from the servers, or whose CA differs from the `injector` Deployment's.
+/// Reports each proxy in a ready pod that is disconnected from the servers or has a different CA than the `injector` Deployment.
 pub(super) async fn problems(cluster: &Cluster, injector: Option<&Value>, mesh_pods: &[Pod]) -> Vec<Finding> {
     let (mut findings, mut unreachable) = (Vec::new(), Vec::new());
     let ca_pem = match injector.filter(|_| !mesh_pods.is_empty()) {

@@ -42,7 +42,7 @@ pub(super) struct Directories {
 /// The plugin's state on this node.
 pub(super) struct Installer {
     directories: Directories,
-    /// Whether the copy of this binary runs on the node.
+    /// The result of test-running the installed plugin binary on the node.
     runs: Result<(), String>,
     retry_at: Instant,
     backoff: Backoff,
@@ -62,7 +62,7 @@ impl Installer {
         }
     }
 
-    /// Adds the plugin to the configuration in use, which the network's own agent may replace at any time.
+    /// Adds the plugin to the active CNI configuration. The network provider's agent may replace that file at any time.
     pub(super) async fn repair(&mut self) {
         let problem = self.chain().await.err().map(|error| format!("{error:#}"));
         if let Some(problem) = problem.as_ref().filter(|_| problem != self.problem) {
@@ -73,7 +73,7 @@ impl Installer {
 
     /// Removes the plugin from all configurations. Its binary stays, because a runtime may call it to delete a running pod.
     pub(super) fn unchain(&self) -> Result<()> {
-        // One file that cannot be written must not leave the plugin in the others.
+        // Continue after a write error, so that the plugin is still removed from the other files.
         let mut outcome = self.remove_drop_ins();
         for path in self.configurations()? {
             outcome = outcome.and(remove_from_list(&path));
@@ -212,7 +212,7 @@ fn remove_from_list(path: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Replaces `plugin` with this binary, unless that cannot run with the node's libraries.
+/// Replaces `plugin` with this binary, unless this binary cannot run with the node's shared libraries.
 async fn copy_binary(plugin: &Path, root: &Path) -> Result<()> {
     // The binary detects plugin mode by its file name, so stage the copy under the same name in a separate directory.
     let staging = plugin.with_file_name(format!(".{PLUGIN}"));
@@ -224,7 +224,7 @@ async fn copy_binary(plugin: &Path, root: &Path) -> Result<()> {
         probe.arg("cni-probe").arg(root).arg(&candidate);
         program::run(&mut probe, "", PROBE_TIMEOUT).await.context("it does not run on this node")?;
         fs::rename(&candidate, plugin)?;
-        // After a power loss, the chain must not name a binary that never reached the disk.
+        // Sync the directory, so that after a power loss the CNI configuration cannot name a missing binary.
         anyhow::Ok(File::open(plugin.with_file_name("."))?.sync_all()?)
     };
     let outcome = attempt.await.with_context(|| format!("installing {}", plugin.display()));
@@ -247,7 +247,7 @@ fn publish(
     text: &str,
     precondition: impl Fn() -> Result<()>,
 ) -> Result<()> {
-    // Create the temporary file in the configuration directory, which is the only one that runtimes watch.
+    // Create the temporary file in the CNI configuration directory, because container runtimes watch no other directory.
     let temporary = configuration.with_extension(PLUGIN);
     let attempt = || -> Result<()> {
         let model = fs::metadata(configuration)?;
@@ -262,7 +262,7 @@ fn publish(
     outcome
 }
 
-/// Writes a file with the permissions of `model`, and syncs it, so that a crash cannot leave the node with an empty one.
+/// Writes a file with the permissions of `model`. Syncs it, so that a crash cannot leave an empty file on the node.
 fn write(mut file: File, mut content: impl Read, model: &fs::Metadata) -> io::Result<()> {
     file.set_permissions(model.permissions())?;
     io::copy(&mut content, &mut file)?;

@@ -47,7 +47,7 @@ async fn respond() -> Result<Option<Value>, Failure> {
         Action::Nothing => Ok(None),
         Action::Print(output) => Ok(Some(output)),
         Action::Announce(result) => {
-            // Ignore failures: the agent's periodic scan also finds the pod, and a mesh pod waits until then.
+            // Ignore failures: the agent's periodic scan also finds the pod, and a mesh pod's init container waits for the agent.
             let _ignored = timeout(AGENT_TIMEOUT, scan()).await;
             Ok(Some(result))
         }
@@ -55,7 +55,7 @@ async fn respond() -> Result<Option<Value>, Failure> {
     }
 }
 
-/// Has the agent verify the rules, because the node's `iptables` may be missing or use another backend.
+/// Asks the agent to verify the rules, because the node's `iptables` may be missing or use another backend.
 async fn verify(netns: &str, version: &str) -> Result<(), Failure> {
     let namespace = std::fs::metadata(netns)
         .map_err(|e| Failure::new(version, Code::InvalidEnvironment, format!("CNI_NETNS {netns}: {e}")))?;

@@ -73,7 +73,7 @@ impl Sandboxes {
         })
     }
 
-    /// Starts listening in new pods, and closes the sockets of deleted pods, which would keep their namespaces alive.
+    /// Starts listening in new pods. Closes the sockets of deleted pods, because an open socket keeps a network namespace alive.
     pub(super) fn scan(&mut self) -> Result<()> {
         let found = self.list().with_context(|| format!("listing {}", self.directory.display()))?;
         self.served.extract_if(.., |sandbox, _| !found.contains(sandbox)).for_each(|(_, task)| task.abort());
@@ -128,7 +128,7 @@ impl Sandboxes {
         let mut found = BTreeSet::new();
         for entry in fs::read_dir(&self.directory)? {
             let path = entry?.path();
-            // Before a namespace is mounted and after it is unmounted, the file is on another device or gone.
+            // Skip a file without a mounted network namespace. Such a file is missing or on a different device.
             let Ok(identity) = fs::metadata(&path).as_ref().map(identity) else { continue };
             if identity.0 == self.node.0 && identity != self.node {
                 found.insert(Sandbox { path, identity });
@@ -139,7 +139,7 @@ impl Sandboxes {
 }
 
 impl Sandbox {
-    /// Runs `work` in a new thread in this namespace. Child processes inherit it.
+    /// Runs `work` on a new thread that enters this network namespace. Child processes inherit the namespace.
     fn enter<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
         let namespace = File::open(&self.path)?;
         ensure!(identity(&namespace.metadata()?) == self.identity, "the network namespace is gone");
@@ -175,7 +175,7 @@ impl Sandbox {
                     Ok(Outcome::Absent) => {}
                     Err(error) => tracing::warn!(%netns, "cannot redirect traffic: {error}"),
                 }
-                // A client that gets no reply retries.
+                // Ignore a failed send, because the client retries if it gets no reply.
                 let _unsent = timeout(IO_TIMEOUT, send(&mut stream, &reply)).await;
             }
             sleep(CONNECTION_GAP).await;
@@ -195,7 +195,7 @@ impl Sandbox {
     }
 }
 
-/// Runs `work` in a thread of its own, so that no other work inherits the namespace that it enters.
+/// Runs `work` on a dedicated thread, so that entering a network namespace does not affect other tasks.
 pub(super) fn in_thread<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     thread::scope(|scope| {
         let thread = thread::Builder::new().spawn_scoped(scope, work)?;

@@ -23,11 +23,11 @@ type Updates = SelectAll<BoxStream<'static, (Kind, Update<Arc<Object>>)>>;
 /// The cluster's API, as it was at discovery.
 pub(super) struct Cluster {
     client: Client,
-    /// Empty without the Gateway API.
+    /// The served API version of each kind. Empty if the Gateway API is not installed.
     versions: BTreeMap<Kind, &'static str>,
 }
 
-/// Nothing is watched unless these are served.
+/// The controller watches nothing unless the cluster serves these kinds.
 const REQUIRED: [Kind; 2] = [Kind::Gateway, Kind::GatewayClass];
 
 fn resource(kind: Kind, version: &str) -> ApiResource {
@@ -69,8 +69,8 @@ impl Cluster {
         Ok(true)
     }
 
-    /// Finds a kind's served version by listing one object. While an API server starts, discovery may silently omit a CRD, whereas a
-    /// list fails.
+    /// Finds a kind's served version by listing one object. API discovery is not used, because a starting API server may silently omit a
+    /// CRD from it. A list request fails instead.
     async fn served_version(&self, kind: Kind) -> Result<Option<&'static str>> {
         if !kind.is_custom() {
             return Ok(kind.versions().first().copied());
@@ -123,7 +123,7 @@ impl Cluster {
 }
 
 pub(super) fn read(kind: Kind, api_version: &str, mut object: DynamicObject) -> Arc<Object> {
-    // The items of a list may lack their type, which owner references need.
+    // List items may lack `apiVersion` and `kind`, which owner references need.
     object.types = Some(TypeMeta { api_version: api_version.to_owned(), kind: kind.to_string() });
     object.metadata.managed_fields = None;
     let key = Key::new(kind, &object.namespace().unwrap_or_default(), &object.name_any());

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 /// How long lookup results are cached. The pod watch detects pods that join the mesh immediately.
 const LIFETIME: Duration = Duration::from_secs(30);
-/// In sequence, the queries for a thousand backends would outlast [`LIFETIME`] if the servers are remote.
+/// With remote servers, sequential queries for a thousand backends would take longer than [`LIFETIME`].
 const CONCURRENT_QUERIES: usize = 16;
 /// The config entry kinds that are named after a mesh service.
 const NAMED: [&str; 5] =
@@ -23,7 +23,7 @@ const NAMED: [&str; 5] =
 /// The entry kind whose linked `Services` count as in the mesh, even while the gateway has no instances.
 const LINKING: &str = "terminating-gateway";
 
-/// An entry, or a service that it links.
+/// A config entry, or a linked service of a terminating gateway.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Named {
@@ -62,7 +62,7 @@ impl MeshNames {
         snapshot.instances.clone_from(&self.instances);
     }
 
-    /// Looks up each name and backend. After an error, the rest stay unknown.
+    /// Looks up each service name and backend. Stops at the first error, leaving the remaining results unknown.
     pub(super) async fn read(
         &mut self,
         consul: &Consul,

@@ -42,7 +42,7 @@ struct Pass<'a> {
     found_unwatched: bool,
 }
 
-/// Runs one reconciliation and returns whether it converged. If not, another is needed even without a watch event.
+/// Runs one reconciliation and returns whether it converged. If not, the caller must reconcile again, even without a watch event.
 pub(super) async fn run(
     context: &Context,
     cluster: &Cluster,
@@ -161,7 +161,7 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Looks for unmanaged objects with the names of the objects to be created. Returns whether any exist.
+    /// Checks whether unmanaged objects already use the names of objects that `changes` would create. Returns true if so.
     async fn find_unwatched(&mut self, changes: &[Change]) -> Result<bool> {
         for change in changes {
             let Change::Create(key, _) = change else { continue };
@@ -210,7 +210,7 @@ impl Pass<'_> {
         let path = || Path::of(&format!("/v1/config/{}/", key.kind), &key.name);
         let namespace = ("ns", key.namespace.clone());
         let mut index = index.to_string();
-        // An entry's index also increases when entries that its status depends on change, and this pass may just have written those.
+        // An entry's index also advances when a related entry affects its status. This reconciliation may just have written such an entry.
         if let Some(listed) = self.snapshot.entries.get(key) {
             let current = consul.get::<Value>(path(), std::slice::from_ref(&namespace)).await?;
             let current = current.as_ref().map(decode_entry).transpose()?;
@@ -227,7 +227,7 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// A server-side apply, which removes the fields that are no longer wanted and keeps those that others have added.
+    /// Uses server-side apply, which removes fields that this controller no longer sets and preserves other managers' fields.
     async fn apply_object(&self, key: &Key, mut object: Value, force: bool) -> Result<()> {
         let resource = self.cluster.resource(key.kind);
         (object["apiVersion"], object["kind"]) = (resource.api_version.into(), resource.kind.into());

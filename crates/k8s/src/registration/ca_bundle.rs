@@ -1,6 +1,6 @@
-//! Keeps the servers' CA bundle in a ConfigMap in each namespace that has pods which mount it.
+//! Publishes the servers' CA bundle as a ConfigMap in each namespace whose pods mount it.
 //!
-//! It only ever writes the current bundle, so it waits neither for complete lists nor for the servers.
+//! Writing the current bundle is always safe, so this task does not wait for the watches' initial lists or for the servers.
 
 use crate::{ca_file, component::Context, pages::Pages};
 use anyhow::{Context as _, Result, ensure};
@@ -76,8 +76,8 @@ async fn publish(context: &Context, pem: &str, mut namespaces: BTreeSet<Str>) ->
     listed
 }
 
-/// Returns the webhook configuration as the ConfigMaps' owner. It is deleted with the release, so a reinstall with another CA finds
-/// no stale ConfigMap.
+/// Returns an owner reference to the webhook configuration. Uninstalling the release then deletes the ConfigMaps, so a reinstall with
+/// another CA finds no stale bundle.
 async fn owner(context: &Context) -> Result<OwnerReference> {
     let name = format!("{}-connect-injector", context.install.full_name);
     let webhook = Api::<MutatingWebhookConfiguration>::all(context.kube.clone()).get(&name).await;

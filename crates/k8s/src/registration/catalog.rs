@@ -29,10 +29,10 @@ use types::Str;
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(30);
 /// The number of pods planned per step, which bounds memory use.
 const PODS_PER_STEP: usize = 128;
-/// The number of consecutive failed passes after which status 500 counts as a rejection instead of an outage. Each of those passes
-/// read the catalog successfully.
+/// After this many consecutive passes that could read the catalog but not write it, status 500 is treated as a rejected write instead of an
+/// outage.
 const FAILURES_MAX: u32 = 3;
-/// Concurrent reads of nodes, and concurrent assignments of virtual IPs.
+/// The maximum number of concurrent node reads, and of concurrent virtual IP assignments.
 const CONCURRENCY: usize = 8;
 
 pub(super) async fn run(context: &Context, state: &State, notices: mpsc::Sender<Notice>, refused: &Refused) {
@@ -102,7 +102,7 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    /// Marks every pod whose rows are missing, stale or edited, and deletes the cluster's empty nodes.
+    /// Marks pods with missing, stale or edited catalog rows for reconciliation. Deletes this cluster's empty catalog nodes.
     async fn compare(&mut self) -> Result<()> {
         let (consul, cluster) = (&self.context.consul, &self.state.cluster);
         let synthetic = [("node-meta", "synthetic-node:true".to_owned())];
@@ -159,7 +159,7 @@ impl Writer<'_> {
                     notices.into_iter().for_each(|notice| self.report(notice));
                 }
             }
-            // Planning has marked these pods as unconfirmed, so the comparison that follows an error finds them again.
+            // An error here loses no work: the ledger marks these pods as unconfirmed, so the next full comparison retries them.
             for batch in batches(changes) {
                 if let Err(reason) = self.write(&batch).await? {
                     self.isolate(&batch, reason).await?;
@@ -229,7 +229,7 @@ impl Writer<'_> {
     }
 
     async fn assign_virtual_ips(&mut self) -> Result<()> {
-        // Wait until the routers are listed, or the plan could take away a router's address.
+        // Wait until the routers are listed, or the plan could withdraw a virtual IP that a router claims.
         let Some(routers) = self.state.routers.lock().clone() else { return Ok(()) };
         self.virtual_ips.set_routers(routers);
         let planned = self.virtual_ips.plan(&self.state.cluster.lock(), &self.ledger);
@@ -265,7 +265,7 @@ impl Writer<'_> {
         }
     }
 
-    /// The servers' message if they rejected the request itself. Any other error is returned, because repeating the request may help.
+    /// Returns the servers' message if they rejected the request as invalid. Propagates other errors, because a retry may succeed.
     fn rejection(&self, error: anyhow::Error) -> Result<String> {
         match error.downcast_ref() {
             Some(ClientError::Status { status: 400 | 403 | 413, body }) => Ok(body.clone()),

@@ -28,7 +28,7 @@ pub(crate) async fn run(context: &Context, mut notices: mpsc::Receiver<Notice>) 
             uid: Some(pod.uid.to_string()),
             ..ObjectReference::default()
         };
-        // A shared recorder would fold events with the same reason into one and keep the first message.
+        // Use a new recorder per event. A shared recorder would merge events with the same reason and keep only the first message.
         let recorder = Recorder::new(context.kube.clone(), "praetor-k8s".into());
         if let Err(error) = recorder.publish(&event, &reference).await {
             tracing::warn!(pod = %pod.name, %error, "cannot post an event");

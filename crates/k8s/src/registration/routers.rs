@@ -1,4 +1,4 @@
-//! Watches the routers that the Gateway API controller writes for Services, so that they can be assigned the Services' cluster IPs.
+//! Watches the `service-router` entries that the Gateway API controller writes, to assign each Service's cluster IP as a virtual IP.
 
 use super::{BACKOFF, State};
 use crate::component::Context;

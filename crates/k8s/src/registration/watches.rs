@@ -113,7 +113,7 @@ fn apply<T: Clone + Send + Sync>(
     state.changed.notify_one();
 }
 
-/// Removes the objects that only `old` has, and stores those of `new`.
+/// Removes the objects that are in `old` but not in `new`, and stores every object in `new`.
 fn replace<T>(old: Vec<Keyed<T>>, new: Vec<Keyed<T>>, mut set: impl FnMut(&str, Option<T>)) {
     let kept: HashSet<&Str> = new.iter().map(|(key, _)| key).collect();
     for (key, _) in old.iter().filter(|(key, _)| !kept.contains(key)) {

@@ -143,7 +143,7 @@ impl Cache {
         state.mark_all();
     }
 
-    /// Takes the scopes that are due, and those in which only a status or metadata has changed.
+    /// Drains two sets: the scopes that are due, and the scopes in which only a status or metadata changed.
     pub(super) fn take_due(&self) -> (BTreeSet<Scope>, BTreeSet<Scope>) {
         let mut state = self.state.lock();
         (take(&mut state.due), take(&mut state.touched))

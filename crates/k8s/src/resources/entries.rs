@@ -41,7 +41,7 @@ struct DiscoveryChain {
 }
 
 impl Controller<'_> {
-    /// One pass over a namespace. `false` if something must be retried.
+    /// Reconciles the config entries of a namespace. Returns `false` if a retry is needed.
     pub(super) async fn sync_entries(&self, namespace: &str) -> bool {
         let kinds = KINDS.iter().filter(|kind| **kind != REGISTRATION);
         let kinds: Vec<_> =
@@ -49,7 +49,8 @@ impl Controller<'_> {
         if kinds.is_empty() {
             return true;
         }
-        // Do not list a namespace only for invalid resources, because its name may be the mistake. They just get a status.
+        // Do not list a namespace that only invalid resources use, because the namespace name may be what is invalid. Such resources only
+        // get a status update.
         let is_listed = self.cache.has_namespace(namespace)
             || kinds.iter().flat_map(|(_, resources)| resources).any(|resource| resource.needs_listing());
         let shared = if is_listed { self.list(namespace, true).await } else { Ok(Vec::new()) };
@@ -189,7 +190,7 @@ impl Controller<'_> {
         applied(self.context.consul.put("/v1/config", query, entry).await?)
     }
 
-    /// Namespaces are not replicated, and an entry is written in the primary datacenter.
+    /// Creates the namespace in the primary datacenter too, because entries are written there and namespaces are not replicated.
     async fn ensure_namespace(&self, name: &str) -> Result<()> {
         let (consul, primary) = (&self.context.consul, self.in_primary());
         consul.ensure_namespace(name).await?;
@@ -218,7 +219,7 @@ impl Controller<'_> {
         }
     }
 
-    /// Lets transparent proxies reach a service without instances at the cluster IP of the Service of the same name.
+    /// For a service without instances, assigns the same-named Service's cluster IP as a virtual IP for transparent proxies.
     async fn assign_cluster_ip(&self, resource: &Resource) -> Result<()> {
         let services = Api::<Service>::namespaced(self.context.kube.clone(), &resource.namespace);
         let Some(service) = timeout(TIMEOUT, services.get_opt(&resource.name)).await?? else {
@@ -228,7 +229,7 @@ impl Controller<'_> {
         let Some(address) = addresses.iter().find(|ip| ip.parse::<Ipv4Addr>().is_ok()) else {
             return Ok(());
         };
-        // A write replaces all addresses, and a service with pods may have those of several Services.
+        // Write only if the address is missing. A write replaces all virtual IPs, and a service with pods may have several.
         let query = self.query(&resource.target.namespace, false);
         let found =
             self.read::<ChainResponse>(Path::of("/v1/discovery-chain/", &resource.name), &query).await?;
@@ -282,7 +283,7 @@ impl Controller<'_> {
     }
 }
 
-/// The result of a check-and-set.
+/// Fails if the response reports that the check-and-set was not applied.
 fn applied(response: Value) -> Result<()> {
     ensure!(response == true, CONFLICT);
     Ok(())

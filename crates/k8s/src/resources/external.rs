@@ -30,7 +30,7 @@ struct CatalogNode {
 }
 
 impl Controller<'_> {
-    /// One pass over all `Registration` resources. `false` if something must be retried.
+    /// Reconciles all `Registration` resources. Returns `false` if a retry is needed.
     pub(super) async fn sync_registrations(&self) -> bool {
         let Some(resources) = self.cache.resources(REGISTRATION, None) else { return true };
         let (all, mut complete) = self.claims(REGISTRATION, &resources).await;
@@ -98,7 +98,8 @@ impl Controller<'_> {
             }
             return hold(self.context, resource, false).await.map(|()| true);
         };
-        // Never record an unreadable location in the status, because that would block all later edits and the deletion.
+        // Check that the instance's catalog location is readable before recording it in the status. An unreadable recorded location would
+        // block later edits and the resource's deletion.
         if let Err(error) = self.prepare(instance).await {
             return report(self.context, resource, &failure(&error)).await.map(|()| false);
         }
@@ -132,7 +133,7 @@ impl Controller<'_> {
 
     /// Deregisters the instance and its check, or only the check. The node is kept, because it may have other services.
     async fn deregister(&self, instance: &Instance, only_check: bool) -> Result<()> {
-        // The instance is recorded before it is registered, so it may never have existed.
+        // The status records an instance before it is registered, so the instance may never have existed.
         if !self.exists(instance).await? {
             return Ok(());
         }
@@ -148,15 +149,15 @@ impl Controller<'_> {
         Ok(())
     }
 
-    /// Keeps one policy for each gateway of the chart that links external services, attached to the gateway's role.
+    /// Maintains an ACL policy on the role of each chart-managed terminating gateway that links external services.
     async fn sync_gateway_policies(&self, registrations: &[&Registration]) -> Result<bool> {
         let Some(gateways) = self.cache.resources(TERMINATING_GATEWAY, None) else { return Ok(true) };
         let (consul, install, primary) = (&self.context.consul, &self.context.install, self.in_primary());
         let description =
             format!("External services of a terminating gateway of release {}", self.owner.release);
         let policies = consul.call(Method::GET, "/v1/acl/policies", &primary, None, TIMEOUT).await?;
-        // In some partitions the controller may not read policies, so it has written none. This is an error only once a policy is
-        // needed.
+        // In some partitions the controller cannot read ACL policies, so it has none to clean up. The 403 is an error only when a gateway
+        // needs a policy.
         if policies.status == 403 && (gateways.is_empty() || registrations.is_empty()) {
             return Ok(true);
         }

@@ -33,7 +33,6 @@ fn core(context: &Context, kind: &str, plural: &str, namespace: &str) -> Api<Dyn
     api(context, &GroupVersionKind::gvk("", "v1", kind), plural, namespace)
 }
 
-/// The current state of a kind's CRD.
 pub(super) async fn crd(context: &Context, kind: &Kind) -> Crd {
     crd::read(&context.kube, GROUP, kind.plural).await
 }

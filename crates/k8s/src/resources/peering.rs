@@ -28,7 +28,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// The interval at which Secrets and the state of peerings are read. Secrets are not watched, which would need access to all of them.
+/// The polling interval for Secrets and peering state. Watching Secrets instead would require access to all Secrets.
 const RESYNC: Duration = Duration::from_secs(10);
 /// The minimum time between passes. Each pass writes the status, which triggers another pass.
 const GAP: Duration = Duration::from_secs(1);
@@ -183,7 +183,7 @@ impl TokenSecrets<'_> {
         TokenSecret { token: token.trim_start_matches('\u{feff}').to_owned(), owned }
     }
 
-    /// Stores a token, and removes the Secret of an earlier spec. Kubernetes deletes the Secret with its resource.
+    /// Stores a peering token, and deletes the Secret that an earlier spec named. The Secret is garbage-collected with its resource.
     async fn write(&self, stored: Option<Secret>, token: &str) -> Result<()> {
         let Resource { kind, name: owner, uid, status, .. } = self.resource;
         let (name, params) = (self.name(), PostParams::default());

@@ -94,7 +94,7 @@ impl Writer<'_> {
 
     async fn policy(&self, name: &str, rules: &str, datacenters: &[&str]) -> Result<()> {
         let path = match self.find::<Policy>("/v1/acl/policy/name/", name).await? {
-            // All releases share the cross-namespace policy, and users may narrow it.
+            // Never overwrite the cross-namespace policy: all releases share it, and users may have narrowed it.
             Some(existing) if name == CROSS_NAMESPACE_POLICY || existing.rules == rules => return Ok(()),
             Some(existing) => Path::of("/v1/acl/policy/", &existing.id),
             None => "/v1/acl/policy".into(),
@@ -143,7 +143,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Creates a namespace if needed, and lets its tokens discover services in the others.
+    /// Creates a namespace if needed, and lets its tokens discover services in other namespaces.
     async fn namespace(&self, name: &str) -> Result<()> {
         let path = Path::of("/v1/namespace/", name);
         let existing: Option<Namespace> = self.consul.get(path.clone(), &[]).await?;

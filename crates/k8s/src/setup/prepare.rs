@@ -105,7 +105,7 @@ async fn ensure_ca(secrets: &Secrets, ca: &Ca, now: i64) -> Result<()> {
         now: now - CLOCK_SKEW,
     };
     let issued = agent_ca(&KeyPair::generate()?, &wanted)?;
-    // The certificate is written last, so an interrupted job starts over.
+    // Write the certificate after the key, so that a job interrupted in between regenerates both.
     secrets.write(&ca.key.name, &[(&ca.key.key, issued.key_pem.expose())]).await?;
     secrets.write(&ca.cert.name, &[(&ca.cert.key, &issued.cert_pem)]).await
 }
@@ -139,7 +139,7 @@ async fn ensure_server_cert(secrets: &Secrets, ca: &Ca, wanted: &ServerCert, now
     secrets.write(&at.name, &[(&at.key, &issued.cert_pem), ("tls.key", issued.key_pem.expose())]).await
 }
 
-/// Checks each step that components depend on, so that a failure names the value to fix. Then creates the partition.
+/// Checks access to the external servers step by step, so that an error names the chart value to fix. Then creates the partition.
 async fn check_external(cluster: &Cluster, external: &External) -> Result<()> {
     let External { servers, partition, token } = external;
     let anonymous = cluster.consul(servers, DEFAULT, types::SecretToken::default())?;

@@ -37,7 +37,7 @@ async fn clean_up(cluster: &Cluster, plan: &Uninstall, limit: Duration) -> Resul
         return Ok(());
     }
     let stopped = retry("waiting for the controller to stop", limit, || ensure_stopped(cluster, plan)).await;
-    // Proceed even if the controller has not stopped, because the job cannot be rerun. At worst, it re-adds the finalizers.
+    // Proceed even if the controller has not stopped, because the job cannot be rerun. At worst, the controller re-adds the finalizers.
     retry("removing finalizers", limit, || release_all(&cluster.kube)).await?;
     stopped
 }
@@ -52,8 +52,8 @@ async fn ensure_stopped(cluster: &Cluster, plan: &Uninstall) -> Result<()> {
     let live =
         ListParams::default().labels(&plan.selector).fields("status.phase!=Failed,status.phase!=Succeeded");
     let pods = Api::<Pod>::namespaced(cluster.kube.clone(), &cluster.namespace).list_metadata(&live).await?;
-    // Treat a pod as stopped after its deletion timestamp, which is the end of its grace period. On a lost node no kubelet removes
-    // it, and even if it still runs, its permissions were deleted with the release.
+    // Treat a pod as stopped after its deletion timestamp, which is the end of its grace period. On a lost node, no kubelet removes the
+    // pod. If the pod is still running, it lost its permissions when the release was deleted.
     let now = SystemClock.unix_ms().cast_signed();
     let running = pods.iter().filter(|pod| {
         pod.metadata.deletion_timestamp.as_ref().is_none_or(|end| end.0.as_millisecond() > now)

@@ -13,12 +13,12 @@ pub(super) fn published() -> Option<String> {
     ca_file::read(&format!("{CA_BUNDLE_DIR}/{CA_BUNDLE_KEY}")).ok()
 }
 
-/// Returns the name of the CA file for new connections. There is one per UID, because only a file's owner may replace it.
+/// Returns the name of the CA file for new connections. Each user ID has its own file, because only the owner may replace a file.
 pub(super) fn own_file() -> String {
     format!("consul-ca-{}.pem", rustix::process::geteuid().as_raw())
 }
 
-/// Replaces [`own_file`], which holds `current`, whenever another bundle is published.
+/// Rewrites [`own_file`] whenever a new bundle is published. `current` is the file's initial content.
 pub(super) async fn watch_bundle(directory: String, mut current: String) {
     loop {
         sleep(POLL_INTERVAL).await;

@@ -118,7 +118,7 @@ fn scraper_cas(tls: &MetricsTls) -> Result<String> {
 #[derive(Clone)]
 pub(super) struct Monitor {
     admin: SocketAddr,
-    /// `None` for a gateway, whose listeners come from config entries and all accept clients.
+    /// The public listener's port. `None` for a gateway, whose listeners come from config entries and are all public.
     public_port: Option<u16>,
 }
 
@@ -127,7 +127,7 @@ impl Monitor {
     pub(super) async fn is_ready(&self) -> bool {
         let is_live = fetch("GET", self.admin, "/ready").await.is_ok();
         let Some(port) = self.public_port.filter(|_| is_live) else { return is_live };
-        // Also check the listeners, because a proxy reports itself live even after rejecting them.
+        // Also check the listeners, because a proxy reports itself as live even if it rejected their configuration.
         let listeners = fetch("GET", self.admin, "/listeners").await.unwrap_or_default();
         listeners.lines().any(|listener| listener.ends_with(&format!(":{port}")))
     }

@@ -72,7 +72,7 @@ struct Query {
 }
 
 impl Query {
-    /// A SERVFAIL response, on which resolvers try their next name server.
+    /// Builds a SERVFAIL response, which makes resolvers try their next name server.
     fn failure(&self) -> Vec<u8> {
         let header = &self.message.metadata;
         let mut response = Message::error_msg(header.id, header.op_code, ResponseCode::ServFail);
@@ -101,7 +101,7 @@ pub(super) async fn start(sidecar: &Arc<Sidecar>) -> Result<()> {
 
 impl Resolver {
     async fn serve_udp(self: Arc<Self>, socket: Arc<UdpSocket>) {
-        // Separate limits, so that an outage of the servers cannot starve other names.
+        // Limit mesh queries and other queries separately, so that a server outage cannot starve lookups of non-mesh names.
         let slots = [(); 2].map(|()| Arc::new(Semaphore::new(QUERIES_MAX)));
         let mut buffer = vec![0; MESSAGE_BYTES_MAX];
         loop {

@@ -1,6 +1,6 @@
-//! Forwards a proxy's exposed paths from the pod's IPv6 address, if that is the primary one and the proxy uses IPv4.
+//! Forwards the ports of exposed paths from the pod's IPv6 address to a proxy that listens on IPv4.
 //!
-//! The kubelet sends its gRPC probes to the primary address.
+//! This is needed if the pod's primary address is IPv6, because the kubelet sends gRPC probes to the primary address.
 
 use super::{
     listen,

@@ -127,7 +127,7 @@ async fn is_ready(sidecar: &Sidecar) -> bool {
     }
 }
 
-/// The proxy's metrics, then the application's. The proxy's are served even if the application is down.
+/// Returns the proxy's metrics followed by the application's. If the application is down, returns only the proxy's metrics.
 async fn metrics(sidecar: &Sidecar, merge: &MergedMetrics, query: Option<&str>) -> Reply {
     let path = format!("/stats/prometheus?{}", query.unwrap_or_default());
     let (envoy, application) = tokio::join!(

@@ -66,7 +66,7 @@ impl Channel {
     /// Creates the channel without connecting.
     pub(super) fn new(pod: &Pod) -> Result<Self> {
         let servers = pod.settings.servers.clone();
-        // An unusable CA file is an error at startup.
+        // Build a dialer now, so that an unusable CA file fails at startup.
         dial::dialer(&servers)?;
         Ok(Self { servers, tasks: pod.tasks.clone(), connection: Mutex::new(None) })
     }

@@ -44,13 +44,13 @@ pub(super) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// Reads a text file. The error names it.
+/// Reads a text file. Errors include the path.
 pub(super) fn read(path: &str) -> Result<String> {
     api_client::text::text_file(path).map_err(anyhow::Error::msg).with_context(|| format!("reading {path}"))
 }
 
 impl Pod {
-    /// Reads the settings, starts logging and shares the CA certificate. Does not connect yet.
+    /// Reads the settings, starts logging and writes the CA certificate to the shared directory. Does not connect yet.
     pub(super) fn from_environment() -> Result<Self> {
         let required =
             |name| variable(name).with_context(|| format!("the environment variable {name} is not set"));

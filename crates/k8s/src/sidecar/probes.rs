@@ -39,7 +39,7 @@ async fn attempt(probe: &Probe) -> Result<StatusCode> {
     };
     let mut hop = Hop::first(http, &pod_ip, probe.port);
     for _ in 0..REQUESTS_MAX {
-        // `head` owns the connection.
+        // Keep `head` alive while reading the body, because it owns the connection.
         let (head, body) = send(http, &hop, &pod_ip).await?.into_parts();
         let location =
             head.headers.get(header::LOCATION).map(|value| String::from_utf8_lossy(value.as_bytes()));

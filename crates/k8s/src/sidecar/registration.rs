@@ -60,8 +60,8 @@ pub(super) async fn wait(pod: &Pod) -> Result<Proxy> {
     }
 }
 
-/// Polls the registration, which also logs in again if the token is gone. Returns a description of the first change that requires a
-/// proxy restart.
+/// Polls the registration, logging in again if the token was deleted. Returns a description of the first change that requires a proxy
+/// restart.
 pub(super) async fn watch(sidecar: &Sidecar, proxy: &Proxy) -> String {
     let pod = &sidecar.pod;
     let mut token = pod.consul.token().await.ok();

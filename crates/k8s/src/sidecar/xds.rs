@@ -33,7 +33,7 @@ async fn relay(sidecar: Arc<Sidecar>, request: Request<Incoming>) -> Result<Resp
     if request.uri().path() != METHOD {
         return Ok(Status::unimplemented("only xDS is relayed").into_http());
     }
-    // The previous stream may have ended because the token is gone.
+    // Recheck the token: the previous xDS stream may have ended because the token expired or was deleted.
     sidecar.recheck.notify_one();
     let response = async {
         let token = sidecar.pod.consul.token().await?;

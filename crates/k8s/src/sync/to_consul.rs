@@ -262,7 +262,7 @@ impl Reconciler<'_> {
     }
 }
 
-/// Reads the node's instances in all namespaces, because a change of the namespace mapping leaves instances in the old ones.
+/// Reads the node's instances in all namespaces, because changing the namespace mapping leaves instances in the old namespaces.
 async fn read_node(consul: &Consul, node: &str) -> Result<Instances> {
     let query = [("ns", ANY.to_owned())];
     // The response for a missing node may be `null`.

@@ -90,7 +90,7 @@ async fn apply(api: &Api<Service>, plan: Plan) -> bool {
     results.fold(true, async |all, succeeded| all && succeeded).await
 }
 
-/// Executes a write. Updates and deletions are conditional on the resource version whose ownership was checked.
+/// Executes a write. Updates and deletions are conditional on the resource version, in case the Service's owner has changed.
 async fn write(api: &Api<Service>, write: Write) -> bool {
     let (verb, name, result) = match write {
         Write::Create(service) => {

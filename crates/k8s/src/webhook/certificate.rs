@@ -59,7 +59,7 @@ struct Keeper {
     served: Option<Issued>,
 }
 
-/// Keeps `tls` set to a certificate that the API server trusts. Its SANs include `address`, unless that is a wildcard.
+/// Keeps `tls` set to a certificate that the API server trusts. The SANs include `address`, unless it is a wildcard address.
 pub(super) async fn maintain(
     context: &Context,
     address: IpAddr,
@@ -195,7 +195,7 @@ fn encode(issued: &Issued) -> BTreeMap<String, ByteString> {
     fields.map(|(name, text)| (name.to_owned(), ByteString(text.as_bytes().to_vec()))).into()
 }
 
-/// A missing or damaged field is empty, which makes the certificate due for renewal.
+/// Decodes a missing or damaged field as empty, which triggers renewal of the certificate.
 fn decode(secret: &Secret) -> Issued {
     let field = |name: &str| {
         let bytes = secret.data.as_ref().and_then(|data| data.get(name));

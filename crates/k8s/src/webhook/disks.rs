@@ -46,7 +46,7 @@ impl Disks {
     pub(super) async fn problems(&self, now: Instant) -> Option<BTreeSet<String>> {
         let mut latest = self.latest.lock().await;
         if now >= latest.expiry {
-            // Set the expiry before the request, so that a client cannot bypass the rate limit by disconnecting and cancelling it.
+            // Set the expiry before querying the servers. Otherwise a client could bypass the rate limit by disconnecting mid-request.
             *latest = Reading { expiry: now + INTERVAL, problems: None };
             let read = timeout(INTERVAL, self.consul.get::<Autopilot>("/v1/operator/autopilot/state", &[]));
             if let Ok(Ok(Some(state))) = read.await {

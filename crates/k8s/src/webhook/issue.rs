@@ -24,7 +24,7 @@ const LIFETIME: u64 = 365 * DAY;
 const RENEW_BEFORE: u64 = 120 * DAY;
 /// Allows for clock skew.
 const BACKDATE: u64 = 60 * 60;
-/// The time that the API servers get to load a new bundle before its certificate is served.
+/// Seconds between publishing a new CA bundle and serving the new certificate, so that API servers can load the bundle.
 const PROPAGATION: u64 = 20;
 const PEM_END: &str = "-----END CERTIFICATE-----\n";
 
@@ -74,7 +74,7 @@ impl Issued {
         self.verify(&self.bundle, names, now + RENEW_BEFORE).context("the certificate expires soon")
     }
 
-    /// Whether a replica that serves `current` should switch to this certificate, whose bundle is published.
+    /// Whether a replica should switch from `current` to this certificate. This certificate's bundle must already be published.
     pub(super) fn replaces(&self, current: &Self, names: &[String], now: u64) -> bool {
         let published = self.not_before().map_or(0, |time| time + BACKDATE);
         self != current

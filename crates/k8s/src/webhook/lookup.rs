@@ -1,7 +1,7 @@
 //! Reads the objects that a pod's admission depends on.
 //!
-//! Only lists are cached. A cached namespace could lack the label for which the API server called the webhook, and the pod would then
-//! start without its sidecar or its redirection.
+//! Only list responses are cached. The Namespace is always read afresh, because a stale copy could lack the label that made the API server
+//! call the webhook. The pod would then start without its sidecar or its redirection.
 
 use anyhow::{Context as _, Result, bail};
 use arc_swap::ArcSwapOption;
@@ -161,7 +161,7 @@ mod tests {
             Some(json!({ "metadata": {}, "items": [{ "metadata": { "name": name } }] }))
         });
         let (cache, mut seen) = (Cache::default(), Vec::new());
-        // Far enough ahead that no read times out.
+        // Start in the future, so that no read reaches its deadline.
         let start = Instant::now() + Duration::from_secs(600);
         // The last two columns give the index of the test case in which each list is expected to have been fetched.
         for (namespace, owners, seconds, services, quotas) in [

@@ -145,7 +145,7 @@ async fn admit(state: &State, request: &Request<'_>) -> Result<Admitted> {
         }
         Admitted { patch: None, warnings }
     };
-    // The warnings about a Deployment's pods go to the controller manager, where users do not see them.
+    // Log the warnings too. For a Deployment's pods, admission warnings go to the controller manager, where users do not see them.
     let name = pod.metadata.name.as_deref().or(pod.metadata.generate_name.as_deref());
     for warning in &admitted.warnings {
         tracing::warn!(namespace, pod = name, warning, "admitted a pod with a warning");

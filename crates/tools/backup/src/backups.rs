@@ -24,9 +24,9 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
-/// How often the destinations are listed for the metrics, unless backups are more frequent.
+/// How often each destination's backups are listed to update the metrics. The backup interval applies if it is shorter.
 const SCAN_INTERVAL: Duration = Duration::from_secs(60);
-/// A destination reuses another destination's snapshot if that was requested at most this long before its own due time.
+/// How much earlier than a destination's due time a snapshot may have been requested and still be reused by that destination.
 const SHARE_WINDOW: Duration = Duration::from_millis(500);
 
 /// An instance's role in the leader election.

@@ -29,7 +29,7 @@ pub async fn connect(config: &Config, env: Lookup<'_>, tasks: &Tasks) -> Result<
 /// Checks the address, token file and certificates without making a request.
 ///
 /// # Errors
-/// The setting that cannot be used.
+/// A setting cannot be used. The error names the setting.
 pub fn check_settings(config: &Config, env: Lookup<'_>, tasks: &Tasks) -> Result<(), SetupError> {
     client(config, config.get("login-auth-method").and(Some("")), env, tasks).map(drop)
 }

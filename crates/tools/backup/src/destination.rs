@@ -115,7 +115,7 @@ impl Destination {
     ) -> Result<(), String> {
         let mut verdicts = self.verdicts.lock().await;
         let Snapshot { archive, index, taken_ms, .. } = snapshot;
-        // Store the backup even if listing fails. Only retention then fails.
+        // Store the backup even if listing fails. A listing error only prevents the deletion of expired backups.
         let stored = self.storage.list().await;
         if let Ok(stored) = &stored {
             forget_deleted(&mut verdicts, stored);

@@ -21,15 +21,15 @@ pub(crate) struct Stored {
 }
 
 impl Stored {
-    /// Returns when the backup was taken: the earlier of the ID, which a clock jump can inflate, and the modification time, which a
-    /// copy resets.
+    /// Estimates when the backup was taken, as the earlier of its ID and its modification time. Either can be too late: the ID after a
+    /// clock jump, the modification time after a copy.
     pub(crate) fn taken_ms(&self, now_ms: u64) -> Option<u64> {
         Some(self.modified_ms.min(self.id / NANOS_PER_MS)).filter(|taken| *taken <= now_ms + CLOCK_SKEW_MS)
     }
 }
 
-/// Returns a backup's file name. It matches Consul's `consul-*.snap`, which storage policies rely on. The suffix stops retention from
-/// deleting the backups of Consul's snapshot agent, which may be the only ones that Consul can restore.
+/// Returns a backup's file name. It matches Consul's `consul-*.snap`, which storage policies rely on. A suffix marks Praetor's backups, so
+/// that retention never deletes backups made by Consul's snapshot agent. Consul may be unable to restore any others.
 pub(crate) fn name(id: u64) -> String {
     format!("{NAME_PREFIX}{id:019}-praetor.snap")
 }
@@ -49,7 +49,8 @@ pub(crate) fn next_id(stored: &[Stored], now_ms: u64) -> u64 {
     stored.iter().map(|backup| backup.id.saturating_add(1)).fold(id_at(now_ms), u64::max)
 }
 
-/// The backups to delete once `new` is verified, oldest first. Suspect ones do not count towards `retain`; 0 keeps all.
+/// Returns the backups to delete once `new` is verified, oldest first. Backups for which `suspect` is true do not count towards `retain`. A
+/// `retain` of 0 keeps all backups.
 pub(crate) fn expired(
     stored: &[Stored],
     new: u64,
@@ -68,7 +69,6 @@ pub(crate) fn expired(
     older.into_iter().map(|backup| backup.id).collect()
 }
 
-/// Time until the next backup.
 pub(crate) fn wait(last_ms: Option<u64>, now_ms: u64, interval: Duration) -> Duration {
     last_ms.map_or(Duration::ZERO, |last| {
         interval.saturating_sub(Duration::from_millis(now_ms.saturating_sub(last)))

@@ -80,7 +80,6 @@ impl ChildProcess {
         }
     }
 
-    /// Forwards a termination signal to the child.
     pub(crate) fn send(&mut self, signal: Signal) {
         self.0.stop(signal);
     }

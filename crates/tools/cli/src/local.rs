@@ -8,7 +8,7 @@ pub trait Local {
     /// Runs the agent with the arguments after `agent`, and returns its exit code.
     fn agent(&self, args: Vec<String>) -> i32;
 
-    /// Applies the checks that an agent makes at startup and that need no port or server.
+    /// Runs the agent's startup checks, except for checks that need a port or a server.
     ///
     /// # Errors
     /// The message with which the agent would exit.
@@ -33,7 +33,7 @@ pub trait Local {
     /// The state cannot be decoded.
     fn walk_state(&self, state: &mut dyn Read, each: &mut dyn FnMut(&StateRecord<'_>)) -> Result<(), String>;
 
-    /// Returns the records in a snapshot's state that a restore would drop. Only Consul's snapshots have any.
+    /// Returns the records in a snapshot's state that a restore would drop. Empty unless Consul saved the snapshot.
     ///
     /// # Errors
     /// The state cannot be decoded.

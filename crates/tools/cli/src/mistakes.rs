@@ -49,7 +49,6 @@ pub(crate) fn command(group: &str, word: &str) -> Option<&'static str> {
     deeper.next().filter(|_| deeper.next().is_none()).map(table::Entry::path)
 }
 
-/// Suggests flags for an unknown flag.
 pub(crate) fn flag(flags: &[Flag], written: &str) -> Option<String> {
     let written = match written {
         "addr" | "address" | "url" => "http-addr",
@@ -67,7 +66,7 @@ pub(crate) fn flag(flags: &[Flag], written: &str) -> Option<String> {
     Some(format!("Did you mean -{}?", meant.join(" or -")))
 }
 
-/// Explains why a word that looks like a flag was read as an argument. `args` are the arguments among `words`.
+/// Explains why a word that looks like a flag was read as an argument. `args` holds the `words` that were parsed as positional.
 pub(crate) fn misread_flag(command: &Command, words: &[String], args: &[String]) -> Option<String> {
     let first = args.first()?;
     if WITH_CHILD.contains(&command.path) || words.iter().any(|word| word == "--") {

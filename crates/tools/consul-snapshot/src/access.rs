@@ -88,7 +88,7 @@ fn same_rules(a: &str, b: &str) -> bool {
 
 impl Access {
     pub(crate) fn token(&mut self, mut record: Value, out: &mut Output<'_>) -> Result<()> {
-        // Older Consul versions store a legacy ACL token type. Drop it where the policy links have replaced it.
+        // Older Consul versions store a legacy token type. Drop the field if the token's policy links already express it.
         let is_management = |link: &Value| link.text("ID").is_ok_and(|id| id == GLOBAL_MANAGEMENT);
         if record.text("Type")? != "management" || record.list("Policies")?.iter().any(is_management) {
             record.take("Type");
@@ -122,7 +122,7 @@ impl Access {
     }
 
     pub(crate) fn policy(&mut self, mut record: Value, out: &mut Output<'_>) -> Result<()> {
-        // Older versions store the syntax of the rules; 0 is the current one.
+        // Older Consul versions store a rule syntax version, where 0 means the current syntax.
         if record.int::<u64>("Syntax")? == 0 {
             record.take("Syntax");
         }
@@ -256,7 +256,7 @@ impl Access {
     }
 }
 
-/// Links the anonymous token to a deny-all policy. It cannot be dropped, and without links the default policy would apply to it.
+/// Links the anonymous token to a deny-all policy. The token cannot be dropped, and without a policy it would get the ACL default.
 fn deny_anonymous(out: &mut Output<'_>) -> Result<()> {
     let (id, index) = (Str::new_static(DENY_ALL), out.raft_index(1, 1)?);
     let rules =

@@ -15,7 +15,7 @@ const SERIAL_GAP: u64 = 1 << 32;
 pub(crate) struct Ca {
     config: Option<CaConfig>,
     roots: Vec<CaRoot>,
-    /// Every key that the built-in provider has had. The certificate is empty unless it is a secondary datacenter's intermediate.
+    /// All past and current keys of the built-in CA provider. Only a secondary datacenter's intermediate key comes with a certificate.
     keys: Vec<CaProviderState>,
     serial: u64,
 }
@@ -96,7 +96,7 @@ impl Ca {
         }
     }
 
-    /// Finds the key of the certificate that signs leaves. Consul's IDs for its keys differ between versions.
+    /// Finds the private key of the certificate that signs leaves. Consul's key IDs cannot be used, as they differ between versions.
     fn signing_state(&self, active: &CaRoot) -> std::result::Result<CaProviderState, String> {
         let newest = active.intermediate_certs.last().map(|pem| pem.trim());
         let found = self.keys.iter().find_map(|key| {

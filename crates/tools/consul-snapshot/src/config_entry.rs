@@ -1,4 +1,4 @@
-//! Config entries, and the intentions of Consul before 1.9, which become entries.
+//! Converts config entries, and turns pre-1.9 Consul intentions into config entries.
 
 use crate::{
     Result,

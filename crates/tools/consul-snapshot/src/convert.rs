@@ -60,7 +60,7 @@ impl Output<'_> {
         Ok(self.builder.add(row)?)
     }
 
-    /// Reads a record's Raft indexes and tracks the maximum, so that writes after the restore get higher ones.
+    /// Reads a record's Raft indexes and tracks the maximum, so that writes after the restore get higher indexes.
     pub(crate) fn index_of(&mut self, record: &Value) -> Result<RaftIndex> {
         let RaftIndex { create, modify } = record.index()?;
         self.raft_index(create, modify)
@@ -73,7 +73,7 @@ impl Output<'_> {
     }
 }
 
-/// The records that are kept until the end, or that depend on earlier ones.
+/// Conversion state for records that are written at the end or that depend on earlier records.
 #[derive(Default)]
 struct Pending {
     nodes: Nodes,
@@ -132,8 +132,8 @@ impl Pending {
                     record.text("Key")? == "intention-format" && record.text("Value")? == "config-entry";
                 Ok(())
             }
-            // Keep only a tombstone's index. Tombstones just stop indexes from going backwards, and after a restore no index is
-            // below the maximum.
+            // Keep only a tombstone's index. Tombstones exist to stop query indexes from going backwards, and after a restore every query
+            // index is at least the snapshot's highest index.
             Kind::Tombstone => out.index_of(&record).map(|_index| ()),
             // Safe to skip: free virtual IPs are recomputed, federation states are republished, and incomplete chunked writes were
             // never acknowledged.
@@ -161,7 +161,7 @@ impl Pending {
                 self.ca.saw_serial(value);
                 return Ok(());
             }
-            // Older versions use this index as the serial number.
+            // Older Consul versions use this table's index as the CA's serial number.
             "connect-ca-builtin" => self.ca.saw_serial(value),
             _ => {}
         }

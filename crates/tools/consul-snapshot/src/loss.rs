@@ -5,7 +5,7 @@ use types::Tenancy;
 
 /// The maximum number of names kept per reason.
 const NAMES_MAX: usize = 10;
-/// The maximum number of distinct reasons. Beyond it, records are counted only by kind.
+/// The maximum number of distinct reasons. Records with further reasons are counted only by kind.
 const REASONS_MAX: usize = 100;
 /// The maximum length of a name or reason, in characters.
 const TEXT_CHARS_MAX: usize = 300;

@@ -1,4 +1,4 @@
-//! Nodes, services and checks. Each record repeats its node, and has at most one service or check.
+//! Converts nodes, services and checks. Each snapshot record holds a full copy of its node, and at most one service or check.
 
 use crate::{Result, convert::Output, damaged, value::Value};
 use api::decode::DecodeError;
@@ -50,7 +50,7 @@ impl Nodes {
             |row: &Value| Ok::<_, crate::Error>(Tenancy::new(home.partition(), &row.text("Namespace")?));
         let alone = |key, row| Value::Map(vec![(Str::new_static(key), row)]);
         if !service.is_nil() {
-            // Only the agent that registered the sidecar uses this.
+            // Drop this field: only the agent that registered the sidecar uses it.
             service.take("LocallyRegisteredAsSidecar");
             let (tenancy, index, meta) = (tenancy(&service)?, out.index_of(&service)?, peer_meta(&service)?);
             let name = format!("{name}/{}", service.text("ID")?);

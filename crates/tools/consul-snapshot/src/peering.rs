@@ -18,7 +18,7 @@ const MESSAGE_BYTES_MAX: usize = 4 << 20;
 const DELETING: i32 = 5;
 const TERMINATED: i32 = 6;
 
-/// Declares messages with the fields that are read, and the names that `snapshot decode` shows.
+/// Declares protobuf messages with only the fields that conversion reads, named as `snapshot decode` prints them.
 macro_rules! messages {
     ($($name:ident { $($field:ident $shown:literal: $type:ty = ($($prost:tt)*),)* })*) => {$(
         #[derive(Message, Serialize)]
@@ -146,7 +146,7 @@ impl Peerings {
     pub(crate) fn peering(&mut self, record: &Value, out: &mut Output<'_>) -> Result<()> {
         let read: PeeringMessage = decode(record)?;
         let deleted_at_s = read.deleted_at.and_then(|at| u64::try_from(at.seconds).ok()).filter(|s| *s > 0);
-        // Whether the stream is active or failing is not stored here.
+        // Praetor does not persist whether a peering's stream is active or failing.
         let state = match read.state {
             TERMINATED => PeeringState::Terminated,
             state if state == DELETING || deleted_at_s.is_some() => PeeringState::Deleting,

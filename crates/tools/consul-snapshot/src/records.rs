@@ -69,7 +69,7 @@ kinds! {
     42 Resource,
 }
 
-/// Whether a state is Consul's, which begins with a MessagePack map. Nothing is consumed.
+/// Whether Consul wrote the state, detected by a leading MessagePack map. Does not consume any input.
 ///
 /// # Errors
 /// The input cannot be read.
@@ -162,7 +162,6 @@ impl RawRecord {
     }
 }
 
-/// Sets a field of an object.
 pub(crate) fn with(mut object: Json, key: &str, value: Json) -> Json {
     if let Some(fields) = object.as_object_mut() {
         fields.insert(key.to_owned(), value);

@@ -15,7 +15,7 @@ const RECORD_VALUES_MAX: u64 = 1_000_000;
 const DEPTH_MAX: usize = 100;
 /// The maximum number of bytes preallocated for a raw value.
 const RESERVED_BYTES_MAX: u64 = 64 << 10;
-/// The highest accepted Raft index. The rest of the range is left for later writes.
+/// The highest accepted Raft index. Higher indexes are reserved for writes after the restore.
 const INDEX_MAX: u64 = 1 << 62;
 /// Seconds from the year 1, where Go's times begin, to 1970.
 const UNIX_EPOCH_S: i64 = 62_135_596_800;
@@ -175,7 +175,7 @@ fn unix_ms(raw: &[u8]) -> Option<i64> {
     let (seconds, nanos) = time.split_first_chunk()?;
     let nanos = u32::from_be_bytes(nanos.try_into().ok()?);
     let seconds = i64::from_be_bytes(*seconds);
-    // Beyond this, milliseconds would overflow.
+    // Bound the seconds, so that the conversion to milliseconds cannot overflow.
     (0..1 << 40).contains(&seconds).then(|| (seconds - UNIX_EPOCH_S) * 1000 + i64::from(nanos / 1_000_000))
 }
 
@@ -278,7 +278,7 @@ impl Value {
             Self::Nil => Json::Null,
             Self::Bool(flag) => Json::Bool(*flag),
             Self::Int(n) => serde_json::Number::from_i128(*n).map_or(Json::Null, Json::Number),
-            // Numbers that Consul received as JSON are all floats.
+            // Consul stores every number that it received as JSON as a float, so convert whole numbers back to integers.
             Self::Float(n) if n.fract() == 0.0 && n.abs() < 9e18 => Json::from(*n as i64),
             Self::Float(n) => Json::from(*n),
             Self::Raw(raw) if matches!((parent, key), ("", "Hash") | ("TrustedCA", "InlineBytes")) => {

@@ -1,6 +1,6 @@
-//! AWS App Mesh, from the objects of its Kubernetes controller, the documents of the AWS CLI or CloudFormation.
+//! Imports AWS App Mesh from Kubernetes objects, AWS CLI documents or CloudFormation templates.
 //!
-//! A virtual node becomes a service or a subset, a virtual service the router in front of its nodes, and a backend an intention.
+//! A virtual node becomes a service or a subset. A virtual service becomes a router in front of its nodes. A backend becomes an intention.
 
 mod gateways;
 mod matches;
@@ -66,7 +66,7 @@ pub(crate) fn convert(cx: &mut Context<'_>) {
     injection(cx);
     cx.note("callers without a proxy are refused; set MutualTLSMode = \"permissive\" on services that the old mesh still calls");
     if !is_open && !nodes.all.is_empty() {
-        // Only report this, because a wildcard deny would also block services of the cluster that are not in the input.
+        // Add a note instead of a wildcard deny intention, which would also block cluster services that are not in the input.
         let text = "nodes can also call services that are not their backends, unless default_intention_policy is \"deny\"";
         cx.notes.push(differs("VirtualNode", "spec.backends", text));
         if Directory::new(cx, "Mesh").objects.is_empty() {
@@ -105,7 +105,7 @@ fn duration(field: &Field<'_>) -> Option<Span> {
     span
 }
 
-/// The first listener of a node or router. A service has one protocol and one routed port.
+/// Returns the first listener of a node or router. Only one is converted, because a service has one protocol and one routed port.
 fn first_listener<'a>(spec: &Field<'a>) -> Option<Field<'a>> {
     let mut listeners = spec.get("listeners").items().into_iter();
     let first = listeners.next();

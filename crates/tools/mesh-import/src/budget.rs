@@ -1,8 +1,8 @@
 //! Limits the memory and work of one import.
 //!
-//! Lists in the input multiply: hosts by routes, policies by services. Repeated work is therefore charged before it is done. Once a
-//! limit is exceeded, every further charge fails and objects read as empty, so that the conversion ends quickly. Its result is then
-//! discarded.
+//! Cost can be quadratic in the input: hosts times routes, or policies times services. Repeated work is therefore charged to the budget
+//! before it is done. Once a limit is exceeded, every further charge fails and objects read as empty, so that the conversion ends quickly.
+//! The result is then discarded.
 
 use std::cell::Cell;
 use types::{
@@ -52,7 +52,7 @@ impl Cost {
 pub(crate) struct Exceeded {
     /// The limit, with its unit.
     pub limit: String,
-    /// The largest consumer.
+    /// The object or file that consumed the most.
     pub largest: String,
 }
 

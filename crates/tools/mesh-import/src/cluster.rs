@@ -1,4 +1,4 @@
-//! An index of the Kubernetes objects that only supply names, ports, accounts and certificates.
+//! Indexes the Kubernetes objects that are not converted, but supply names, ports, service accounts and certificates.
 
 use crate::{
     budget::{Budget, Cost, ITEM_BYTES, LOOKUP_STEPS},
@@ -13,7 +13,7 @@ const SERVICE_NAME: &str = "consul.hashicorp.com/service-name";
 
 pub(crate) struct Port {
     pub port: u32,
-    /// The pods' port; `None` if it is a name that no workload in the input defines.
+    /// The target port. `None` for a named port that no workload in the input defines.
     pub target: Option<u32>,
     /// `http`, `http2`, `grpc` or `tcp`, if `appProtocol` or the port's name says so.
     pub protocol: Option<&'static str>,
@@ -51,7 +51,7 @@ struct LabelIndex<'a, T>(HashMap<(Option<&'a str>, &'a str, &'a str), Vec<T>>);
 
 impl<'a, T: Clone> LabelIndex<'a, T> {
     fn insert(&mut self, namespace: &'a str, labels: &Labels<'a>, item: &T) {
-        // Also index every item under the empty label, which serves empty selectors.
+        // Also index every item under the empty label, so that an empty selector finds all items.
         for (key, value) in labels.iter().chain([(&"", &"")]) {
             for namespace in [None, Some(namespace)] {
                 self.0.entry((namespace, *key, *value)).or_default().push(item.clone());
@@ -209,7 +209,7 @@ impl<'a> Cluster<'a> {
         self.services.insert(name, Service { object, selector, ports, workloads });
     }
 
-    /// Charges the budget for comparing each item with a selector, and returns the items if that succeeds.
+    /// Charges the budget for comparing each item with a selector. Returns the items, or none if the budget is exhausted.
     fn charged<'i, T>(&self, items: &'i [T], selector: &Labels<'_>) -> &'i [T] {
         if self.budget.spend(Cost::work(items.len(), LOOKUP_STEPS + 2 * selector.len())) {
             items
@@ -225,8 +225,8 @@ impl<'a> Cluster<'a> {
         candidates.filter(|&i| matches(selector, &self.workloads[i].labels)).collect()
     }
 
-    /// The Services of the pods with these labels, in one namespace or in all, by name.
-    /// A Service without a workload in the input counts if its own selector includes these labels, or is included in them.
+    /// Returns the Services of the pods that match `selector`, in one namespace or in all, sorted by name. A Service without a workload in
+    /// the input is included if its own selector is a superset or subset of `selector`.
     pub fn selected(&self, namespace: Option<&str>, selector: &Labels<'_>) -> Vec<Selected> {
         let workloads = self.matching_workloads(namespace, selector);
         let mut names: BTreeSet<&Name> =
@@ -254,7 +254,8 @@ impl<'a> Cluster<'a> {
         names.into_iter().map(selected).collect()
     }
 
-    /// The Services without a workload in the input whose selector does not contradict these labels.
+    /// Returns the Services that might select matching pods: they have no workload in the input, and their selector does not contradict
+    /// `selector`.
     pub fn undecided(&self, namespace: Option<&str>, selector: &Labels<'_>) -> Vec<Name> {
         let mut out = Vec::new();
         for (keys, index) in &self.bare_by_keys {

@@ -182,7 +182,7 @@ impl Writer<'_> {
         );
     }
 
-    /// Lets objects of a kind in the entry's namespace refer to `to`.
+    /// Adds a ReferenceGrant that lets objects of kind `from` in the entry's namespace refer to `to`.
     fn grant(&mut self, from: &str, (group, kind): (&str, &str), to: &Name) {
         if to.namespace != self.namespace() {
             let name = format!("{}.{from}.{kind}.{}", self.namespace(), to.name);

@@ -15,8 +15,8 @@ use types::names::DEFAULT;
 /// The maximum total size of the input.
 pub const INPUT_BYTES_MAX: usize = 128 << 20;
 
-/// The AWS CLI's kinds, each with its key in `describe` output. Its name field is that key plus `Name`. A document has the first kind
-/// whose name field it contains.
+/// The AWS CLI's kinds, each with its key in `describe` output. A kind's name field is its key plus `Name`. To classify a document, take
+/// the first kind whose name field is present.
 const AWS_KINDS: [(&str, &str); 7] = [
     ("Route", "route"),
     ("GatewayRoute", "gatewayRoute"),
@@ -177,7 +177,7 @@ fn take(node: Node, key: &str) -> Option<Node> {
 }
 
 impl Found<'_> {
-    /// Adds a document. `implied` is the API version and kind of the items of a typed list, which lack their own.
+    /// Adds a document. `implied` supplies the API version and kind for items of a typed list, which omit both.
     fn add(&mut self, file: &str, node: Node, implied: (&str, &str)) {
         if !self.budget.spend(Cost::work(1, 1 + (implied.0.len() + implied.1.len()) / 32)) {
             return;

@@ -54,7 +54,7 @@ const SECURITY: &str = "security.istio.io";
 pub(crate) struct Converter<'c, 'a> {
     pub cx: &'c mut Context<'a>,
     pub gateways: Vec<Gateway<'a>>,
-    /// The `http-route` entries so far.
+    /// The `http-route` entries generated so far, kept for comparing their order with Istio's.
     ranked: Vec<gateway_order::Ranked<'a>>,
     pub routers: BTreeMap<Name, Router<'a>>,
     config: MeshConfig,
@@ -64,7 +64,7 @@ pub(crate) struct Converter<'c, 'a> {
     services: BTreeSet<Name>,
     /// The services that routes reference but the input does not define.
     unlisted: BTreeSet<Name>,
-    /// The protocols that were written.
+    /// The protocol written to each service's `service-defaults`.
     protocols: BTreeMap<Name, &'static str>,
     /// Services that some route reaches without a subset. A splitter or default subset would divert that traffic.
     reached_whole: BTreeSet<Name>,
@@ -103,7 +103,7 @@ impl<'a> Converter<'_, 'a> {
         })
     }
 
-    /// Writes and returns a service's protocol, which is `wanted` unless another is known.
+    /// Writes and returns a service's protocol. Uses `wanted` if the protocol is not already known.
     fn settle_protocol(&mut self, service: &Name, wanted: &'static str, origin: &'a Object) -> &'static str {
         let protocol = self.protocol(service).unwrap_or(wanted);
         if self.protocols.insert(service.clone(), protocol).is_none()
@@ -118,14 +118,14 @@ impl<'a> Converter<'_, 'a> {
         protocol
     }
 
-    /// Writes the protocol that a Service's ports declare, if they do.
+    /// Writes the protocol that a Service's ports declare, if any.
     fn declare_protocol(&mut self, service: &Name, origin: &'a Object) {
         if let Some(protocol) = self.protocol(service) {
             self.settle_protocol(service, protocol, origin);
         }
     }
 
-    /// `wanted`, with a number appended if an entry of that kind or a service has the name.
+    /// Returns `wanted`, with a numeric suffix if a service or an entry of `kind` already has that name.
     fn unused_name(&self, kind: EntryKind, wanted: &Name) -> Name {
         let is_taken = |name: &Name| {
             self.cx.entries.get(kind, name).is_some()

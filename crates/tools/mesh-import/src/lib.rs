@@ -71,7 +71,7 @@ impl Source {
 /// User-supplied options of an import.
 #[derive(Clone, Default, Debug)]
 pub struct Options {
-    /// Services that get the limits of their destinations as upstream overrides: `NAME` or `NAMESPACE/NAME`.
+    /// Caller services, as `NAME` or `NAMESPACE/NAME`, that get their destinations' connection limits as upstream overrides.
     pub callers: Vec<String>,
     /// Service accounts and the services that run with them, each `NAME` or `NAMESPACE/NAME`.
     pub service_accounts: Vec<(String, String)>,
@@ -134,7 +134,7 @@ impl<'a> Context<'a> {
         &rest[..rest.partition_point(|o| o.group == group && o.kind == kind)]
     }
 
-    /// One object.
+    /// Looks up an object by group, kind, namespace and name.
     pub fn object(&self, group: &str, kind: &str, id: &Name) -> Option<&'a Object> {
         let objects = self.objects(group, kind);
         let key = (id.namespace.as_str(), id.name.as_str());

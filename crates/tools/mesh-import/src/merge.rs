@@ -21,7 +21,7 @@ const NAMED_LISTS: [&str; 4] = ["Listeners", "Overrides", "Ports", "Services"];
 
 /// The writes that apply an import.
 pub struct Plan {
-    /// The entries that change, in order. `index.modify` is that of the stored entry, or 0 for a new one.
+    /// The entries that change, in write order. `index.modify` is the stored entry's `ModifyIndex`, or 0 for a new entry.
     pub writes: Vec<ConfigEntry>,
     /// Notes on where the merged result differs from the import.
     pub notes: Vec<Note>,
@@ -189,7 +189,7 @@ fn matching_source<'a>(
     levels.into_iter().find_map(|(owner, name)| {
         let get =
             |group: &Str| sources.get(&(peer.clone(), group.clone(), owner.clone(), name.clone())).copied();
-        // Sources with a group and no peer sort directly after those with neither.
+        // In this map, sources with a sameness group sort directly after sources with neither a peer nor a group.
         let grouped = sources.range(("".into(), "\0".into(), Tenancy::default(), "".into())..);
         let mut grouped = grouped.take_while(|(key, _)| peer.is_empty() && key.0.is_empty());
         get(group)
@@ -214,7 +214,7 @@ fn intentions(
         return Err("the stored entry requires a different JWT; -overwrite replaces it".to_owned());
     }
     let (old_sources, new_sources) = (by_caller(&old.sources, owner), by_caller(&new.sources, owner));
-    // Stored intentions from a named caller to `*` still apply. Those from a wildcard caller are only defaults, which imported
+    // Stored intentions from a named caller to `*` still apply. Intentions from a wildcard caller are only defaults, which imported
     // entries override.
     let mut general = by_caller(&body(ANY).sources, owner);
     general.retain(|caller, _| caller.3 != ANY);

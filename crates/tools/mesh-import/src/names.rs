@@ -8,7 +8,7 @@ use types::{
     names::DEFAULT,
 };
 
-/// A name in a namespace. A Kubernetes namespace becomes the namespace of the same name.
+/// A namespaced name. Each Kubernetes namespace maps to the Consul namespace of the same name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) struct Name {
     /// Never empty.
@@ -64,7 +64,8 @@ pub(crate) fn meta_filter(labels: &Labels<'_>) -> Str {
     labels.iter().map(term).collect::<Vec<_>>().join(" and ").into()
 }
 
-/// Relative weights as percentages that add up to 100. The largest takes the rounding error; weights that are all 0 count as equal.
+/// Converts relative weights to percentages that sum to 100. The largest share absorbs the rounding error. If all weights are 0, the shares
+/// are equal.
 pub(crate) fn percentages(weights: &[u32]) -> Vec<Hundredths> {
     let equal = weights.iter().all(|weight| *weight == 0);
     let weights: Vec<i64> = weights.iter().map(|weight| if equal { 1 } else { i64::from(*weight) }).collect();

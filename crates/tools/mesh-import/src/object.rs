@@ -35,7 +35,7 @@ pub(crate) struct Object {
     /// The API group: empty for Kubernetes' core group, [`AWS_CLI`] for the AWS CLI.
     pub group: String,
     pub kind: String,
-    /// `default` if the object names none.
+    /// The object's namespace, or `default` if unset.
     pub namespace: String,
     pub name: String,
     /// The parent names of an AWS CLI object: the mesh, then the router or gateway of a route.
@@ -185,7 +185,7 @@ impl<'a> Field<'a> {
     }
 
     fn mark(&self, mark: Mark) {
-        // Marks only advance, so that reading a field twice changes nothing.
+        // A node's read mark never moves back to an earlier state, so reading a field twice changes nothing.
         if let Some(node) = self.node.filter(|node| (node.mark.get() as u8) < mark as u8) {
             node.mark.set(mark);
         }
@@ -199,7 +199,7 @@ impl<'a> Field<'a> {
         Self { object: self.object, node: node.filter(|node| !matches!(node.data, Data::Null)), path }
     }
 
-    /// Reports a value that is not `expected`, without quoting it.
+    /// Reports that the value is not of the `expected` form. The note does not quote the value.
     pub fn malformed<T>(&self, expected: &str) -> Option<T> {
         if self.node.is_none_or(|node| node.mark.get() != Mark::Dropped) {
             self.lost(format!("expected {expected}"));

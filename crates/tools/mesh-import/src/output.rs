@@ -25,7 +25,7 @@ pub enum Format {
 
 /// One entry as text.
 pub struct OutputFile {
-    /// A file name without a directory. Names sort in an order in which a server accepts the entries.
+    /// A file name without a directory. Sorting by name puts the entries in dependency order.
     pub name: String,
     /// The content.
     pub text: String,

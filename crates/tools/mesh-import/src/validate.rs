@@ -26,7 +26,7 @@ pub(crate) fn respond(status: u32) -> RoutePolicy {
     }
 }
 
-/// An entry depends only on entries of lower stages.
+/// Returns the entry's rank in write order. An entry depends only on entries with a lower rank.
 pub(crate) fn stage(entry: &ConfigEntry) -> u8 {
     match &entry.body {
         // This entry must precede `proxy-defaults`, because it allows enabling permissive mTLS there.
@@ -59,7 +59,7 @@ impl Entries for State {
     }
 
     fn default_group(&self, _partition: &Tenancy) -> Option<&ConfigEntry> {
-        // Sameness groups can be ignored, because failover to one never invalidates a chain.
+        // Sameness groups can be ignored, because failover to a sameness group never invalidates a discovery chain.
         None
     }
 }
@@ -130,7 +130,7 @@ pub(crate) fn accepted(set: EntrySet<'_>) -> Vec<Imported> {
     drafts.sort_by_key(|draft| stage(&draft.entry));
     let (mut state, mut out) = (State::default(), Vec::new());
     for Draft { mut entry, origins } in drafts {
-        // Charge for the copies made to validate and print the entry. Printing also builds trees several times its size.
+        // Charge the budget for the copies made to validate and print the entry. Printing builds trees several times the entry's size.
         let bytes = body_size(&entry.body);
         if !origins.first().is_some_and(|origin| origin.reserve(2, bytes) && origin.borrow(12, bytes)) {
             break;
@@ -156,7 +156,7 @@ pub(crate) fn accepted(set: EntrySet<'_>) -> Vec<Imported> {
             }
         }
         if matches!(entry.kind(), EntryKind::ServiceRouter | EntryKind::ServiceSplitter) {
-            // Charge for the validation, which traversed every splitter reachable from the entry.
+            // Charge the budget for the validation, which traversed every splitter reachable from the entry.
             let size = Validator::default().size(&View::new(&state, &entry.tenancy), &entry.name);
             origins[0].work(1, size.map_or(0, |size| size.bytes));
         }
@@ -203,7 +203,7 @@ fn restrict(entry: &mut ConfigEntry) -> Option<&'static str> {
                 router.routes.push(Clone::clone(route));
                 is_valid(EntryBody::ServiceRouter(router))
             };
-            // If every route is valid in isolation, the error is in their destinations, so all of them must fail.
+            // If every route is valid in isolation, some destination is at fault, so make every route fail its requests.
             let all_valid = routes.iter().all(alone);
             for route in routes.iter_mut().filter(|route| all_valid || !alone(route)) {
                 let blocked = route.destination.as_ref().is_some_and(|to| blocks(&to.policy));

@@ -1,4 +1,4 @@
-//! Finds the objects that a destination cannot store, or that would grant more there than in the source.
+//! Finds objects that the destination cluster cannot store, or that would grant more access there than in the source cluster.
 
 use crate::{
     object::{Hold, Id, Kind, Object, items, text},
@@ -7,7 +7,7 @@ use crate::{
 use serde_json::Value;
 use types::{Tenancy, acl::TOKEN_LIFE_MIN_MS};
 
-/// Allows for the time until the write, and for clock skew.
+/// The minimum remaining lifetime of a copied token. Covers the delay until the write, and clock skew.
 const EXPIRY_MARGIN_MS: u64 = 5_000;
 
 /// The cluster properties that affect the meaning of an object.
@@ -86,7 +86,7 @@ impl Route<'_> {
         narrows.then(|| format!("its grants for datacenter {from:?} do not apply in {to:?}"))
     }
 
-    /// For each part that is limited to datacenters, whether it applies in the source and in the destination.
+    /// For each datacenter restriction in an ACL object, whether it includes the source and the destination datacenter.
     fn datacenter_limits(&self, id: &Id, object: &Object) -> impl Iterator<Item = (bool, bool)> {
         let parts: Vec<&Value> = match id.kind {
             Kind::Policy => vec![&object.body],

@@ -28,7 +28,7 @@ pub(crate) enum Cause<'a> {
 }
 
 impl Cause<'_> {
-    /// Whether `message`, which quotes a response as [`crate::cluster::refusal`] does, reports this cause.
+    /// Whether `message` reports this cause. `message` must be formatted by [`crate::cluster::refusal`].
     pub(crate) fn matches(self, message: &str) -> bool {
         match self {
             Self::FeatureDisabled => message.contains("must be enabled"),

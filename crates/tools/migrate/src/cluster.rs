@@ -44,8 +44,7 @@ pub struct Cluster {
     /// The cluster's name in messages.
     role: &'static str,
     has_token: bool,
-    /// A cache of full objects whose listing is only a summary. Keyed by ID, and stored with the listing row that each was fetched
-    /// for.
+    /// Caches full objects for list endpoints that return only summaries. Each is keyed by ID and stored with its summary.
     pub(crate) details: RefCell<BTreeMap<String, (Value, Value)>>,
 }
 

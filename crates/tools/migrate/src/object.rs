@@ -82,7 +82,7 @@ impl Kind {
     }
 }
 
-/// A partition and a namespace; `""` is the default one.
+/// A partition and a namespace. `""` means `default`.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub(crate) struct Scope {
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -123,13 +123,13 @@ pub(crate) struct Id {
 }
 
 impl Id {
-    /// Both products ignore the case of all names except KV keys.
+    /// Consul and Praetor treat all names except KV keys as case-insensitive.
     pub(crate) fn new(kind: Kind, scope: &Scope, name: &str) -> Self {
         let name = if kind == Kind::Kv { name.to_owned() } else { name.to_lowercase() };
         Self { kind, scope: scope.clone(), name }
     }
 
-    /// The scope that a partition or namespace provides.
+    /// If this object is a partition or namespace, returns the scope of the objects inside it.
     pub(crate) fn provides(&self) -> Option<Scope> {
         match self.kind {
             Kind::Partition => Some(Scope::new(&self.name, "")),
@@ -192,7 +192,7 @@ pub(crate) fn short_hash(value: &Value) -> String {
     types::text::hex(&hash(value)[..8])
 }
 
-/// Why an object is not copied. A destination object with either hold must not be changed.
+/// Why an object is not copied. A destination object that has a `Hold` must not be changed either.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Hold {
     /// The object is specific to its cluster.
@@ -218,7 +218,7 @@ pub(crate) struct Object {
     pub(crate) digest: Digest,
     /// `body` with its lists in the cluster's order, if that differs.
     pub(crate) unsorted: Option<Box<Value>>,
-    /// The object's cluster-assigned IDs. Only identical binding rules have several.
+    /// The object's cluster-assigned IDs. There are several only if a cluster has identical binding rules.
     pub(crate) handles: Vec<String>,
     /// `ModifyIndex`, for a check-and-set.
     pub(crate) index: u64,

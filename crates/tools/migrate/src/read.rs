@@ -84,7 +84,7 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// A reader whose listing has the cluster's scopes and no objects.
+    /// Creates a reader with the cluster's partitions and namespaces loaded, but no objects yet.
     async fn with_scopes(cluster: &'a Cluster, profile: &Profile) -> Result<Self, Error> {
         let mut reader = Self { cluster, listing: Listing::default(), watches: Vec::new() };
         if profile.tenancy {

@@ -36,8 +36,8 @@ impl Selector {
         if name.contains('*') || pattern.is_empty() {
             return Err(format!("{text:?}: the pattern must be a name, or a prefix that ends with *"));
         }
-        // Reject a likely missing wildcard: as an exact name this would match almost nothing, so an exclusion would silently have no
-        // effect.
+        // Reject a pattern that looks like a prefix but lacks `*`. As an exact name it would match almost nothing, so an exclusion would
+        // silently have no effect.
         if !is_prefix && (name.ends_with('/') || (kinds == [Kind::Config] && !name.contains('/'))) {
             return Err(format!("{text:?}: for all names below it, write {}/*", text.trim_end_matches('/')));
         }

@@ -35,7 +35,7 @@ fn each(row: &mut Value, key: &str, change: impl FnMut(&mut Value)) {
 /// The order of the lists of an ACL object or namespace.
 #[derive(Clone, Copy, PartialEq)]
 enum Order {
-    /// For comparisons, because some versions of both products reorder these lists.
+    /// Used for comparisons, because some Consul and Praetor versions reorder these lists.
     Sorted,
     /// For writes, because tools such as Ansible report a different order as a change.
     AsListed,
@@ -169,7 +169,7 @@ fn in_order(kind: Kind, scope: &Scope, mut row: Value, order: Order) -> Option<(
     Some((Id::new(kind, scope, &name), object))
 }
 
-/// For a default namespace, only the ACL defaults are copied. Without them, it counts as absent.
+/// For a `default` namespace, only the ACL defaults are copied. If it has no ACL defaults, the namespace is treated as absent.
 fn namespace(scope: &Scope, mut row: Value, order: Order) -> Option<Object> {
     let mut acls = row["ACLs"].clone();
     let mut needs = links(&mut acls, "PolicyDefaults", Kind::Policy, scope, order);
@@ -232,7 +232,7 @@ fn query(scope: &Scope, row: Value) -> (Id, Object) {
     (id, query)
 }
 
-/// Whether an agent maintains this row of `/v1/internal/ui/nodes`. Its metadata can arrive before its gossip check.
+/// Whether an agent runs on this node from `/v1/internal/ui/nodes`. The agent's node metadata can appear before `serfHealth`.
 pub(crate) fn has_agent(node: &Value) -> bool {
     items(&node["Checks"]).iter().any(|check| text(check, "CheckID") == "serfHealth")
         || node["Meta"].get("consul-network-segment").is_some()

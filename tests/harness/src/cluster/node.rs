@@ -33,7 +33,7 @@ pub struct Node {
 impl Node {
     pub(super) fn new(binary: &Path, dir: &Path, name: String, ip: Ipv4Addr, ports: Ports) -> Result<Self> {
         let [http, dns, lan, rpc, _wan] = ports;
-        // Override the example's file with a later one, as a user would. The example's `data_dir` is relative.
+        // Override the example's settings with a second config file, as a user would. The example's `data_dir` is relative.
         std::fs::write(
             dir.join("ports.hcl"),
             format!(
@@ -128,7 +128,7 @@ impl Node {
         (self.ip, self.ports[3]).into()
     }
 
-    /// Address of WAN gossip, for a server that is started with `-serf-wan-port`; the others have none.
+    /// The WAN gossip address. Only a server started with `-serf-wan-port` listens on it.
     pub fn wan(&self) -> SocketAddr {
         (self.ip, self.ports[4]).into()
     }

@@ -66,7 +66,7 @@ impl Relay {
         Ok(Self { delay_us, round_trips, stop, at, space: space.clone() })
     }
 
-    /// Counts the round trips on all connections: each time a server sends data after its client did.
+    /// Returns the round trips on all connections. One is counted whenever a server sends data after receiving data from its client.
     pub fn round_trips(&self) -> u64 {
         self.round_trips.load(Ordering::Acquire)
     }

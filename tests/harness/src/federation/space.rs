@@ -42,7 +42,7 @@ impl Space {
     pub fn within<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
         let Some(name) = &self.0 else { return work() };
         let file = File::open(Path::new("/run/netns").join(name))?;
-        // Entering a namespace affects only the calling thread, so use a temporary one.
+        // Entering a network namespace affects only the calling thread, so use a temporary thread.
         let done = thread::scope(|scope| {
             let moved = move || {
                 move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))?;

@@ -10,7 +10,6 @@ use regex::Regex;
 use serde_json::Value;
 use std::{os::unix::fs::PermissionsExt, path::Path, process::Command};
 
-/// Describes all differences.
 pub(super) fn differences(case: &Case, normal: &Normalizer, dir: &Path, got: &Output) -> Vec<String> {
     let mut diff = Vec::new();
     let (out, err) = (shown(case, normal, &got.out), shown(case, normal, &got.err));

@@ -10,7 +10,6 @@ use std::{
     time::Duration,
 };
 
-/// A command's exit code and output.
 pub(super) struct Output {
     /// The exit code; -1 if the command had to be killed.
     pub(super) code: i32,

@@ -20,10 +20,8 @@ pub struct Case {
     /// Whether the case only prepares later ones. It is then counted only if it fails.
     #[serde(default)]
     pub setup: bool,
-    /// The HTTP request.
     #[serde(default)]
     pub(super) request: Option<Request>,
-    /// The DNS query.
     #[serde(default)]
     pub(super) question: Option<Question>,
     /// The expected response, in the HTTP or DNS form.

@@ -32,7 +32,7 @@ fn try_exchange(http: SocketAddr, case: &Case, request: &Request, memory: &mut M
         if let Some(other) = &case.meanwhile {
             let memory = &*memory;
             scope.spawn(move || {
-                // Wait for the recorded delay. The first request is blocked by then, as the check of its minimum duration confirms.
+                // Wait for the recorded delay, so that the first request is already blocking. Its minimum-duration check verifies that.
                 thread::sleep(Duration::from_millis(other.after_ms));
                 // Only the effect on the first request is checked.
                 let _ = send(http, &other.request, memory);
@@ -47,7 +47,7 @@ fn try_exchange(http: SocketAddr, case: &Case, request: &Request, memory: &mut M
     let mut diffs = judge(case, &expect, &reply, &body, &memory.vars);
     let ms = u64::try_from(elapsed.as_millis())?;
     if let Some((least, most)) = expect.elapsed_ms
-        // Allow nearly twice the maximum for slow machines, which is still shorter than a query that wrongly blocks.
+        // Allow nearly twice the recorded maximum duration, for slow machines. A query that wrongly blocks still takes longer.
         && !(least..most * 19 / 10).contains(&ms)
     {
         diffs.push(Diff::text("elapsed ms", format!("{least}…{most}"), ms));
@@ -69,7 +69,6 @@ fn send(http: SocketAddr, request: &Request, memory: &Memory) -> Result<Reply> {
     client::ask(http, &request.method, &fill(&request.path, vars), &headers, body.as_deref())
 }
 
-/// The bytes of a request's body.
 fn encoded(body: &Value, memory: &Memory) -> Result<Vec<u8>> {
     let special = body.as_object().filter(|o| o.len() == 1).and_then(|o| o.iter().next());
     let number = |v: &Value| v.as_u64().and_then(|n| usize::try_from(n).ok()).context("a number");

@@ -100,14 +100,13 @@ fn compared(operator: &str, a: i64, b: i64) -> bool {
     }
 }
 
-/// Evaluates `expected` as a comparison with a saved index. Returns `None` if it is not one.
+/// Evaluates `expected` as a comparison with a saved index. Returns `None` if `expected` is not a comparison.
 pub(super) fn comparison(expected: &str, got: Option<i64>, vars: &Vars) -> Option<bool> {
     let found = COMPARISON.captures(expected)?;
     let than = vars.get(&found[2]).and_then(Value::as_i64).unwrap_or(0);
     Some(got.is_some_and(|got| compared(&found[1], got, than)))
 }
 
-/// Whether a scalar matches the expected value.
 pub(super) fn scalar_fits(expected: &Value, got: &Value, vars: &Vars) -> bool {
     let Value::String(text) = expected else {
         return match (expected, got) {

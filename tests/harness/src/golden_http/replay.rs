@@ -14,7 +14,7 @@ use std::{collections::BTreeMap, path::Path, thread, time::Duration};
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const STEP: Duration = Duration::from_millis(200);
 
-/// The renewal interval of TTL sessions. The shortest TTL is 10 s, which expires after 20 s.
+/// The renewal interval of TTL sessions. A session with the minimum TTL of 10 s expires after 20 s.
 const RENEWAL: Duration = Duration::from_secs(3);
 
 /// A TTL session that later cases depend on.
@@ -25,8 +25,8 @@ struct Session<'a> {
     lines: std::ops::RangeInclusive<usize>,
 }
 
-/// Finds the sessions to renew. The recording took only seconds, so on a busy machine they would expire too early. If a session is
-/// meant to expire, a later case waits for that with `retry_s`.
+/// Finds the TTL sessions to renew. A replay on a busy machine is slower than the recording, so they would expire too early. If a session
+/// is meant to expire, a later case waits for the expiry with `retry_s`.
 fn sessions(cases: &[Case]) -> Vec<Session<'_>> {
     let made = cases.iter().enumerate().filter_map(|(line, case)| {
         let request = case.request.as_ref()?;

@@ -55,7 +55,6 @@ fn push(out: &mut Vec<u8>, numbers: &[u16]) {
     }
 }
 
-/// Encodes a query.
 pub(super) fn encode(q: &Question, id: u16) -> Result<Vec<u8>> {
     let default = ["rd".to_owned()];
     let mut flags = (q.opcode & 15) << 11;
@@ -203,7 +202,6 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 
-/// Decodes a response.
 pub(super) fn decode(bytes: &[u8]) -> Result<Message> {
     let mut input = Reader { all: bytes, at: 0 };
     let (id, bits) = (input.short()?, input.short()?);

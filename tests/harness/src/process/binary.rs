@@ -57,8 +57,8 @@ pub(crate) fn target_directory() -> PathBuf {
     if has_explicit_target() { directory.with_file_name("") } else { directory }
 }
 
-/// Builds a command without the variables that cargo sets for the running package. Build scripts such as `ring`'s track them, so they
-/// would trigger a rebuild of most crates.
+/// Builds a command without the environment variables that cargo sets for the running package. Build scripts such as `ring`'s track those
+/// variables, so a nested cargo run would rebuild most crates.
 pub fn cargo_free_command(program: &Path) -> Command {
     let mut command = super::downloading_command(program);
     for (name, _) in std::env::vars_os() {
@@ -69,15 +69,14 @@ pub fn cargo_free_command(program: &Path) -> Command {
     command
 }
 
-/// A command that runs cargo.
 fn cargo() -> Command {
     cargo_free_command(&std::env::var_os("CARGO").map_or_else(|| "cargo".into(), PathBuf::from))
 }
 
-/// Builds a binary of the workspace beside the running one. `arguments` go to `cargo build`.
+/// Builds a workspace binary in the same profile as the running executable. `arguments` go to `cargo build`.
 pub fn build(program: &str, arguments: &[&str]) -> Result<PathBuf> {
     let (profile, mut build) = (profile_directory(), cargo());
-    // With the whole workspace and one of its tests, cargo selects the features of `cargo test --workspace` and reuses that build.
+    // Select the workspace and one test target, so that features match `cargo test --workspace` and cargo reuses that build.
     build.args(["build", "--quiet", "--workspace", "--bin", program, "--test", "program"]).args(arguments);
     build.args(["--profile", if profile.ends_with("release") { "release" } else { "test" }]);
     build.arg("--target-dir").arg(target_directory());

@@ -11,7 +11,6 @@ use std::{
 
 /// Prefixes of the environment variables that affect an agent or command.
 const CONFIG_PREFIXES: [&str; 5] = ["CONSUL_", "HCP_", "CONNECT_", "ENVOY_", "UPSTREAM_"];
-/// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Builds a command without inherited configuration variables, and without an HTTP proxy, which could not reach the test's servers.

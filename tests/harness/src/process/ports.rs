@@ -13,7 +13,7 @@ use std::{
 
 /// The sockets that reserve this process's ports against other tests.
 ///
-/// Under `cargo test` one process collects thousands, so it raises its limit of open files from the usual 1,024.
+/// Under `cargo test`, one process holds thousands of these sockets, so the initializer raises the open-file limit from the usual 1,024.
 static RESERVED: LazyLock<Mutex<Vec<OwnedFd>>> = LazyLock::new(|| {
     let limit = getrlimit(Resource::Nofile);
     // If this fails, a later test reports "Too many open files".

@@ -6,11 +6,11 @@ use std::ops::RangeInclusive;
 const FORMAT_2: &str = include_str!("../../../fixtures/format-2/extra.txt");
 const FORMAT_3: &str = include_str!("../../../fixtures/format-3/extra.txt");
 
-/// Paragraphs of the frozen `extra.txt` files: the formats whose releases accept the paragraph, its file, and its first words.
+/// Paragraphs of the frozen `extra.txt` files, each as (storage formats that accept it, file, first words).
 const PARAGRAPHS: [(RangeInclusive<u8>, &str, &str); 9] = [
     (2..=3, FORMAT_2, "# What format 2 added"),
     (2..=3, FORMAT_2, "PUT /v1/config?ns=spare"),
-    // Later releases keep such a query, but refuse to create one.
+    // Later releases load a stored prepared query with this regular expression, but refuse to create one.
     (2..=2, FORMAT_2, "# A regular expression"),
     (3..=3, FORMAT_3, "# Named ports"),
     (3..=3, FORMAT_3, "# Every added field"),

@@ -19,7 +19,6 @@ const GOSSIP_KEY: &str = "J/4mE4cVZUVsQFF5KsXKLNhsZYIvGTUmLzpGUxKvZnI=";
 /// An optional file with extra configuration for both agents.
 pub(super) const EXTRA_CONFIG: &str = "extra.hcl";
 
-/// One agent.
 #[derive(Debug)]
 struct Agent {
     http: SocketAddr,

@@ -198,8 +198,8 @@ fn compare(at: &str, before: &Value, now: &Value, except: &[&str], out: &mut Vec
         }
         // `null` and an empty list are equivalent.
         (Value::Null, Value::Array(now)) if now.is_empty() => {}
-        // Pruning a rotated-out root writes to the CA, and whether it has happened depends on the date.
-        // The index of an API gateway includes changes to its status, which the released versions left out.
+        // Two indexes may differ from the recording. The CA's index advances when a rotated-out root is pruned, which depends on the date.
+        // An API gateway's index covers status changes, which released versions ignored.
         (Value::Number(before), Value::Number(now))
             if (at.starts_with("/v1/connect/ca/") || at.starts_with("/v1/config/api-gateway"))
                 && at.ends_with(".ModifyIndex")

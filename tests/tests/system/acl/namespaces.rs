@@ -86,8 +86,8 @@ fn namespace_defaults_apply_to_its_tokens() -> Result<()> {
     ensure!(set("shop", &json!({ "RoleDefaults": [{ "Name": "reader" }] }), MANAGEMENT).status == 200);
     ensure!(sees(&web)?);
 
-    // Namespace defaults grant nothing to the anonymous token, even if another token has the same links, and take nothing from a
-    // management token.
+    // Namespace ACL defaults grant nothing to the anonymous token, even if another token links the same policies. They also never restrict
+    // a management token.
     ensure!(set("default", &by_policy, MANAGEMENT).status == 200);
     let bare = manage(server, "PUT", "/v1/acl/token", &json!({}))?;
     ensure!(sees(bare["SecretID"].as_str().context("no secret")?)? && !sees("")?);
@@ -152,7 +152,7 @@ fn the_wildcard_lists_all_namespaces_of_a_partition() -> Result<()> {
     ensure!(ask(client, "GET", "/v1/acl/tokens?ns=*&partition=far", "", &reader).status == 403);
     ensure!(ask(client, "GET", "/v1/acl/tokens?ns=*", "", &shop).status == 403);
 
-    // A blocking query returns the rows of a namespace that did not exist when it began.
+    // A blocking query returns rows from a namespace that was created while the query was blocked.
     for (n, path) in listings.into_iter().enumerate() {
         let head = ask(client, "GET", path, "", MANAGEMENT).head.to_lowercase();
         let index =

@@ -86,7 +86,6 @@ impl Agent {
         std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
     }
 
-    /// Registers a service of this agent.
     pub(crate) fn register(&self, service: &Value) -> Result<()> {
         let body = service.to_string();
         let HttpResponse { status, body: text, .. } =
@@ -95,7 +94,6 @@ impl Agent {
         Ok(())
     }
 
-    /// Deregisters a service of this agent.
     pub(crate) fn deregister(&self, id: &str) -> Result<()> {
         let HttpResponse { status, body, .. } =
             call(self.http, "PUT", &format!("/v1/agent/service/deregister/{id}"), "", "");

@@ -147,7 +147,7 @@ fn listeners_pause_while_descriptors_are_exhausted_and_then_serve_again() -> Res
         logs(failure)?;
     }
 
-    // Detecting a changed TLS file takes seconds, during which an accept loop without backoff would use a whole core.
+    // Measure CPU time over the seconds it takes to detect a changed TLS file. An accept loop without backoff would use a whole core.
     let (begun, cpu) = (now(), cpu_time(&pid_file)?);
     fs::write(&ca, fs::read(&ca)?)?;
     logs("TLS files changed, but are not usable")?;

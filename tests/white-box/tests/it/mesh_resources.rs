@@ -183,7 +183,6 @@ impl InputSource for World {
     }
 }
 
-/// Merges the fields of `more` into `base`.
 fn overlay(base: &mut Value, more: &Value) {
     match (base, more) {
         (Value::Object(base), Value::Object(more)) => {
@@ -567,7 +566,8 @@ fn a_config_entry_lets_instances_be_dialed_by_ip() -> Result<()> {
     ensure!(world.write(&json!({ "Kind": "service-defaults", "Name": "db", "TransparentProxy": direct }))?);
     assert_eq!(dialed(&world)?, ["db 10.0.0.2", "db 10.0.0.3"]);
 
-    // The dialable IPs include an explicit upstream's and the proxy's own service's, but not its own IP or a terminating gateway's.
+    // Dialable: an explicit upstream, and other instances of the proxy's own service. Not dialable: the proxy's own IP, and a terminating
+    // gateway's IP.
     ensure!(
         world.write(
             &json!({ "Kind": "terminating-gateway", "Name": "out", "Services": [{ "Name": "old" }] })

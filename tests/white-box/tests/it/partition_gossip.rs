@@ -1,7 +1,7 @@
 //! Clients gossip only within their partition.
 //!
-//! The default pool's wire format is the same as in earlier releases (`gossip/src/formats.txt`), so a bare gossip member with their
-//! tags stands in for a released agent.
+//! The default pool's wire format is unchanged from earlier releases (`gossip/src/formats.txt`). A bare gossip member with an earlier
+//! release's tags can therefore stand in for an agent of that release.
 
 use anyhow::{Context, Result, ensure};
 use gossip_driver::{DriverConfig, GossipHandle, Key, Keyring, Pool};
@@ -129,7 +129,7 @@ fn move_pools(rt: &Runtime, cluster: &Cluster, old_server: &GossipHandle) -> Res
     wait_health(server, "a", "released", "passing")?;
     rt.block_on(old_client.leave());
     wait_health(server, "a", "released", "")?;
-    // The leader has handled a later leave from the default pool, so it has also seen the leaves of the clients that moved.
+    // The leader has handled a later leave event in the default pool, so it has also seen the moved clients leave that pool.
     ensure!(wait_health(server, "a", "web", "passing")? == before, "the check changed during the move");
     ensure!(list(a, "/v1/session/list").len() == 1, "the session ended during the move");
     Ok(())

@@ -100,7 +100,7 @@ fn a_peering_survives_new_tokens_cas_and_leaders_and_is_deleted() -> Result<()> 
     wait_state(&west, "east", "ACTIVE")?;
     wait_imported(&west, "east", "consul", &[])?;
 
-    // A used token is refused, and leaves the record as it is.
+    // A peering token cannot be used twice, and the attempt leaves the peering unchanged.
     let three =
         |peering: &Value| peering["PeerServerAddresses"].as_array().is_some_and(|list| list.len() == 3);
     west.wait_everywhere("three addresses", "/v1/peering/east", three)?;

@@ -88,7 +88,7 @@ fn a_noisy_client_is_refused_and_others_are_served() -> Result<()> {
     ensure!(log.contains("exceeds a control-plane-request-limit"), "{log}");
     ensure!(!log.contains(NOISY) && !metrics.contains(NOISY));
 
-    // An operator who is above the limit can still change and delete the entry, and nobody else can.
+    // An operator who has exceeded the rate limit can still change and delete the rate limit entry. Other callers cannot.
     let entry = json!({
         "Kind": "control-plane-request-limit", "Name": "global", "Mode": "enforcing",
         "WriteRate": 0.01, "DataPlane": {"ReadRate": 0.01},

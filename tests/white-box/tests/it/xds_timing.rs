@@ -21,7 +21,7 @@ use types::{
 };
 use xds::{Xds, XdsConfig};
 
-/// An agent whose state never changes. Its operations take the given numbers of milliseconds in turn.
+/// An agent whose state never changes. Each operation is delayed by the next value in a list of milliseconds.
 struct SlowAgent {
     world: World,
     delays: Vec<u64>,

@@ -36,7 +36,7 @@ pub struct Chain {
     cni_version: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     cni_versions: Option<Vec<String>>,
-    /// Runtimes reject an empty `plugins` list, but accept a missing one.
+    /// Omitted when empty: runtimes reject an empty `plugins` list, but accept a missing field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     plugins: Vec<Plugin>,
     #[serde(flatten)]

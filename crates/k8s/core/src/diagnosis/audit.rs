@@ -97,7 +97,7 @@ impl Audit {
             Labels::new(&[("namespace", namespace), ("pod", name), ("reason", notice.reason)])
         };
         let mut family = gauge(&mut out, "pod_problem", "A pod is outside the mesh or out of date.");
-        // A pod that is recreated during the pass can be listed twice.
+        // Deduplicate the series: a pod that is recreated during the audit can be listed twice.
         for labels in self.problems.values().take(SERIES_MAX).map(labels).collect::<BTreeSet<_>>() {
             family.series(&labels, 1);
         }

@@ -46,7 +46,6 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Builds a cluster with no endpoints.
     fn new(fqdn: &str, kind: &str, last_updated: String) -> Self {
         let name = fqdn.split('.').next().unwrap_or_default().to_owned();
         Self { name, fqdn: fqdn.to_owned(), endpoints: Vec::new(), kind: kind.to_owned(), last_updated }

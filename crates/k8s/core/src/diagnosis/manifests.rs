@@ -230,7 +230,7 @@ impl<'a> Checker<'a> {
     }
 }
 
-/// A warning if a mesh annotation is on a pod's owner instead of its template.
+/// Returns a warning if a mesh annotation is on the workload itself instead of its pod template.
 fn misplaced_annotation(kind: &str, owner: &PodOwner, pod: &Pod) -> Option<String> {
     let is_on_pod = |key: &str| pod.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(key));
     let mut keys = owner.metadata.annotations.as_ref()?.keys();

@@ -49,7 +49,7 @@ impl PodOwner {
         Pod { metadata: ObjectMeta { namespace, ..metadata.unwrap_or_default() }, spec, status: None }
     }
 
-    /// Whether the owner, which is of this kind, has fewer pods than desired.
+    /// Whether the workload has fewer pods than desired. `kind` is the workload's Kubernetes kind.
     pub(super) fn lacks_pods(&self, kind: &str) -> bool {
         let status = self.status.unwrap_or_default();
         match kind {

@@ -55,7 +55,7 @@ pub struct Diagnoser<'a> {
     injector: Injector,
     injector_created: Option<Timestamp>,
     namespace_labels: HashMap<&'a str, &'a BTreeMap<String, String>>,
-    /// The latest Warning Event of each reason, by the UID of its object.
+    /// The latest Warning Event, indexed by the involved object's UID and then by reason.
     warnings: BTreeMap<&'a str, BTreeMap<&'a str, &'a Event>>,
     /// The UIDs of the pods that the controller refuses to register. `None` if it has not reported them.
     refused: Option<BTreeSet<String>>,
@@ -187,7 +187,7 @@ impl<'a> Diagnoser<'a> {
     /// Whether a mesh pod belongs to this release, and not to another one in the cluster.
     pub fn is_in_scope(&self, pod: &Pod) -> bool {
         let Install { namespace, servers, partition, .. } = self.install;
-        // The pod's namespace may have been denied after injection, so also compare the servers in its sidecar settings.
+        // The namespace may have been put on the deny list after injection, so also check if the sidecar uses this release's servers.
         let is_own = |own: Settings| own.servers.hosts == servers.hosts && own.partition == *partition;
         names(pod).0 == namespace || self.may_opt_in(pod) || settings(pod).any(is_own)
     }

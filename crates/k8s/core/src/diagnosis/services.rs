@@ -27,7 +27,7 @@ impl Services {
         all
     }
 
-    /// Adds Services, or replaces those of the same names.
+    /// Adds Services, replacing existing Services with the same name.
     pub fn extend(&mut self, services: impl IntoIterator<Item = Service>) {
         for service in services {
             let [namespace, name] = [&service.metadata.namespace, &service.metadata.name]
@@ -68,7 +68,7 @@ impl Services {
             .collect()
     }
 
-    /// Warns about each Service that selects only some pods of a mesh service, because its cluster IP routes to all of them.
+    /// Warns about each Service that selects only some pods of a mesh service: in the mesh, its cluster IP routes to all the pods.
     pub fn partial_selectors(&self, pods: &[Pod]) -> Vec<Finding> {
         let mut groups = BTreeMap::<_, BTreeMap<_, _>>::new();
         for pod in pods {
@@ -95,7 +95,7 @@ impl Services {
         findings
     }
 
-    /// A warning for each headless Service of the pod, unless a ServiceDefaults or ProxyDefaults resource lets it be dialed directly.
+    /// Warns about each headless Service of the pod, unless a ServiceDefaults or ProxyDefaults resource allows dialing the pod directly.
     pub fn undialable(
         &self,
         pod: &Pod,
@@ -149,8 +149,8 @@ impl Services {
         findings
     }
 
-    /// A warning for each field of an injected pod, or of its Services, whose meaning the mesh changes. The webhook, `check` and
-    /// `status` all report these. The pod must have its namespace and the defaults of its LimitRanges.
+    /// Warns about each field of an injected pod or its Services that behaves differently in the mesh. Used by the webhook, `check` and
+    /// `status`. The caller must have set the pod's namespace and applied the LimitRange defaults.
     pub fn changed_fields(&self, pod: &Pod) -> Vec<Finding> {
         let Ok(workload) = Workload::from_pod(pod) else { return Vec::new() };
         let exposed = self.0.exposed_ports(&workload);

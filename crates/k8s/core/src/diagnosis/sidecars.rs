@@ -68,7 +68,6 @@ impl Sidecar {
     }
 }
 
-/// Returns a warning that the pod's injected containers are too old to report their state.
 fn too_old(pod: &PodRef) -> Finding {
     let problem = "The sidecar is of an older version, which does not report its state. With transparent proxy, outbound \
                    IPv6 and the ports of former NodePort or LoadBalancer Services may bypass it.";
@@ -81,7 +80,6 @@ fn not_on_loopback(pod: &PodRef, port: u16) -> Finding {
     Finding::warning(&object(pod), problem, "Bind it to 127.0.0.1 or 0.0.0.0 instead of the pod's address.")
 }
 
-/// The finding for a sidecar or gateway that cannot reach the servers.
 fn outage(pod: &PodRef, outage: &Outage) -> Finding {
     let Outage { seconds, error } = outage;
     let cause = error.as_ref().map_or(".".to_owned(), |error| format!(": {error}"));

@@ -1,7 +1,7 @@
 //! The requested and assigned addresses of a Gateway.
 //!
-//! A static address becomes the Service's `loadBalancerIP` or `clusterIP`, whose allocator checks it. With `externalIPs`, the author of a
-//! Gateway could intercept the cluster's traffic to any address.
+//! A static address becomes the Service's `loadBalancerIP` or `clusterIP`, so that an allocator validates it. `externalIPs` is not used,
+//! because it would let the author of a Gateway intercept the cluster's traffic to any address.
 
 use super::{
     endpoints::{is_routable, parse_address},
@@ -60,7 +60,7 @@ pub(super) fn assigned(service: Option<&Service>) -> Vec<Address> {
     ingress.filter_map(|i| address("IPAddress", &i.ip).or_else(|| address("Hostname", &i.hostname))).collect()
 }
 
-/// Fails until the Service has an address, which must be the requested one.
+/// Fails until the Service has an address. If a static address was requested, the Service must have that address.
 pub(super) fn check_assigned(service: Option<&Service>, requested: Option<IpAddr>) -> Result<(), Problem> {
     let all = assigned(service);
     let first =

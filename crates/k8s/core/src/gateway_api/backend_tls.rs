@@ -23,7 +23,7 @@ const ANCESTORS_MAX: usize = 16;
 
 struct Policy<'a> {
     object: &'a Object,
-    /// The entry's `TLS`, or why the policy is not accepted.
+    /// The `TLS` field for the config entry, or the reason why the policy is not accepted.
     tls: Result<ExternalTls, Problem>,
     /// The problem with the first unusable CA reference.
     unresolved: Option<Problem>,
@@ -32,7 +32,7 @@ struct Policy<'a> {
 pub(super) struct Policies<'a> {
     snapshot: &'a Snapshot,
     all: BTreeMap<&'a Key, Policy<'a>>,
-    /// The oldest policy for each Service and port name. The name is empty for the whole Service.
+    /// The oldest policy, by Service and port name. An empty port name means that the policy targets the whole Service.
     targets: BTreeMap<(Key, String), &'a Key>,
     /// The Gateways with a route to each Service.
     users: BTreeMap<Key, BTreeSet<Key>>,

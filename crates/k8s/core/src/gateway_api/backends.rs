@@ -29,7 +29,7 @@ const SECURE: [&str; 2] = ["kubernetes.io/wss", "https"];
 pub(super) enum Backend {
     /// A mesh service and its `Port`, which is `None` for the default port.
     Mesh(ServiceRef, Option<u32>),
-    /// A service with this name in `ExternalServices`.
+    /// A backend outside the mesh, with its name in the config entry's `ExternalServices`.
     External(String, External),
 }
 
@@ -90,7 +90,6 @@ impl<'a> Backends<'a> {
         }
     }
 
-    /// Looks up the target of a backend reference of `route`.
     pub(super) fn find(&self, route: &Key, reference: &Reference, needs_grant: bool) -> Result<Key, Problem> {
         let kinds = [Kind::Service, Kind::MeshService];
         let Some(kind) = kinds.into_iter().find(|kind| reference.is(*kind, Kind::Service)) else {

@@ -53,7 +53,7 @@ impl<'a> Certificate<'a> {
             Err(problem) if problem.is_malformed => return Err(problem),
             _ => return Err(invalid(format!("{key} does not exist or is not of type {SECRET_TYPE}"))),
         };
-        // This entry is only validated. The key reaches the gateway through a volume.
+        // This config entry is built only for validation and never stored. The private key reaches the gateway through a volume.
         let inline = types::entry::Certificate {
             certificate: pem(&pair.certificate),
             private_key: pem(&pair.key),

@@ -65,18 +65,16 @@ impl<'a> Desired<'a> {
         }
     }
 
-    /// Keeps an object unchanged.
     pub(super) fn keep(&mut self, key: Key) {
         self.objects.insert(key);
     }
 
-    /// Keeps a stored entry unchanged.
     pub(super) fn keep_entry(&mut self, key: EntryKey) {
         self.entries.insert(key);
     }
 
-    /// Adds a desired object. The caller must have checked that it is absent or owned by the caller. Returns the error of the last
-    /// write.
+    /// Adds an object to the desired state, and returns the error of its last write. The caller must have checked that the object does not
+    /// exist under another owner.
     pub(super) fn object(&mut self, key: Key, object: Value) -> Option<String> {
         match self.snapshot.objects.get(&key) {
             None => self.writes.push(Change::Create(key.clone(), object)),

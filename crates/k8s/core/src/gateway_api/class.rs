@@ -25,7 +25,7 @@ pub const CONTROLLER: &str = "consul.hashicorp.com/gateway-controller";
 const MANAGED_CLASS: &str = "consul";
 const MANAGED_CONFIG: &str = "consul-api-gateway";
 
-/// Off by default, because a load balancer in front of a gateway may send no SNI, or one for all hosts.
+/// Enables detection of misdirected requests. Off by default: a load balancer may send no SNI, or the same SNI for all hosts.
 const DETECT_MISDIRECTED: &str = "api-gateway.consul.hashicorp.com/detect-misdirected-requests";
 const INVALID: &str = "InvalidParameters";
 
@@ -59,7 +59,7 @@ fn managed_class() -> Value {
     })
 }
 
-/// Creates the managed class and its config, and updates the config when the chart's values have changed.
+/// Creates the chart-managed GatewayClass and its parameters, and updates the parameters when the chart's values change.
 pub(super) fn managed_objects(release: &Release, snapshot: &Snapshot) -> Vec<Change> {
     let mut changes = Vec::new();
     if !snapshot.served.contains(&Kind::GatewayClass) {
@@ -92,7 +92,7 @@ pub(super) fn managed_objects(release: &Release, snapshot: &Snapshot) -> Vec<Cha
     changes
 }
 
-/// A missing managed object counts as present, so that its gateways keep running while it is created again.
+/// A missing chart-managed class or config is treated as present, so that its gateways keep running while it is recreated.
 pub(super) fn resolve<'a>(
     release: &Release,
     snapshot: &'a Snapshot,
@@ -157,7 +157,8 @@ fn report(
     statuses.set(class, status);
 }
 
-/// Whether route and policy statuses must keep their items for a Gateway, because it is frozen or served by another release.
+/// Whether route and policy statuses must keep their items for this Gateway. True if the Gateway or its class is malformed, or if another
+/// release serves it.
 pub(super) fn is_left_alone(snapshot: &Snapshot, classes: &Classes<'_>, gateway: &Key) -> bool {
     snapshot.get(gateway).is_some_and(|object| match object.content::<GatewaySpec>() {
         Ok(spec) => matches!(

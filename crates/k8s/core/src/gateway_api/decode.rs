@@ -96,7 +96,6 @@ pub(super) fn duration(text: &str) -> Result<i64, String> {
     api::duration::parse_ns(text).map_err(|e| e.to_string())
 }
 
-/// Removes null fields at every depth.
 pub(super) fn without_nulls(value: Value) -> Value {
     match value {
         Value::Object(map) => {

@@ -65,7 +65,7 @@ impl PodSummary {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Slice {
     pub(super) service: Key,
-    /// The target of each TCP port of the Service, by name.
+    /// The target port of each TCP port of the Service, by port name.
     ports: Vec<(Str, u16)>,
     pub(super) endpoints: Vec<Endpoint>,
 }
@@ -141,7 +141,7 @@ pub enum Impact {
     Addresses,
 }
 
-/// The Services whose endpoints a plan has read, and their addresses.
+/// The Services and endpoint addresses that a plan depends on.
 #[derive(Debug, Default)]
 pub struct WatchedEndpoints {
     pub(super) services: BTreeMap<Key, Impact>,

@@ -31,8 +31,8 @@ struct Envelope {
 /// Decodes an entry from a server response, with its hash and index. Unknown fields from newer servers are ignored.
 ///
 /// # Errors
-/// The kind is unknown, or a field has the wrong type in an entry that a controller owns. In other entries, which are never
-/// rewritten, such a field is dropped.
+/// The kind is unknown, or a controller-owned entry has a field of the wrong type. Other entries are never rewritten, so their mistyped
+/// fields are dropped instead.
 pub fn decode_entry(json: &Value) -> Result<ConfigEntry, DecodeError> {
     let envelope: Envelope = decode(json)?;
     let kind = EntryKind::parse(&envelope.kind).ok_or_else(|| DecodeError::custom("Kind is unknown"))?;

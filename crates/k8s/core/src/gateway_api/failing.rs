@@ -3,8 +3,8 @@
 use super::keys::Kind;
 use types::entry::{DirectResponse, EntryBody, ExternalService, HttpRule, IntentionPermission, TcpService};
 
-/// The external service that receives the traffic share of invalid backends. All other external service names contain dots, so it
-/// cannot collide.
+/// The name of the external service that receives the traffic share of invalid backends. It cannot collide with other external service
+/// names, which all contain dots.
 pub(super) const INVALID: &str = "invalid_backend";
 
 /// The status for requests that have no valid backend. For 503, gRPC clients get the status `UNAVAILABLE`.

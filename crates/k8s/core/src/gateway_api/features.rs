@@ -1,4 +1,4 @@
-//! The features of the Gateway API that a GatewayClass claims. The conformance suite runs the tests of exactly these.
+//! The Gateway API features that a GatewayClass advertises. The conformance suite selects its tests from this list.
 
 /// Returns the supported features in ascending order, as the API requires.
 pub(super) fn supported(detects_misdirected_requests: bool) -> Vec<&'static str> {

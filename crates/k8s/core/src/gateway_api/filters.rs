@@ -56,7 +56,7 @@ pub(super) fn ignore_case(matched: &mut HttpMatch) {
     }
 }
 
-/// Defaults a redirect's port to the scheme's port, or else the listener's, if Envoy's own default would differ.
+/// Sets a redirect's missing port to the scheme's default port, or else the listener port, unless Envoy would choose the same.
 pub(super) fn derive_redirect_port(rule: &mut HttpRule, listener: u16) {
     if let Some(redirect) = rule.filters.policy.redirect.as_mut().filter(|redirect| redirect.port == 0) {
         redirect.port =
@@ -270,7 +270,7 @@ impl<'a> Filters<'a> {
                 matches::condition(header.r#match.as_deref().unwrap_or("exact"), &header.name, &header.value);
             self.without_headers.push(HttpNamedMatch { invert: true, ..condition });
         }
-        // All fields are listed, so that a new one does not compile until it is merged.
+        // Destructure exhaustively, so that adding a field without merging it is a compile error.
         let RoutePolicy {
             retry,
             fault,
@@ -334,12 +334,12 @@ impl<'a> Filters<'a> {
         set_once("retryBackOff", &mut self.request.policy.retry.back_off, back_off)
     }
 
-    /// Disables the default timeout of requests, which would end a stream.
+    /// Disables the default request timeout, which would cut off long-lived streams.
     pub(super) fn allow_streams(&mut self) {
         self.timeouts.request_timeout.get_or_insert(NO_TIMEOUT);
     }
 
-    /// Adds a placeholder for each header condition from the filters, so that they count towards the match's precedence.
+    /// Adds a placeholder to `original` for each header condition that the filters add, so that the conditions affect precedence.
     pub(super) fn rank(&self, original: &mut HttpMatch) {
         original.headers.extend(self.without_headers.iter().map(|_| HttpNamedMatch::default()));
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use types::entry::{ApiGateway, ApiGatewayListener, ApiGatewayTls, EntryBody, EntryKind, ResourceReference};
 
 impl Gateway<'_> {
-    /// Adds the entries to the desired state. Returns an error while they are not in effect.
+    /// Adds the Gateway's config entries to the desired state. Returns an error until the entries are in effect.
     pub(super) fn write_entries(&self, desired: &mut Desired<'_>) -> Result<(), String> {
         let key = self.entry_key();
         if self.has_external_entries() {
@@ -23,8 +23,8 @@ impl Gateway<'_> {
         let failure = desired.failure(&key);
         let is_fallback = failure.is_some();
         let mut outcome = failure.map_or(Ok(()), Err);
-        // The fallback also omits listeners that terminate TLS for TLSRoutes, which older servers reject on a port shared with
-        // passthrough.
+        // The fallback entry also omits listeners that terminate TLS for TLSRoutes. Older servers reject such a listener if it shares a
+        // port with a passthrough listener.
         let is_closed =
             |listener: &Listener<'_>| listener.is_guarded() || listener.section().terminates_tls_routes;
         let listeners: Vec<_> =
@@ -77,7 +77,7 @@ impl Gateway<'_> {
         let first = group[0];
         let protocol = first.entry_protocol();
         let certificates = group.iter().flat_map(|listener| &listener.certificates);
-        // Keep unmounted certificates if none is mounted, because a port without certificates would serve plaintext.
+        // If no certificate is mounted yet, keep them all, because a port without certificates would serve plaintext.
         let has_mounted = certificates.clone().any(|certificate| certificate.is_mounted);
         let certificates = certificates.filter(|certificate| certificate.is_mounted || !has_mounted);
         let certificates = certificates.map(|certificate| self.reference(certificate)).collect();
@@ -91,8 +91,7 @@ impl Gateway<'_> {
         }
     }
 
-    /// Builds a listener without routes for each hostname. These make the gateway check each request's host against the connection's
-    /// SNI.
+    /// Builds a routeless listener per hostname, which makes the gateway check each request's host against the connection's SNI.
     fn by_hostname(&self, group: &[&Listener<'_>], desired: &Desired<'_>) -> Vec<ApiGatewayListener> {
         let is_enabled = self.config.as_ref().is_ok_and(|config| config.detects_misdirected_requests);
         if !is_enabled || group.len() < 2 || group[0].spec.protocol != Protocol::Https {
@@ -129,8 +128,8 @@ impl Gateway<'_> {
         desired.entry(self.key, &self.sources, entry).map(drop)
     }
 
-    /// Fails and keeps the stored entry and its certificates if `new` drops an access restriction whose policy was deleted with its
-    /// CRD.
+    /// Prevents a CRD deletion from removing access restrictions. If `new` lacks a restriction because its policy was deleted with the CRD,
+    /// keeps the stored entry and its certificates, and returns an error.
     fn keep_guards(&self, new: &ApiGateway, desired: &mut Desired<'_>) -> Result<(), String> {
         let key = self.entry_key();
         let stored = desired

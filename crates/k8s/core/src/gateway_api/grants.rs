@@ -9,7 +9,7 @@ use super::{
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct Grants<'a> {
-    /// ReferenceGrants indexed by their own namespace and each source namespace. A shared backend may have one grant per route.
+    /// ReferenceGrants by their own namespace and source namespace. Indexed because a shared backend may have one grant per route.
     index: BTreeMap<(&'a str, &'a str), Vec<&'a Grant>>,
     /// The namespaces with a malformed grant, which permits nothing.
     malformed: BTreeSet<&'a str>,

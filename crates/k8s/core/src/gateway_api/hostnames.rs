@@ -26,7 +26,7 @@ pub(super) fn intersect<'a>(listener: &'a str, route: &[&'a str]) -> Vec<&'a str
 /// The hostnames that one hostname pattern of a route serves on a port.
 pub(super) struct Scope {
     pub(super) pattern: String,
-    /// The hostnames of more specific listeners. Only the routes of those listeners may serve them.
+    /// Hostnames that belong to more specific listeners, and that this route therefore must not serve.
     excluded: BTreeSet<String>,
 }
 
@@ -41,7 +41,6 @@ impl Scope {
         !self.pattern.is_empty() && !self.pattern.starts_with('*')
     }
 
-    /// Whether the two scopes have a hostname in common.
     pub(super) fn overlaps(&self, other: &Self) -> bool {
         let includes = |outer: &Self, inner: &Self| {
             covers(&outer.pattern, &inner.pattern)
@@ -50,7 +49,7 @@ impl Scope {
         includes(self, other) || includes(other, self)
     }
 
-    /// The header conditions that limit a match to these names, in an entry without `Hostnames`.
+    /// Returns header conditions that limit a match to this scope's hostnames, for an entry without `Hostnames`.
     pub(super) fn conditions(&self) -> Vec<HttpNamedMatch> {
         let mut out = Vec::new();
         if self.pattern.starts_with('*') {

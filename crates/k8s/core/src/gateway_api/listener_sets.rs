@@ -61,7 +61,7 @@ impl<'a> Index<'a> {
     }
 }
 
-/// Appends the listeners of the allowed ListenerSets to those of their Gateway.
+/// Appends the listeners of the allowed ListenerSets to the Gateway's listeners.
 pub(super) fn merge<'a>(
     context: &Context<'a, '_>,
     index: &Index<'a>,
@@ -143,7 +143,7 @@ impl ListenerSet<'_> {
         } else {
             not_valid.clone().filter(|_| own.iter().all(|listener| listener.problem().is_some()))
         };
-        // The Gateway's own message may name objects that the owner of the ListenerSet cannot read.
+        // Do not copy the Gateway's status message: it may name objects that the owner of the ListenerSet cannot read.
         let pending =
             (!parent_is_programmed).then(|| Problem::new("Pending", "the Gateway is not programmed"));
         let unmounted = own.iter().find_map(|listener| listener.unmounted());

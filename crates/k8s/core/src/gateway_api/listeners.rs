@@ -33,7 +33,7 @@ pub(super) fn has_external_entries(gateway: &Object) -> bool {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Section {
     pub(super) port: u16,
-    /// The protocol `TLS` with the mode `Terminate`, which may share its port with the mode `Passthrough`.
+    /// True for protocol `TLS` in mode `Terminate`. Such a listener may share its port with a `Passthrough` listener.
     pub(super) terminates_tls_routes: bool,
 }
 
@@ -74,7 +74,7 @@ pub(super) struct Listener<'a> {
     pub(super) certificates: Vec<Certificate<'a>>,
     /// The TLS settings in config entry form, without the certificates.
     pub(super) tls: ApiGatewayTls,
-    /// The fields of the entry's listener that GatewayPolicies set, or why they cannot be applied.
+    /// The listener settings from GatewayPolicies, or the reason why the policies cannot be applied.
     pub(super) policy: Result<ApiGatewayListener, Problem>,
     pub(super) attached_routes: u32,
     pub(super) rejected: Option<Problem>,
@@ -314,7 +314,6 @@ impl<'a> Listener<'a> {
         self.rejected.as_ref().or(self.conflict.as_ref()).or(self.bad_certificate.as_ref())
     }
 
-    /// The route kinds that the protocol supports.
     fn route_kinds(&self) -> impl Iterator<Item = Kind> {
         let grpc = (self.route_kind == Some(Kind::HTTPRoute)).then_some(Kind::GRPCRoute);
         self.route_kind.into_iter().chain(grpc)

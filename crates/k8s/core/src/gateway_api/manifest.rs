@@ -45,7 +45,7 @@ pub(super) fn contains(found: &Value, desired: &Value) -> bool {
     }
 }
 
-/// The API server stores a canonical form, such as `1` for `1000m`, rounded up to thousandths.
+/// Compares quantities by value. The API server canonicalizes them (`1000m` becomes `1`) and rounds up to thousandths.
 fn is_same_quantity(found: &Value, desired: &Value) -> bool {
     let amounts = found.as_str().and_then(amount).zip(desired.as_str().and_then(amount));
     amounts.map_or(found == desired, |(found, desired)| (found - desired).abs() < 0.000_99)

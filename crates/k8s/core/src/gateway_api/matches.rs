@@ -10,7 +10,7 @@ use types::entry::{HttpMatch, HttpNamedMatch, HttpPathMatch};
 pub(super) struct Match {
     /// The config entry matches whose union is equivalent to this match.
     pub(super) expanded: Vec<HttpMatch>,
-    /// The unexpanded match, which determines precedence. Its prefix match represents `PathPrefix`.
+    /// The unexpanded match, which determines precedence. Here, `PathPrefix` is represented as a plain prefix match.
     pub(super) original: HttpMatch,
 }
 

@@ -85,7 +85,7 @@ impl<'a> Membership<'a> {
         from.iter().take_while(move |(other, _)| *other == address).map(|(_, pod)| *pod)
     }
 
-    /// Whether a new pod in the namespace, with this annotation `connect-inject`, gets a sidecar.
+    /// Whether a new pod in `namespace` would get a sidecar. `annotation` is the pod's `connect-inject` value.
     fn injects(&self, namespace: &str, annotation: Option<bool>) -> bool {
         let labels = self.snapshot.namespace_labels(namespace);
         let label = labels.and_then(|labels| labels.get("connect-inject")).map_or("", String::as_str);
@@ -133,7 +133,7 @@ impl<'a> Membership<'a> {
     }
 
     fn decide(&mut self, service: &Key) -> bool {
-        // A backend without endpoints is in the mesh if a stored route already treats it so, or if new pods would be injected.
+        // A backend without endpoints is in the mesh if a stored route uses it as a mesh service, or if new pods would be injected.
         let is_expected = !self.has_endpoints(service)
             && (self.stored.contains_key(&self.mesh_name(service)) || self.injects(&service.namespace, None));
         self.snapshot.endpoints.is_none()
@@ -224,7 +224,8 @@ fn cluster_ips(service: &Service) -> impl Iterator<Item = IpAddr> {
     service.spec.cluster_ips.iter().filter_map(|address| parse_address(address))
 }
 
-/// The services and mirrors of a stored route that are in the mesh, each with its `Port`. A router's own service counts too.
+/// Returns the mesh services that a stored route forwards or mirrors to, each with its `Port`. For a `service-router`, includes the routed
+/// service itself.
 fn mesh_services(entry: &ConfigEntry) -> Vec<(MeshName, Option<u32>)> {
     let mut found = Vec::new();
     let mut add = |namespace: &str, name: &str, port: u32| {

@@ -17,7 +17,7 @@ const RENAMED: &str = "gateway.consul.hashicorp.com/renamed-certificates";
 /// A certificate, and the name of its Secret in the pods' namespace.
 type Claim<'a, 'c> = (String, &'a mut Certificate<'c>);
 
-/// The annotations that [`assign`] reads in the next pass.
+/// Returns the Deployment annotations that [`assign`] reads in the next reconciliation.
 pub(super) fn annotations(certificates: &[&Certificate<'_>]) -> [(String, String); 2] {
     let mounted = certificates.iter().filter(|one| one.is_mounted).map(|one| one.id.as_str());
     let renamed = certificates.iter().filter(|one| one.id != one.reference);

@@ -17,7 +17,7 @@ use std::{
 };
 use types::entry::{EntryBody, HttpMatch};
 
-/// A listener of a gateway's entry.
+/// Identifies a listener of an `api-gateway` entry.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Port {
     namespace: String,
@@ -89,7 +89,7 @@ impl Order {
         }
     }
 
-    /// The ports that lack priorities although they need them.
+    /// Returns the ports that need route priorities but do not have them yet.
     pub(super) fn misordered(&mut self) -> BTreeSet<Port> {
         let mut out = BTreeSet::new();
         for ((port, _), rules) in &mut self.rules {

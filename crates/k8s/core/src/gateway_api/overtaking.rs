@@ -179,7 +179,7 @@ impl Pairs {
         out
     }
 
-    /// Splits into the pairs whose earlier rule is not `one`, and the pairs with `one` that may overlap.
+    /// Splits the set in two: pairs whose earlier rule is not `one`, and pairs of `one` with a later rule that it may overlap.
     fn split_off(mut self, rules: &[Ranked], one: usize) -> [Self; 2] {
         let later = self.later.iter().copied().filter(|i| rules[one].may_overlap(&rules[*i])).collect();
         self.earlier.retain(|i| *i != one);
@@ -212,7 +212,7 @@ mod tests {
         model::run(|mut random| {
             let hostnames = ["", "*.test", "*.a.test", "*.b.test", "*.c.b.test", "*.ab.test"];
             let mut rules = Vec::new();
-            // Rules that make the order wrong are removed again, so that the search has to rule out many pairs.
+            // Remove each added rule that causes misordering, so that the search has to rule out many pairs instead of stopping early.
             for number in 0..40 {
                 let path = json!({
                     "Match": random.pick(&["exact", "exact", "exact", "prefix", "prefix", "prefix", "regex"]),

@@ -108,7 +108,7 @@ impl Pod<'_> {
     }
 
     fn security_context(&self) -> PodSecurityContext {
-        // OpenShift assigns a user from the range of the namespace, and refuses any other.
+        // OpenShift assigns a user ID from the namespace's UID range, and rejects IDs outside that range.
         let user = (!self.release.is_openshift).then_some(i64::from(sidecar::UID));
         let low_ports =
             Sysctl { name: "net.ipv4.ip_unprivileged_port_start".to_owned(), value: "0".to_owned() };

@@ -28,7 +28,7 @@ pub(super) fn auth_filter(spec: &Authentication) -> Result<JwtFilter, String> {
     Ok(JwtFilter { providers: spec.jwt.providers.clone(), ..JwtFilter::default() })
 }
 
-/// Returns the `targetRef`, or `None` if it is malformed. The policy could then target any listener in its namespace.
+/// Returns the `targetRef`, or `None` if it is malformed. A policy with a malformed target could apply to any listener in its namespace.
 fn target_ref(policy: &Object) -> Option<&Reference> {
     match policy.content::<GatewayPolicy>() {
         Ok(spec) => Some(&spec.target_ref),
@@ -37,7 +37,7 @@ fn target_ref(policy: &Object) -> Option<&Reference> {
 }
 
 fn target(policy: &Object) -> Option<Key> {
-    // Ignore the group, because existing manifests write it both with and without a version.
+    // Ignore `group`, because existing manifests write the API group both with and without a version.
     let reference = target_ref(policy).filter(|reference| reference.kind.as_deref() == Some("Gateway"))?;
     Some(reference.target(Kind::Gateway, &policy.key))
         .filter(|gateway| gateway.namespace == policy.key.namespace)
@@ -59,7 +59,7 @@ fn covers(policy: &Object, listener: &Listener<'_>) -> bool {
     section.is_empty() || (section == listener.name && listener.is_declared_by_gateway())
 }
 
-/// The fields of the entry's listener that GatewayPolicies set.
+/// Returns the config entry listener settings that result from the listener's GatewayPolicies.
 pub(super) fn of_listener(
     snapshot: &Snapshot,
     gateway: &Key,
@@ -116,7 +116,7 @@ fn apply(
     entry::check_listener(listener.entry_protocol(), fields.clone()).map_err(|refusal| refusal.to_string())
 }
 
-/// The validation of client certificates on a listener that terminates TLS.
+/// Returns the client certificate validation settings of a listener that terminates TLS.
 pub(super) fn client_validation<'a>(
     gateway: &'a GatewaySpec,
     listener: &Listener<'a>,

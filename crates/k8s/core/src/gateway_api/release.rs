@@ -132,7 +132,7 @@ fn extra_labels(map: &Value) -> Labels {
         .collect()
 }
 
-/// The chart's `managedGatewayClass`. Each `Value` may be YAML text, and is checked as a part of [`Config`].
+/// The chart's `managedGatewayClass`. `Value` fields may hold YAML text, and are validated when decoded into [`Config`].
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct ClassValues {

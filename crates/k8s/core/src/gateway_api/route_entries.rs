@@ -178,7 +178,7 @@ impl<'a> Route<'a> {
         self.rules.externals.iter().map(|(name, external)| external.item(name, is_passthrough)).collect()
     }
 
-    /// Adds an `http-route`. If the servers rejected it, adds a fallback that servers of any version can store.
+    /// Adds an `http-route`. If the servers rejected it, adds a fallback entry that every server version can store.
     fn write_or_close(
         &self,
         gateway: &Gateway<'_>,
@@ -206,7 +206,7 @@ impl<'a> Route<'a> {
             }
             rule.priority = priority;
         }
-        // Report the original failure, not that of the fallback.
+        // Report the original write error, not the fallback entry's error.
         if must_close {
             route.external_services.clear();
             let defaults =
@@ -218,7 +218,7 @@ impl<'a> Route<'a> {
         Err(Problem::new("Pending", failure))
     }
 
-    /// Adds an entry of the route to the desired state. Returns an error while it is not in effect.
+    /// Adds one of the route's config entries to the desired state. Returns an error until the entry is in effect.
     fn write(
         &self,
         gateway: &Gateway<'_>,

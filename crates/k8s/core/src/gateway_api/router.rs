@@ -77,7 +77,7 @@ impl Part {
 
 /// Builds a service's router from its routes, which are ordered oldest first.
 pub(super) fn body(parts: &[&Part]) -> EntryBody {
-    // For callers in their namespace, consumer routes replace the producer's routes entirely, even for unmatched requests.
+    // For callers in a consumer route's namespace, consumer routes replace all producer routes, even for unmatched requests.
     let consumers: BTreeSet<_> = parts.iter().filter_map(|part| part.consumer.as_deref()).collect();
     let mut routes = Vec::new();
     for consumer in consumers {
@@ -135,7 +135,7 @@ fn destination(kind: Kind, mut rule: HttpRule) -> RouteDestination {
     let (mut valid, mut invalid, mut total) = (Vec::<HttpService>::new(), 0, 0);
     for service in std::mem::take(&mut rule.services) {
         total += service.weight;
-        // Two ports of a Service may resolve to the same destination, which may appear in only one split.
+        // Merge Service ports that resolve to the same destination, because a destination may appear in only one split.
         let is_same = |other: &HttpService| *other == HttpService { weight: other.weight, ..service.clone() };
         match valid.iter().position(is_same) {
             Some(i) => valid[i].weight += service.weight,

@@ -112,7 +112,7 @@ fn refuse<'a>(
     references.map(|reference| (reference, Condition::refused(&problem))).collect()
 }
 
-/// Updates `status.parents` in place. Controllers that each moved their items to the end would rewrite the status forever.
+/// Updates `status.parents` in place. If each controller moved its items to the end, they would rewrite the status forever.
 fn report(
     route: &Object,
     reports: Reports<'_>,
@@ -155,8 +155,8 @@ fn gateway_of(snapshot: &Snapshot, route: &Key, reference: &Reference) -> Option
     }
 }
 
-/// Returns why none of a route's listeners is served. The listeners' own messages may name objects that the route's owner cannot
-/// read.
+/// Explains why none of a route's listeners is served. Does not copy the listeners' status messages, which may name objects that the
+/// route's owner cannot read.
 fn not_served<'l>(
     gateway: &Gateway<'_>,
     listeners: impl Iterator<Item = &'l Listener<'l>>,
@@ -262,7 +262,7 @@ impl<'a> Route<'a> {
         Ok(selected)
     }
 
-    /// The route's hostnames on a listener, without those that belong to a more specific listener on the same port.
+    /// Returns the route's hostnames on a listener, excluding hostnames that belong to a more specific listener on the same port.
     fn hosts<'h>(&'h self, gateway: &Gateway<'_>, listener: &Listener<'h>) -> Vec<&'h str> {
         let narrower = gateway.listeners.iter().filter(|other| {
             other.port == listener.port

@@ -40,7 +40,7 @@ pub(super) struct Rules {
     /// The problem with the first mesh backend that has no instances. The backend stays in the rules, so that it serves as soon as an
     /// instance appears.
     pub(super) unreachable: Option<Problem>,
-    /// The services of the rules that are outside the mesh, by name.
+    /// The route's non-mesh backends, by name.
     pub(super) externals: BTreeMap<String, External>,
     /// The Services that the route may use.
     pub(super) services: BTreeSet<Key>,
@@ -54,7 +54,7 @@ pub(super) struct Rule {
 }
 
 impl Rules {
-    /// Whether the route denies some requests. A previously stored version may still allow them.
+    /// Whether the route denies some requests, in which case an outdated stored entry may be too permissive.
     pub(super) fn is_guarded(&self) -> bool {
         self.rejected.is_some() || self.rules.iter().any(|rule| rule.entry.authenticates())
     }
@@ -224,7 +224,7 @@ impl Translator<'_, '_> {
         })
     }
 
-    /// Builds rules without `Services` that cover every request that `spec` could be intended to match.
+    /// Builds fail-closed rules, without `Services`, that match every request that the invalid `spec` may have been meant to match.
     fn failing_rules(&self, spec: &RuleSpec) -> Vec<Rule> {
         let may_ignore_case = self.may_ignore_case(spec);
         let mut rules = Vec::new();
@@ -251,7 +251,7 @@ impl Translator<'_, '_> {
         Some(Mirror { namespace: self.backends.release.namespaces.of(&key.namespace).into(), ..mirror })
     }
 
-    /// Resolves the backend of a `RequestMirror`. Returns `None` if it must not receive requests.
+    /// Resolves the backend of a `RequestMirror`. Returns `None` if the backend must not receive requests.
     pub(super) fn mirror_backend(&mut self, reference: &Reference) -> Option<ServiceRef> {
         let name = self.backend(reference)?.name;
         let external = self.out.externals.get(name.as_str());
@@ -265,7 +265,8 @@ impl Translator<'_, '_> {
 
     fn service(&mut self, reference: &Reference) -> Result<HttpService, Problem> {
         let port = reference.port.unwrap_or(0);
-        // A consumer route needs no grant: it only reroutes its own namespace's calls, to services that it could dial anyway.
+        // A consumer route needs no ReferenceGrant: it only reroutes calls from its own namespace, whose pods could dial the backend
+        // anyway.
         let needs_grant = self.callers != Callers::OwnNamespace;
         let key = self.backends.find(self.route, reference, needs_grant)?;
         if self.callers != Callers::Gateway {

@@ -51,7 +51,7 @@ fn serves(release: &Release, route: &Key, service: &Key) -> bool {
         && [route, service].iter().all(|key| release.mesh_namespaces.admits(&key.namespace))
 }
 
-/// Whether a reference names a Service whose routes another release may serve.
+/// Whether the parent reference names a Service that another release may be responsible for.
 pub(super) fn is_foreign(release: &Release, route: &Key, reference: &Reference) -> bool {
     parent_of(route, reference).is_some_and(|service| !serves(release, route, &service))
 }
@@ -65,7 +65,7 @@ fn cluster_ip(service: &Service) -> Option<&str> {
     service.spec.cluster_ips.iter().map(String::as_str).find(|address| address.contains('.'))
 }
 
-/// Freezes the routers of a malformed route, because a router does not record which rules came from which route.
+/// Leaves the routers of a malformed route unchanged, because a router does not record which rules came from which route.
 fn freeze_routers(route: &Object, desired: &mut Desired<'_>) {
     let ours = route.status.parents.iter().flatten().filter(|item| item.controller_name == CONTROLLER);
     for service in ours.filter_map(|item| parent_of(&route.key, &item.parent_ref)) {
@@ -212,12 +212,12 @@ impl<'a> Parent<'a> {
         }
     }
 
-    /// Whether a route is in the Service's namespace, and so applies to all callers.
+    /// Whether the Service has a producer route: a route in its own namespace, which applies to all callers.
     fn has_own_route(&self) -> bool {
         self.routes.iter().any(|route| route.key.namespace == self.key.namespace)
     }
 
-    /// Adds the router to the desired state. Returns an error while it is not in effect.
+    /// Adds the router to the desired state. Returns an error until the router is in effect.
     fn write(&self, key: EntryKey, desired: &mut Desired<'_>) -> Result<(), String> {
         let snapshot = desired.snapshot;
         let stored = snapshot.entries.get(&key);

@@ -15,7 +15,7 @@ use std::{
 };
 use types::entry::ConfigEntry;
 
-/// The result of looking up in the catalog a Service that has a ready endpoint.
+/// The result of a catalog lookup for a Service that has a ready endpoint.
 #[derive(Clone, Debug)]
 pub enum Instances {
     /// The service has instances, or a config entry sends its requests to another service.
@@ -31,15 +31,15 @@ pub struct Snapshot {
     pub served: BTreeSet<Kind>,
     /// The objects of all served kinds.
     pub objects: BTreeMap<Key, Arc<Object>>,
-    /// The CRDs that an earlier plan requested. They are read after the objects.
+    /// The state of the CRDs in an earlier plan's `unread_crds`. CRDs are read after the objects.
     pub crds: BTreeMap<Kind, Crd>,
     /// The config entries of the kinds that the controller writes, in all namespaces.
     pub entries: BTreeMap<EntryKey, ConfigEntry>,
     /// The pods and EndpointSlices, once they have been listed.
     pub endpoints: Option<Endpoints>,
-    /// For each name that an earlier plan requested, whether the mesh has an entry or instance of that name.
+    /// For each name in an earlier plan's `unread_names`, whether the mesh has a config entry or instance with that name.
     pub mesh_names: BTreeMap<MeshName, bool>,
-    /// The catalog lookup result for each name and endpoint that an earlier plan requested.
+    /// The catalog lookup result for each item in an earlier plan's `unread_instances`.
     pub instances: BTreeMap<(MeshName, IpAddr), Instances>,
     /// The errors of the latest writes.
     pub failures: BTreeMap<Target, String>,

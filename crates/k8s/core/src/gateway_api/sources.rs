@@ -40,14 +40,14 @@ pub(super) fn record(meta: &mut Map, snapshot: &Snapshot, key: &Key) {
     }
 }
 
-/// The recorded object of a kind and its creation time.
+/// Returns the key and creation time of the source object of `kind` in the entry's metadata.
 fn recorded(entry: &ConfigEntry, kind: Kind) -> Option<(Key, &str)> {
     let (path, created) = entry.meta.get(&meta_key(kind))?.rsplit_once('@')?;
     let (namespace, name) = path.split_once('/')?;
     Some((Key::new(kind, namespace, name), created))
 }
 
-/// How entries affected by a malformed object are handled instead of being deleted.
+/// What happens, instead of deletion, to config entries whose source object is malformed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Hold {
     /// The entries are left unchanged.
@@ -56,7 +56,7 @@ pub(super) enum Hold {
     Closed,
 }
 
-/// Decides whether stored entries must be preserved. They always are while the state of a relevant CRD is unknown.
+/// Decides whether stored entries must be preserved. An entry is always preserved while the state of a relevant CRD is unknown.
 pub(super) struct Sources<'a> {
     snapshot: &'a Snapshot,
     /// The kinds whose CRD was needed and is not in the snapshot.
@@ -77,7 +77,7 @@ impl<'a> Sources<'a> {
         self.holds.contains_key(key)
     }
 
-    /// Returns the strictest hold on an entry's source objects, or `None` if one of them was deleted.
+    /// Returns the strictest `Hold` among an entry's source objects, or `None` if a source object was deleted.
     pub(super) fn hold_on(&self, entry: &ConfigEntry) -> Option<Hold> {
         let keys = || REQUIRED.into_iter().filter_map(|kind| Some(recorded(entry, kind)?.0));
         let hold = keys().filter_map(|key| self.holds.get(&key).copied()).max();
@@ -103,7 +103,7 @@ impl<'a> Sources<'a> {
         self.snapshot.objects.get(key).is_none_or(|object| object.metadata.is_terminating())
     }
 
-    /// Whether the entry's recorded object of a kind was deleted with its CRD.
+    /// Whether the entry's source object of this kind was deleted together with its CRD.
     pub(super) fn has_lost(&mut self, entry: &ConfigEntry, kind: Kind) -> bool {
         recorded(entry, kind)
             .is_some_and(|(key, created)| self.is_missing(&key) && self.is_lost(kind, Some(created)))
@@ -127,13 +127,13 @@ impl<'a> Sources<'a> {
         }
         missing.retain(|(key, _)| self.is_missing(key));
         if missing.is_empty() {
-            // The entry is the only record that its listeners require a JWT.
+            // If the GatewayPolicy CRD was deleted, the stored entry is the only record that its listeners require a JWT.
             return self.drops_jwt(entry, &[]);
         }
         missing.iter().all(|(key, created)| self.is_lost(key.kind, Some(created)))
     }
 
-    /// Restores the TLS settings that the external services of the route `new` lost because the BackendTLSPolicy CRD was deleted.
+    /// If the BackendTLSPolicy CRD was deleted, copies the stored TLS settings to the external services of the route entry `new`.
     pub(super) fn keep_tls(&mut self, new: &mut ConfigEntry) {
         let kind = Kind::BackendTLSPolicy;
         let Some(stored) = self.snapshot.entries.get(&EntryKey::of(new)) else { return };
@@ -157,7 +157,7 @@ impl<'a> Sources<'a> {
         }
     }
 
-    /// Whether `new` lacks a JWT requirement or the access rules of the `stored` gateway entry because the GatewayPolicy CRD was deleted.
+    /// Whether deletion of the GatewayPolicy CRD left `new` without a JWT requirement or access rules that `stored` has.
     pub(super) fn drops_jwt(&mut self, stored: &ConfigEntry, new: &[ApiGatewayListener]) -> bool {
         let is_dropped = |old: &ApiGatewayListener| {
             let remaining = new.iter().find(|new| new.name == old.name).map(guards).unwrap_or_default();

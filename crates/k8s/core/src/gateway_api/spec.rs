@@ -15,7 +15,7 @@ macro_rules! structs {
     )*};
 }
 
-/// Declares an enum of string constants, the first of which is the default. `Other` holds an unknown one.
+/// Declares an enum of string constants. The first variant is the default, and `Other` holds any unknown string.
 macro_rules! constants {
     ($name:ident { $first:ident = $first_text:literal $(, $variant:ident = $text:literal)* $(,)? }) => {
         #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Deserialize)]

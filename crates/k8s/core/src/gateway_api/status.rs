@@ -46,7 +46,7 @@ impl Condition {
         Self { kind, holds, reason, message: message.chars().take(MESSAGE_CHARS_MAX).collect() }
     }
 
-    /// A condition that is true, with its type as the reason, unless there is a problem.
+    /// Builds a condition that is false if there is a problem. Otherwise it is true, and its reason equals its type.
     pub(super) fn unless(kind: &'static str, problem: Option<&Problem>) -> Self {
         match problem {
             Some(problem) => Self::new(kind, false, problem.reason, &problem.message),
@@ -54,7 +54,7 @@ impl Condition {
         }
     }
 
-    /// The conditions of a route that its parent does not accept.
+    /// Returns the conditions for a route that its parent has rejected.
     pub(super) fn refused(problem: &Problem) -> [Self; 3] {
         [
             Self::unless("Accepted", Some(problem)),
@@ -82,7 +82,8 @@ impl<'a> Statuses<'a> {
         Self { now, patches: Vec::new() }
     }
 
-    /// Merges into a condition list of `object`. Keeps conditions of other types, and the transition time if the status is unchanged.
+    /// Merges new conditions into a condition list of `object`. Preserves conditions of other types, and preserves `lastTransitionTime` if
+    /// a condition's status is unchanged.
     pub(super) fn conditions(
         &self,
         object: &Object,
@@ -117,7 +118,7 @@ impl<'a> Statuses<'a> {
         Status { conditions: Some(conditions), ..Status::default() }
     }
 
-    /// Records a patch if a field that `status` sets differs from the object's.
+    /// Records a status patch if any field set in `status` differs from the object's current status.
     pub(super) fn set(&mut self, object: &Object, status: Status) {
         let Status {
             conditions,

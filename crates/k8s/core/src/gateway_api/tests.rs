@@ -137,7 +137,7 @@ impl World {
         self.entries("http-route").iter().flat_map(|entry| items(&entry["Rules"])).map(show).collect()
     }
 
-    /// The status and reason of a condition. `place` is a JSON pointer into the object's status.
+    /// Returns the status and reason of a condition. `pointer` is a JSON pointer into the object's status.
     fn condition(&mut self, kind: Kind, path: &str, pointer: &str, condition: &str) -> String {
         self.settle();
         let list = items(&self.object(kind, path)["status"].pointer(pointer).unwrap()["conditions"]);

@@ -56,7 +56,7 @@ pub(super) fn exists(gateway: &Object, desired: &Desired<'_>) -> bool {
     found.is_some_and(|found| found.metadata.annotation(RELEASE_ANNOTATION) == Some(&desired.release.name))
 }
 
-/// Adds the objects to the desired state. Returns an error while clients cannot reach any pod.
+/// Adds the Gateway's Kubernetes objects to the desired state. Returns an error while clients cannot reach any gateway pod.
 pub(super) fn build(
     gateway: &Gateway<'_>,
     config: &Config,
@@ -201,7 +201,7 @@ impl Workload<'_> {
         let address = addresses::requested(self.gateway.spec, &self.config.service_type(), existing)?;
         match desired.object(self.gateway.owned_key(Kind::Service), manifest::of(self.service(address))) {
             None => Ok(address),
-            // The API server's error quotes the rejected value.
+            // Attribute the failure to the static address if the error contains it: the API server quotes the rejected value.
             Some(error) if address.is_some_and(|address| error.contains(&address.to_string())) => {
                 Err(Problem::new(addresses::NOT_USABLE, error))
             }

@@ -6,7 +6,7 @@ use json_patch::Patch;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use std::collections::BTreeMap;
 
-/// The name of the sidecar container. In a multi-port pod, `-` and the service name follow.
+/// The name of the sidecar container. In a multi-port pod, it has the suffix `-SERVICE`.
 pub const SIDECAR: &str = "consul-dataplane";
 
 /// Whether a container is the pod's own, as opposed to one that the injector adds.

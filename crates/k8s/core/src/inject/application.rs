@@ -1,4 +1,4 @@
-//! Adapts a pod's own containers to the mesh, and records which ones, because a later webhook may add more.
+//! Adapts application containers to the mesh. Records which containers are adapted, because a later webhook may add more.
 
 use super::resources::{containers, containers_mut};
 use crate::upstreams::Upstream;
@@ -20,7 +20,7 @@ pub(super) struct Adapted {
     pub(super) containers: BTreeSet<String>,
     /// The seconds between the pod's deletion and SIGTERM.
     pub(super) delay: i64,
-    /// The seconds to add to the pod's grace period when the first container is delayed.
+    /// The seconds to add to the pod's termination grace period the first time a container gets a shutdown delay.
     pub(super) extension: i64,
 }
 
@@ -35,7 +35,7 @@ impl Adapted {
         set_variable(sidecar, ADAPTED_VARIABLE, json!(self).to_string());
     }
 
-    /// Adds variables and the shutdown delay to the containers named `new`.
+    /// Adds the upstream environment variables and the shutdown delay to the containers listed in `new`.
     pub(super) fn adapt(&mut self, new: BTreeSet<String>, upstreams: &[Upstream], spec: &mut PodSpec) {
         let is_new = |container: &&mut Container| new.contains(&container.name);
         add_upstream_variables(upstreams, containers_mut(spec).filter(is_new));

@@ -210,7 +210,7 @@ pub(super) fn check_ports(
     Ok(())
 }
 
-/// Adds the sidecar's volumes to `spec`, and mounts the shared one in the containers that ask for it.
+/// Adds the sidecar's volumes to `spec`, and mounts the shared volume in the containers that request it.
 pub(super) fn add_volumes(
     reader: &Reader<'_>,
     tokens: &[Token],

@@ -15,7 +15,7 @@ const TOKEN_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 #[derive(Clone, Debug)]
 pub(super) struct Token {
     pub(super) mount: VolumeMount,
-    /// The volume to add, unless the token is the pod's own.
+    /// The volume to add. `None` if the sidecar uses the pod's own service account token.
     pub(super) volume: Option<Volume>,
 }
 
@@ -151,7 +151,7 @@ pub(super) fn namespace(injector: &Injector, kubernetes_namespace: &str) -> Resu
     Ok(name)
 }
 
-/// The pod with the token mount that the API server adds before it calls webhooks.
+/// Returns the pod with the service account token mount that the API server adds before it calls webhooks.
 pub(super) fn with_default_token(pod: &Pod) -> Pod {
     let mut pod = pod.clone();
     let spec = pod.spec.as_mut().filter(|spec| spec.automount_service_account_token != Some(false));

@@ -5,7 +5,7 @@ use json_patch::{AddOperation, Patch, PatchOperation, jsonptr::PointerBuf};
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 use serde_json::json;
 
-/// Containers to insert into one of a pod's two lists.
+/// Containers to insert into a pod's `containers` or `initContainers`.
 #[derive(Clone)]
 pub(super) struct Insertion {
     pub(super) init: bool,
@@ -23,8 +23,8 @@ impl Insertion {
 
 /// Inserts the containers into `pod`, and returns the patch from `before` to the result.
 ///
-/// A diff compares lists by position, so it would move the fields that [`Pod`] does not know to another container.
-/// The diff is therefore taken first, and each insertion is an operation of its own.
+/// A JSON diff compares lists by position. After an insertion, fields that [`Pod`] does not model would end up on the wrong container. The
+/// diff is therefore taken before inserting, and each insertion is a separate patch operation.
 pub(super) fn insert(before: &Pod, pod: &mut Pod, mut insertions: Vec<Insertion>) -> Result<Patch, Refusal> {
     insertions.retain(|insertion| !insertion.containers.is_empty());
     if insertions.iter().any(|insertion| insertion.init) {

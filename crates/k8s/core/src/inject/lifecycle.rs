@@ -37,7 +37,7 @@ const PROBE: [&str; 4] = [
 const NATIVE_SINCE: u32 = 29;
 /// The first minor version of Kubernetes in which the `sleep` hook is on by default.
 const SLEEP_SINCE: u32 = 30;
-/// How long a native sidecar, whose application has exited, waits by default for the last responses to be sent.
+/// The default time that a native sidecar waits for in-flight responses after the application has exited.
 const NATIVE_GRACE_SECONDS: u32 = 1;
 
 pub(super) struct Lifecycle {
@@ -46,8 +46,8 @@ pub(super) struct Lifecycle {
     first: bool,
     /// The seconds between the pod's deletion and SIGTERM.
     delay: i64,
-    /// Whether to leave the termination grace period unchanged. A user who sets the delay explicitly is assumed to have accounted for
-    /// it.
+    /// Whether to leave the termination grace period unchanged. A user who sets the shutdown delay explicitly is assumed to have sized the
+    /// grace period to match.
     keeps_grace_period: bool,
     /// The timing of the startup probe, if there is one.
     startup: Option<Probe>,
@@ -246,7 +246,7 @@ fn delay(reader: &Reader<'_>, default: u16, cluster: &Cluster) -> Result<i64, In
         )),
         Some(seconds) => Ok(seconds),
         None if supported => {
-            // A pod with a short grace period is meant to stop quickly.
+            // Cap the delay at half the grace period: a pod with a short grace period is meant to stop quickly.
             let seconds = i64::from(default).min(grace / 2);
             let sleeps =
                 |app: &Container| app.lifecycle.as_ref().is_none_or(|hooks| hooks.pre_stop.is_none());

@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 
 type ProbeField = fn(&mut Container) -> &mut Option<Probe>;
 
-/// Each kind of probe with its first listener port. The container at position `i` adds `i`.
+/// Each probe kind with its base listener port. Container `i` uses the base port plus `i`.
 const KINDS: [(&str, u16, ProbeField); 3] = [
     ("liveness", 20300, |container| &mut container.liveness_probe),
     ("readiness", 20400, |container| &mut container.readiness_probe),
@@ -54,7 +54,7 @@ pub(super) struct Listeners {
 /// The containers whose probes are rewritten in one admission.
 pub(super) struct Batch<'a> {
     pub(super) names: &'a BTreeSet<String>,
-    /// The position of the batch's first container. Earlier admissions have used the lower positions.
+    /// The listener port offset of the batch's first container. Earlier webhook invocations have used the lower offsets.
     pub(super) first_position: usize,
     /// How many of the pod's init containers start before the sidecar.
     pub(super) before_sidecar: usize,
@@ -98,7 +98,7 @@ pub(super) fn rewrite(
             let what = format!("the {kind} probe of container {:?}", container.name);
             let found = check(container, &probe, minor_version);
             if let Some((port, check)) = found.map_err(|e| Refusal::Spec(format!("{what}: {e}")))? {
-                // Plain HTTP and gRPC are rewritten on any port, so that they reach an application on loopback.
+                // Plain HTTP and gRPC probes are rewritten on any port, so that they reach an application that listens only on loopback.
                 let is_direct = matches!(check, Check::Tcp | Check::Http(Http { tls: true, .. }));
                 // In a container that starts before the sidecar, a rewritten probe could deadlock with the sidecar or restart the
                 // container.
@@ -124,7 +124,8 @@ pub(super) fn rewrite(
     Ok(listeners)
 }
 
-/// The pod's ports that a container's HTTP hooks call. Hooks are not rewritten: anyone could call the listener and drain the application.
+/// Returns the pod ports that a container's HTTP lifecycle hooks call. Unlike probes, hooks get no sidecar listener, because anyone could
+/// call that listener and drain the application.
 pub(crate) fn hook_ports(container: &Container) -> impl Iterator<Item = u16> {
     let hooks = container.lifecycle.iter().flat_map(|hooks| [&hooks.post_start, &hooks.pre_stop]);
     let requests = hooks.flatten().filter_map(|hook| hook.http_get.as_ref());
@@ -184,7 +185,7 @@ fn check(container: &Container, probe: &Probe, minor_version: u32) -> Result<Opt
 
 /// Builds the probe request with the kubelet's default headers. An empty header value removes the default.
 fn request(http: &HTTPGetAction, minor_version: u32) -> Http {
-    // The kubelet expands `$(NAME)` in the variable that holds the probes, and reduces `$$` to `$`.
+    // Escape `$`: the probes are passed in an environment variable, where the kubelet expands `$(NAME)` and reduces `$$` to `$`.
     let literal = |text: &str| text.replace('$', "$$");
     let given = http.http_headers.iter().flatten();
     let mut headers: Vec<_> = given.map(|header| (header.name.clone(), literal(&header.value))).collect();

@@ -29,7 +29,7 @@ impl Bounds {
     fn narrow(&mut self, item: &LimitRangeItem, name: &str) {
         let min = amount(&item.min, name);
         let max = amount(&item.max, name);
-        // The API server derives missing defaults like this when it stores a LimitRange.
+        // Derive missing defaults as the API server does when it stores a LimitRange.
         let limit = amount(&item.default, name).or(max);
         let request = amount(&item.default_request, name).or(limit).or(min);
         let ratio = amount(&item.max_limit_request_ratio, name).filter(|ratio| *ratio > 0);

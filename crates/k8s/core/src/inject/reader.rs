@@ -33,7 +33,7 @@ impl<'a> Reader<'a> {
         self.warnings.borrow_mut().push(warning.to_string());
     }
 
-    /// Warns about each of the annotations `names` that is set, because it has no effect under `condition`.
+    /// Warns that the annotations in `names`, if set, have no effect under `condition`.
     pub(super) fn ignore(&self, names: &[&str], condition: &str) {
         for name in names.iter().filter(|name| self.annotations.text(name).is_some()) {
             self.warn(format_args!("{PREFIX}{name} has no effect {condition}"));
@@ -44,7 +44,7 @@ impl<'a> Reader<'a> {
         self.warnings.into_inner()
     }
 
-    /// A boolean annotation, else the namespace label with the same key.
+    /// Reads a boolean annotation, falling back to the namespace label with the same key.
     pub(super) fn inherited(&self, name: &str) -> Result<Option<bool>, Invalid> {
         if let Some(value) = self.annotations.boolean(name)? {
             return Ok(Some(value));
@@ -65,7 +65,7 @@ impl<'a> Reader<'a> {
         self.spec.containers.iter().find_map(|container| named_port(container, name))
     }
 
-    /// An annotation whose value is a port number or the name of a container port.
+    /// Reads an annotation that holds a port number or the name of a container port.
     pub(super) fn port(&self, name: &str) -> Result<Option<u16>, Invalid> {
         self.annotations.text(name).map(|text| self.resolve_port(name, text)).transpose()
     }
@@ -81,7 +81,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// An annotation whose value is a port on which the unprivileged sidecar listens.
+    /// Reads an annotation that holds a listener port for the unprivileged sidecar.
     pub(super) fn listener_port(&self, name: &str, default: u16) -> Result<u16, Invalid> {
         match self.port(name)?.unwrap_or(default) {
             port @ 1024.. => Ok(port),
@@ -89,7 +89,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// An annotation whose value is the path of a URL.
+    /// Reads an annotation that holds a URL path.
     pub(super) fn path(&self, name: &str, default: &str) -> Result<String, Invalid> {
         let path = self.annotations.text(name).unwrap_or(default);
         if !path.starts_with('/') || !path.chars().all(|c| c.is_ascii_graphic()) {

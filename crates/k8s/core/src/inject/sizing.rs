@@ -1,6 +1,7 @@
 //! Chooses requests and limits for the injected containers so that the pod is still admitted and keeps its QoS class.
 //!
-//! If the configured resources are admissible, the pod's requests are never raised above them, which could make it unschedulable.
+//! Higher requests could make the pod unschedulable. Requests therefore exceed the configured values only if the API server would reject
+//! the pod with those values.
 
 use super::{
     insertion::Insertion,
@@ -33,7 +34,7 @@ impl Sizes {
     }
 }
 
-/// Sets the resources of the injected containers. Returns the reason if they will make the API server reject the pod.
+/// Sets the resources of the injected containers. If these resources will make the API server reject the pod, returns the reason.
 pub(super) fn size(
     reader: &Reader<'_>,
     values: &Values,
@@ -80,7 +81,7 @@ pub(super) fn size(
 /// The quotas and LimitRanges of a namespace, as they apply to one pod.
 struct Namespace<'a> {
     quotas: &'a Quotas,
-    /// The pod before injection, with its defaults.
+    /// The pod spec before injection, with LimitRange defaults applied.
     own: &'a PodSpec,
 }
 

@@ -1,7 +1,7 @@
-//! Whether a pod's ServiceAccount can log in as the services that the pod claims.
+//! Checks that a pod's ServiceAccount can log in as the services that the pod claims.
 //!
-//! The webhook applies the same rule, but a pod can carry the controller's label without having passed it, and its
-//! annotations can be edited later.
+//! The webhook applies the same rule. However, a pod can have the controller's label without having passed the webhook, and its annotations
+//! can be edited after admission.
 
 use super::{cluster::Cluster, gateway::Kind, workload::Workload};
 use crate::annotations::{Annotations, PREFIX};
@@ -18,18 +18,18 @@ pub(crate) fn excludes_default_account(selector: &str) -> bool {
 pub struct KubeAccount(Str);
 
 impl KubeAccount {
-    /// Reads the annotation `service-name`, or else the name.
+    /// Reads the `service-name` annotation, falling back to the ServiceAccount's name.
     pub fn of(account: &ServiceAccount) -> Self {
         let annotated = Annotations(account.metadata.annotations.as_ref()).text("service-name");
         Self(Str::new(annotated.or(account.metadata.name.as_deref()).unwrap_or_default()))
     }
 }
 
-/// Why a pod may not be registered under its names.
+/// Why a pod may not be registered under the service names that it claims.
 #[derive(Debug)]
 pub(super) struct NameError {
     pub(super) reason: String,
-    /// Whether an existing registration under these names is kept, because the pod may have logged in earlier.
+    /// Whether the pod's existing registration is kept despite the error, because the pod may have logged in earlier.
     pub(super) keeps_registered: bool,
 }
 

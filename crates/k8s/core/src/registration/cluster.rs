@@ -66,7 +66,7 @@ impl Settings {
         Self { exclude_exposed_ports: !is_strict, acls: install.login.is_some(), ..Self::default() }
     }
 
-    /// Whether pods log in by the chart's binding rule, so that the [`Cluster`] needs the ServiceAccounts.
+    /// Whether pods log in through the chart's binding rule. If so, the [`Cluster`] needs the ServiceAccounts.
     pub fn checks_accounts(&self) -> bool {
         self.checks_accounts
     }
@@ -173,7 +173,7 @@ impl KubeService {
             && self.selector.iter().all(|(key, value)| pod.has_label(key, value))
     }
 
-    /// The namespace and one label that every selected pod has.
+    /// Returns the Service's index key: its namespace, and the key and value of one selector label.
     fn index_key(&self) -> Option<(Str, Str, Str)> {
         self.selector.last().map(|(key, value)| (self.namespace.clone(), key.clone(), value.clone()))
     }
@@ -319,7 +319,7 @@ impl Cluster {
         self.nodes.contains_key(name)
     }
 
-    /// The namespaces of the mesh in which an unfinished pod takes its CA bundle from the ConfigMap `name`.
+    /// Returns the mesh namespaces that have an unfinished pod that reads its CA bundle from the ConfigMap `name`.
     pub fn namespaces_with_ca_bundle(&self, name: &str) -> BTreeSet<Str> {
         let pods = self
             .pods
@@ -337,7 +337,7 @@ impl Cluster {
         self.changed.extend(uids);
     }
 
-    /// Takes up to `max` marked pods.
+    /// Removes and returns up to `max` pods that are marked for reconciliation.
     pub fn take_changed(&mut self, max: usize) -> Vec<Str> {
         std::iter::from_fn(|| self.changed.pop_first()).take(max).collect()
     }

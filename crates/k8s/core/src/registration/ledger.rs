@@ -36,7 +36,7 @@ pub(super) struct Entry {
     pub(super) virtual_ips: Vec<Claim>,
     /// The rows that may exist.
     rows: Vec<RowKey>,
-    /// The hash of the last registration that was written, and the highest index of its rows. `None` if the rows may differ from it.
+    /// The hash of the last written registration, and the highest Raft index of its rows. `None` if the catalog may differ.
     written: Option<(u64, u64)>,
     /// The messages of recent events, for deduplication.
     notices: VecDeque<String>,
@@ -248,7 +248,7 @@ impl Ledger {
         &self.refused
     }
 
-    /// Clears a pod's refusal, so that a recurrence posts a new event.
+    /// Clears a pod's registration failure, so that a recurrence posts a new event.
     fn accept(&mut self, uid: &Str) {
         if let Some((notice, entry)) = self.refused.remove(uid).zip(self.entries.get_mut(uid)) {
             entry.notices.retain(|message| *message != notice.message);
@@ -265,7 +265,7 @@ impl Ledger {
         match &wanted {
             Err(notice) => drop(self.refused.insert(uid.clone(), (**notice).clone())),
             Ok(None) => self.accept(uid),
-            // Keep any refusal until the write is confirmed.
+            // Do not clear an earlier registration failure until the write is confirmed.
             Ok(Some(_)) => {}
         }
         let entry = self.entries.entry(uid.clone()).or_default();
@@ -311,8 +311,8 @@ impl Ledger {
         (Some(Change { uid: uid.clone(), registration, removals, bytes, hash }), notices)
     }
 
-    /// Rejects a registration if the pod cannot log in under its service names. If that is undecidable, the pod keeps its registered
-    /// names but gains none.
+    /// Rejects a registration if the pod cannot log in under its service names. If that cannot be determined, the pod keeps the names it is
+    /// registered under, but gets no new names.
     fn unless_refused(
         &self,
         cluster: &Cluster,
@@ -322,8 +322,8 @@ impl Ledger {
         let Some(Ok(pod)) = cluster.pods.get(uid) else { return Ok(registration) };
         let Err(name_error) = cluster.check_names(pod, &registration.name) else { return Ok(registration) };
         let is_registered = self.entries.get(uid).is_some_and(|entry| {
-            // Compare a gateway's name explicitly, because its ID does not contain it. For a service, either its own row or its
-            // proxy's shows that the name is registered.
+            // A gateway's service ID does not contain its name, so compare the name explicitly. For a regular service, an existing service
+            // row or proxy row proves that the name is registered.
             (pod.gateway.is_none() || entry.name.as_ref() == Some(&registration.name))
                 && row_keys(&registration)
                     .chunks(2)
@@ -332,8 +332,8 @@ impl Ledger {
         if !(name_error.keeps_registered && is_registered) {
             return Err(Box::new(Notice::failure(&registration.pod, name_error.reason)));
         }
-        // Post no event for a terminating pod, whose ServiceAccount is often deleted with it, or after a failed list, which is
-        // logged once for all pods.
+        // Post no event for a terminating pod, because its ServiceAccount is often deleted too. Nor post one if listing ServiceAccounts
+        // failed: that is logged once for all pods.
         if pod.health != Health::Terminating && cluster.accounts_listed {
             let message = format!(
                 "The pod stays registered as service {}, but {}.",
@@ -349,8 +349,8 @@ impl Ledger {
         Ok(registration)
     }
 
-    /// Rejects a registration whose IDs another pod owns. Pods with the same name collide if their Kubernetes namespaces map to one
-    /// Consul namespace.
+    /// Rejects a registration if another pod owns its service IDs. Pods with the same name collide if their Kubernetes namespaces map to
+    /// one Consul namespace.
     fn unless_taken(
         &self,
         cluster: &Cluster,

@@ -55,7 +55,7 @@ impl Notice {
 pub struct Registration {
     /// The pod.
     pub pod: PodRef,
-    /// The service name; the first one of a multi-port pod.
+    /// The service name. For a multi-port pod, the name of the first service.
     pub name: Str,
     /// The Consul namespace.
     pub namespace: Str,
@@ -277,8 +277,8 @@ impl Cluster {
         registration.instances.extend([application, sidecar]);
     }
 
-    /// Returns tagged addresses that map the IPv4 addresses of the pod and its Services to IPv6. Each is routed through the mesh if
-    /// its IPv4 address is.
+    /// Returns tagged addresses that map the IPv4 addresses of the pod and its Services to their IPv6 counterparts. An IPv6 address is
+    /// routed through the mesh whenever its IPv4 counterpart is.
     fn ipv6_addresses(&self, pod: &Workload) -> Vec<(Str, TaggedAddress)> {
         let services =
             self.selecting(pod).into_iter().filter_map(|service| service.ipv4().zip(service.ipv6()));
@@ -353,7 +353,7 @@ impl Cluster {
             ("synthetic-node", "true"),
             ("external-source", "kubernetes"),
         ];
-        // The controller's keys win: ownership and traffic redirection depend on them.
+        // The controller's metadata keys override the pod's, because ownership and traffic redirection depend on them.
         let meta = pod.metadata();
         let given = meta.iter().filter(|(key, _)| *key != EXPOSED_PORTS_META);
         let locality = self.nodes.get(&pod.node).cloned().flatten();

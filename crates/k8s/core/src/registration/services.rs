@@ -69,7 +69,7 @@ impl Cluster {
         Services { pod, name: &name, primary, selecting: &selecting, exposed }.ignored_fields()
     }
 
-    /// The ports that the pod's Services target and the proxy does not forward to.
+    /// Reports Service target ports that the pod's proxy does not forward to.
     pub(crate) fn unserved_ports(&self, pod: &Workload) -> Vec<ServiceProblem> {
         let exposed = self.exposed_ports(pod).into_keys().collect();
         let services = self.selecting(pod).into_iter().filter(|_| pod.transparent);
@@ -145,7 +145,7 @@ impl Services<'_> {
         let mut problems = Vec::new();
         for service in self.selecting {
             let is_redirected = redirected(self.pod, service, &self.exposed).next().is_some();
-            // Mesh pods call the primary Service through their proxy even if other clients bypass it.
+            // Mesh pods call the primary Service through the mesh even if other clients bypass the proxy.
             let is_primary = service.name == self.primary.name;
             let applies =
                 |field: &&IgnoredField| is_redirected || (is_primary && **field != IgnoredField::ExternalIps);

@@ -72,7 +72,7 @@ impl Registration {
     }
 }
 
-/// A fake catalog that applies transactions like the servers, in the respects that the ledger observes.
+/// A fake catalog. It models only the transaction behaviour that the ledger can observe.
 #[derive(Default)]
 struct Catalog {
     services: BTreeMap<String, Value>,
@@ -701,7 +701,7 @@ fn a_service_that_stops_qualifying_loses_its_address_also_while_the_controller_i
         assert_eq!(after(&[&headless, &alias], true, &[&headless, &admin]), [""; 0]);
         assert_eq!(after(&[&web, &alias], true, &[&web, &admin]), ["10.2.0.1"]);
         assert_eq!(after(&[&web, &alias], true, &[]), [""; 0]);
-        // Failover needs the address of a Service without pods.
+        // A Service without pods keeps its virtual IP, because failover needs it.
         assert_eq!(after(&[&web, &alias], false, &[&web]), ["10.2.0.1"]);
     }
 }
@@ -732,7 +732,7 @@ fn a_token_belongs_to_a_pod_only_within_its_method_and_partition() {
     assert_eq!(token("shop/../../secrets", "").owner("m", "default", true), None);
 }
 
-/// Transactions that use every field of the rows, with and without the optional ones.
+/// Returns transactions that cover every row field, both with and without the optional fields.
 fn sample_transactions() -> Value {
     let values =
         json!({ "connectInject": { "consulNode": { "meta": { "rack": "a", "synthetic-node": "no" } } } });

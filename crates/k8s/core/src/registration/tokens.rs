@@ -40,7 +40,7 @@ pub struct TokenOwner {
 
 impl LoginToken {
     /// Returns the token's pod if `method` in `partition` issued the token. Auth method names are not unique across partitions and
-    /// datacenters, so the token's locality must also match `local`.
+    /// datacenters, so the token's `Local` flag must also equal `local`.
     pub fn owner(&self, method: &str, partition: &str, local: bool) -> Option<TokenOwner> {
         let own_partition = if self.partition.is_empty() { DEFAULT } else { &self.partition };
         if self.auth_method != method || own_partition != partition || self.local != local {

@@ -80,7 +80,7 @@ pub(crate) struct ServiceRow {
     pub(crate) role: Role,
 }
 
-/// The fields in which an application, its sidecar and a gateway differ.
+/// The service fields that differ between an application, its sidecar and a gateway.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Role {

@@ -68,12 +68,13 @@ struct Router<'a> {
 #[derive(Debug, Default)]
 pub struct VirtualIps {
     assigned: BTreeMap<Service, BTreeSet<Str>>,
-    /// The servers forget an assignment when a service loses its last instance, so it is repeated after each registration.
+    /// Services whose virtual IPs must be rewritten after a registration. The servers drop a service's virtual IPs when its last instance
+    /// is removed.
     unconfirmed: BTreeSet<Service>,
     /// The addresses that were last claimed with [`Rank::Alias`].
     aliases: BTreeSet<Str>,
     routers: Routers,
-    /// The addresses that were assigned only because of a router, and are withdrawn with it.
+    /// The addresses that only a router claims. They are withdrawn when the router is deleted.
     routed: BTreeSet<Str>,
     /// Whether the assignments of the previous controller have been taken over.
     adopted: bool,
@@ -82,8 +83,8 @@ pub struct VirtualIps {
 impl VirtualIps {
     /// Adopts the previous controller's assignments from the first catalog snapshot. Later calls do nothing.
     ///
-    /// The rows contain only the address of each pod's primary Service. Rewriting that list removes any other address that is no
-    /// longer claimed.
+    /// Catalog rows show only the address of each pod's primary Service. Any other address that is no longer claimed is removed when the
+    /// service's address list is rewritten.
     pub fn adopt(&mut self, snapshot: &Snapshot) {
         if std::mem::replace(&mut self.adopted, true) {
             return;
@@ -123,9 +124,9 @@ impl VirtualIps {
 
     /// Returns the services whose virtual IPs must be written, each with its full address list.
     ///
-    /// A Service's address is assigned to the mesh service of the same name, or else to the only mesh service among its pods. It
-    /// stays assigned while the Service exists, even without pods, because failover depends on it. If a service has too many
-    /// addresses, the best-ranked ones are assigned.
+    /// A Service's address is assigned to the mesh service of the same name, or else to the only mesh service among its pods. The address
+    /// stays assigned while the Service exists, even without pods, because failover needs it. If a service has too many addresses, the
+    /// best-ranked addresses are assigned.
     pub fn plan(&mut self, cluster: &Cluster, ledger: &Ledger) -> Vec<(Service, BTreeSet<Str>)> {
         let (mut claims, mut has_pods) = (Claims::new(), BTreeSet::new());
         for entry in ledger.entries.values() {
@@ -179,7 +180,7 @@ impl VirtualIps {
         wanted.into_iter().collect()
     }
 
-    /// Records a write.
+    /// Records that `ips` were written as the service's virtual IPs.
     pub fn confirm(&mut self, service: Service, ips: BTreeSet<Str>) {
         self.unconfirmed.remove(&service);
         if ips.is_empty() {

@@ -1,4 +1,4 @@
-//! The part of a pod that its registration depends on. The controller keeps one for each pod, so it holds nothing else.
+//! The pod fields that registration depends on. Other fields are dropped to save memory, since every pod is cached.
 
 use super::gateway::Gateway;
 use crate::{
@@ -15,7 +15,7 @@ use types::{Str, names::DEFAULT, validate};
 const SIDECAR: &str = "consul-dataplane";
 /// Labels that become the service metadata `version`, in order of preference.
 const VERSION_LABELS: [&str; 2] = ["version", "app.kubernetes.io/version"];
-/// The maximum number of services of a multi-port pod. Its old and new rows must fit one transaction.
+/// The maximum number of services in a multi-port pod, chosen so that the pod's old and new rows fit in one transaction.
 const SERVICES_MAX: usize = 20;
 /// The number of metadata pairs reserved for the controller.
 const OWN_META_PAIRS: usize = 10;
@@ -72,7 +72,7 @@ pub struct Workload {
     pub(super) node: Str,
     pub(super) host_ip: Str,
     pub(super) ip: Str,
-    /// The IPv6 address of a dual-stack pod that is registered with its IPv4 one.
+    /// The IPv6 address of a dual-stack pod that is registered with its IPv4 address.
     pub(super) ipv6: Option<Str>,
     pub(super) health: Health,
     pub(super) service_account: Str,
@@ -190,13 +190,13 @@ fn text(value: &Option<String>) -> Str {
     Str::new(value.as_deref().unwrap_or_default())
 }
 
-/// The pod's primary address, except that transparent proxy needs the IPv4 one of a dual-stack pod.
+/// Returns the pod's primary address, or the IPv4 address of a dual-stack pod that uses transparent proxy.
 fn address(status: &PodStatus, transparent: bool) -> Str {
     let mut all = status.pod_ips.iter().flatten().map(|entry| &entry.ip);
     all.find(|ip| transparent && !ip.contains(':')).map_or_else(|| text(&status.pod_ip), Str::new)
 }
 
-/// The value of an environment variable of the first sidecar that has it.
+/// Returns the value of an environment variable, from the first sidecar container that sets it.
 fn sidecar_variable<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
     let containers =
         pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers));

@@ -257,7 +257,7 @@ struct NamespaceRules<'a> {
 
 /// Builds JSON ACL rules that let a terminating gateway represent each linked service that has a `Registration`.
 ///
-/// Linking alone grants nothing, or any user who can create a namespaced resource could impersonate any service.
+/// Linking a service to the gateway is not enough. Otherwise, any user who can create a namespaced resource could impersonate any service.
 pub fn gateway_rules(
     gateway: &Gateway,
     registrations: &[&Registration],

@@ -6,10 +6,10 @@ use std::{
     sync::Arc,
 };
 
-/// The maximum number of pending deletions. Beyond it, the entries of deleted resources are kept.
+/// The maximum number of pending deletions. Further deleted resources are not tracked, so their config entries stay in Consul.
 const VANISHED_MAX: usize = 4096;
 
-/// The resources that have owned an entry, and those that were deleted without waiting for their finalizer.
+/// Tracks resources that have owned a config entry, and resources that were deleted before their finalizer ran.
 #[derive(Debug, Default)]
 pub struct History {
     owners: BTreeSet<String>,
@@ -27,7 +27,7 @@ impl History {
         self.owners.insert(resource.uid.clone());
     }
 
-    /// Forgets the owners that are not among `all` resources.
+    /// Drops the ownership records of resources that are not in `all`.
     pub fn retain_owners(&mut self, all: &[Arc<Resource>]) {
         let uids: BTreeSet<_> = all.iter().map(|resource| &resource.uid).collect();
         self.owners.retain(|uid| uids.contains(uid));

@@ -19,7 +19,7 @@ use types::{
 #[serde(try_from = "Value")]
 pub struct Stored {
     header: Header,
-    /// The whole entry, whose kind and fields may be those of a newer server.
+    /// The entry as raw JSON, because a newer server may return unknown kinds and fields.
     document: Value,
 }
 
@@ -173,7 +173,7 @@ pub enum Action {
 pub struct Step<'a> {
     /// The name of the entry.
     pub name: String,
-    /// The resources that claim the entry. Deleted ones lose their finalizers once any required entry deletion has succeeded.
+    /// The resources that claim the entry. Finalizers of deleted resources are removed only after any required entry deletion.
     pub claims: Claims<'a>,
     /// The action to take.
     pub action: Action,
@@ -181,11 +181,11 @@ pub struct Step<'a> {
     pub owned: bool,
 }
 
-/// Compares all resources of a kind in one Consul namespace with the stored entries. An entry is deleted only if its resource was
-/// deleted without its CRD.
+/// Compares all resources of a kind in one Consul namespace with the stored entries. An entry is deleted only if its resource was deleted
+/// individually, not together with its CRD.
 ///
-/// `owned_before` returns whether a resource has ever owned its entry. Such a resource does not re-adopt the entry from another
-/// cluster, or two clusters with the same annotated manifest would overwrite each other forever.
+/// `owned_before` returns whether a resource has ever owned its entry. Such a resource does not re-adopt the entry from another cluster.
+/// Otherwise two clusters with the same annotated manifest would overwrite each other forever.
 pub fn entries<'a>(
     kind: &Kind,
     namespace: &str,
@@ -195,7 +195,7 @@ pub fn entries<'a>(
     owned_before: &dyn Fn(&Resource) -> bool,
 ) -> Vec<Step<'a>> {
     let name = |entry: &Stored| fold(entry.header.name.as_deref().unwrap_or(MESH_NAME)).to_string();
-    // A listing of the namespace `*` has the entries of all namespaces.
+    // Filter by namespace, because listing the namespace `*` returns the entries of all namespaces.
     let is_here = |entry: &&Stored| {
         entry.header.kind == kind.entry
             && *fold(entry.header.namespace.as_deref().unwrap_or(DEFAULT)) == *namespace

@@ -48,7 +48,6 @@ impl Shape {
         Self::Record(texts.iter().map(|&name| (name.to_owned(), Self::Text)).collect()).with(others)
     }
 
-    /// Adds fields to a record.
     fn with<const N: usize>(mut self, added: [(&str, Self); N]) -> Self {
         if let Self::Record(fields) = &mut self {
             fields.extend(added.map(|(name, shape)| (name.to_owned(), shape)));
@@ -151,7 +150,7 @@ fn spec(kind: &Kind) -> Option<Shape> {
     })
 }
 
-/// Whether the servers set a field, so that a manifest may not.
+/// Whether the field is computed by the servers, and therefore not allowed in a manifest.
 fn is_computed(field: &Field) -> bool {
     match field.record {
         "IntentionSource" => field.name.starts_with("Legacy") || matches!(field.name, "Precedence" | "Type"),

@@ -26,7 +26,7 @@ struct Destination<'a> {
     namespace: Option<&'a str>,
 }
 
-/// The input for the config entry decoder. Keys are case-insensitive there, so a spec needs no conversion.
+/// The input for the config entry decoder. The decoder ignores key case, so the camel-case keys of a spec need no conversion.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct EntryInput<'a> {
@@ -111,8 +111,8 @@ pub(super) fn validate(kind: &Kind, manifest: &Manifest<'_>, install: &Install) 
     Shape::of(kind).check("spec", manifest.spec, &|path, record| check_namespace(path, record, install))
 }
 
-/// Rejects a namespace field while Consul namespaces are off, because it is then not part of a service's identity. Keeping it would
-/// make a `deny` match nothing, and dropping it would extend an `allow` to every namespace.
+/// Rejects a namespace field while Consul namespaces are off, because service identities then have no namespace. Keeping the field would
+/// make a `deny` intention match nothing. Dropping it would extend an `allow` to every Kubernetes namespace.
 fn check_namespace(path: &str, record: &Value, install: &Install) -> Result<(), String> {
     let location = Location::deserialize(record).map_err(|e| format!("{path}: {e}"))?;
     let other = |given: Option<&str>, own: &str| given.is_some_and(|name| !name.is_empty() && name != own);

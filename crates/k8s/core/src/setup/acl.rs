@@ -34,9 +34,9 @@ pub struct Acls {
     pub namespaces: NamespaceMapping,
     /// Whether the anonymous token may discover services. Local tokens count as anonymous in other datacenters.
     pub anonymous_read: bool,
-    /// The Kubernetes API server, as the local servers reach it.
+    /// The address at which the local servers reach the Kubernetes API server.
     pub kubernetes_host: String,
-    /// The service account token Secret with which the servers review tokens.
+    /// The Secret with the service account token that the servers use for TokenReview calls.
     pub reviewer_secret: String,
     /// The selector of the binding rule for mesh pods. `None` without injection.
     pub pod_selector: Option<String>,
@@ -50,7 +50,7 @@ pub struct Acls {
 pub struct Primary {
     /// The name of the primary datacenter.
     pub datacenter: String,
-    /// This cluster's API server, as the primary's servers reach it.
+    /// The address at which the primary datacenter's servers reach this cluster's API server.
     pub kubernetes_host: String,
 }
 
@@ -154,7 +154,7 @@ struct MethodConfig {
     consul_namespace_prefix: Option<String>,
 }
 
-/// A binding rule. Only a stored one has an ID.
+/// A binding rule. It has an ID only once it is stored.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct BindingRule {
@@ -225,7 +225,7 @@ impl Acls {
                 rule("node_prefix", "", "write"),
                 in_all_namespaces(&[write("acl"), services("read", "read")]),
             ],
-            // Saving a snapshot needs `acl:write`, because it contains all tokens.
+            // Saving a snapshot needs `acl:write`, because a snapshot contains all tokens.
             Duty::SnapshotAgent => vec![
                 write("acl"),
                 rule("key", "consul-snapshot/lock", "write"),
@@ -267,7 +267,7 @@ impl Acls {
     /// The datacenters in which a component's policy applies. Empty means all.
     pub fn datacenters(&self, duty: &Duty) -> Vec<&str> {
         match duty {
-            // Both write to the primary from secondaries.
+            // These components run in secondary datacenters but write to the primary, so their policies apply everywhere.
             Duty::Replication | Duty::Controller => Vec::new(),
             _ => vec![&self.datacenter],
         }
@@ -335,7 +335,7 @@ impl Acls {
         if let Some(primary) = &self.primary {
             methods.push(method(name.clone(), &self.kubernetes_host, others.into_iter().map(bind).collect()));
             if !controllers.is_empty() {
-                // Config entries are written in the primary, where only global tokens are known.
+                // The controller writes config entries in the primary datacenter, so it needs a global token.
                 let rules = controllers.into_iter().map(bind).collect();
                 let mut global =
                     method(format!("{name}-{}", self.datacenter), &primary.kubernetes_host, rules);

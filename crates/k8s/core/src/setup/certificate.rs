@@ -38,7 +38,7 @@ pub struct Existing {
 }
 
 impl ServerCert {
-    /// Why `existing` must be replaced, if it must.
+    /// Returns the reason to replace `existing`, or `None` if it can be kept.
     pub fn outdated(&self, existing: &Existing, now: i64) -> Option<String> {
         if existing.not_after - now < RENEW_SECONDS {
             return Some("it expires within a year".to_owned());

@@ -43,7 +43,7 @@ struct Address {
     port: i64,
 }
 
-/// The agent configuration of a secondary's servers, from the catalog's gateway instances. `None` until one has a WAN address.
+/// Builds the server configuration for a secondary datacenter from the mesh gateway instances. `None` until a gateway has a WAN address.
 pub fn server_config(datacenter: &str, instances: &[Gateway]) -> Option<String> {
     let address = |instance: &Gateway| {
         let wan = instance.service_tagged_addresses.as_ref()?.wan.as_ref();

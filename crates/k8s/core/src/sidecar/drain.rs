@@ -3,7 +3,7 @@
 use super::Lifecycle;
 use std::time::Duration;
 
-/// The required time without traffic. Clients keep sending briefly, until they learn that the pod is terminating.
+/// How long the proxy must be idle before exit. Clients keep sending briefly, until they learn that the pod is terminating.
 const QUIET: Duration = Duration::from_secs(2);
 
 /// The admin path of the statistics that [`Traffic::from_envoy`] reads.
@@ -56,7 +56,7 @@ impl Drain {
     /// Starts tracking a shutdown.
     pub fn new(lifecycle: &Lifecycle) -> Self {
         let grace = Duration::from_secs(lifecycle.shutdown_grace_seconds.into());
-        // The application of a native sidecar has exited, so no new request can be served.
+        // A native sidecar needs no idle period: its application has already exited, so no new request can be served.
         let quiet = if lifecycle.native { Duration::ZERO } else { QUIET };
         Self { grace, quiet, last_busy: Duration::ZERO, total: None }
     }

@@ -18,8 +18,8 @@ pub fn admin_address(settings: &Settings) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, ADMIN_PORT.saturating_add(settings.position)).into()
 }
 
-/// The bootstrap configuration. It has no token: Envoy gets xDS from the sidecar at `socket`, which adds the current one.
-/// `scraper_cas` is the PEM text that `settings.metrics.tls` names.
+/// Builds the bootstrap configuration. It contains no ACL token: Envoy gets xDS through the sidecar at `socket`, and the sidecar adds the
+/// current token. `scraper_cas` is the PEM text of the CAs named in `settings.metrics.tls`.
 ///
 /// # Errors
 /// A key of the proxy's `Config` is invalid. The message names it.

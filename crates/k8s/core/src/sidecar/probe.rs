@@ -8,7 +8,7 @@ pub const REQUESTS_MAX: usize = 10;
 /// The HTTP path of a rewritten TCP probe. It equals the sidecar's readiness path, which [`Probe::exposed_path`] relies on.
 pub const TCP_PATH: &str = "/ready";
 
-/// One application probe. Its listener is unauthenticated, so callers cannot influence the request and see only the status.
+/// One application probe. Because its listener is unauthenticated, the request is fixed and only the status is returned.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Probe {
@@ -18,7 +18,7 @@ pub struct Probe {
     pub port: u16,
     /// The time limit, including redirects.
     pub timeout_seconds: u32,
-    /// The request. Without one, the probe only connects.
+    /// The HTTP request. `None` for a TCP probe.
     pub http: Option<Http>,
 }
 
@@ -42,7 +42,7 @@ impl Probe {
 
     /// Builds the `Expose.Paths` entry that makes Envoy serve the listener if the sidecar is too old to run probes.
     ///
-    /// A TCP probe then tests the proxy and an HTTPS probe fails, as with that release's injector.
+    /// A TCP probe then tests the proxy instead of the application, and an HTTPS probe fails. Older injectors behaved the same way.
     pub fn exposed_path(&self, ready_port: u16) -> Option<Value> {
         let port = match &self.http {
             Some(http) if http.tls => return None,

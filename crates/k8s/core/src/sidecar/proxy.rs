@@ -157,12 +157,12 @@ impl Proxy {
         self.config().number("bind_port").and_then(port).or_else(|| port(self.registration.port))
     }
 
-    /// The registered address, unless it is an IPv6 one.
+    /// The registered address, or `None` if it is not IPv4.
     pub fn ipv4(&self) -> Option<Ipv4Addr> {
         self.registration.address.parse().ok()
     }
 
-    /// Whether an IPv6 address is registered in addition to the IPv4 one. Older controllers register none for pods or Services.
+    /// Whether both an IPv4 and an IPv6 address are registered. Older controllers register no IPv6 addresses for pods or Services.
     pub fn is_dual_stack(&self) -> bool {
         let tag = mesh::ipv6_tag(&self.registration.address);
         self.registration.tagged_addresses.contains_key(&tag)

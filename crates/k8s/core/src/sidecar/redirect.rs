@@ -150,7 +150,7 @@ impl Rules {
         Ok(Self { excluded, exposed, inbound_port: plan.inbound, outbound_port: plan.outbound, dns, ipv6 })
     }
 
-    /// Rules with the matches and targets that every pod needs, for testing a node.
+    /// Returns sample rules for testing whether a node supports the iptables matches and targets that every pod needs.
     pub fn sample() -> Self {
         let excluded = Exclusions { users: [UID].into(), inbound: [(1, 1)].into(), ..Exclusions::default() };
         Self {
@@ -179,7 +179,7 @@ impl Rules {
         if self.dns {
             for protocol in ["udp", "tcp"] {
                 let query = format!("-d 127.0.0.1/32 -p {protocol} --dport 53");
-                // The sidecar's own lookups fall through to the next name server.
+                // Exempt the sidecar's own DNS queries from redirection, so that they fall through to the next name server.
                 rules.push(format!("OUTPUT {query} -m owner ! --uid-owner {UID} -j {DNS_REDIRECT}"));
                 rules.push(format!("{DNS_REDIRECT} {query} -j DNAT --to-destination {}", dns::ADDRESS));
             }
@@ -254,7 +254,8 @@ pub fn has_chains(saved: &str) -> bool {
     declared.any(|chain| chain == INBOUND_REDIRECT || chain == OUTPUT_REDIRECT)
 }
 
-/// Returns the chain and target of the first jump towards the proxy that is missing from the saved rules. Extra rules are ignored.
+/// Checks the saved rules for each iptables jump that leads to the proxy. Returns the chain and target of the first missing jump. Extra
+/// rules are ignored.
 pub fn missing_jump(saved: &str) -> Option<(&'static str, &'static str)> {
     let jump = |line| {
         let rule = str::strip_prefix(line, "-A ")?;

@@ -19,7 +19,7 @@ pub struct State {
     /// The [`fingerprints`] of the trusted CA certificates. Empty without TLS or with the system trust store, and `None` if the CA
     /// file is unreadable.
     pub ca_fingerprints: Option<BTreeSet<String>>,
-    /// The application's default port, if it listens there but not on the address that the proxy connects to.
+    /// The application's default port, if the application is bound only to addresses that the proxy does not connect to.
     pub unreachable_port: Option<u16>,
 }
 
@@ -42,7 +42,7 @@ pub struct Outage {
     pub error: Option<String>,
 }
 
-/// The redirection that the init container installed, which lasts as long as the pod. It is the container's termination message.
+/// The init container's termination message. It describes the installed redirection rules, which last for the pod's lifetime.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Installed {

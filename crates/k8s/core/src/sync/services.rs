@@ -35,9 +35,9 @@ struct Template<'a> {
     weight: u16,
 }
 
-/// The instances of all Services. `owner` identifies this cluster.
+/// Returns the desired instances of all Services. `owner` identifies this cluster.
 ///
-/// A Service with a bad annotation gets no new instances. Its `registered` ones keep their definition and follow their
+/// A Service with an invalid annotation gets no new instances. Its instances in `registered` keep their definition but still track their
 /// endpoints, so a typo causes neither an outage nor stale addresses.
 pub fn desired<'a>(
     config: &Config,

@@ -22,7 +22,7 @@ const S3_PREFIX: &str = "consul-snapshot";
 
 /// A validated configuration. It has no `Debug`, because it holds secrets.
 pub struct Config {
-    /// Time between backups; zero for a single one.
+    /// The time between backups. Zero means one backup only.
     pub interval: Duration,
     /// The KV key of the leader election.
     pub lock_key: String,

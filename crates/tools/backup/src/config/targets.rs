@@ -201,7 +201,7 @@ fn s3(
     }
     let token_file = values.get("aws-web-identity-token-file");
     let role = values.get("aws-role-arn").or_else(|| token_file.and(env("AWS_ROLE_ARN")));
-    // A role with no other credentials in the configuration uses the host's web identity, if it has one.
+    // If a role is configured without other credentials, use the host's web identity token file, if any.
     let host_token_file = role.and(env("AWS_WEB_IDENTITY_TOKEN_FILE"));
     let token_file = token_file.or(host_token_file.filter(|_| values.get("aws-access-key-id").is_none()));
     let single_key = values.parse("aws-s3-static-snapshot-name", |text| Path::parse(text))?;

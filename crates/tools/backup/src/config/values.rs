@@ -96,7 +96,7 @@ impl Collected {
         Ok(())
     }
 
-    /// Top-level keys other than `snapshot_agent` belong to the agent, which may share the file.
+    /// Ignores top-level keys other than `snapshot_agent`, because the Consul agent may share the file.
     pub(super) fn add_file(&mut self, file: &str, text: &str) -> Result<(), ConfigError> {
         let format = if file.to_ascii_lowercase().ends_with(".json") { Format::Json } else { Format::Hcl };
         let root = syntax::read(text, format)
@@ -168,7 +168,7 @@ fn scalar(node: &Node, origin: &str) -> Result<String, ConfigError> {
     }
 }
 
-/// Returns the blocks with one name. In JSON they are an object or a list; in HCL always a list.
+/// Returns all blocks called `name`. JSON gives an object or a list; HCL always gives a list.
 fn blocks<'a>(file: &str, name: &str, node: &'a Node) -> Result<Vec<&'a [Member]>, ConfigError> {
     let block = |node: &'a Node| match &node.data {
         Data::Object(members) => Ok(members.as_slice()),

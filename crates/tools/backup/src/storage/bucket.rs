@@ -19,7 +19,7 @@ use object_store::{
 use std::time::Duration;
 use tokio::sync::Mutex;
 
-/// Size of one part of an upload. Only one part per destination is in memory, and S3's 10,000 parts hold the largest archive.
+/// The multipart upload part size. Each destination buffers one part. The largest archive fits in S3's limit of 10,000 parts.
 const PART_BYTES: u64 = 8 << 20;
 /// Timeout for sending one part, and for a pause in a response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -161,7 +161,8 @@ fn client(settings: &config::Bucket) -> Result<Box<dyn Store>, Error> {
     })
 }
 
-/// Formats the root cause on one line. Keeps only the code and message of an XML body, because S3 echoes the session token in it.
+/// Formats the root cause on one line. Keeps only the code and message of an XML error body, because S3 echoes the session token elsewhere
+/// in the body.
 fn describe(error: Error) -> String {
     let mut text = error.to_string();
     let cause = std::iter::successors(Some(&error as &dyn std::error::Error), |e| e.source()).last();

@@ -11,7 +11,8 @@ use serde_json::Value;
 use std::{fmt, path::Path, sync::Arc, time::Duration};
 use tokio::{sync::Mutex, time::Instant};
 
-/// AWS rotates temporary credentials at least five minutes before they expire, and Google's tokens last at least ten.
+/// Shorter than any credential's remaining life: AWS rotates credentials at least five minutes before they expire, and Google's tokens last
+/// at least ten minutes.
 const CACHE_TTL: Duration = Duration::from_secs(180);
 /// Timeout for obtaining a Google token.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -31,8 +32,8 @@ pub(super) fn aws(source: AwsSource) -> AwsCredentialProvider {
     })
 }
 
-/// Returns a provider for credential file types that `object_store` cannot read. With `None`, `object_store` reads the file and
-/// reports any error.
+/// Returns a provider for credential file types that `object_store` cannot read. Otherwise returns `None`, leaving `object_store` to read
+/// the file and report any error.
 pub(super) fn google(file: &Path) -> Option<GcpCredentialProvider> {
     let json: Value = serde_json::from_str(&api_client::text::text_file(file.to_str()?).ok()?).ok()?;
     let file = EXCHANGED_TYPES.contains(&json["type"].as_str()?).then(|| file.to_owned())?;

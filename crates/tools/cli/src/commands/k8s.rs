@@ -37,8 +37,8 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     Err(Failure::new(format!("Failed to run {}: {}", program.display(), os_words(&error))))
 }
 
-/// Finds `praetor-k8s` next to `own` or in `path`. Relative directories are skipped, so that it is never run from the working
-/// directory.
+/// Finds `praetor-k8s` next to this executable (`own`) or in `path`. Skips relative directories, so that no binary from the working
+/// directory is run.
 fn find(own: Option<&Path>, path: &str) -> Option<PathBuf> {
     let beside = own.and_then(Path::parent).map(Path::to_owned);
     let directories = beside.into_iter().chain(std::env::split_paths(path)).filter(|dir| dir.is_absolute());

@@ -29,7 +29,7 @@ fn run(context: &mut Context<'_, '_>) -> Outcome {
 }
 
 fn write_pages(command: &clap::Command, directory: &Path) -> io::Result<()> {
-    // Omit the date, for reproducible packages. The empty argument must be quoted, or the later ones would shift.
+    // Omit the date, for reproducible packages. Quote the empty date, or the following `.TH` arguments would shift left.
     let page = Man::new(command.clone())
         .date("\"\"")
         .source(concat!("Praetor ", env!("CARGO_PKG_VERSION")))

@@ -68,7 +68,6 @@ fn header(field: &Field<'_>) -> HeaderMatch {
     }
 }
 
-/// Whether every request matches.
 pub(super) fn matches_all(m: &RouteHttpMatch) -> bool {
     m.path_exact.is_empty() && m.path_regex.is_empty() && m.path_prefix.len() <= 1 && conditions(m) == 0
 }

@@ -42,7 +42,7 @@ pub(super) struct Nodes<'a> {
 /// A node's service discovery key. Nodes with the same key belong to the same service.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Discovery<'a> {
-    /// Sorts first, so that these services keep the names under which their pods register.
+    /// This variant sorts first, so that Kubernetes services win name conflicts and keep the names that their pods register under.
     Kubernetes(Name),
     Host {
         name: Name,
@@ -213,7 +213,7 @@ fn listener<'a>(cx: &mut Context<'a>, node: &mut Node<'a>, listener: &Field<'a>)
         );
         limits.max_concurrent_requests = limits.max_concurrent_requests.or(limit("maxRequests"));
         if let Some(pending) = limit("maxPendingRequests") {
-            // Also set the caller's connection limit, because requests only queue once it is reached.
+            // Also set the caller's connection limit, because requests are queued as pending only after that limit is reached.
             (limits.max_pending_requests, limits.max_connections) = (Some(pending), connections);
         }
     }

@@ -16,7 +16,7 @@ const GRPC_EVENTS: [&str; 5] =
 /// Disables a timeout. App Mesh uses 0 for this, which a config entry would treat as unset.
 const NO_TIMEOUT: Span = Span(-1_000_000_000);
 
-/// A route that some request can reach.
+/// A virtual router's route that is not shadowed by earlier routes.
 pub(super) struct Route<'a> {
     /// The protocol-specific spec, such as `httpRoute` or `tcpRoute`.
     pub field: Field<'a>,
@@ -24,7 +24,7 @@ pub(super) struct Route<'a> {
     pub conditions: RouteHttpMatch,
     /// Timeouts and retries, without a service.
     pub policy: RouteDestination,
-    /// Nodes with their weights; empty if none is known.
+    /// The index and weight of each target node. Empty if no target could be resolved.
     pub targets: Vec<(usize, u32)>,
 }
 
@@ -47,7 +47,7 @@ pub(super) fn check_port(field: &Field<'_>, port: Option<u32>, consequence: &str
     field.is_converted()
 }
 
-/// A router's port and protocol, and its routes in the order in which they are tried. `documents` are its routes from the AWS CLI.
+/// Returns a virtual router's port, protocol and routes in match order. `documents` holds the router's AWS CLI route documents.
 pub(super) fn read<'a>(
     router: &'a Object,
     documents: &[&'a Object],

@@ -53,7 +53,7 @@ pub(super) fn convert<'a>(cx: &mut Context<'a>, nodes: &Nodes<'a>, names: &mut S
     let mut all = read(cx, &directory, nodes);
     name(cx, &mut all, nodes, names);
     all.iter_mut().for_each(|service| settle_protocol(cx, service, nodes));
-    // A splitter or redirect applies to all traffic to its service, so a service that other routes target cannot have one.
+    // A splitter or redirect diverts all traffic to its service, so neither can be used on a service that other routes target.
     let mut shared = HashSet::new();
     for service in &all {
         for route in &service.routes {
@@ -135,7 +135,8 @@ fn read<'a>(cx: &Context<'a>, directory: &Directory<'a>, nodes: &Nodes<'a>) -> V
     all
 }
 
-/// Names the virtual services. One shares the name of a node's service if it routes to that service, or has the same Kubernetes name.
+/// Names the virtual services. A virtual service takes the name of a node's service if it routes to that service or has the same Kubernetes
+/// name.
 fn name(cx: &Context<'_>, all: &mut [Service<'_>], nodes: &Nodes<'_>, names: &mut ServiceNames) {
     let mut wanted: Vec<_> =
         all.iter_mut().map(|s| (host_service(cx, &s.host, &s.object.namespace), s)).collect();
@@ -330,7 +331,8 @@ pub(super) fn backends<'a>(
             }
             let targets: BTreeSet<&Name> =
                 service.targets().map(|target| &nodes.all[target].service).collect();
-            // Intentions are enforced at the targets. Transparent proxies also need one for the name that they dial.
+            // Intentions are enforced at the target services. Transparent proxies also need an intention for the virtual service they
+            // dial.
             let in_front = !targets.is_empty() && !nodes.by_service.contains_key(&service.name);
             if !in_front && !targets.is_empty() && !targets.contains(&service.name) {
                 service.object.spec().get("provider").todo(format!(

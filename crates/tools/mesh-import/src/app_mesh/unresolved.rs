@@ -16,8 +16,8 @@ impl<'a> Incomplete<'a> {
         Self(cx.objects(UNRESOLVED, kind).iter().map(|route| route.scope[1].as_str()).collect())
     }
 
-    /// Whether all routes of a router or gateway must be dropped, because they could take the requests of an unresolved route. Adds a
-    /// note if so.
+    /// Whether all routes of a router or gateway must be dropped, because they could capture requests meant for an unresolved route. If so,
+    /// adds a note.
     pub fn closes(&self, parent: &Object) -> bool {
         let closes = self.0.contains("") || self.0.contains(aws_name(parent).as_str());
         if closes {

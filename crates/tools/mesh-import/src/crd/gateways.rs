@@ -6,8 +6,7 @@ use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use types::entry::{ApiGateway, ApiGatewayListener, ResourceReference, ServiceRef, TcpRoute};
 
-/// Merges the listeners of each port into the first, combining their certificates. A Gateway cannot have two listeners with the same
-/// port and hostname.
+/// Merges listeners that share a port, combining their certificates. A Gateway cannot have two listeners with the same port and hostname.
 fn merged(gateway: &ApiGateway) -> Vec<ApiGatewayListener> {
     let mut out = Vec::<ApiGatewayListener>::new();
     for listener in &gateway.listeners {

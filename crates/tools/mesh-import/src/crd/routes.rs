@@ -30,7 +30,7 @@ fn is_pair(exact: &HttpMatch, prefix: &HttpMatch) -> bool {
         && *prefix == HttpMatch { path, ..exact.clone() }
 }
 
-/// The prefixes of a rule that `PathPrefix` cannot express, because it matches whole segments.
+/// Returns a rule's path prefixes that cannot be written as `PathPrefix`, which matches only whole segments.
 pub(super) fn text_prefixes(rule: &HttpRule) -> impl Iterator<Item = &str> {
     let is_paired = |i: usize| i > 0 && is_pair(&rule.matches[i - 1], &rule.matches[i]);
     let prefixes =
@@ -122,16 +122,17 @@ impl Writer<'_> {
         }
     }
 
-    /// Whether an exact and prefix pair can be written as one `PathPrefix`. A path under a prefix that became a regular expression
-    /// must become one too, because the longer value wins and the expression is longer than its prefix.
+    /// Whether the pair `exact /a` and `prefix /a/` can be written as one `PathPrefix`.
+    ///
+    /// It cannot if a shorter prefix of the path was converted to a regular expression. The match with the longest value wins, so that
+    /// expression could outrank the pair unless the pair becomes an expression too.
     fn keeps_segments(&self, rule: &HttpRule, prefix: &HttpMatch) -> bool {
         let value = prefix.path.value.as_str();
         let is_below = value.char_indices().any(|(end, _)| self.index.text_prefixes.contains(&value[..end]));
         !is_below && rule.filters.url_rewrite.as_ref().is_none_or(|rewrite| rewrite.path == "/")
     }
 
-    /// Converts one match and the rest of its rule. With `segments`, `m` is the first of an exact and prefix pair, and represents
-    /// both.
+    /// Converts match `m` and its rule's actions. If `segments` is set, `m` stands for a pair of `exact /a` and `prefix /a/`.
     fn rule(&mut self, i: usize, rule: &HttpRule, m: &HttpMatch, segments: bool) -> Option<(Json, Json)> {
         let (value, filters) = (m.path.value.as_str(), &rule.filters);
         let is_prefix = !["exact", "regex"].contains(&m.path.matching.as_str());

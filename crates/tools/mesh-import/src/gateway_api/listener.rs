@@ -9,7 +9,6 @@ use crate::{
 };
 use types::entry::{ApiGatewayListener, ApiGatewayTls};
 
-/// Whether labels satisfy a Kubernetes label selector.
 fn selects(selector: &Field<'_>, labels: &Labels<'_>) -> bool {
     let expression = |item: &Field<'_>| {
         let (value, values) =
@@ -48,7 +47,7 @@ impl<'a> Routes<'_, '_, 'a> {
             object.root().at("metadata.annotations").todo("set the Service's type and annotations in the GatewayClassConfig; the default is a public LoadBalancer");
         }
         let mut gateway = Gateway::new(object.id(), object);
-        // With labels in `infrastructure`, the pods do not inherit the Gateway's.
+        // If `infrastructure` sets labels, the pods do not inherit the Gateway's own labels.
         if object.body.peek("spec").and_then(|spec| spec.peek("infrastructure")?.peek("labels")).is_none() {
             gateway.labels = object.root().at("metadata.labels").labels();
         }

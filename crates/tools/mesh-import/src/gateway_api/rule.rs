@@ -21,7 +21,7 @@ use types::{
     },
 };
 
-/// The order in which matches apply.
+/// Returns the sort key that orders routes by Gateway API match precedence.
 pub(crate) fn precedence(route: &Route<'_>) -> Specificity {
     let mut m = http_match(&route.http);
     match m.path.matching.as_str() {

@@ -97,9 +97,9 @@ struct Resource<'r> {
     kind: &'static str,
     id: &'r str,
     location: String,
-    /// Set, with the reason, if it is unknown whether or in which form the resource was deployed.
+    /// The reason, if it is unknown whether the resource was deployed, or in which form.
     uncertainty: Option<Str>,
-    /// The name fields by key: the resource's own, its mesh's and, for a route, its router's or gateway's.
+    /// The name fields, by key: the resource name, the mesh name and, for a route, the router or gateway name.
     names: Vec<(String, Known<Str>)>,
     /// The properties without the name fields, with keys spelled as in the AWS CLI.
     properties: Value,

@@ -19,7 +19,7 @@ const DEPTH_MAX: usize = 100;
 const ALIAS_BYTES_MAX: usize = 32 << 20;
 /// The maximum number of items in one list or map.
 const ITEMS_MAX: usize = 1_000_000;
-/// Once a list or map has this many items, its remaining items are counted before they are parsed.
+/// When a list or map reaches this many items, the rest are counted without parsing, to reject an oversized collection early.
 const LOOKAHEAD_ITEMS: usize = 1_000;
 
 /// A line number and an error message.

@@ -96,8 +96,8 @@ impl<'a> Converter<'_, 'a> {
         let applying = |found: Vec<&(usize, bool)>| -> Applying<'_, 'a> {
             found.into_iter().map(|(i, all_pods)| (&policies[*i], *all_pods)).collect()
         };
-        // The destination `*` cannot have permissions, so a service needs its own entry unless access depends only on the caller's
-        // identity.
+        // Intentions for the destination `*` cannot have `Permissions`. A service therefore needs its own entry unless access depends only
+        // on the caller's identity.
         let mut services = self.covered(issuers);
         services.extend(self.covered(&scoped).into_iter().filter(|service| {
             plaintext.contains(service)
@@ -204,7 +204,7 @@ impl<'a> Converter<'_, 'a> {
 }
 
 impl Destination<'_, '_> {
-    /// Builds a deny permission that references the JWT providers that `permissions` do not.
+    /// Builds a deny permission that references every JWT provider not already referenced in `permissions`.
     fn unused_providers<'p>(
         &self,
         permissions: impl IntoIterator<Item = &'p IntentionPermission>,
@@ -223,8 +223,8 @@ impl Destination<'_, '_> {
         })
     }
 
-    /// References unused JWT providers in an unreachable final permission, because a provider verifies tokens only for services whose
-    /// intentions reference it.
+    /// Appends an unreachable permission that references the unused JWT providers. A proxy verifies a provider's tokens only if the
+    /// service's intentions reference that provider.
     fn activate_providers(&self, sources: &mut [types::entry::IntentionSource]) {
         let unused = self.unused_providers(sources.iter().flat_map(|source| &source.permissions));
         let Some((source, unused)) = sources.last_mut().zip(unused) else { return };

@@ -4,7 +4,7 @@ use crate::{cluster::Cluster, names::Name};
 use serde_json::{Value as Json, json};
 use types::{names::Opaque, record::EnvoyExtension};
 
-/// Istio's default.
+/// Istio's default timeout for external authorization.
 const TIMEOUT: &str = "600s";
 
 #[derive(Clone)]
@@ -15,7 +15,7 @@ pub(super) struct Provider {
 }
 
 impl Provider {
-    /// `None` for another kind of provider, one outside the cluster, or one with an unknown or malformed setting.
+    /// Returns `None` if the provider is not an authorizer, is outside the cluster, or has an unknown or malformed setting.
     pub fn read(provider: &Json) -> Option<(String, Self)> {
         let is_grpc = provider["envoyExtAuthzGrpc"].is_object();
         let settings = &provider[if is_grpc { "envoyExtAuthzGrpc" } else { "envoyExtAuthzHttp" }];

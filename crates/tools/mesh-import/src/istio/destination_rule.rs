@@ -274,7 +274,7 @@ impl<'a> Converter<'_, 'a> {
         }
     }
 
-    /// Returns a service's effective policy. Port-level settings replace the top-level ones.
+    /// Returns a service's effective traffic policy. Port-level settings replace top-level settings.
     fn policy_for(&self, service: &Name, policy: Field<'a>) -> Field<'a> {
         let ports = self.cx.cluster.services.get(service).map_or(&[][..], |known| &known.ports);
         let mut chosen = policy.clone();

@@ -103,7 +103,7 @@ fn local_rate_limit(patch: &Field<'_>) -> Option<InstanceRateLimits> {
     })
 }
 
-/// Returns the services of a scope, if it contains only services whose pods are all selected.
+/// Returns the services in `scope`. `None` if it includes a non-service target or selects only some pods of a service.
 fn whole_services(scope: &[(Target, bool)]) -> Option<Vec<&Name>> {
     let services = scope.iter().map(|(target, all_pods)| match target {
         Target::Service(service) if *all_pods => Some(service),
@@ -231,7 +231,7 @@ impl<'a> Converter<'_, 'a> {
         if is_everywhere {
             self.cx.entries.proxy_defaults(object).envoy_extensions.push(extension);
         }
-        // Targets that are only possibly selected do not get the module, so they must deny all requests.
+        // Targets that the selector only possibly matches do not get the Wasm module, so fail closed: they deny all requests.
         (!possible_targets.is_empty()).then_some((object, possible_targets))
     }
 }

@@ -54,7 +54,7 @@ impl Listener<'_> {
 
 const DEFAULT_LABELS: [(&str, &str); 2] = [("istio", "ingressgateway"), ("app", "istio-ingressgateway")];
 
-/// The pods of a gateway that a policy selects.
+/// How many of a gateway's pods a policy selects.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Coverage {
     None,
@@ -168,7 +168,7 @@ impl<'a> Gateway<'a> {
         self.by_port.get(&port).into_iter().flatten().map(|&i| &self.listeners[i])
     }
 
-    /// Gives the listeners of a port a `Hostname` if all have the same one, and `wanted` accepts it.
+    /// Sets `Hostname` on a port's listeners if they all serve the same single host and `wanted` accepts that host.
     pub fn name_hosts(&mut self, wanted: impl Fn(&str) -> bool) {
         for indexes in self.by_port.values() {
             let hosts: BTreeSet<_> =
@@ -196,7 +196,7 @@ impl<'a> Gateway<'a> {
         }
     }
 
-    /// Returns which of the gateway's pods a policy in `namespace` selects. `None` means the root namespace.
+    /// Returns which of the gateway's pods a policy selects. `namespace` is the policy's namespace, or `None` for the root namespace.
     pub fn coverage(
         &self,
         cluster: &Cluster<'_>,

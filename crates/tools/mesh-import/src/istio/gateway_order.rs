@@ -1,7 +1,8 @@
-//! Preserves the order of routes at a gateway.
+//! Preserves Istio's route order at an API gateway.
 //!
-//! Istio tries routes in order, while an API gateway tries the most specific first. If extra matches can compensate, the entries stay
-//! portable to Gateway API objects and earlier releases. Otherwise every rule of the gateway gets a priority.
+//! Istio tries routes in order, while an API gateway tries the most specific match first. Where possible, extra matches compensate for the
+//! difference, which keeps the entries compatible with Gateway API objects and earlier releases. Otherwise every rule of the gateway gets a
+//! priority.
 
 use super::{
     Converter,
@@ -26,7 +27,7 @@ use types::entry::{EntryKind, HttpMatch, HttpRule, RouteHttpMatch};
 /// The maximum number of matches added to one route to preserve its order.
 const ADDED_MATCHES_MAX: usize = 256;
 
-/// The sort key for matches of different objects, compared before their age. The smallest comes first.
+/// Orders the matches of different objects, smallest first. The objects' age only breaks ties.
 pub(crate) type Specificity = Reverse<Precedence>;
 
 /// A match's position in Istio's evaluation order. The smallest comes first.
@@ -63,7 +64,7 @@ pub(crate) struct Order {
     /// Whether ordering by specificity alone would misroute some request.
     pub needs_priorities: bool,
     matches: BTreeMap<(u32, String), Matches>,
-    /// The host patterns that have routes, by port, each with a listener.
+    /// Maps each port and host pattern that has routes to the index of a listener that serves it.
     patterns: BTreeMap<(u32, String), usize>,
 }
 
@@ -76,8 +77,8 @@ fn gateway_order(route: &Route<'_>) -> impl Ord + use<> {
     (Reverse(precedence(route)), route.number)
 }
 
-/// Whether the route is a catch-all, which Istio moves behind the routes of other VirtualServices. A blocking route whose conditions
-/// were lost in conversion does not count, so that it stays first.
+/// Whether the route is a catch-all, which Istio moves behind the routes of other VirtualServices. False for a blocking route that matches
+/// everything only because its conditions could not be converted; that route must stay first.
 fn is_catch_all(route: &Route<'_>) -> bool {
     let http = &route.http;
     matches!(path_of(http), ("prefix", "/") | ("regex", ".*"))
@@ -97,14 +98,14 @@ fn overlap<'a>(earlier: &Route<'a>, later: &Route<'a>) -> Option<Route<'a>> {
     (gateway_order(&out) <= gateway_order(later)).then_some(out)
 }
 
-/// Rewrites first-match routes to behave the same when the most specific match wins. If a later route would take requests from an
-/// earlier one, the earlier route gets an extra match for exactly those requests. Returns `None` if one match cannot express them.
+/// Rewrites first-match routes to behave the same when the most specific match wins. If a later route would take requests from an earlier
+/// route, the earlier route gets an extra match for the overlap. Returns `None` if a single match cannot express an overlap.
 fn preserve_order<'a>(routes: &[Route<'a>]) -> Option<Vec<Route<'a>>> {
     let (mut out, mut added, mut weight) = (Vec::<(usize, Route<'_>, _)>::new(), 0, 0);
     for (position, route) in routes.iter().enumerate() {
         let mut pending = vec![(position, route.clone())];
         while let Some((position, route)) = pending.pop() {
-            // Charge for three comparisons with each earlier route.
+            // Charge the budget for three comparisons with each earlier route.
             if !route.field.object.work(weight, 3 * route.weight()) {
                 return Some(Vec::new());
             }
@@ -151,7 +152,8 @@ impl Order {
         })
     }
 
-    /// Records the routes of the object at `position` for one host, and compares them with those of earlier objects.
+    /// Records one host's routes from the object at `position`. Sets `needs_priorities` if specificity would misorder them relative to the
+    /// routes of earlier objects.
     pub(super) fn add(
         &mut self,
         (port, listener): (u32, usize),

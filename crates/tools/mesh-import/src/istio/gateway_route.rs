@@ -34,7 +34,7 @@ struct Draft {
 /// The routes that an object has on a listener.
 pub(crate) struct Binding<'a> {
     gateway: usize,
-    /// `None` for all listeners of the gateway, which then have the same hosts.
+    /// The listener index. `None` means all listeners of the gateway, and is used only if they have the same hosts.
     listener: Option<usize>,
     /// Host names and patterns.
     hosts: Vec<String>,

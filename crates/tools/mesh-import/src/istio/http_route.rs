@@ -20,10 +20,10 @@ use types::{
     entry::{HeaderModifiers, Mirror, RegexRewrite, RouteHttpMatch},
 };
 
-/// The maximum number of `withoutHeaders` with a value per match. Each one doubles the number of routes.
+/// The maximum number of `withoutHeaders` entries with a value in one match. Each such entry doubles the number of routes.
 const INVERTED_HEADERS_MAX: usize = 4;
 
-/// Adapts a prefix rewrite to the match, because config entries allow one only with an exact or prefix path.
+/// Adapts a prefix rewrite to the match, because config entries allow a prefix rewrite only with an exact or prefix path.
 fn fit_rewrite(http: &mut RouteHttpMatch, action: &mut Action) {
     if action.prefix_rewrite().is_empty() || !http.path_exact.is_empty() || !http.path_prefix.is_empty() {
         return;
@@ -76,8 +76,8 @@ fn enclosing<'m, 'a>(outer: &'m [Match<'a>], (inner, audience): &Match<'a>) -> V
     outer.iter().filter(encloses).collect()
 }
 
-/// Intersects the matches of a delegate's rules with the root's. `outer` holds the root's matches for forwarding rules and for
-/// blocking rules.
+/// Intersects the matches of a delegate VirtualService with the matches of its root. `outer` holds the root's matches twice: as read for
+/// forwarding rules, and as read for blocking rules.
 ///
 /// The pairs are counted first, so that nothing is built if the routes would exceed the budget.
 fn join<'a>(root: &Field<'a>, outer: &[Matches<'a>; 2], rules: Vec<Rule<'a>>) -> Vec<Rule<'a>> {

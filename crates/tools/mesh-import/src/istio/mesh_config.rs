@@ -14,7 +14,7 @@ pub(super) const LOCAL_DOMAIN: &str = "cluster.local";
 
 /// The factor by which a value's memory may grow when converted to JSON.
 pub(super) const JSON_FACTOR: usize = 8;
-/// The work charged for parsing a ConfigMap, whose aliases may expand to the limits of the YAML library.
+/// The budget steps charged for parsing a ConfigMap. Its YAML aliases may expand up to the YAML library's limits.
 const CONFIG_MAP_STEPS: usize = 1_000_000;
 
 pub(super) struct MeshConfig {
@@ -22,7 +22,7 @@ pub(super) struct MeshConfig {
     pub root: String,
     /// The mesh's trust domain and its aliases.
     pub trust_domains: Vec<String>,
-    /// Whether the mesh configuration may hide services from namespaces that the services' own `exportTo` includes.
+    /// Whether the mesh configuration may hide a service from a namespace even if the service's `exportTo` lists that namespace.
     pub hides_services: bool,
     /// The number of trusted proxies in front of the gateways.
     pub trusted_hops: u32,

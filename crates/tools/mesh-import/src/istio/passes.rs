@@ -5,7 +5,7 @@ use crate::Context;
 use std::collections::{BTreeMap, BTreeSet};
 use types::names::Opaque;
 
-/// Differences that hold for every import.
+/// Behaviour differences from Istio that every import reports.
 const NOTES: [&str; 5] = [
     "services without a VirtualService keep a timeout of 15s and no retries, and a retry may reach the same instance; \
      see RouteDefaults in proxy-defaults",

@@ -16,7 +16,7 @@ use types::{Str, entry::PortSettings};
 #[derive(Clone)]
 struct Policy<'a> {
     object: &'a Object,
-    /// `None` if the mode is inherited.
+    /// Whether the policy admits plaintext. `None` if it inherits its mode.
     permissive: Option<bool>,
     ports: BTreeMap<u32, bool>,
 }

@@ -131,7 +131,7 @@ impl<'a> Converter<'_, 'a> {
         };
         rule.object.reserve(1, size(&provider));
         let sets_headers = provider.forwarding.is_some() || !provider.claims_to_headers.is_empty();
-        // An unknown or malformed field may have restricted the tokens.
+        // Check that the whole rule was converted, because an unknown or malformed field may restrict which tokens are valid.
         rule.get("spaceDelimitedClaims").skip();
         if provider.json_web_key_set.is_none() || issuer.is_empty() || !rule.is_converted() {
             rule.differs("no token of it is accepted: it needs an issuer, keys, and only known fields");

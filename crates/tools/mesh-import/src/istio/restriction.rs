@@ -16,8 +16,8 @@ use std::{
 };
 
 impl<'a> Converter<'_, 'a> {
-    /// Records the services that routes reference but the input does not define. Must run before reading policies, which add guessed
-    /// names.
+    /// Records the services that routes reference but the input does not define. Must run before policies are read, because reading
+    /// policies adds guessed service names.
     pub(super) fn note_unlisted_services(&mut self) {
         let external: BTreeSet<_> = self.hosts.values().filter_map(|host| host.service.as_ref()).collect();
         let named = self.services.iter().chain(&self.reached_whole);
@@ -45,12 +45,13 @@ impl<'a> Converter<'_, 'a> {
         out
     }
 
-    /// The namespace that a policy is confined to; `None` for one in the root namespace.
+    /// Returns the namespace that a policy applies to. `None` for a mesh-wide policy in the root namespace.
     fn confinement(&self, policy: &'a Object) -> Option<&'a str> {
         Some(policy.namespace.as_str()).filter(|namespace| *namespace != self.config.root)
     }
 
-    /// The gateways in the namespace of a scope, and those whose pods are not in the input and may be selected.
+    /// Returns the gateways that a restricting policy must also cover: gateways in a namespace of its scope, and gateways that its selector
+    /// might match because their pods are not in the input.
     fn further_gateways(
         &self,
         selector: &Field<'a>,
@@ -97,7 +98,7 @@ impl<'a> Converter<'_, 'a> {
         out
     }
 
-    /// The services outside a scope whose pods are not in the input and may be selected.
+    /// Returns the services outside the policy's scope that its selector might still match, because their pods are not in the input.
     pub(super) fn further_services(
         &self,
         selector: &Field<'a>,
@@ -121,8 +122,8 @@ impl<'a> Converter<'_, 'a> {
         names.into_iter().map(|name| (Target::Service(name), false)).collect()
     }
 
-    /// Returns the services known only from routes that a selector may match. An application label limits this to the service of that
-    /// name.
+    /// Returns the services in `unlisted` that a selector may match. If the selector has an application label, only the service with that
+    /// name qualifies.
     fn unlisted_for(&self, namespace: Option<&str>, labels: &Labels<'_>, field: &Field<'a>) -> Vec<Name> {
         let app = app_label(labels);
         if let Some((namespace, app)) = namespace.zip(app) {
@@ -136,7 +137,7 @@ impl<'a> Converter<'_, 'a> {
             .collect()
     }
 
-    /// Whether a selector has the application label of workloads, Services or route destinations other than the gateway's own.
+    /// Whether a selector's application label names a workload, Service or route destination other than the gateway.
     fn names_an_application(
         &self,
         namespace: Option<&str>,

@@ -107,7 +107,7 @@ impl Action {
         self.settings.policy.path_regex_rewrite = Some(rewrite);
     }
 
-    /// Moves the header changes of a sole backend to the route, whose own changes win.
+    /// Moves the header changes of a sole backend to the route. On a conflict, the route's own header changes win.
     pub fn hoist_headers(&mut self) {
         let [backend] = &mut self.backends[..] else { return };
         for (own, route) in [
@@ -136,15 +136,15 @@ pub(crate) struct Route<'a> {
     pub http: RouteHttpMatch,
     /// False if the exact path was expanded from a prefix match.
     pub is_exact: bool,
-    /// Used only for gateway routes.
+    /// The precedence of the match. Used only for gateway routes.
     pub specificity: Specificity,
-    /// Empty for all callers.
+    /// The callers that the route applies to. Empty means all callers.
     pub callers: Vec<RouteCaller>,
     pub action: Action,
 }
 
 impl<'a> Route<'a> {
-    /// Charges the budget for `count` copies of the route. If this returns false, the caller must not make them.
+    /// Charges the memory budget for `count` copies of the route. Returns false if the budget is exhausted.
     pub fn reserve(&self, count: usize) -> bool {
         let (object, own) = (self.field.object, size_of::<Self>() + self.field.path().len());
         object.work(1, 1)
@@ -279,7 +279,7 @@ pub(crate) fn has_intersection(a: &RouteHttpMatch, b: &RouteHttpMatch) -> bool {
     (covers_path(a, b) || covers_path(b, a)) && !are_disjoint(a, b)
 }
 
-/// The requests that match both; `None` if there are none, or if one match cannot express them.
+/// Returns a match for the requests that match both `a` and `b`. `None` if they are disjoint or need more than one match.
 pub(crate) fn intersection(a: &RouteHttpMatch, b: &RouteHttpMatch) -> Option<RouteHttpMatch> {
     if !has_intersection(a, b) {
         return None;

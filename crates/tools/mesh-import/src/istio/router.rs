@@ -94,7 +94,7 @@ impl<'a> Converter<'_, 'a> {
         }
         self.cx.entries.router(service, origin).unmatched = if complete { 404 } else { 0 };
         for mut route in routes {
-            // Charge for comparing each split with all earlier ones.
+            // Charge the budget for comparing each split with all earlier splits.
             if !route.field.object.work(route.action.backends.len().pow(2), LOOKUP_STEPS) {
                 break;
             }
@@ -167,7 +167,7 @@ impl<'a> Converter<'_, 'a> {
         if backend.service == *service {
             resolver.default_subset = backend.subset;
         } else {
-            // The target's own policy applies instead, as it did in Istio.
+            // Drop this resolver's policy: the redirect target's policy applies instead, as in Istio.
             resolver.policy = None;
             let (target, namespace) = backend.service.relative_to(service);
             let redirect = Redirect {

@@ -193,7 +193,7 @@ impl<'a> Converter<'_, 'a> {
         let whole = labels.len() == 1;
         let target = |namespace: &String| {
             let service = Name::new(namespace, app);
-            // If the input has a Service of that name, it selects other pods, so the policy must not grant access to it.
+            // A Service with this name in the input selects different pods, so the policy must not grant access to that Service.
             let whole = whole && !cluster.services.contains_key(&service);
             (Target::Service(service), whole)
         };
@@ -236,7 +236,7 @@ impl<'a> Converter<'_, 'a> {
         }
     }
 
-    /// The Services that use a waypoint, by their own labels or those of their namespace.
+    /// Returns the Services that use a waypoint, according to the Service's labels or its namespace's labels.
     fn waypoint_users(&self, reference: &Field<'a>, waypoint: &Name, wide: &Target) -> Vec<(Target, bool)> {
         let cluster = self.cx.cluster;
         let choice = |object: &'a Object, namespace: &str| {

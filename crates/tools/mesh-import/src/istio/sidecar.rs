@@ -23,7 +23,7 @@ pub(super) struct Egress<'a> {
     pub restricted: BTreeSet<&'a str>,
     /// The `egress.hosts` of each Sidecar that has any, by namespace.
     hosts: BTreeMap<&'a str, Vec<Vec<&'a str>>>,
-    /// The namespaces where a Sidecar's hosts replace those of the root namespace for all workloads.
+    /// The namespaces with a namespace-wide Sidecar whose `egress.hosts` override the root namespace's Sidecar.
     overriding: BTreeSet<&'a str>,
 }
 
@@ -60,7 +60,7 @@ impl Egress<'_> {
     }
 }
 
-/// Whether a Sidecar limits callers to known destinations; `None` if it inherits that.
+/// Whether a Sidecar limits callers to known destinations (`REGISTRY_ONLY`). `None` if it inherits the setting.
 fn is_registry_only(sidecar: &Object) -> Option<bool> {
     let policy = sidecar.spec().get("outboundTrafficPolicy").present()?;
     Some(policy.get("mode").word(&["REGISTRY_ONLY", "ALLOW_ANY"]) != Some("ALLOW_ANY"))

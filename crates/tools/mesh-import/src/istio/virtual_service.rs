@@ -31,7 +31,7 @@ pub(super) struct Audience<'a> {
     lenient: bool,
 }
 
-/// References to Gateways. `None` is the mesh.
+/// Parses a list of Gateway references. The reserved name `mesh` becomes `None`.
 fn gateways(list: &Field<'_>) -> Vec<Option<Name>> {
     let here = list.object.namespace.as_str();
     let reference = |text: &str| match (text.split_once('/'), text.split_once('.')) {
@@ -68,7 +68,7 @@ impl<'a> Audience<'a> {
         size_of::<Self>() + 2 * ITEM_BYTES * self.conditions() + text
     }
 
-    /// Whether a delegate's conditions contradict those of its root.
+    /// Whether a delegate VirtualService's conditions contradict the root VirtualService's conditions.
     pub fn contradicts(&self, root: &Self) -> bool {
         self.port.as_ref().zip(root.port.as_ref()).is_some_and(|(a, b)| a.0 != b.0)
             || self.namespace.zip(root.namespace).is_some_and(|(a, b)| a != b)
@@ -76,7 +76,7 @@ impl<'a> Audience<'a> {
             || (!root.gateways.is_empty() && self.gateways.iter().any(|own| !root.gateways.contains(own)))
     }
 
-    /// A delegate's conditions joined with those of its root; `None` if they contradict each other.
+    /// Combines the conditions of a delegate and its root VirtualService. `None` if they contradict each other.
     pub fn within(&self, root: &Self) -> Option<Self> {
         (!self.contradicts(root)).then(|| Self {
             port: self.port.clone().or_else(|| root.port.clone()),
@@ -230,7 +230,7 @@ impl<'a> Converter<'_, 'a> {
         out
     }
 
-    /// Routes calls to one host. `winners` has the VirtualService that is in force for all callers of each service.
+    /// Converts the routes for calls to one host. `winners` maps each service to the VirtualService that applies to all its callers.
     fn route_host(
         &mut self,
         source: &VirtualService<'a>,
@@ -258,7 +258,7 @@ impl<'a> Converter<'_, 'a> {
             if !object.has_room(namespaces * audience.bytes()) || !object.work(1, 1) {
                 return None;
             }
-            // Charge for two copies of the route: one here and one in the router.
+            // Charge the budget for two copies of the route: this clone, and the copy in the router entry.
             Some(Route { callers: callers(audience)?, ..route.clone() }).filter(|route| route.reserve(2))
         };
         let mut own: Vec<_> = source.http.iter().filter_map(route).collect();

@@ -20,7 +20,7 @@ const NANOSECONDS: [&str; 9] = [
     "BaseInterval",
     "MaxInterval",
 ];
-/// Fields that the API shows even when they are unset. Elsewhere 0, `false` and `{}` are values, as in `MutualTLS = false`.
+/// Fields that the API prints even when unset. In all other fields, 0, `false` and `{}` are explicit, as in `MutualTLS = false`.
 const ALWAYS_SHOWN: [&str; 17] = [
     "AccessLogs",
     "Expose",

@@ -9,7 +9,7 @@ use config::{
 
 /// The host context for checking a configuration.
 pub struct Machine<'a> {
-    /// The host, as the resolver sees it.
+    /// The host environment for the configuration resolver.
     pub env: &'a Env<'a>,
     /// The checks that an agent makes when it starts.
     pub startup: &'a dyn Fn(&RuntimeConfig) -> Result<(), String>,
@@ -100,7 +100,7 @@ fn collect_keys(file: &str, path: &str, node: &Node, out: &mut Vec<Key>) {
     }
 }
 
-/// Attributes a message to the first key that it names, in the last file that sets it.
+/// Locates a message: finds the first configuration key that the message names, and the last file that sets that key.
 fn locate(keys: &[Key], severity: Severity, message: &str, file: Option<&str>) -> Finding {
     let lower = message.to_lowercase();
     let words =

@@ -90,7 +90,7 @@ pub async fn cluster(cluster: &Cluster, machine: &Machine<'_>, now_ms: u64) -> R
     Ok(findings)
 }
 
-/// Checks each setting as the only one in a configuration file.
+/// Checks each setting in isolation, as if a configuration file contained nothing else.
 fn settings(debug: &Value, machine: &Machine<'_>) -> Vec<Finding> {
     let check = |mut config: Value| {
         (config["data_dir"], config["bind_addr"]) = ("data".into(), "127.0.0.1".into());

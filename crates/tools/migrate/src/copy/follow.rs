@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 const WATCHES_MAX: usize = 32;
 /// The polling interval for a group with more than `WATCHES_MAX` listings.
 const POLL: Duration = Duration::from_secs(5);
-/// How often a group without problems is compared, which finds changes in the destination.
+/// How often a group without conflicts or errors is fully compared, to detect changes made in the destination.
 const RESYNC: Duration = Duration::from_secs(300);
 /// How often a group with conflicts is compared.
 const CONFLICT_RESYNC: Duration = Duration::from_secs(30);
@@ -24,7 +24,7 @@ const GAP: Duration = Duration::from_millis(200);
 pub(super) struct Round {
     pub(super) watches: Vec<Watch>,
     pub(super) took: Duration,
-    /// Time since the whole group was compared.
+    /// The time since the last full comparison of the group.
     pub(super) age: Duration,
     pub(super) conflicts: bool,
     /// The number of consecutive copies that ended with errors.

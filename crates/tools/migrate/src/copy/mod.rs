@@ -186,7 +186,7 @@ impl FollowedKeys {
 impl Copier<'_> {
     async fn run(&mut self, dest_name: &str) -> Result<bool, Error> {
         if !self.options.dry_run {
-            // Check after writing our own marker, so that at least one of two opposite copies detects the other.
+            // Check after writing our own marker key, so that if two copies start in opposite directions, at least one detects the other.
             guard::check(self.source, dest_name, &self.record.owner, self.options.follow).await?;
         }
         let mut due: BTreeMap<Group, u32> = Group::ALL
@@ -324,7 +324,7 @@ impl Copier<'_> {
         Ok(dest)
     }
 
-    /// Fails if either address now points to a different cluster, to which the record does not apply.
+    /// Fails if either address now points to a different cluster, because the record of copied objects would not apply to it.
     async fn confirm_clusters(&self) -> Result<(), Error> {
         for (cluster, profile) in [(self.source, &self.from), (self.dest, &self.to)] {
             if cluster.profile().await? != *profile {
@@ -335,7 +335,7 @@ impl Copier<'_> {
         Ok(())
     }
 
-    /// Copies a group, or `only` some of its keys.
+    /// Copies a group of objects. If `only` is set, copies just those keys.
     async fn copy(
         &mut self,
         group: Group,
@@ -366,7 +366,7 @@ impl Copier<'_> {
             }
             let done = self.write(&steps, &source, &dest, &mut outcomes).await?;
             progress = !done.is_empty();
-            // Keys are stored as written, so there is no need to read a large store back.
+            // The servers store KV entries unmodified, so skip reading back a possibly large KV store.
             if self.options.dry_run || (group == Group::Kv && done.len() == steps.len()) {
                 done.iter().for_each(|step| plan::simulate(step, &source, &mut dest));
             } else {

@@ -1,7 +1,7 @@
-//! Decides what to write, from the source, the destination and the record of what was copied before.
+//! Plans writes from the source, the destination and the record of earlier copies.
 //!
-//! A plan has only the writes whose prerequisites were seen in the destination. It is made again after each round of writes, so a
-//! token is linked to a policy only after that policy was read back.
+//! A plan includes a write only if its prerequisites already exist in the destination. Planning is repeated after each round of writes. For
+//! example, a token is linked to a policy only after that policy was read back.
 
 use super::{
     Options,
@@ -59,7 +59,7 @@ pub(crate) struct Plan {
     /// The steps in write order.
     pub(crate) steps: Vec<Step>,
     pub(crate) notes: Vec<(Level, Id, String)>,
-    /// Changes of the record, to be stored before the first step.
+    /// Updates to the record of copied objects. They must be persisted before the first step runs.
     pub(crate) record: Vec<(Id, Option<Entry>)>,
     /// The number of selected objects in the source.
     pub(crate) objects: usize,
@@ -71,7 +71,7 @@ pub(crate) struct Planner<'a> {
     pub(crate) dest: &'a Listing,
     pub(crate) record: &'a Record,
     pub(crate) options: &'a Options,
-    /// The token that writes to the destination.
+    /// The accessor ID of the token that writes to the destination.
     pub(crate) accessor: &'a str,
     /// The objects that were written just before `dest` was read.
     pub(crate) written: &'a BTreeSet<Id>,
@@ -82,7 +82,7 @@ pub(crate) struct Planner<'a> {
 struct Context<'a> {
     /// Objects that differ between the clusters, or that depend on such an object.
     differing: BTreeSet<&'a Id>,
-    /// Maps each object that has dependents to one of them.
+    /// Maps an object to one of the objects that depend on it, if any.
     needed_by: BTreeMap<&'a Id, &'a Id>,
     tokens_by_secret: BTreeMap<&'a str, (&'a Id, &'a Object)>,
 }
@@ -93,7 +93,7 @@ impl<'a> Planner<'a> {
         self.plan_for(self.source.objects.keys().chain(self.dest.objects.keys()).chain(recorded).collect())
     }
 
-    /// Plans only for `ids`. The listings must contain each of these objects that exists.
+    /// Plans only for `ids`. The listings may be partial, but must include every object in `ids` that exists.
     pub(crate) fn plan_for(&self, ids: BTreeSet<&'a Id>) -> Plan {
         let mut context = Context::default();
         for (id, object) in &self.dest.objects {
@@ -160,7 +160,7 @@ impl<'a> Planner<'a> {
         let pending = entry.pending.take();
         match (dest, &mut entry.base) {
             (Some(dest), _) if pending.as_ref() == Some(&dest.digest) => return Entry::written(&dest.digest),
-            // A key is stored exactly as written, so a difference there is another client's write.
+            // The servers store KV entries unmodified, so a KV entry that differs from our write was changed by another client.
             (Some(dest), Some(base)) if id.kind != Kind::Kv && self.written.contains(id) => {
                 base.1 = dest.digest.clone();
             }
@@ -308,8 +308,8 @@ fn binds(id: &Id, rule: &Object, other: &Id) -> bool {
         && matches
 }
 
-/// Returns a step's sort key. Revocations and deletions that free a renamed query's ID come first. Other deletions come last, in
-/// reverse order.
+/// Returns a step's sort key. Token revocations come first, along with deletions that free the ID of a renamed prepared query. Other
+/// deletions come last, in reverse order.
 fn order(Step { action, id }: &Step) -> (u8, i32) {
     let entry = |name: &str| ENTRY_ORDER.iter().take_while(|kind| !name.starts_with(**kind)).count();
     let rank = id.kind as i32 * 100 + if id.kind == Kind::Config { entry(&id.name) as i32 } else { 0 };

@@ -1,6 +1,6 @@
 //! The record of copied objects: one local JSON Lines file per direction, in which an object's last line wins.
 //!
-//! It is not stored in the destination, because write access to it controls what a copy overwrites and deletes.
+//! The record is not stored in the destination cluster, because anyone who can edit it controls what a copy overwrites and deletes.
 
 use crate::object::{Digest, Id};
 use platform::fs::Existing;

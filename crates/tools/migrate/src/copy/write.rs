@@ -16,7 +16,7 @@ use http::Method;
 use serde_json::{Value, json};
 use types::{acl::ANONYMOUS, txn::TXN_OPS_MAX};
 
-/// The default limit of a transaction's body in both products.
+/// The default size limit of a transaction body, in both Consul and Praetor.
 const TXN_BYTES_MAX: usize = 512 << 10;
 
 /// Success, or why the destination refused a step.
@@ -247,11 +247,11 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Writes a key outside a transaction. Base64 adds a third, so the largest values do not fit in one.
+    /// Writes a key outside a transaction. Base64 adds a third to a value's size, so the largest values do not fit in a transaction.
     async fn large_key(&self, step: &Step) -> Result<Outcome, Error> {
         let (key, op) = (&step.id.name, self.kv_op(step));
         let op = &op["KV"];
-        // The agent would redirect such a path to another key.
+        // For a key with an empty, `.` or `..` segment, the agent would redirect the request to a different key.
         let unclean = key.strip_suffix('/').unwrap_or(key).split('/').any(|s| matches!(s, "" | "." | ".."));
         let value =
             STANDARD.decode(text(op, "Value")).ok().filter(|_| !unclean && step.action != Action::Delete);

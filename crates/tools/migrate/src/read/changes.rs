@@ -1,7 +1,7 @@
-//! Finds the keys that changed since the last read, without reading the others.
+//! Finds the KV keys that changed since the last read, without reading unchanged keys.
 //!
-//! Praetor supports change queries. The fallback uses the index of a prefix listing, which is that of the last write or deletion
-//! under the prefix. It descends, one character at a time, into prefixes whose index has increased, and reads small prefixes in full.
+//! Praetor supports change queries. The fallback relies on a prefix listing's index, which is the index of the last write or deletion under
+//! the prefix. The search descends, one character at a time, into prefixes whose index has increased, and reads small prefixes in full.
 
 use super::{Reader, Watch, names_params};
 use crate::{
@@ -155,7 +155,7 @@ impl Reader<'_> {
     }
 }
 
-/// Reads some keys. The listing also has the cluster's scopes.
+/// Reads the given keys. The returned listing also holds the cluster's partitions and namespaces.
 pub(crate) async fn read_keys(
     cluster: &Cluster,
     profile: &Profile,
@@ -179,8 +179,8 @@ async fn names(cluster: &Cluster, scope: &Scope, prefix: &str) -> Result<ApiResp
     cluster.get(Path::of("/v1/kv/", prefix), names_params(scope)).await
 }
 
-/// Returns at least the keys under `top` that were written after `since`, and the known keys that were deleted. `None` if they
-/// cannot be found this way.
+/// Searches under `top` for keys written after `since` and known keys that were deleted. The result may include unchanged keys. `None`
+/// means that a full read is needed.
 async fn search(
     cluster: &Cluster,
     scope: &Scope,
@@ -246,7 +246,8 @@ struct Split {
     prefixes: BTreeSet<String>,
 }
 
-/// Splits a prefix at the first position where its keys differ. `names` is its listing. Returns `None` if it should be read in full.
+/// Splits a prefix at the first position where its keys differ. `names` is the prefix's `?keys` listing. Returns `None` if the prefix
+/// should be read in full instead.
 fn split(prefix: &str, names: &[String], known: &Indexes) -> Option<Split> {
     if names.is_empty() || under(known, prefix, prefix).nth(SMALL_PREFIX_KEYS).is_none() {
         return None;
@@ -306,7 +307,7 @@ mod tests {
         under(keys, prefix, prefix).map(cut).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    /// Returns the number of listings and of known keys read to find a change to `key`.
+    /// Returns the cost of finding a change to `key`: the number of listings, and the number of known keys read.
     fn cost(known: &Indexes, now: &Indexes, key: &str) -> (usize, usize) {
         let (mut prefix, mut listings) = (String::new(), 1);
         while let Some(Split { key: single, prefixes }) = split(&prefix, &listing(now, &prefix), known) {

@@ -136,7 +136,7 @@ fn a_proxy_follows_the_policy_of_its_token() -> Result<()> {
     for (service, token) in [("db", ROOT), ("web", WEB)] {
         mesh.proxy(service, &["-sidecar-for", service], token)?;
     }
-    // The sidecars of db are filtered out. Only the change of the policy reveals them.
+    // ACL filtering hides the sidecars of db, until the policy change below makes them visible.
     mesh.settled(2)?;
     mesh.refuses(to_db, "/", 0)?;
     mesh.put(&format!("/v1/acl/policy/{id}"), &policy("read"))?;

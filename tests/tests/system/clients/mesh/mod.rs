@@ -134,7 +134,7 @@ struct Mesh {
     admins: Vec<u16>,
 }
 
-/// The file that replaces the system CA bundle, if a test creates it in the agent's directory.
+/// If a test creates a file with this name in the agent's directory, it replaces the system CA bundle.
 const SYSTEM_ROOTS: &str = "system-roots.pem";
 
 fn start_agent(dir: &Path) -> Result<Child> {

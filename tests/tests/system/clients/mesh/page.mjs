@@ -153,7 +153,7 @@ await sees(/intention web → db\s+2.5\/s · 5.0 % errors · p99 12 ms/);
 await page.locator('svg .rate').wait();
 await picture('mesh-traffic');
 await accessible('mesh-traffic');
-// Denied requests are failures, and TCP has bytes in place of requests.
+// Denied requests are shown as failures, and TCP services show bytes instead of requests.
 for (const [values, wanted] of [[{ '%22403%22': 1, class: 0, '': 2.5 }, '100.0 % errors (403)'], [{ bytes: 512, '': 0 }, '0.5 KB/s']]) {
   measured = values;
   for (const [path, place] of [['mesh', '.rows td'], ['services/web', '[data-traffic]']]) {
@@ -219,7 +219,7 @@ await sees(/\blive\b/);
 await put('agent/service/register', { Name: 'after-the-start' });
 await sees('after-the-start');
 
-// Ten thousand services, on a node without an agent: anti-entropy would remove them from any other.
+// Register ten thousand services on an external node. On a node with an agent, anti-entropy would remove them.
 await put('catalog/register', { Node: 'external', Address: '192.0.2.1' });
 for (let from = 0; from < 10_000; from += 1000) {
   const batch = Array.from({ length: 1000 }, (_, i) => ({ Service: { Verb: 'set', Node: 'external', Service: { ID: `many-${from + i}`, Service: `many-${from + i}` } } }));
@@ -318,7 +318,7 @@ await sees('Coins 5.0 a day');
 await picture('provider');
 await accessible('provider');
 
-// The button on a call changes only the intention's action, also for a legacy intention.
+// The allow/deny button in the topology changes only the intention's action, even for a legacy intention.
 const legacy = { SourceName: 'orders', DestinationName: 'payments', Action: 'allow', Description: 'reviewed', Meta: { team: 'billing' } };
 const { ID } = await (await fetch(new URL('v1/connect/intentions', OPEN), { method: 'POST', body: JSON.stringify(legacy) })).json();
 await put('connect/intentions/exact?source=shop&destination=orders', { Action: 'allow', Description: 'reviewed' });

@@ -16,7 +16,7 @@ fn browser() -> Result<Option<(PathBuf, PathBuf)>> {
         skipped("there is no chromium");
         return Ok(None);
     };
-    // As root, Chromium raises its own priority and starves the tests beside it. Other users lack the capability anyway.
+    // Drop CAP_SYS_NICE, or Chromium running as root raises its priority and starves other tests. Non-root users already lack it.
     let _ = rustix::thread::remove_capability_from_bounding_set(rustix::thread::CapabilitySet::SYS_NICE);
     Ok(client("node").map(|dir| (browser, dir)))
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// A valid expression that these proxies reject, because `REGEX_LIMIT` lowers their limit.
+/// A valid regular expression that these proxies reject, because `REGEX_LIMIT` lowers their regex size limit.
 const TOO_LARGE: &str = "/a{1000}b{1000}c{1000}";
 const REGEX_LIMIT: &str =
     "layered_runtime: {layers: [{name: test, static_layer: {re2.max_program_size.error_level: 2000}}]}";

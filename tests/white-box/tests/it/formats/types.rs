@@ -21,7 +21,7 @@ impl Records for InBook<'_> {
     }
 }
 
-/// An entry of each kind with every field of format 3 set. Its added fields are stored as JSON, so their names are part of the format.
+/// Checks an entry of each kind with every format 3 field set. Added fields are stored as JSON, so their names are part of the format.
 fn check_full_entries(book: &mut Book) -> anyhow::Result<()> {
     for kind in EntryKind::ALL {
         let entry =

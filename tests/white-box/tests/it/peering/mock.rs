@@ -96,7 +96,7 @@ async fn a_misbehaving_peer_is_refused() -> Result<()> {
     let stream = call(client, STREAM_RESOURCES, open(id, &response.stream_secret)).await;
     let mut stream = stream.map_err(|e| anyhow!("{e:?}"))?;
 
-    // Imported rows with the same names as local ones do not replace them.
+    // Imported catalog rows do not replace local rows with the same names.
     ensure!(offer(&mut stream, Kind::Service, "web", web(80)).await?.is_empty());
     wait_imported(&cluster, "mock", "web", &["passing"])?;
     let local = agent(&cluster).get("/v1/health/service/web").context("no answer")?;

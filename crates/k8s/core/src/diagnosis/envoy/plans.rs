@@ -10,7 +10,6 @@ use proxy_plan::{
 };
 use std::collections::BTreeMap;
 
-/// Adds the plans of one part of a dump.
 pub(super) fn add(
     summary: &mut Summary,
     plans: impl Iterator<Item = PlanEntry>,
@@ -57,7 +56,7 @@ pub(super) fn add(
             }
         }
     }
-    // Also list the rejected plans that matched no listener, because they could not be decoded.
+    // A rejected plan that could not be decoded matches no listener, so list it separately.
     summary.listeners.extend(rejected.into_iter().map(|(name, why)| Listener {
         name,
         rejected: Some(why),

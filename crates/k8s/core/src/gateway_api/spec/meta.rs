@@ -60,7 +60,7 @@ impl Reference {
             && self.kind.as_ref().map_or(default == kind, |name| *name == kind.to_string())
     }
 
-    /// Returns the key of the referenced object. The namespace defaults to that of `from`.
+    /// Returns the key of the referenced object. The namespace defaults to the namespace of `from`.
     pub(in crate::gateway_api) fn target(&self, kind: Kind, from: &Key) -> Key {
         Key::new(kind, self.namespace.as_ref().unwrap_or(&from.namespace), &self.name)
     }

@@ -12,7 +12,7 @@ fn add_policy(world: &mut World) {
     );
 }
 
-/// A Gateway of a class of its own, with a policy and a route.
+/// Builds a world with a Gateway that has its own GatewayClass, a policy and a route.
 fn guarded() -> World {
     let mut world = World::http();
     world.add(Kind::GatewayClassConfig, "own", json!({}));

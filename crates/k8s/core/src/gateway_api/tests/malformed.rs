@@ -131,7 +131,7 @@ fn check(world: &mut World, intact: &Observed, damaged: &Key) {
     }
     let is_frozen = [Kind::Gateway, Kind::GatewayClass, Kind::GatewayClassConfig].contains(&damaged.kind);
     assert_eq!(*entries == intact.entries, is_frozen, "{case}");
-    // A class may be another controller's if its `controllerName` is malformed.
+    // A class with a malformed `controllerName` may belong to another controller.
     let object = &objects[damaged];
     let is_ours = damaged.kind != Kind::GatewayClass || object["spec"]["controllerName"] == CONTROLLER;
     if is_ours && object["status"].is_object() {

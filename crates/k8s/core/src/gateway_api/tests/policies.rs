@@ -8,7 +8,7 @@ pub(super) fn jwt() -> Value {
     json!({ "jwt": { "providers": [{ "name": "okta" }] } })
 }
 
-/// An entry as the API shows it.
+/// Converts an entry to the form that the HTTP API returns.
 fn shown(entry: &Value) -> Value {
     let mut bytes = Vec::new();
     api::entry::encode(&mut bytes, &entries::read(entry).unwrap());

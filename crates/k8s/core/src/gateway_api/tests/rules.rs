@@ -10,7 +10,7 @@ fn path(how: &str, value: &str) -> Value {
     json!({ "path": { "type": how, "value": value } })
 }
 
-/// Two rules of which the second must win, although the default order prefers the first.
+/// Returns two rules. Gateway API precedence favours the second, but the default order favours the first.
 fn misordered() -> Value {
     json!([rule(path("PathPrefix", "/a")), rule(path("Exact", "/a"))])
 }

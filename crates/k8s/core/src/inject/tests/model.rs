@@ -40,7 +40,7 @@ fn or(own: &Value, defaults: &Value) -> Value {
     Value::Object([defaults, own].into_iter().filter_map(Value::as_object).flat_map(Clone::clone).collect())
 }
 
-/// The largest sum over the containers that run at one time.
+/// Returns the peak total request or limit of the containers that run concurrently.
 fn peak(spec: &Value, side: &str, name: &str) -> Option<u64> {
     let init: Vec<_> = items(&spec["initContainers"]).collect();
     let sum = |stage: usize| {
@@ -70,7 +70,7 @@ fn is_within(item: &Value, name: &str, [request, limit]: [Option<u64>; 2]) -> bo
         && number(&item["maxLimitRequestRatio"][name]).is_none_or(keeps_ratio)
 }
 
-/// The two items of a LimitRange, and the spec of a ResourceQuota.
+/// The `Container` and `Pod` items of a LimitRange, and the spec of a ResourceQuota.
 #[derive(Debug)]
 struct Namespace {
     container: Value,
@@ -79,7 +79,7 @@ struct Namespace {
 }
 
 impl Namespace {
-    /// Generates a namespace. Only with `tight` can its limits on a pod's totals leave no room for a sidecar.
+    /// Generates a namespace. Unless `tight` is set, its per-pod limits always leave room for a sidecar.
     fn generate(random: &mut Random, tight: bool) -> Self {
         let mut container = json!({ "type": "Container" });
         let mut pod = json!({ "type": "Pod" });
@@ -213,7 +213,7 @@ fn admit_one(random: &mut Random) -> bool {
     let context = format!("{namespace:?} {} {:?}", json!(all_resources(spec)), injection.violation);
 
     assert_eq!(namespace.accepts(spec), injection.violation.is_none(), "{context}");
-    // A sidecar with resources moves a BestEffort pod under quotas that its own containers do not satisfy.
+    // Sidecar resources take a pod out of BestEffort, and so into the scope of quotas that its application containers do not satisfy.
     let changes_scope = annotated && class(&case.pod["spec"]) == "BestEffort";
     assert!(tight || changes_scope || namespace.accepts(spec), "{context}");
     if !guaranteed && namespace.accepts(&configured["spec"]) {

@@ -1,5 +1,5 @@
-//! Random pods, lost watches, failed writes and restarts. The catalog must converge to the ready pods, never have a pod under
-//! a name that it cannot log in as, and never lose a pod that is valid.
+//! A model test with random pods, lost watches, failed writes and restarts. The catalog must converge to the ready pods and never lose a
+//! valid pod. No pod may be registered under a name that it cannot log in as.
 
 use super::*;
 use crate::model::{self, Random, Watched};

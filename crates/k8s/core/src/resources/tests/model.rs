@@ -1,5 +1,5 @@
-//! Random resources, deleted CRDs, lost watches, failed requests and restarts. No entry may be deleted unless its resource was,
-//! and the entries must converge to the valid resources.
+//! A model test with random resources, deleted CRDs, lost watches, failed requests and restarts. An entry may be deleted only after a user
+//! deletes its resource, and the entries must converge to the valid resources.
 
 use super::*;
 use crate::model::{self, Random, Watched};
@@ -25,7 +25,7 @@ struct World {
     accepted: BTreeMap<Target, String>,
 }
 
-/// Intentions for a target. The wildcard namespace is as valid as any other.
+/// Builds a ServiceIntentions resource for `target`, whose namespace may be the wildcard.
 fn spec(target: &Target, action: &str) -> Resource {
     let mut object = intentions(json!([{ "name": "web", "action": action }]));
     let namespace = if target.namespace == "*" { "default" } else { &target.namespace };

@@ -22,7 +22,6 @@ pub(in crate::commands) static COMMAND: Command = Command {
     run,
 };
 
-/// The hint shown if ACLs are already bootstrapped.
 const ALREADY_BOOTSTRAPPED_HINT: &str = "ACLs are already bootstrapped. Use a token with acl:write to create more tokens with `acl token create`.\n\
                     If no such token is left, write the reset index to the file acl-bootstrap-reset in the leader's data directory, and try again.";
 
@@ -46,7 +45,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let body = secret.map(|s| serde_json::json!({ "BootstrapSecret": s }).to_string()).unwrap_or_default();
     let client = session.client()?;
     let answer = client.put("/v1/acl/bootstrap", client.scoped(Params::new()), body).map_err(|e| {
-        // Bootstrapping needs no token, so omit the usual hint to use another one.
+        // Bootstrapping needs no token, so omit the usual hint to try a different token.
         let is_bootstrapped = e.rejection() == Some(Rejection::AlreadyBootstrapped);
         Failure {
             hint: is_bootstrapped.then(|| ALREADY_BOOTSTRAPPED_HINT.to_owned()),

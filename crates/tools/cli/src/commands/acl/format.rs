@@ -35,7 +35,7 @@ impl Format {
         }
     }
 
-    /// Prints a response. `pretty` formats the decoded body, with hash and indexes if its second argument is true.
+    /// Prints a response. `pretty` formats the decoded body; its bool argument says whether to include the hash and indexes.
     pub(in crate::commands) fn show<T: DeserializeOwned>(
         self,
         session: &mut Context<'_, '_>,
@@ -61,7 +61,7 @@ impl Format {
 #[derive(Deserialize, Default, Debug)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct Record {
-    /// Base64.
+    /// The object's hash, base64-encoded.
     hash: Option<String>,
     create_index: u64,
     modify_index: u64,
@@ -184,7 +184,6 @@ pub(super) fn time(rfc3339: &str) -> String {
     format!("{date} {clock} {zone} {zone}")
 }
 
-/// `word` with its first letter in upper case.
 pub(super) fn capitalize(word: &str) -> String {
     let mut letters = word.chars();
     letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect()

@@ -26,7 +26,7 @@ pub(super) type Fields = Map<String, Value>;
 pub(super) trait Object: DeserializeOwned {
     /// Name of the type in messages.
     const NOUN: &str;
-    /// Endpoint that creates an object; existing objects are below it.
+    /// The endpoint that creates an object. It is also the path prefix of existing objects.
     const PATH: &str;
     const LIST_PATH: &str;
     /// JSON field that holds the ID.
@@ -78,7 +78,7 @@ pub(super) trait Object: DeserializeOwned {
         }
     }
 
-    /// Connects and resolves `-id`; fails with the message `missing` without that flag.
+    /// Connects and resolves `-id`. Fails with the message `missing` if the flag is not set.
     fn select_by_id(context: &mut Context<'_, '_>, missing: &str) -> Result<(Client, String), Failure> {
         let prefix = required(&context.flags, "id", missing)?;
         let client = context.client()?;
@@ -216,7 +216,7 @@ pub(super) fn require(flags: &Parsed, names: &[&str]) -> Outcome {
     missing.map_or(Ok(()), |name| Err(Failure::with_help(format!("Missing required '-{name}' flag"))))
 }
 
-/// `-id` and `-name`, at least one of which is set.
+/// Returns the values of `-id` and `-name`. Fails if neither is set.
 pub(super) fn id_or_name(flags: &Parsed) -> Result<(String, String), Failure> {
     match (flags.text("id"), flags.text("name")) {
         ("", "") => Err(Failure::new("Must specify either the -id or -name parameters")),

@@ -108,7 +108,7 @@ impl Object for Policy {
         Ok((client, id, policy))
     }
 
-    /// Scripts expect a 500 without its reason, so the reason goes on a separate line.
+    /// Scripts match Consul's status 500 error line, which has no reason, so the reason is printed on a separate line.
     fn delete_failure(action: String, mut error: ClientError) -> Failure {
         let hint = match &mut error {
             ClientError::Status { status: 500, body } if !body.is_empty() => Some(std::mem::take(body)),

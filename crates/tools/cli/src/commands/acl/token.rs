@@ -74,7 +74,7 @@ pub(in crate::commands) static CLONE: Command = Command {
     run: clone,
 };
 
-/// For each list, the flag that makes an update append to it.
+/// For each list field of a token, the flag that makes `update` append to the list instead of replacing it.
 const MERGE: [(&str, &str); 4] = [
     ("Policies", "merge-policies"),
     ("Roles", "merge-roles"),
@@ -206,7 +206,7 @@ pub(super) fn head(token: &Token, meta: bool) -> Lines {
     lines
 }
 
-/// Resolves `-accessor-id` or `-id`; fails with the message `missing` without either.
+/// Resolves `-accessor-id` or `-id`. Fails with the message `missing` if neither is set.
 pub(super) fn accessor(
     context: &mut Context<'_, '_>,
     client: &Client,

@@ -55,7 +55,7 @@ fn print_script(context: &mut Context<'_, '_>, script: &str) -> Outcome {
 /// The candidates, one per line, if a shell is calling for completion.
 pub(crate) fn respond(args: &[String], env: &Env) -> Option<String> {
     let line = env.get("COMP_LINE")?;
-    // Another program's completer may run a real command, which inherits the variable.
+    // Do not treat a real command as a completion request. Another program's completer may run it with `COMP_LINE` still set.
     if table::find(args).is_some() || args.first().is_some_and(|arg| arg.starts_with('-')) {
         return None;
     }

@@ -71,7 +71,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     if findings.is_empty() { Ok(()) } else { Err(Failure::silent(2)) }
 }
 
-/// Returns the cluster's stored entries overlaid with the given ones.
+/// Returns the cluster's stored entries, with the given entries added or replacing their stored versions.
 pub(super) fn with_stored(
     client: &Client,
     entries: &[Arc<ConfigEntry>],
@@ -164,6 +164,6 @@ fn has_instances(client: &Client, target: &Target) -> Result<bool, Failure> {
     if !list("connect", &target.filter)?.iter().all(is_gateway) {
         return Ok(true);
     }
-    // A terminating gateway applies the filter to the instances behind it.
+    // For a service behind a terminating gateway, the subset filter applies to the service's instances, not to the gateway.
     Ok(list("connect", "")?.iter().any(is_gateway) && !list("service", &target.filter)?.is_empty())
 }

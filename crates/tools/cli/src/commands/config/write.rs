@@ -147,7 +147,7 @@ fn warn(session: &mut Context<'_, '_>, client: &Client, files: &Files) {
     let written: Vec<Arc<ConfigEntry>> = files.valid.iter().map(|(_, entry)| entry.clone()).collect();
     let live = || {
         let mut report = lint::check(&written);
-        // Fetch the stored entries only if needed. Most entries reference no others and can be checked alone.
+        // Fetch the stored entries only if needed. Most entries do not reference other entries and can be checked alone.
         if !(report.findings.is_empty() && report.targets.is_empty()) {
             let all = check::with_stored(client, &written)?;
             report = lint::check_selected(&all, |entry| by_label.contains_key(&lint::label(entry)));
@@ -160,7 +160,7 @@ fn warn(session: &mut Context<'_, '_>, client: &Client, files: &Files) {
             .warn(format!("Warning: references were not checked: {}", failure.message.unwrap_or_default()));
         lint::check(&written).findings.into_iter().filter(|one| one.problem == Problem::Suspicious).collect()
     });
-    // Skip validation errors: the servers accepted the entries, so these come from entries that the token cannot read.
+    // Skip validation errors. The servers accepted the write, so such errors only mean that the token cannot read a related entry.
     for finding in findings.iter().filter(|finding| finding.problem != Problem::Invalid) {
         let location =
             by_label.get(&finding.entry).map(|file| file.location_of(&finding.field)).unwrap_or_default();

@@ -90,8 +90,8 @@ pub(super) fn configure(
     Ok(())
 }
 
-/// Returns the xDS server. Unlike for Envoy, there is no fallback to `localhost`, which could be a different agent from the HTTP
-/// API's.
+/// Returns the xDS server address. Unlike for Envoy, it does not default to `localhost`, because the HTTP address may point to a different
+/// agent.
 fn xds(session: &mut Context<'_, '_>, agent_info: &Json) -> Result<Xds, Failure> {
     let given =
         |flag, variable| session.flags.given(flag).or_else(|| session.env.get(variable)).unwrap_or_default();

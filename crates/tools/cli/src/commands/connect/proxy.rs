@@ -131,7 +131,6 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     built_in::serve(options)
 }
 
-/// Builds the process options from the flags.
 fn options(session: &Context<'_, '_>) -> Result<Options, Failure> {
     let (flags, mut options) = (&session.flags, built_in::defaults(session.env));
     let level = flags.given("log-level").unwrap_or("INFO").parse();

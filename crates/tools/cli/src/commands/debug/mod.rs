@@ -51,7 +51,6 @@ impl Options {
         ["metrics", "logs", "pprof"].iter().any(|t| self.has(t))
     }
 
-    /// Returns the name of the resulting archive or directory.
     fn output_name(&self) -> String {
         format!("{}{}", self.output.display(), if self.archive { ".tar.gz" } else { "" })
     }

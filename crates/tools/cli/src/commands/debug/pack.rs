@@ -11,7 +11,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Returns the Unix time in seconds.
 pub(super) fn now_seconds() -> u64 {
     SystemClock.unix_ms() / 1000
 }

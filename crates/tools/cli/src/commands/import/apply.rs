@@ -10,7 +10,7 @@ use mesh_import::{Import, merge};
 use std::collections::BTreeSet;
 use types::{entry::ConfigEntry, names::DEFAULT};
 
-/// Validates all entries against the stored ones, and then writes those that change.
+/// Validates the imported entries together with the stored entries, then writes each new or changed entry.
 pub(super) fn run(session: &mut Context<'_, '_>, import: &mut Import) -> Outcome {
     let client = session.client()?;
     let plan = merge::plan(import, stored(&client)?, session.flags.bool("overwrite")).map_err(|errors| {

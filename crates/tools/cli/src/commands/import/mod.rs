@@ -186,7 +186,7 @@ fn find_files(directory: &Path, paths: &mut BTreeSet<PathBuf>) -> io::Result<()>
     Ok(())
 }
 
-/// Writes the files, and returns a note for each file of an earlier import that is not among them.
+/// Writes the files, and returns a note for each leftover file from an earlier import.
 fn write_files(directory: &Path, files: &[OutputFile]) -> io::Result<Vec<Note>> {
     fs::create_dir_all(directory)?;
     let mut others = fs::read_dir(directory)?

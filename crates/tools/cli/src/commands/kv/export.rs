@@ -22,7 +22,7 @@ pub(super) struct Entry {
     pub(super) key: String,
     #[serde(default)]
     pub(super) flags: u64,
-    /// Base64.
+    /// The value, base64-encoded.
     #[serde(default)]
     pub(super) value: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]

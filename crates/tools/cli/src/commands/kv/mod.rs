@@ -34,7 +34,7 @@ fn required_argument(session: &Context<'_, '_>, name: &str) -> Result<String, Fa
     }
 }
 
-/// Prints a list of objects as JSON, or these fields of it as a table.
+/// Fetches a list of objects, and prints it as JSON or as a table of the given fields.
 fn print_list(session: &mut Context<'_, '_>, path: &str, query: Params, fields: &[&str]) -> Outcome {
     let json = session.wants_json()?;
     let client = session.client()?;

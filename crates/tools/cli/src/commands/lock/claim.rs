@@ -254,7 +254,6 @@ impl Claim {
         }
     }
 
-    /// Releases the lock or slot.
     pub(super) async fn release(&self, kv: &Kv<'_>) -> Result<(), LockError> {
         match self {
             Self::Mutex { key } => mutex::release(kv, key).await,

@@ -32,7 +32,7 @@ pub(super) struct Agent {
     /// The IP address or host name. Empty if the agent detects its own address.
     pub(super) address: String,
     pub(super) server: bool,
-    /// A server that was added to the running datacenter. It takes no part in bootstrapping.
+    /// Whether this server was added to a running datacenter, and so takes no part in bootstrapping.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) added: bool,
     pub(super) token: SecretToken,

@@ -60,7 +60,7 @@ fn export(session: &mut Context<'_, '_>) -> Outcome {
         return Err(Failure::new("Missing the required -consumer-peers or -consumer-partitions flag"));
     }
     let client = session.client()?;
-    // A partition has at most one `exported-services` entry, which is named after it.
+    // A partition has at most one `exported-services` entry, named after the partition.
     let found: Vec<Value> = client
         .get("/v1/config/exported-services", client.scoped(Params::new()))
         .and_then(|answer| answer.json())
@@ -138,7 +138,7 @@ fn list(session: &mut Context<'_, '_>, kind: &str, table: fn(&[Value]) -> String
     format.show(session, &answer, |all: &Vec<Value>, _| table(all))
 }
 
-/// Formats exported services. The tenancy and consumer partition columns appear only if a row uses one.
+/// Formats exported services. The tenancy and consumer partition columns are omitted if no row needs them.
 fn table(all: &[Value]) -> String {
     let text = |of: &Value, key: &str| of[key].as_str().unwrap_or(DEFAULT).to_owned();
     let names = |row: &Value, key: &str| {
@@ -159,7 +159,7 @@ fn table(all: &[Value]) -> String {
     columns(&rows)
 }
 
-/// The columns of partitions and namespaces appear only if a row has one.
+/// Formats imported services. The partition and namespace columns are omitted if no row needs them.
 fn import_table(all: &[Value]) -> String {
     let fields = [
         ("Service", "Service", ""),

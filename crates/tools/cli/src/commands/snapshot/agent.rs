@@ -19,7 +19,7 @@ use tokio::{
 
 /// The delay before contending for the lock again, so that another instance can take over.
 const PAUSE: Duration = Duration::from_secs(5);
-/// Timeout for giving up the lock; otherwise the session expires.
+/// The timeout for releasing the lock. After a timeout, the lock is freed when the session expires.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of consecutive failed lock reads that the leader tolerates.
 const WATCH_RETRIES: u32 = 10;
@@ -66,7 +66,7 @@ const fn flags() -> [Flag; KEYS.len() + OTHER_FLAGS.len()] {
 fn run(session: &mut Context<'_, '_>) -> Outcome {
     session.at_most(0)?;
     let flags = &session.flags;
-    // Require a flag: the defaults would write snapshots, which contain secrets, to the working directory.
+    // Require at least one flag: the defaults would write snapshots, which contain secrets, to the working directory.
     if COMMAND.all_flags().iter().all(|flag| flags.list(flag.name).is_empty()) {
         return Err(Failure::new(
             "Give -config-file, -config-dir or a destination such as -local-path. See -help for all options.",

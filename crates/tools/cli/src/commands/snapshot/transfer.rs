@@ -55,7 +55,7 @@ pub(super) fn file_argument(session: &Context<'_, '_>) -> Result<PathBuf, Failur
     }
 }
 
-/// Shows progress through `length` bytes until it is dropped, if standard error is a terminal.
+/// Returns a progress bar for `length` bytes. It is shown until dropped, and only if standard error is a terminal.
 pub(super) fn progress(message: &'static str, length: u64) -> ProgressBar {
     let style = ProgressStyle::with_template("{msg} {wide_bar} {bytes}/{total_bytes}")
         .unwrap_or_else(|_template| ProgressStyle::default_bar());

@@ -185,8 +185,8 @@ pub(super) fn hosts(clusters: &Json) -> BTreeMap<String, Hosts> {
     each.collect()
 }
 
-/// Parses `/certs` and returns whether a CA certificate and whether a leaf certificate has expired, or `None` without certificates.
-/// `now` is in Envoy's time format.
+/// Parses `/certs` into (a CA certificate has expired, a leaf certificate has expired). `None` if there are no certificates. `now` is in
+/// Envoy's time format.
 pub(super) fn expired(certificates: &Json, now: &str) -> Option<(bool, bool)> {
     let all: Vec<&Json> = list(certificates, "certificates").collect();
     let has_expired = |part: &str| {

@@ -1,4 +1,4 @@
-//! Compares App Mesh's order of rules, by priority, with an API gateway's, in which the most specific match wins.
+//! Finds differences between App Mesh's route order (by priority) and an API gateway's (most specific match first).
 
 use std::{cmp::Reverse, collections::HashMap};
 use types::{Str, entry::HttpMatch};
@@ -22,7 +22,7 @@ struct Earlier {
     unconditional: bool,
 }
 
-/// The matches so far, by host, port, kind of path and path.
+/// The route matches of earlier rules, indexed by host, port, path match type and path.
 #[derive(Default)]
 pub(super) struct Order(HashMap<(Str, u32, Str, Str), Earlier>);
 

@@ -34,9 +34,9 @@ struct GatewayRoute<'a> {
     /// The protocol-specific spec, such as `httpRoute`.
     field: Field<'a>,
     priority: Option<u32>,
-    /// Empty for any host.
+    /// The hostname to match. Empty matches any host.
     host: Str,
-    /// 0 for every listener.
+    /// The listener port to match. 0 matches every listener.
     port: u32,
     conditions: RouteHttpMatch,
     paths: Vec<Paths>,

@@ -40,7 +40,7 @@ impl Stack<'_> {
             ("Condition", [name]) => stack.condition(name.text().ok_or(malformed)?),
             ("Fn::Not", [inner]) => stack.holds(inner).map(|holds| !holds),
             ("Fn::And" | "Fn::Or", operands @ [_, ..]) => {
-                // One operand with this value determines the result, even if the others are unknown.
+                // A true operand decides `Fn::Or`, and a false operand decides `Fn::And`, even if other operands are unknown.
                 let decisive = name == "Fn::Or";
                 let results: Vec<_> = operands.iter().map(|operand| stack.holds(operand)).collect();
                 match results.contains(&Ok(decisive)) {

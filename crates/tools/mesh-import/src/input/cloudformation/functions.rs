@@ -94,7 +94,7 @@ impl Stack<'_> {
             }
             ("Fn::Select", [index, list]) => {
                 let index = self.text(index)?.parse().ok().ok_or_else(malformed)?;
-                // `AWS::NoValue` items count when indexing this list.
+                // `AWS::NoValue` items still occupy a position in this list, so index the list before evaluating it.
                 let item = match &list.data {
                     Data::List(items) => items.get(index).map(|item| self.evaluate(item)),
                     Data::Null | Data::Text(_) | Data::Map(_) => {

@@ -37,7 +37,7 @@ pub(super) struct Stacks<'a> {
     progress: Vec<RefCell<Progress>>,
     /// The user-supplied values, each with whether a template has used it.
     given: BTreeMap<&'a str, (&'a str, Cell<bool>)>,
-    /// The template and output of each export; `None` if several have the name.
+    /// The template index and output of each export, by export name. `None` if the name is exported more than once.
     exports: BTreeMap<Str, Option<(usize, &'a Node)>>,
     budget: &'a Budget,
 }

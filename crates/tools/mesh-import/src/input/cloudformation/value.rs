@@ -8,7 +8,7 @@ pub(super) type Known<T> = Result<T, Str>;
 
 #[derive(Clone)]
 pub(super) enum Value {
-    /// `AWS::NoValue` or `null`. No list or map holds it.
+    /// `AWS::NoValue` or `null`. It is omitted from lists and maps.
     Absent,
     /// A value that cannot be evaluated, with the reason.
     Unknown(Str),
@@ -91,7 +91,7 @@ pub(super) fn members(node: Option<&Node>) -> &[(Str, Node)] {
     members
 }
 
-/// The items of a list. Anything else is one item.
+/// Returns the items of a list. Any other node is treated as a single-item list.
 pub(super) fn items(node: &Node) -> &[Node] {
     let Data::List(items) = &node.data else { return std::slice::from_ref(node) };
     items

@@ -1,6 +1,6 @@
-//! Counts the items of a list or map without parsing them, so that one beyond the limit is refused early.
+//! Counts the items of a list or map without parsing them, so that an oversized collection is rejected early.
 //!
-//! For valid YAML a count is never too high. It may be too low, so the parser enforces the limit as well.
+//! For valid YAML a count is never too high. It may be too low, so the parser enforces the item limit as well.
 
 /// The total scan allowance, as a multiple of the text length. Each nesting level rescans its own part.
 const PASSES_MAX: usize = 4;

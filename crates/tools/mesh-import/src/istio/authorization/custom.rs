@@ -10,8 +10,7 @@ use std::collections::BTreeSet;
 use types::entry::{EntryBody, EntryKind};
 
 impl<'a> Converter<'_, 'a> {
-    /// Returns whether the policy was converted to an extension. If not, the caller must deny the requests that it would have
-    /// checked.
+    /// Returns whether the policy was converted to an extension. If not, the caller must deny all requests that the policy covers.
     pub(super) fn convert_custom(
         &mut self,
         policy: &Policy<'a>,

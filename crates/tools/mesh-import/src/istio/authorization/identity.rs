@@ -42,9 +42,9 @@ pub(super) struct Pattern {
 pub(super) enum Peer<'n> {
     Plaintext,
     Account(&'n Name),
-    /// The accounts of a namespace that no rule names.
+    /// The service accounts in this namespace that are not named in any rule.
     Namespace(&'n str),
-    /// The namespaces that no rule names.
+    /// Callers in namespaces that are not named in any rule.
     Other,
     /// An external client of a gateway, whose certificate may hold any identity.
     External,
@@ -184,10 +184,10 @@ pub(super) struct Directory {
     pub accounts: BTreeMap<Name, BTreeSet<Name>>,
     /// The services of each account.
     pub services: BTreeMap<Name, BTreeSet<Name>>,
-    /// Services in a different namespace from their accounts, such as gateways. A namespace wildcard would give them the wrong
-    /// decision.
+    /// Services, such as gateways, whose service accounts are in another namespace. A `NAMESPACE/*` source would apply the wrong
+    /// namespace's rules to them.
     pub displaced: BTreeSet<Name>,
-    /// The services by the principals of their accounts.
+    /// Services, indexed by the Istio principals of their service accounts.
     pub by_principal: GlobIndex,
     /// The `NAMESPACE/*` sources, indexed by namespace.
     pub by_namespace: GlobIndex,

@@ -1,4 +1,4 @@
-//! Random policies, decided once by Istio's rules and once by the imported intentions.
+//! Generates random policies, and compares Istio's decisions with the decisions of the imported intentions.
 
 use crate::{Import, InputFile, Level, Options, Source, convert};
 use serde_json::{Value as Json, json};
@@ -286,7 +286,7 @@ fn has_token(jwt: Option<&IntentionJwt>, r: &Request) -> bool {
     })
 }
 
-/// The decision of intentions, by `docs/how-to/intentions.md`; `None` where the default policy decides.
+/// Evaluates the intentions as `docs/how-to/intentions.md` specifies. `None` if the default policy applies.
 fn intentions_allow(import: &Import, r: &Request) -> Option<bool> {
     let sources = |name: &str| {
         let entries = import.entries.iter().map(|imported| &imported.entry);

@@ -1,4 +1,4 @@
-//! Random policies and pods. Whichever pods the input lacks, the import admits no client that Istio refuses.
+//! Checks with random policies that the import never admits a client that Istio refuses, even if pods are missing from the input.
 
 use super::model_tests::Rng;
 use crate::{Import, InputFile, Options, Source, convert};

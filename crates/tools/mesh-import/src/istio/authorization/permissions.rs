@@ -23,7 +23,7 @@ pub(super) struct Destination<'d, 'a> {
     pub plaintext: bool,
     /// Whether the destination is a gateway listener.
     pub at_gateway: bool,
-    /// The possible numbers of the destination's port, if its pods have only one port.
+    /// If the destination's pods have a single port, the numbers by which a policy may refer to that port.
     pub ports: Vec<u32>,
     pub issuers: Vec<&'d Issuer<'a>>,
 }
@@ -74,8 +74,8 @@ fn header(name: &str, values: &[&str], ignore_case: bool) -> IntentionHeaderMatc
     out
 }
 
-/// Strips the port from a host value. A gateway ignores that port when routing, so matching on it would let clients choose their
-/// rule.
+/// Strips the port from a host value. A gateway ignores the `Host` header's port when routing, so a client could vary that port to choose
+/// which rule applies.
 fn without_port<'v>(term: &Term<'_>, value: &'v str) -> &'v str {
     let (host, port) = value.split_once(':').unwrap_or((value, "*"));
     if port != "*" && !term.values.contains(&host) {
@@ -98,7 +98,7 @@ enum Matched {
     Unknown,
 }
 
-/// Adds the conditions of `extra`; false if a permission cannot hold both.
+/// Adds the conditions of `extra` to `all`. Returns false if one permission cannot express the combination.
 fn require(all: &mut IntentionPermission, extra: IntentionExclusion) -> bool {
     let (own, IntentionExclusion { conditions, http, jwt, .. }) = (&mut all.conditions, extra);
     let lists = [
@@ -222,7 +222,7 @@ impl<'d, 'a> Destination<'d, 'a> {
         Matched::Requests(Box::new(out))
     }
 
-    /// The permissions, without an action, that match the requests of a clause: one for each path.
+    /// Returns one permission per path of the clause, matching the clause's requests. The action is left unset.
     pub fn permissions(&self, clause: &Clause<'a>, denies: bool) -> Vec<IntentionPermission> {
         let (mut all, mut paths) = (IntentionPermission::default(), &[][..]);
         let result = if denies { "it denies without" } else { "it allows nothing that depends on" };

@@ -36,7 +36,7 @@ pub(super) struct Term<'a> {
     pub attribute: Attribute<'a>,
     pub negated: bool,
     pub values: Vec<&'a str>,
-    /// The values of a condition on the caller.
+    /// The values parsed as identity patterns, if the condition tests the caller's identity.
     pub patterns: Vec<Pattern>,
 }
 
@@ -54,7 +54,7 @@ pub(super) struct Clause<'a> {
 }
 
 impl Clause<'_> {
-    /// Charges `steps` for each value in the clause. If this returns false, the caller must skip the values.
+    /// Charges `steps` to the work budget for each value in the clause. Returns false if the budget is exhausted.
     pub fn visit(&self, steps: usize) -> bool {
         let object = self.rule.object;
         object.work(1, steps) && object.work(self.terms.iter().map(|term| term.weight()).sum(), steps)
@@ -136,7 +136,7 @@ impl Reader<'_> {
             if !field.is_converted() || values.len() < field.items().len() || values.contains(&"") {
                 return Some(unknown(&field));
             }
-            // The charge includes comparing each pattern with the trust domains.
+            // The budget charge also covers comparing each pattern with the trust domains.
             let (object, count) = (field.object, values.len() + usize::from(!values.is_empty()));
             if !(object.reserve(count, ITEM_BYTES) && object.work(count, self.trust_domains.len())) {
                 return None;
@@ -210,7 +210,7 @@ impl Reader<'_> {
             rule.lost(format!("it has more than {ALTERNATIVES_MAX} combinations of from and to"));
             return vec![Clause { rule: rule.clone(), terms: vec![unknown(rule)] }];
         }
-        // Charge for scanning each clause several times for callers and conditions.
+        // Charge the budget up front, because each clause is later scanned several times for callers and conditions.
         let weight = |terms: &[Rc<Term<'a>>]| terms.iter().map(|term| term.weight()).sum::<usize>();
         let total = |all: &[Vec<Rc<Term<'a>>>]| all.iter().map(|terms| weight(terms)).sum::<usize>();
         let count = from.len() * to.len();

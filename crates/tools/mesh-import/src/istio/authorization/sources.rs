@@ -24,7 +24,7 @@ type Lowered<'r, 'a> = (&'r Clause<'a>, Vec<IntentionPermission>);
 /// A permission with the clause that it comes from.
 type Found<'r, 'a> = (&'r Clause<'a>, IntentionPermission);
 
-/// Permissions in order. The last has no conditions.
+/// A caller's permissions in evaluation order. The last permission is an unconditional catch-all.
 #[derive(PartialEq)]
 pub(super) struct Decision(Vec<IntentionPermission>);
 
@@ -59,11 +59,11 @@ fn are_disjoint(a: &IntentionPermission, b: &IntentionPermission) -> bool {
     !share_method || !(reaches(a, b) || reaches(b, a))
 }
 
-/// Combines allow permissions that require a JWT. Each denies matching requests without its token, so it must exclude the requests
-/// that later ones allow.
+/// Combines allow permissions that require a JWT. Such a permission denies a matching request that lacks its token, so it must exclude the
+/// requests that later permissions allow.
 fn token_allows(found: Vec<Found<'_, '_>>) -> Vec<IntentionPermission> {
     let mut merged: Vec<Found<'_, '_>> = Vec::new();
-    // Charge for comparing each permission with the others, and for copying it into their exclusions.
+    // Charge the budget for comparing all pairs of permissions, and for copying permissions into each other's exclusions.
     let (count, copies) = (found.len(), found.len().min(EXCLUSIONS_MAX / 2));
     let is_affordable = |(clause, permission): &Found<'_, '_>| {
         clause.rule.object.work(count, LOOKUP_STEPS) && clause.rule.object.borrow(copies, bytes(permission))
@@ -115,8 +115,8 @@ impl Decision {
         if allows.is_empty() || denies.iter().any(|(_, permission)| is_unconditional(permission)) {
             return Self(vec![unconditional("deny")]);
         }
-        // Turn JWT denies into exclusions of the allows. A JWT on a deny permission acts as a condition only under default allow,
-        // but in an exclusion it always does.
+        // Express each deny rule that tests a JWT as an exclusion on the allow permissions. In a deny permission, a JWT is a match
+        // condition only under default allow. In an exclusion, it is always a match condition.
         for (clause, permission) in &by_token {
             if !clause.rule.object.reserve(allows.len(), bytes(permission)) {
                 break;
@@ -160,7 +160,7 @@ impl Decision {
     }
 }
 
-/// Whether a term on the caller holds; `None` if that is not known.
+/// Whether a condition on the caller's identity holds for `peer`. `None` if unknown.
 fn holds(term: &Term<'_>, peer: Peer<'_>) -> Option<bool> {
     let mut matches = Some(false);
     for pattern in &term.patterns {
@@ -173,7 +173,7 @@ fn holds(term: &Term<'_>, peer: Peer<'_>) -> Option<bool> {
     matches.map(|_| term.negated)
 }
 
-/// Whether a clause applies to all of these callers or, if it `denies`, possibly to any.
+/// Whether a clause applies to `peers`. An allow clause must match all of them; a deny clause applies if it might match any.
 fn applies(clause: &Clause<'_>, peers: &[Peer<'_>], denies: bool) -> bool {
     let terms = || clause.terms.iter().filter(|term| matches!(term.attribute, Attribute::Caller(_)));
     let all = |result: bool, peer: &Peer<'_>| terms().all(|term| holds(term, *peer).unwrap_or(result));
@@ -247,7 +247,7 @@ impl<'r, 'a> Clauses<'r, 'a> {
 /// All clauses of a destination.
 pub(super) struct Rules<'r, 'a> {
     destination: &'r Destination<'r, 'a>,
-    /// The object that is charged for the sources.
+    /// The input object to which the budget cost of the intention sources is attributed.
     origin: Option<&'a Object>,
     denies: Clauses<'r, 'a>,
     allows: Option<Clauses<'r, 'a>>,
@@ -263,7 +263,7 @@ impl<'r, 'a> Rules<'r, 'a> {
         Self { destination, origin, denies: Clauses::new(destination, denies, "deny"), allows }
     }
 
-    /// The decision for these callers and, if `plaintext`, for those without a certificate.
+    /// Returns the decision for `peers`. With `plaintext`, it also covers callers without a certificate.
     fn decide(&self, peers: &[Peer<'_>], plaintext: bool) -> Decision {
         let find = |clauses: &Clauses<'r, 'a>, denies: bool| {
             let (mut out, mut total) = (Vec::new(), 0);
@@ -315,8 +315,8 @@ impl<'r, 'a> Rules<'r, 'a> {
                 clause.terms.iter().flat_map(|term| term.patterns.iter().map(move |p| (term, p)))
             {
                 by_caller = true;
-                // A wildcard pattern cannot be evaluated for a broader source. If failing closed treats it as a match, the callers
-                // that do not match also need their own sources.
+                // A wildcard pattern may match only some callers of a wildcard source. If failing closed treats the whole source as
+                // matching, each non-matching caller also needs its own source.
                 let affects_all = denies != term.negated;
                 match &pattern.set {
                     Set::Empty | Set::All => {}

@@ -54,7 +54,7 @@ fn classify(attribute: &Attribute<'_>, value: &str, issuer: &Issuer<'_>) -> Matc
     }
 }
 
-/// Whether an issuer applies to all pods that a term applies to.
+/// Whether the issuer's RequestAuthentication covers every pod that the term's policy selects.
 fn applies_with(issuer: &Issuer<'_>, term: &Term<'_>) -> bool {
     let (own, other) = (issuer.field.object, term.field.object);
     let [wider, narrower] = [own.spec(), other.spec()].map(|spec| spec.at("selector.matchLabels").labels());
@@ -97,7 +97,7 @@ pub(super) fn matching(term: &Term<'_>, issuers: &[&Issuer<'_>], widen: bool) ->
     Some(out)
 }
 
-/// The tokens that are in both lists; `None` if there are too many alternatives.
+/// Intersects two lists of JWT requirements. `None` if the result has too many alternatives.
 pub(super) fn both(a: &Tokens, b: &Tokens) -> Option<Tokens> {
     let pairs = a.iter().flat_map(|a| b.iter().filter(|b| b.name == a.name).map(move |b| (a, b)));
     let join = |(a, b): (&IntentionJwtProvider, &IntentionJwtProvider)| IntentionJwtProvider {

@@ -1,4 +1,4 @@
-//! A destination serves only the callers in its own namespace, so other namespaces that see a ServiceEntry get a copy.
+//! Copies ServiceEntry destinations to the namespaces they are exported to, because a destination serves only its own namespace.
 
 use crate::{
     budget::{LOOKUP_STEPS, size},

@@ -83,7 +83,7 @@ async function silence(t) {
   fails = true;
   await played(t, () => fails && 'gone', async () => {
     await t.click('nav a[href$="/events"]');
-    // The browser may have the module of that page already.
+    // The page's own error is optional, because the browser may already have loaded that page's JavaScript module.
     await t.sees(/Agent unreachable[\s\S]*Events\s*(GET \/v1\/status\/leader: agent unreachable\s+Retrying|$)/);
     fails = false;
     await t.sees('No recent events');
@@ -158,7 +158,7 @@ async function oneHealth(t) {
   await t.put('agent/service/deregister/limping', '');
 }
 
-/** Browsers allow six connections per agent across all tabs. Hidden tabs release theirs, and resume when visible. */
+/** Browsers allow six connections per agent across all tabs. Hidden tabs close their connections, and resume when visible. */
 async function manyTabs(t) {
   const tabs = [];
   const blocking = new Set();

@@ -40,7 +40,7 @@ export async function peers({ page, goto, sees, click, button, put, picture, acc
   await sees('1 imported · 0 exported');
   await shown('peers');
 
-  // Sources of a peer, of a sameness group and of this cluster may have the same name.
+  // Intention sources from a peer, a sameness group and the local cluster may share a service name.
   await put('config', { Kind: 'sameness-group', Name: 'all', Members: [{ Peer: 'east' }] });
   const Sources = [{ SamenessGroup: 'all' }, { Peer: 'east' }, {}].map((source) => ({ ...source, Name: 'ledger', Action: 'allow' }));
   await put('config', { Kind: 'service-intentions', Name: 'audit', Sources });

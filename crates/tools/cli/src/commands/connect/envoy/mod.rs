@@ -23,7 +23,7 @@ const KINDS: [(&str, &str); 4] = [
     ("ingress", "ingress-gateway"),
     ("api", "api-gateway"),
 ];
-/// Defaults for Envoy's options. A replaced listener keeps its connections, under its old rules, until it has drained.
+/// Default drain options for Envoy. Connections on a replaced listener keep the old configuration until the drain ends.
 const DRAINING: [(&str, &str); 2] = [("--drain-time-s", "30"), ("--drain-strategy", "immediate")];
 /// Envoy's admin address unless `-admin-bind` is set.
 pub(super) const ADMIN: &str = "localhost:19000";
@@ -592,7 +592,6 @@ fn binary<'a>(session: &'a Context<'_, '_>) -> &'a str {
     session.flags.given("envoy-binary").unwrap_or("envoy")
 }
 
-/// Whether the Envoy binary exists.
 fn has_envoy(session: &Context<'_, '_>) -> bool {
     api_client::program::exists(binary(session), session.env.get("PATH").unwrap_or_default())
 }

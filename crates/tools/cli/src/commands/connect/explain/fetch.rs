@@ -46,7 +46,7 @@ fn origin(client: &Client, call: &Call<'_>) -> Result<(Step, Json), Failure> {
     }
     let exposed =
         read(client, Path::of("/v1/catalog/gateway-services/", source.name), tenancy_params(source))?;
-    // Only an API gateway has such an entry.
+    // Only an API gateway has a `bound-api-gateway` entry.
     let bound = client
         .get(Path::of("/v1/config/bound-api-gateway/", source.name), tenancy_params(source))
         .and_then(|answer| answer.json())
@@ -66,7 +66,7 @@ pub(super) fn trace_request(client: &Client, call: &Call<'_>) -> Result<Vec<Step
         let query = tenancy_params(destination).with_some("compile-dc", text(&upstream, "Datacenter"));
         read(client, Path::of("/v1/discovery-chain/", destination.name), query)?
     } else {
-        // An upstream of a peer has no discovery chain.
+        // An upstream in a peered cluster has no discovery chain.
         steps.extend(outbound(client, destination, call.mode)?);
         steps.push(decided_by_peer(destination));
         Json::Null
@@ -107,7 +107,7 @@ pub(super) fn trace_request(client: &Client, call: &Call<'_>) -> Result<Vec<Step
     Ok(steps)
 }
 
-/// The intentions of a service by precedence, and whether the default policy allows.
+/// Returns a service's intentions in precedence order, and whether the default intention policy is allow.
 fn intentions_of(client: &Client, destination: Service<'_>) -> Result<(Json, bool), Failure> {
     let query = tenancy_params(destination).with("by", "destination").with("name", destination.name);
     let intentions = read(client, "/v1/connect/intentions/match", query)?;
@@ -195,7 +195,7 @@ fn inbound(client: &Client, source: Service<'_>, destination: Service<'_>) -> Re
     Ok(steps)
 }
 
-/// The state and trust bundle of a service's peering, and its record if the token can read it.
+/// Returns findings on the state and trust bundle of a service's peering, and the peering itself if the token can read it.
 fn peering(client: &Client, service: Service<'_>) -> (Vec<Step>, Json) {
     let query = client.scoped(Params::new().with("partition", service.partition));
     let found = client.find(Path::of("/v1/peering/", service.peer), query);
@@ -213,7 +213,7 @@ fn local_gateways(client: &Client, partition: &str) -> Result<Step, Failure> {
     Ok(peers::local_gateways(&rows, partition))
 }
 
-/// Whether `consumer` is among the `Peers` or `Partitions` to which a service is exported; `None` if the token may not see that.
+/// Whether a service is exported to `consumer`, a peer or partition. `None` if the token may not read the exports.
 fn is_exported(
     client: &Client,
     service: Service<'_>,

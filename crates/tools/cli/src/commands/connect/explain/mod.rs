@@ -1,4 +1,4 @@
-//! `connect explain`: whether a service reaches another one, and what stops it.
+//! `connect explain`: reports whether one service can reach another and, if not, what blocks the request.
 //!
 //! `fetch` makes the API requests, `decide` turns the responses into steps, and `print` formats them.
 
@@ -64,7 +64,7 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     let defaults = Service { partition: &partition, ..defaults };
     let (mut source, mut destination) =
         (parse_service(&written, defaults)?, parse_service(&asked, defaults)?);
-    // A peering belongs to the partition of the local side.
+    // For a service in a peer, look up the peering in the local service's partition.
     match (source.peer, destination.peer) {
         ("", "") => {}
         ("", _) => destination.partition = source.partition,

@@ -3,7 +3,6 @@
 use super::step::{Severity, Step};
 use crate::table::{columns, row};
 
-/// One row for each step.
 pub(super) fn table(steps: &[Step]) -> String {
     let rows: Vec<_> = steps.iter().map(|step| row([mark(step), step.about, &step.text])).collect();
     columns(&rows)

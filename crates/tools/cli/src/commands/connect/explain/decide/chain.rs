@@ -32,7 +32,7 @@ pub(super) fn rewritten(path: &str, http: &Json, destination: &Json) -> String {
     }
 }
 
-/// Whether a route with these `Callers` applies to the source; `None` if that depends on the source instance.
+/// Whether a route with these `Callers` applies to the source. `None` if the answer differs between source instances.
 fn applies_to_source(callers: &[Json], call: &Call<'_>) -> Option<bool> {
     let is_source = |caller: &&Json| {
         let is = |key: &str, own: &str| {

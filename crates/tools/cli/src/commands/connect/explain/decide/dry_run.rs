@@ -47,7 +47,7 @@ pub(crate) fn evaluate(
     if all.is_empty() {
         return None;
     }
-    // The sort is stable, so a dry-run source hides the enforced one of the same name.
+    // Append the enforced intentions last. The sort is stable, so a dry-run intention overrides an enforced one with the same source.
     all.extend_from_slice(list(enforced));
     all.sort_by_key(|one| Reverse(one["Precedence"].as_i64()));
     let step = intention(&all.into(), default_allow, protocol, call);

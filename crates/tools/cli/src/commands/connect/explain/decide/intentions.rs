@@ -21,8 +21,8 @@ fn first_match<'a>(intentions: &'a Json, call: &Call<'_>) -> Option<&'a Json> {
     list(intentions).iter().find(is)
 }
 
-/// Returns a failure if intentions do not make the destination an upstream of a transparent proxy. The destination's routes to other
-/// services then do not apply.
+/// Returns a failure if a transparent proxy does not infer the destination as an upstream from intentions. Without that upstream, the
+/// destination's routes to other services do not apply.
 pub(crate) fn missing_upstream(intentions: &Json, default_allow: bool, call: &Call<'_>) -> Option<Step> {
     let is_same_tenancy = call.destination.is(Service { name: call.destination.name, ..call.source });
     let is_upstream = first_match(intentions, call)

@@ -1,4 +1,4 @@
-//! Turns API responses into findings. Pure.
+//! Turns API responses into findings. Does no I/O.
 
 pub(super) mod chain;
 mod conditions;

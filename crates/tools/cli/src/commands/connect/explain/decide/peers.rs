@@ -51,7 +51,7 @@ fn state(peering: &Json) -> Vec<Step> {
     vec![status, bundle]
 }
 
-/// A peer's service is reached through the peer's mesh gateways, which are imported as its sidecars.
+/// A peer's service is reached through the peer's mesh gateways, which appear in the catalog as the service's sidecar proxies.
 pub(crate) fn imports(service: Service<'_>, peering: &Json, instances: &Json, gateways: &Json) -> Vec<Step> {
     let (peer, name) = (service.peer, Service { peer: "", ..service }.display_name(service.partition));
     let (instances, gateways) = (list(instances), list(gateways));
@@ -94,7 +94,7 @@ pub(crate) fn local_gateways(rows: &[Json], partition: &str) -> Step {
     }
 }
 
-/// Whether `destination` is exported to `peer`; `None` if that is not known.
+/// Reports whether `destination` is exported to `peer`. `exported` is `None` if unknown.
 pub(crate) fn export(exported: Option<bool>, destination: Service<'_>, peer: &str) -> Step {
     let display_name = destination.display_name(destination.partition);
     match exported {

@@ -17,7 +17,7 @@ pub(crate) fn choose<'c, E>(
     call: &Call<'_>,
     inspect: impl Fn(&Json) -> Result<Vec<Step>, E>,
 ) -> Result<(Vec<Step>, Service<'c>), E> {
-    // The mesh gateway that serves a peer does not fail over.
+    // Calls from a peer get no failover, because the mesh gateway that receives them does not fail over.
     let failover = end.failover.iter().filter(|_| call.source.peer.is_empty());
     let targets: Vec<&Json> =
         [&end.target].into_iter().chain(failover).map(|id| &chain["Targets"][id]).collect();
@@ -90,7 +90,7 @@ pub(crate) fn instances(rows: &[Json], target_name: &str) -> Step {
     }
 }
 
-/// Whether `consumer` is among the `Peers` or `Partitions` to which `all` exports a service.
+/// Whether the exports in `all` list `consumer` in the `Peers` or `Partitions` of `service`.
 pub(crate) fn is_exported(all: &Json, service: Service<'_>, kind: &str, consumer: &str) -> bool {
     let is_it = |row: &&Json| {
         text(row, "Service").eq_ignore_ascii_case(service.name)

@@ -8,8 +8,8 @@ use crate::commands::connect::explain::{
 use serde_json::{Value as Json, json};
 use types::names::ANY;
 
-/// Checks whether the source's proxies have the destination as an upstream, and returns that upstream. For a transparent proxy it is
-/// `*`.
+/// Checks whether the source's proxies have the destination as an upstream, and returns that upstream. For a transparent proxy, returns the
+/// wildcard upstream `*`.
 pub(crate) fn of_proxies(rows: &Json, call: &Call<'_>) -> (Step, Json) {
     let (about, mut found) = ("upstream", Json::Null);
     let (mut listeners, mut transparent) = (Vec::new(), false);
