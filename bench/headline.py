@@ -60,7 +60,7 @@ SUMMARY = {
     "Restoring a snapshot of 1 GB": ("Restoring a snapshot of 1 GB", FASTER),
 }
 
-# The column of the benchmark's output with each program's figure. The ratio follows it.
+# The column that holds each program's figure in the benchmark output. The next column holds the ratio.
 COLUMNS = {"Consul": 4, "etcd": 6}
 BASELINE_RATIO = 9
 

@@ -51,7 +51,7 @@ def build(target_directory: Path) -> None:
         "RUSTC_WORKSPACE_WRAPPER": str(HERE / "instrument"),
         "RUSTC_WRAPPER": "",
     }
-    # --workspace gives the dependencies the features of the test build.
+    # With --workspace, dependencies get the same Cargo features as in the test build.
     command = ["cargo", "build", "--workspace", "--profile", "test", "--bin", "praetor-fuzz"]
     subprocess.run(command, cwd=HERE, env=os.environ | variables, check=True)
     # Copy the binary, because the next test build overwrites it.
@@ -88,7 +88,7 @@ def cpu_seconds(pid: int) -> int:
 
 
 def libfuzzer(work: Path, *arguments: str, seconds: float = math.inf) -> str:
-    """Runs the target that `work` is named after, until it ends or has had `seconds` of CPU time. Returns the log."""
+    """Runs the target of the directory `work` until it exits or has used `seconds` of CPU time. Returns the log."""
     command = [str(work.parent / "praetor-fuzz"), *LIMITS, f"-artifact_prefix={work}/", *arguments]
     variables = os.environ | {"PRAETOR_FUZZ_TARGET": work.name}
     with (work / "log").open("wb") as log, subprocess.Popen(command, cwd=work, env=variables, stderr=log) as process:

@@ -1,4 +1,4 @@
-"""Derives seed inputs from the recorded formats, examples, manual and openapi.json, so new messages and endpoints get one."""
+"""Derives seed inputs from recorded formats, examples, the manual and openapi.json, to cover new messages and endpoints."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def example(schemas: dict[str, Any], schema: dict[str, Any], name: str, depth: i
 
 
 def http_requests() -> Iterator[bytes]:
-    """Each operation alone, with each of its parameters, and with a shallow and a deep body."""
+    """Requests for each API operation: bare, with each parameter in turn, and with a shallow and a deeply nested body."""
     document = json.loads((ROOT / "docs/reference/openapi.json").read_text())
     schemas = document["components"]["schemas"]
     for template, operations in document["paths"].items():
@@ -89,7 +89,7 @@ def bodies(path: bytes) -> list[bytes]:
 
 
 def pods() -> Iterator[bytes]:
-    """The pod of the corpus with each known annotation."""
+    """Variants of the corpus's pod, one for each known annotation."""
     pod = json.loads((ROOT / "fuzz/corpus/admission_request/pod").read_text())
     annotations = pod["metadata"]["annotations"]
     for key in re.findall(r'^ +"([a-z0-9-]+)",$', (ROOT / "crates/k8s/core/src/inject/keys.rs").read_text(), re.MULTILINE):

@@ -17,7 +17,7 @@ PORTS = {"http": 22500, "https": 22501, "dns": -1, "grpc_tls": -1, "server": 223
 
 
 def wait_until(what: str, condition: Callable[[], object]) -> float:
-    """Polls through failed requests, and returns the seconds that it took."""
+    """Polls until the condition holds, ignoring failed requests. Returns the elapsed seconds."""
     start = time.monotonic()
     last_error = None
     while time.monotonic() - start < 120:
@@ -70,7 +70,7 @@ class Agent:
 
 @dataclass
 class Cluster:
-    """Starts agents, which join the first one."""
+    """Starts agents and joins each to the first agent."""
 
     program: Path
     directory: Path

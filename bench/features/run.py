@@ -1,4 +1,4 @@
-"""Measures features at a usual size and at ten times that, and prints a table. Needs Linux, iproute2 and the package h2."""
+"""Measures each feature at a typical size and at 10x that size, and prints a table. Needs Linux, iproute2 and h2."""
 
 import argparse
 import os
@@ -185,7 +185,7 @@ def main() -> None:
     parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     if not arguments.isolated:
-        # In its own network namespace, a join cannot reach another agent on this host.
+        # Run in a separate network namespace, so that the agents cannot join an unrelated agent on this host.
         os.execvp("unshare", ["unshare", "--map-root-user", "--net", sys.executable, *sys.argv, "--isolated"])
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     program = arguments.praetor.resolve()

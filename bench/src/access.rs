@@ -145,7 +145,7 @@ pub fn share(program: &Path, o: &Options, read: Read) -> Result<Vec<Figure>> {
     Ok(out)
 }
 
-/// Memory of 100,000 tokens.
+/// Measures the memory that 100,000 tokens use.
 pub fn tokens(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
     const TOKENS: u64 = 100_000;
     let agent = servers(program, 1, true)?.remove(0);

@@ -21,7 +21,8 @@ const BATCH: u64 = 50;
 /// A prime, which spreads consecutive writes over the keys.
 pub const STRIDE: u64 = 7919;
 
-/// An operation writes one of `keys` keys, and ends when the watcher has it. Without change queries, the watcher uses a blocking query.
+/// Measures writes to one of `keys` keys, each until the watcher receives it. The watcher falls back to a blocking query if the program
+/// lacks change queries.
 pub fn run(program: &Path, options: &Options, keys: u64) -> Result<Vec<Figure>> {
     let agents = servers(program, 1, 1)?;
     let (address, value) = (agents[0].http, STANDARD.encode([b'v'; 36]));

@@ -45,7 +45,7 @@ pub fn ports(ip: &str, n: usize) -> Result<Vec<u16>> {
 pub struct Plan {
     /// Loopback address.
     pub ip: String,
-    /// Server or client.
+    /// Whether the agent is a server.
     pub server: bool,
     /// `bootstrap_expect`.
     pub expect: u32,
@@ -55,7 +55,7 @@ pub struct Plan {
     pub multiplier: u32,
     /// Extra configuration, merged over the generated one.
     pub extra: Value,
-    /// Pinned to this core; `None` runs anywhere.
+    /// The core to pin the agent to, if any.
     pub core: Option<usize>,
     /// Whether to open the gRPC port for xDS.
     pub grpc: bool,

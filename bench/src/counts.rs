@@ -22,7 +22,7 @@ const PASS: Duration = Duration::from_millis(500);
 /// Duration of a counting pass under callgrind, where a shorter pass would mostly count connection setup.
 const SLOW_PASS: Duration = Duration::from_secs(8);
 
-/// The figure that a run under callgrind supplies.
+/// The name of the figure that callgrind measures.
 pub const INSTRUCTIONS: &str = "user instructions per op";
 const ALLOCATIONS: &str = "allocations per op";
 
@@ -36,7 +36,7 @@ const EVENTS: [(&str, &str); 3] = [
 /// The functions behind Praetor's global allocator.
 const ALLOCATOR: [&str; 3] = ["mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned"];
 
-/// The counts of all `agents` together. `pass` works for about the given time and returns its number of operations.
+/// Measures counts per operation, summed over `agents`. `pass` runs the load for about the given time and returns its operation count.
 pub fn per_operation(agents: &[Agent], mut pass: impl FnMut(Duration) -> Result<u64>) -> Result<Vec<Figure>> {
     let pids: Vec<u32> = agents.iter().map(Agent::pid).collect();
     if pids.iter().all(|pid| callgrind::runs(*pid)) {
@@ -70,9 +70,9 @@ fn figure(name: &'static str, value: Result<f64>) -> Figure {
     less(name, value)
 }
 
-/// Counts allocations per operation. The outer error means that the workload failed, the inner one that counting failed.
+/// Counts allocations per operation. An outer error is a workload failure; an inner error is a counting failure.
 ///
-/// Go's runtime counts them. For Praetor, breakpoints count allocator calls, so the binary needs symbols but no counter.
+/// Go's runtime has an allocation counter. For Praetor, breakpoints count allocator calls, so the binary only needs symbols.
 fn allocations(agents: &[Agent], pass: &mut impl FnMut(Duration) -> Result<u64>) -> Result<Result<f64>> {
     let go = || agents.iter().map(go_allocations).sum::<Result<f64>>();
     if let Ok(before) = go() {

@@ -48,7 +48,7 @@ pub fn cpu_time(pid: u32) -> Result<Duration> {
     Ok(Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second()))
 }
 
-/// CPU time of a process in nanoseconds, where the 10 ms steps of [`cpu_time`] are too coarse. It misses threads that end meanwhile.
+/// Measures a process's CPU time in nanoseconds, unlike [`cpu_time`], which has 10 ms steps. Threads that exit early are not counted.
 pub struct Stopwatch {
     pid: u32,
     by_thread: HashMap<OsString, u64>,

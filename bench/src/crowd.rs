@@ -1,4 +1,4 @@
-//! T15: 63 agents converge, and then five at a time are killed and restarted.
+//! Target T15: gossip convergence of 63 agents, and failure detection when five at a time are killed and restarted.
 
 use crate::{
     cluster::{Agent, Plan},
@@ -119,7 +119,7 @@ struct Logs {
 }
 
 impl Logs {
-    /// Counts the failures logged since the last call; it is an error if one is not about an agent in `killed`.
+    /// Counts the member failures logged since the last call. Fails if an agent outside `killed` was declared failed.
     fn failures_of(&mut self, killed: Range<usize>) -> Result<usize> {
         let mut count = 0;
         for entry in std::fs::read_dir(self.dir.path())? {

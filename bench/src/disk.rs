@@ -11,7 +11,7 @@ use std::{
 
 const SYNCS: usize = 201;
 const RECORD: [u8; 128] = [b'r'; 128];
-/// The disk is idle when no sync has taken `STALL` for `IDLE_FOR`.
+/// The disk counts as idle once every sync during `IDLE_FOR` was faster than `STALL`.
 const STALL: Duration = Duration::from_millis(20);
 const IDLE_FOR: Duration = Duration::from_secs(8);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);

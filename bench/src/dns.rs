@@ -30,7 +30,7 @@ fn question(id: u16, name: &str, qtype: u16) -> Vec<u8> {
     out
 }
 
-/// The number of A records of `name`. A name that does not exist has none; other errors fail.
+/// Counts the A records of `name`. NXDOMAIN counts as zero; any other error code is an error.
 pub fn answers(to: SocketAddr, name: &str) -> Result<u16> {
     let socket = UdpSocket::bind("127.0.0.1:0")?;
     socket.connect(to)?;
@@ -85,7 +85,7 @@ pub fn run(to: SocketAddr, name: &str, qtype: u16, rcode: u8, length: Duration) 
             }
         }
         for s in &sockets {
-            // A bounded batch for each socket, so that none starves.
+            // Read a bounded batch from each socket, so that no socket starves.
             for _ in 0..OUTSTANDING {
                 let n = match s.recv(&mut buf) {
                     Ok(n) => n,

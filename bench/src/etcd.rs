@@ -32,7 +32,7 @@ pub struct Scenario {
     members: usize,
     connections: u32,
     writes: bool,
-    /// The number of keys under a prefix that is watched.
+    /// For a watch scenario, the number of keys under the watched prefix.
     watched: Option<u32>,
 }
 

@@ -18,7 +18,6 @@ use anyhow::{Context, Result, bail, ensure};
 use running::{CLIENT_NICE, Fleet};
 use std::path::{Path, PathBuf};
 
-/// The command line.
 struct Options {
     ours: PathBuf,
     clients: usize,
@@ -26,7 +25,7 @@ struct Options {
     wave: usize,
     /// A directory in which to keep the agents' logs.
     logs: Option<PathBuf>,
-    /// End once all clients have started.
+    /// Whether to exit as soon as all clients have started.
     start_only: bool,
 }
 

@@ -78,7 +78,6 @@ impl Drop for Process {
     }
 }
 
-/// A gateway under test.
 pub(crate) struct UnderTest {
     pub(crate) process: Process,
     pub(crate) addr: SocketAddr,
@@ -297,7 +296,7 @@ pub(crate) fn round_trips(to: SocketAddr, hello: &[u8], length: Duration) -> Res
         let sent = Instant::now();
         stream.write_all(&message)?;
         stream.read_exact(&mut message)?;
-        // Tenths of a microsecond, as differences are small.
+        // Record tenths of a microsecond, because the gateways differ only slightly.
         all.push(u32::try_from(sent.elapsed().as_nanos() / 100)?);
     }
     let m = measured(all, 0, began.elapsed());
@@ -390,7 +389,6 @@ pub fn run(args: impl Iterator<Item = String>) -> Result<()> {
     show("Envoy", &mine, &theirs, &built_in, other.as_ref())
 }
 
-/// Prints the table.
 pub(crate) fn show(
     other_name: &str,
     mine: &[[f64; 8]],
@@ -401,7 +399,7 @@ pub(crate) fn show(
     println!("| figure | built-in | {other_name} | ratio |\n|---|---|---|---|");
     for (i, (name, more_is_better)) in FIGURES.iter().enumerate() {
         let (a, b) = (median(mine, i), median(theirs, i));
-        // A ratio above one is always better for us.
+        // Orient the ratio so that a value above 1 favours Praetor.
         let ratio = if *more_is_better { a / b } else { b / a };
         println!("| {name} | {a:.1} | {b:.1} | {ratio:.2}x |");
     }

@@ -17,7 +17,7 @@ use std::{path::Path, time::Duration};
 const RATIO_MAX: f64 = 15.0;
 /// Resolution of the measurement; smaller costs are rounded up to it.
 const RESOLUTION: Cost = Cost { cpu_ms: 10.0, memory_mib: 1.0 };
-/// How often a workload of one request is repeated, to stay above the resolution.
+/// Repetitions of a single-request workload, so that its cost exceeds `RESOLUTION`.
 const REPEATS: usize = 50;
 /// CPU time per 400 ms below which a server counts as idle.
 const IDLE: Duration = Duration::from_millis(20);
@@ -66,7 +66,7 @@ fn sidecars(agent: &Agent, n: usize) -> Result<()> {
     Ok(())
 }
 
-/// Writes nested splitters that expand to `n` shares with different headers, and compiles their chain.
+/// Writes nested splitters that flatten to `n` splits with different headers, and compiles their discovery chain.
 fn splitters(agent: &Agent, n: usize) -> Result<()> {
     let write = |name: &str, ways: usize, next: &str, round: usize| {
         let mut splits = Vec::new();
@@ -99,7 +99,7 @@ fn permissions(agent: &Agent, n: usize) -> Result<()> {
     })
 }
 
-/// Writes `n` routers, and the defaults of an unrelated service after each.
+/// Writes `n` routers, each followed by the `service-defaults` of an unrelated service.
 fn routers(agent: &Agent, n: usize) -> Result<()> {
     (0..n).try_for_each(|i| {
         let routes = list(2, |route| json!({ "Destination": { "Service": format!("to-{i}-{route}") } }));

@@ -15,7 +15,7 @@ use std::{io, path::Path, sync::LazyLock, time::Duration};
 
 const STATE_BYTES: u64 = 1_000_000_000;
 const VALUE_BYTES: usize = 1024;
-/// Consul's record type of a key.
+/// The type of a KV record in a Consul snapshot.
 const KVS: u8 = 2;
 
 fn key(n: u64) -> String {
@@ -62,7 +62,7 @@ fn generate() -> Result<(Vec<u8>, u64)> {
     Ok((archive.finish()?, keys))
 }
 
-/// The duration and peak memory of the restore.
+/// Measures the duration and peak memory of a restore.
 pub fn restore(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
     static ARCHIVE: LazyLock<Result<(Vec<u8>, u64)>> = LazyLock::new(generate);
     let (archive, keys) = ARCHIVE.as_ref().map_err(|error| anyhow!("{error:#}"))?;

@@ -108,7 +108,7 @@ pub fn run(
     shaped(to, Shape { connections, length, total, rate: 0.0 }, next, || true)
 }
 
-/// Like [`run`], but also stops when `should_continue` returns false. It is polled about 20 times per second or more.
+/// Like [`run`], but also stops when `should_continue` returns false. The callback runs about every 50 ms or more often.
 pub fn shaped(
     to: SocketAddr,
     shape: Shape,

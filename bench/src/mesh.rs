@@ -27,10 +27,9 @@ use std::{
 use tokio::{net::TcpStream, sync::Semaphore, task::JoinSet};
 
 const LIMIT: Duration = Duration::from_secs(180);
-/// CPU time per 400 ms that an idle agent with thousands of checks uses.
+/// The CPU time per 400 ms below which an agent with thousands of checks counts as idle.
 const IDLE_CPU: Duration = Duration::from_millis(100);
-/// Maximum concurrent connection attempts with 10,000 proxies. Without a limit, the listen backlog overflows and the kernel resets
-/// some.
+/// Maximum concurrent connection attempts with 10,000 proxies. Without a limit, the listen backlog overflows and connections are reset.
 const CONNECTING_MAX: usize = 100;
 const PATH: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
 const REQUEST: &str = "envoy.service.discovery.v3.DeltaDiscoveryRequest";
@@ -47,7 +46,7 @@ const NEWCOMERS: [&str; 5] = ["10.99.99.1", "10.99.99.2", "10.99.99.3", "10.99.9
 /// Counts of the updates that all proxies have received.
 #[derive(Default)]
 struct Received {
-    /// Proxies with endpoints and listeners.
+    /// Proxies that have received both endpoints and listeners.
     ready: AtomicUsize,
     /// Addresses of [`NEWCOMERS`] that were received, summed over the proxies.
     newcomers: AtomicUsize,
@@ -231,8 +230,8 @@ pub fn push_routes(agent: &Agent, changes: usize, change: impl Fn(usize) -> Resu
     Ok(())
 }
 
-/// [`streams`] with 10,000 proxies, for our program only: Consul needs minutes. The CA's rate limit is off, since its default alone would
-/// take 20 s. The benchmark and the agent each need a file descriptor per proxy (`ulimit -n`).
+/// Runs [`streams`] with 10,000 proxies. Consul is skipped, because it needs minutes. The CA's rate limit is off, because the default limit
+/// alone would add 20 s. The benchmark and the agent each need a file descriptor per proxy (`ulimit -n`).
 pub fn many_streams(program: &Path, options: &Options) -> Result<Vec<Figure>> {
     if program != options.ours {
         return Ok(Vec::new());
@@ -246,7 +245,7 @@ fn without_rate_limit() -> Value {
 
 /// Measures `n` proxies, one per service, that all have the same upstream.
 pub fn streams(program: &Path, options: &Options, n: usize) -> Result<Vec<Figure>> {
-    // The CA's rate limit would refill during the other build's turns.
+    // Disable the CA's rate limit when interleaving, because its bucket would refill while the other build runs.
     let connect = if options.is_interleaved() { without_rate_limit() } else { json!({ "enabled": true }) };
     measure(program, n, n, &connect)
 }
@@ -267,7 +266,7 @@ fn measure(program: &Path, n: usize, connecting_max: usize, connect: &Value) -> 
         agent.ready(LIMIT)?;
         Ok(agent)
     };
-    // Consul builds a proxy's state when it is registered and Praetor when it connects, so the total starts from an empty agent.
+    // Measure from an empty agent, because Consul builds a proxy's state on registration and Praetor on connection.
     let empty = {
         let agent = start(&[])?;
         settle_below(&agent, IDLE_CPU)?;

@@ -21,9 +21,9 @@ use tokio::task::JoinSet;
 const STARTING_MAX: usize = 100;
 /// Timeout of each step.
 const LIMIT: Duration = Duration::from_secs(120);
-/// Changes of a service with few watchers.
+/// Number of measured changes to a service with few watchers.
 const SMALL_CHANGES: usize = 21;
-/// Changes of a service or key that every client watches.
+/// Number of measured changes to a service or key that every client watches.
 const LARGE_CHANGES: usize = 3;
 
 struct Options {

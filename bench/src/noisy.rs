@@ -92,7 +92,7 @@ fn beside_flood(agent: &Agent, from: Ipv4Addr, length: Duration) -> Result<[f64;
     Ok([latency, served, refused])
 }
 
-/// Measures one server with ACLs. Consul Community Edition has no such limits, so it gets no figures.
+/// Measures one server with ACLs. Consul is skipped, because its Community Edition has no per-client rate limits.
 pub fn run(program: &Path, o: &Options) -> Result<Vec<Figure>> {
     if program != o.ours {
         return Ok(Vec::new());

@@ -6,7 +6,7 @@ use std::{error::Error, path::PathBuf, str::FromStr};
 /// The parsed command line.
 #[derive(Clone)]
 pub struct Options {
-    /// Our binary.
+    /// The Praetor binary under test.
     pub ours: PathBuf,
     /// An earlier Praetor to compare with.
     pub baseline: Option<PathBuf>,
@@ -20,7 +20,7 @@ pub struct Options {
     pub only: Vec<String>,
     /// Length of each measurement, seconds.
     pub seconds: u64,
-    /// How often each program is measured.
+    /// How many times each program is measured.
     pub rounds: usize,
 }
 

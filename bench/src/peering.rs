@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Exported instances, on a tenth as many nodes.
+/// Number of exported instances, ten per node.
 const INSTANCES: u64 = 10_000;
 /// Changes whose latency is measured.
 const CHANGES: u64 = 21;
@@ -47,7 +47,7 @@ fn instance(i: u64, services: u64, port: u64) -> Value {
     })
 }
 
-/// Waits for `done`. The pause grows with the time spent, so that polling does not slow a long sync.
+/// Polls `done` at growing intervals, so that polling does not slow a long sync.
 fn wait(begin: Instant, mut done: impl FnMut() -> Result<bool>) -> Result<()> {
     while !done()? {
         ensure!(begin.elapsed() < TIMEOUT, "not reached in {TIMEOUT:?}");
@@ -69,7 +69,7 @@ pub fn sync(program: &Path, services: u64) -> Result<Vec<Figure>> {
         "/v1/config",
         &json!({"Kind": "exported-services", "Name": "default", "Services": exports}),
     )?;
-    // Consul needs a few seconds for its server's peering certificate, and a failed attempt leaves its token unused.
+    // Retry, because Consul takes a few seconds to get its peering certificate. A failed attempt does not consume the token.
     let mut begin = Instant::now();
     wait(begin, || {
         let Ok(token) = send(&exporter, "POST", "/v1/peering/token", &json!({"PeerName": "west"})) else {
@@ -93,7 +93,7 @@ pub fn sync(program: &Path, services: u64) -> Result<Vec<Figure>> {
     let mut latencies = Vec::new();
     for port in 9000..9000 + CHANGES {
         let index = http::index(importer.http, path)?;
-        // The servers keep their cores, and are idle during the other build's change.
+        // No server needs pausing, because each build's servers are idle while the other build is measured.
         latencies.push(turns::timed(Vec::new(), || {
             // Space the changes out, so that neither side's batching or rate limit is measured.
             std::thread::sleep(Duration::from_millis(250));

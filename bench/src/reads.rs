@@ -1,4 +1,4 @@
-//! KV reads at the leader of three servers, which confirms its leadership once for each batch.
+//! KV reads on the leader of a three-server cluster. The leader confirms its leadership once per batch of reads.
 
 use crate::{
     cluster::{Agent, servers},

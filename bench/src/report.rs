@@ -51,7 +51,7 @@ impl Rounds {
         Ok(())
     }
 
-    /// The cell with a figure's median and range: `–` if the program has no such figure, `n/a` if it could not be taken.
+    /// Formats a figure's median and range: `–` if the program has no such figure, `n/a` if it could not be measured.
     fn summary(&self, name: &str) -> String {
         match spread(self.values(name).flatten()) {
             None => if self.values(name).flatten().next().is_some() { "n/a" } else { "–" }.into(),
@@ -67,7 +67,7 @@ impl Rounds {
         self.0.iter().map(move |round| Some(round.iter().find(|figure| figure.name == name)?.value))
     }
 
-    /// The cell with the median and range of the ratios within each round.
+    /// Formats the median and range of the per-round ratios between two programs.
     fn paired_ratio(&self, other: &Self, figure: &Figure) -> String {
         let pairs = self.values(figure.name).zip(other.values(figure.name));
         spread(pairs.filter_map(|(own, other)| ratio(figure, own?, other?)))
@@ -75,7 +75,7 @@ impl Rounds {
     }
 }
 
-/// A ratio above one is always better for us.
+/// Orients the ratio so that a value above 1 favours Praetor.
 fn ratio(figure: &Figure, own: f64, other: f64) -> Option<f64> {
     let ratio = if figure.more_is_better { own / other } else { other / own };
     (ratio.is_normal() && ratio > 0.0).then_some(ratio)
@@ -95,7 +95,7 @@ pub fn run(target: &Target, options: &Options) -> Result<()> {
     let mut order = [Program::Praetor, Program::Consul, Program::Etcd];
     let mut rng = SmallRng::seed_from_u64(1);
     for round in 0..options.rounds {
-        // Shuffle, or each program would always start while the disk is busy with the same predecessor's data.
+        // Shuffle, because each program starts while the disk is busy with its predecessor's data, so a fixed order is biased.
         order.shuffle(&mut rng);
         for next in order {
             match (

@@ -59,7 +59,7 @@ pub fn beside(program: &Path, o: &Options, watchers: usize) -> Result<Vec<Figure
     ])
 }
 
-/// Transactions of 64 writes each, and of 64 reads each.
+/// Measures transactions of 64 writes or 64 reads, depending on `verb`.
 pub fn txn(program: &Path, o: &Options, n: u32, verb: &str) -> Result<Vec<Figure>> {
     const OPERATIONS: u64 = 64;
     let agents = servers(program, n, 1)?;
@@ -96,7 +96,7 @@ pub fn txn(program: &Path, o: &Options, n: u32, verb: &str) -> Result<Vec<Figure
     Ok(out)
 }
 
-/// T13: new keys of 256 bytes with 1 KiB values through three servers.
+/// Target T13: fills a three-server cluster with 256-byte keys and 1 KiB values.
 pub fn fill(program: &Path, _o: &Options) -> Result<Vec<Figure>> {
     const KEYS: u64 = 300_000;
     const RAW: u64 = 256 + 1024;
@@ -190,7 +190,7 @@ fn save_and_restore(program: &Path, fill: fn(&mut SmallRng, &mut [u8])) -> Resul
     let (_, during_restore, restore_peak) = under_load(&mut || {
         http::stream(agent.http, "PUT", "/v1/snapshot", Some((&mut archive, bytes)), &mut std::io::sink())
     })?;
-    // Covers the Raft snapshot and the purge that follow a restore.
+    // Keep the load running through the Raft snapshot and log purge that follow a restore.
     let settling = Shape { length: Duration::from_secs(12), ..shape };
     let after_restore =
         turns::timed(vec![agent.pid()], || load::tolerant(agent.http, settling, small, || true))?;

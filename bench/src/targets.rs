@@ -366,7 +366,7 @@ pub const ALL: &[Target] = &[
     },
 ];
 
-/// Runs `load` for the length of a measurement, and again for the counts. Returns the first run and all figures.
+/// Runs `load` once for timing, and again for the per-operation counts. Returns the timed run and all figures.
 pub fn measure(
     agents: &[Agent],
     o: &Options,

@@ -59,8 +59,8 @@ fn pass() -> Result<Option<Phase>> {
     })
 }
 
-/// Pauses or resumes the servers. A single server is stopped, so that its background work counts in its own turns. A stopped cluster
-/// would hold elections, so a cluster is moved to the load generator's core instead.
+/// Pauses or resumes the servers. A single server is suspended, so that its background work is charged to its own turns. Suspending a
+/// cluster would trigger elections, so a cluster is moved to the load generator's core instead.
 fn set_paused(is_paused: bool) -> Result<()> {
     SERVERS.with_borrow(|servers| match servers[..] {
         [only] => cpu::signal(only, if is_paused { Signal::STOP } else { Signal::CONT }),
@@ -95,7 +95,7 @@ pub fn timed_call<T: Send>(server: u32, call: impl FnOnce() -> Result<T> + Send)
     })
 }
 
-/// Runs `work` while the other scenario stays paused, for loads too large to run twice on the machine.
+/// Runs `work` while the other scenario stays paused. For loads so large that the machine cannot hold two at once.
 pub fn exclusive<T>(work: impl FnOnce() -> T) -> T {
     let partner = PARTNER.take();
     let result = work();
@@ -144,7 +144,7 @@ impl Clock {
         self.pass_at(self.elapsed())
     }
 
-    /// Waits for the next turn, and discards the time after `elapsed`.
+    /// Waits for the next turn, and rewinds the clock to `elapsed`.
     pub fn pass_at(&mut self, elapsed: Duration) -> Result<()> {
         self.earlier_turns = elapsed;
         pass()?;

@@ -1,4 +1,4 @@
-//! T7 and T8: many blocking queries wait for one change.
+//! Targets T7 and T8: many blocking queries wait for one change.
 
 use crate::{
     cluster::servers,
@@ -19,9 +19,11 @@ use std::{
 
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// Wakes the watchers of a key or of a service's health. The first time, they only read the response. After that, each sends its next
-/// query as soon as it has the response, as real clients do; an operation is one such response and query.
-/// One change is too brief to compare two builds, so the rate is that of consecutive changes for the length of a measurement.
+/// Measures waking the watchers of a key or of a service's health.
+///
+/// For the first change, watchers only read the response. For later changes, they also send their next query immediately, as real clients
+/// do. One response plus the next query counts as an operation. A single change is too brief to compare two builds, so the rate is measured
+/// over consecutive changes.
 pub fn woken(program: &Path, options: &Options, watchers: usize, service: bool) -> Result<Vec<Figure>> {
     let agents = servers(program, 1, 1)?;
     let agent = &agents[0];

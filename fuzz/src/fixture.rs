@@ -1,4 +1,4 @@
-//! Fixtures for the code under test. Each input gets fresh ones, so that a finding can be reproduced from that input alone.
+//! Fixtures for the code under test. Each input gets fresh fixtures, so that a finding can be reproduced from that input alone.
 
 #[path = "../../crates/interfaces/http-api/tests/it/common/agent.rs"]
 #[allow(dead_code, clippy::unwrap_used, reason = "shared with the tests of http-api")]

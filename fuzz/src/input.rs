@@ -1,6 +1,6 @@
 //! Inputs that hold several messages.
 
-/// Unlike a length prefix, a separator survives insertions and deletions.
+/// Separates messages. Unlike a length prefix, a separator survives the fuzzer's byte insertions and deletions.
 const SEPARATOR: &[u8] = b"\n--\n";
 /// Bounds the time that one input takes.
 const PARTS_MAX: usize = 16;

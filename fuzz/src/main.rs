@@ -1,5 +1,5 @@
-//! Runs the target that `PRAETOR_FUZZ_TARGET` names: under libFuzzer if `fuzz/run.py` built the program, and otherwise once on each file
-//! of the command line.
+//! Runs the fuzz target named by `PRAETOR_FUZZ_TARGET`. A build from `fuzz/run.py` runs it under libFuzzer. Any other build runs it once on
+//! each file given on the command line.
 #![cfg_attr(fuzzing, no_main)]
 
 use std::sync::LazyLock;

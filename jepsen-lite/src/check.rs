@@ -49,10 +49,10 @@ pub enum Verdict {
 
 /// Maximum number of configurations that the search visits.
 pub const LIMIT: usize = 1_000_000;
-/// The lower limit for searches of partial histories, which are numerous.
+/// The search limit for partial histories. It is lower than `LIMIT`, because there are many such searches.
 const PART_LIMIT: usize = 20_000;
 
-/// A set of calls.
+/// A bit set of call indexes.
 #[derive(Clone, PartialEq, Eq, Hash, Default)]
 struct Bits(Vec<u64>);
 

@@ -9,7 +9,6 @@ use std::{
 
 /// The connect timeout. A running server accepts immediately, even when it is busy.
 const CONNECT: Duration = Duration::from_secs(1);
-/// Maximum size of a response body.
 const BODY_MAX: usize = 32 << 20;
 
 /// The result of a request.
@@ -56,7 +55,7 @@ impl Reply {
                 let text = String::from_utf8_lossy(&body).trim().to_owned();
                 match status {
                     200 => Done::Yes(text),
-                    // A client error is rejected before the write is attempted.
+                    // A 4xx status means that the request was rejected before the write was attempted.
                     400..=499 => Done::No(status, text),
                     _ if NOT_APPLIED.iter().any(|promise| text.contains(promise)) => Done::No(status, text),
                     _ => Done::Unknown(format!("{status}: {text}")),

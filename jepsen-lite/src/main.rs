@@ -27,7 +27,7 @@ use std::{
 /// Set by Ctrl-C and SIGTERM.
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
-/// How long a scenario observes each state that must persist, when it looks for a fault.
+/// How long a scenario observes each condition that must keep holding, when it runs against a deliberate bug.
 const OBSERVE: Duration = Duration::from_secs(10);
 
 /// Injects faults into real servers and checks the clients' history.
@@ -271,7 +271,6 @@ fn build(faulty: bool) -> Result<PathBuf> {
     harness::process::build(name, features).context("use --binary to test an existing binary")
 }
 
-/// Whether a binary is Praetor.
 fn is_ours(binary: &Path) -> Result<bool> {
     let out = Command::new(binary).arg("version").output().with_context(|| binary.display().to_string())?;
     Ok(String::from_utf8_lossy(&out.stdout).contains("Praetor"))

@@ -43,7 +43,7 @@ pub enum Op {
         /// The value.
         value: u64,
     },
-    /// Write if the value is still the one that was read.
+    /// Compare-and-set: write only if the current value equals `old`.
     Cas {
         /// The expected value.
         old: Option<u64>,
@@ -198,8 +198,8 @@ impl Model for Register {
         }
     }
 
-    /// Each value is written once, so a read of a kept value still directly follows its write. A CAS whose old value is dropped
-    /// becomes a plain write. Absence is treated as a value, except that several calls may write it.
+    /// The projection is sound because each value is written once, so a read of a kept value still directly follows its write. A CAS whose
+    /// old value is dropped becomes a plain write. Absence is treated as a value, except that several calls may write it.
     fn about(&self, op: &Op, kept: &BTreeSet<u64>) -> Option<Op> {
         let keeps = |value: Option<u64>| kept.contains(&subject(value));
         match op {
@@ -218,7 +218,7 @@ impl Model for Register {
     }
 }
 
-/// The absence of a value, as a subject.
+/// The projection subject that stands for an absent key.
 const NOTHING: u64 = 0;
 
 fn subject(value: Option<u64>) -> u64 {

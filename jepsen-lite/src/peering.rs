@@ -228,7 +228,7 @@ fn rounds(
     let sides = [0, SERVERS].map(|first| Side { cluster, servers: first..first + SERVERS });
     let [acceptor, dialer] = &sides;
     let mut rng = StdRng::seed_from_u64(cluster.setup().seed);
-    // This needs the CA and the server certificates, which follow the first election.
+    // Retry, because peering needs the CA and the server certificates, which are created only after the first election.
     eventually(TIMEOUT, stop, || {
         let token = acceptor.send("POST", "/v1/peering/token", &json!({ "PeerName": "other" }))?;
         let token = &serde_json::from_str::<Value>(&token)?["PeeringToken"];
@@ -242,7 +242,7 @@ fn rounds(
         if stop() || (round >= FAULTS.len() && Instant::now() > end) {
             break;
         }
-        // The fault hits a busy stream. Writes end before it heals, so that no later change repairs a lost one.
+        // Write first, so that the fault hits a busy stream. Writes end before healing, so that no later update masks a lost update.
         write(&sides, Duration::from_millis(500), &mut rng)?;
         inject(fault, net, &sides)?;
         let writes = write(&sides, Duration::from_secs(4), &mut rng)?;
@@ -282,7 +282,7 @@ pub fn run(
 ) -> Result<Result<()>> {
     let cluster = Cluster::datacenters(setup, SERVERS, "connect { enabled = true }\n")?;
     let net = cluster.net.as_ref().context("peered clusters need network namespaces")?;
-    // Use a separate thread, since it stays in the clients' namespace.
+    // Use a separate thread, because a thread that enters the clients' network namespace stays in it.
     let work = || {
         net.enter()?;
         cluster.start_all()?;

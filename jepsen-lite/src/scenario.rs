@@ -40,7 +40,7 @@ pub enum Scenario {
 struct Stage<'a> {
     cluster: &'a Cluster,
     net: &'a Net,
-    /// How long a state that must persist is observed.
+    /// How long to observe each condition that must keep holding.
     observe: Duration,
     stop: &'a (dyn Fn() -> bool + Sync),
 }
@@ -58,7 +58,7 @@ impl Scenario {
         }
     }
 
-    /// Runs the scenario in network namespaces, with its own agent counts. Each state that must persist is observed for `observe`.
+    /// Runs the scenario in network namespaces, with its own agent counts. `observe` is how long each condition must keep holding.
     ///
     /// # Errors
     /// The scenario could not be set up. This is not a violation.
@@ -71,7 +71,7 @@ impl Scenario {
         let setup = Setup { servers, clients, spaces: true, raft_multiplier: 2, ..setup.clone() };
         let cluster = Cluster::neighbors(&setup, SERVERS, SETTINGS)?;
         let net = cluster.net.as_ref().context("scenarios need network namespaces")?;
-        // Use a separate thread, since it stays in the clients' namespace.
+        // Use a separate thread, because a thread that enters the clients' network namespace stays in it.
         let work = || {
             net.enter()?;
             cluster.start_all()?;

@@ -22,7 +22,7 @@ const SUM: usize = 64;
 struct Checksums(BTreeMap<u64, (String, String)>);
 
 impl Checksums {
-    /// Records a server's checksum, and describes the conflict if another was recorded at that index.
+    /// Records a server's checksum. Describes the conflict if a different checksum was recorded at the same index.
     fn record(&mut self, server: &str, index: u64, sum: &str) -> Option<String> {
         let (first, known) = self.0.entry(index).or_insert_with(|| (server.to_owned(), sum.to_owned()));
         (known != sum)
@@ -63,7 +63,7 @@ pub(crate) fn conflict(servers: &[&Server], token: &str, stop: &dyn Fn() -> bool
 /// Waits until all servers hold the same state, byte for byte.
 ///
 /// # Errors
-/// They never do, or they differ at the same index.
+/// The servers never converge, or their states differ at the same index.
 pub(crate) fn wait_same(cluster: &Cluster) -> Result<()> {
     let servers: Vec<_> = cluster.servers.iter().collect();
     conflict(&servers, "", &|| false)?.map_or(Ok(()), |conflict| Err(anyhow!(conflict)))

@@ -51,7 +51,7 @@ fn constant(source: &str, name: &str) -> Option<u64> {
     Some(product.split('*').map(factor).product::<Option<u64>>()? << factor(shift)?)
 }
 
-/// Formats a value as bytes, seconds or a count, whichever `old` is.
+/// Formats a value in the same kind of unit as `old`: bytes, seconds or a count.
 fn format_like(old: &str, value: u64) -> String {
     let units: &[(u64, &str)] = match old.chars().last() {
         Some('B') => &[(1 << 30, " GiB"), (1 << 20, " MiB"), (1 << 10, " KiB"), (1, " B")],

@@ -37,7 +37,6 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const BINARIES: [&str; 2] = ["praetor", K8S];
 const K8S: &str = "praetor-k8s";
 
-/// The command line.
 #[derive(Debug)]
 pub(crate) struct Options {
     profile: String,

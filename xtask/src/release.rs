@@ -1,6 +1,6 @@
 //! Keeps the version the same in the crates, the chart, the manual and the changelog.
 //!
-//! The image tag derives from the version. If a release kept the version of an earlier one, `helm upgrade` would replace no pod.
+//! The image tag derives from the version. If two releases had the same version, `helm upgrade` would replace no pod.
 
 use anyhow::{Result, ensure};
 use std::{fs, path::Path};

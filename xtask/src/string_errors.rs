@@ -19,7 +19,7 @@ const FUNCTIONS_MAX: usize = 11;
 /// Checks the crates of the workspace.
 ///
 /// # Errors
-/// There are too many, or a source file cannot be parsed.
+/// Too many functions have a `String` error, or a source file cannot be parsed.
 pub(crate) fn check(root: &Path, crates: &[Graph]) -> Result<()> {
     let mut found = Vec::new();
     for graph in crates {
@@ -73,7 +73,7 @@ fn functions(files: &[(PathBuf, syn::File)]) -> Vec<String> {
     found
 }
 
-/// Whether a type alias contains a `String` error, by its name.
+/// Maps each type alias's name to whether the alias contains a `String` error.
 type Aliases = BTreeMap<String, bool>;
 
 /// The type aliases and public functions of a file.

@@ -14,7 +14,7 @@ pub struct Stat {
 }
 
 impl Stat {
-    /// Returns once all threads of `pids` are being counted.
+    /// Starts `perf stat`, and waits until it counts on all threads of `pids`.
     pub fn start(pids: &[u32], events: &[String]) -> Result<Self> {
         let pids = pids.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
         let child = Command::new("perf")
@@ -32,7 +32,7 @@ impl Stat {
         Ok(stat)
     }
 
-    /// The count of each event; `None` where the machine lacks it.
+    /// Stops counting and returns each event's count, or `None` for an event that the machine does not support.
     pub fn stop(mut self) -> Result<Vec<Option<f64>>> {
         let output = self.output()?;
         Ok(self.events.iter().map(|event| count(&output, event)).collect())
@@ -52,7 +52,7 @@ impl Stat {
 
 impl Drop for Stat {
     fn drop(&mut self) {
-        // `wait` closes stdin first.
+        // `wait` closes stdin first, which makes `cat` and perf exit.
         let _ = self.child.wait();
     }
 }
@@ -65,7 +65,7 @@ fn count(output: &str, event: &str) -> Option<f64> {
     })
 }
 
-/// Events for the calls of `functions` in a process: hardware breakpoints, of which x86 has four.
+/// Returns perf events that count a process's calls to `functions`. They are hardware breakpoints, so x86 allows at most four.
 pub fn calls(pid: u32, functions: &[&str]) -> Result<Vec<String>> {
     let program = fs::read_link(format!("/proc/{pid}/exe"))?;
     let symbols = Command::new("nm").arg(&program).output().context("cannot run nm")?.stdout;

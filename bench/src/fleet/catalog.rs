@@ -1,5 +1,5 @@
-//! Verifies the catalog by its Raft indexes. A row that was lost and restored by anti-entropy has a new `CreateIndex`, and a node
-//! that was briefly marked as failed has a new `ModifyIndex` on its `serfHealth` check, so neither can hide between two reads.
+//! Uses Raft indexes to detect transient faults between two catalog reads. A row that was lost and then restored by anti-entropy has a new
+//! `CreateIndex`. A node that was briefly marked as failed has a new `ModifyIndex` on its `serfHealth` check.
 
 use super::{
     api,
@@ -44,7 +44,7 @@ impl Catalog {
         for row in rows {
             let node = node_of(row)?;
             if !node.is_client() {
-                // Skip servers: autopilot deregisters a killed server, and the logs reveal false failures of the others.
+                // Skip servers: autopilot deregisters a killed server, and false failures of live servers show in the logs.
                 continue;
             }
             let what = match row["CheckID"].as_str() {
@@ -72,7 +72,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// Succeeds if no row of `baseline` was lost since, and only `killed` nodes were marked as failed.
+    /// Succeeds if, since `baseline` was read, no row was lost and only `killed` nodes were marked as failed.
     pub fn preserves(&self, baseline: &Self, killed: &BTreeSet<Node>) -> Result<()> {
         for (key @ (node, what), created) in &baseline.created {
             ensure!(self.created.get(key) == Some(created), "the catalog lost {what} of {node}");

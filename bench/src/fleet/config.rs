@@ -52,7 +52,7 @@ impl Node {
         }
     }
 
-    /// Whether it is a client agent.
+    /// Whether this is a client agent.
     pub fn is_client(self) -> bool {
         matches!(self, Self::Client(_))
     }

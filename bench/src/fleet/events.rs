@@ -23,7 +23,7 @@ pub struct Events {
     logs: BTreeMap<Node, Log>,
     /// Agents that may be declared dead, because the benchmark killed them.
     pub killed: BTreeSet<Node>,
-    /// How often a server of the primary datacenter became the leader.
+    /// The number of elections won in the primary datacenter.
     pub elections: usize,
 }
 
@@ -38,7 +38,7 @@ impl Events {
         self.logs.remove(&node);
     }
 
-    /// Reads the new lines. Fails if an agent declared a healthy one dead.
+    /// Reads new log lines. Fails if a healthy agent was declared dead.
     pub fn read(&mut self) -> Result<()> {
         for (&node, log) in &mut self.logs {
             log.file.read_to_end(&mut log.rest)?;
@@ -62,7 +62,7 @@ impl Events {
         Ok(())
     }
 
-    /// Succeeds if every running agent of the primary datacenter lists exactly the running ones as alive.
+    /// Succeeds if, on every agent of the primary datacenter, the alive members are exactly the running agents.
     pub fn agree(&self) -> Result<()> {
         let primary = || self.logs.iter().filter(|(node, _)| **node != Node::Secondary);
         let running: BTreeSet<Node> = primary().map(|(node, _)| *node).collect();
@@ -76,7 +76,7 @@ impl Events {
 enum Event {
     /// A member joined the LAN pool.
     Joined(Node),
-    /// A member is gone from the LAN pool, or else from the WAN pool or the catalog.
+    /// A member was declared dead in the LAN pool, the WAN pool or the catalog.
     Dead {
         member: Node,
         lan: bool,

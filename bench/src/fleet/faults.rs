@@ -1,4 +1,4 @@
-//! The faults, the recovery from each, and what must hold afterwards.
+//! Injects faults, measures the recovery from each, and checks the invariants afterwards.
 
 use super::{
     api::{self, Broadcast},
@@ -10,8 +10,8 @@ use anyhow::{Result, ensure};
 use serde_json::json;
 use std::time::{Duration, Instant};
 
-/// How long after its kill a restarted server may still be declared dead: one probe plus the maximum suspicion timeout for 10,000
-/// members.
+/// How long after being killed a server may be declared dead, even if it has restarted. This is one probe plus the maximum suspicion
+/// timeout for 10,000 members.
 const FAILURE_DETECTION_MAX: Duration = Duration::from_secs(17);
 /// How long the fleet is watched after the last recovery.
 const FINAL_OBSERVATION: Duration = Duration::from_secs(15);
@@ -116,7 +116,7 @@ fn reconnect(fleet: &mut Fleet, since: Instant, old_term: u64, reads: Broadcast)
     Ok(leader)
 }
 
-/// Checks the requirements, and returns the current catalog.
+/// Checks the invariants after a recovery, and returns the current catalog.
 fn verify(fleet: &mut Fleet, baseline: &Catalog, leader: (Node, u64), elections: usize) -> Result<Catalog> {
     fleet.no_further_election(leader, elections)?;
     let catalog = Catalog::read(leader.0)?;

@@ -20,11 +20,10 @@ use std::{
 
 /// The scheduling priority of clients. Servers keep the default.
 pub const CLIENT_NICE: i32 = 19;
-/// The priority of a starting client. With a thousandth of the CPU, it would be declared dead before it had read the member list.
+/// The nice value of a starting client. At `CLIENT_NICE`, it would be declared dead before it had read the member list.
 const STARTING_NICE: &str = "10";
-/// The interval between two reads of the logs, and so the resolution of most times.
+/// The log polling interval, which is also the resolution of most measured times.
 const POLL: Duration = Duration::from_millis(200);
-/// The longest wait for one condition.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A condition that [`Fleet::wait`] times. Its error describes what is still missing.
@@ -216,7 +215,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// Begins a group of rows.
+    /// Starts a named group of rows in the results table.
     pub fn phase(&mut self, name: &str) {
         name.clone_into(&mut self.phase);
         self.progress(name);
@@ -239,7 +238,7 @@ impl Fleet {
         println!("| {} | {figure} | {value} |", self.phase);
     }
 
-    /// Prints a row with the time that has passed.
+    /// Prints a row with the time elapsed since `since`.
     pub fn time(&self, figure: &str, since: Instant) {
         self.row(figure, format!("{:.1} s", since.elapsed().as_secs_f64()));
     }

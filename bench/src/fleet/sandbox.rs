@@ -13,7 +13,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// Passes the working directory to the process inside the namespaces.
 const DIR_VARIABLE: &str = "BENCH_FLEET_DIR";
-/// The subdirectory that is in memory.
+/// The subdirectory on which a tmpfs is mounted.
 pub const TMPFS: &str = "tmpfs";
 
 /// Runs this program again inside the namespaces, and removes its files afterwards.
@@ -43,7 +43,7 @@ pub fn run(args: &[String]) -> Result<()> {
     })
 }
 
-/// Inside the namespaces, prepares them and returns the working directory.
+/// Sets up the namespaces and returns the working directory, or returns `None` if this process is outside the sandbox.
 pub fn enter() -> Result<Option<PathBuf>> {
     let Some(dir) = std::env::var_os(DIR_VARIABLE).map(PathBuf::from) else { return Ok(None) };
     ensure!(std::process::id() == 1, "{DIR_VARIABLE} is reserved for the benchmark; unset it");

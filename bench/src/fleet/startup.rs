@@ -47,9 +47,9 @@ fn create_tokens(clients: &[Node]) -> Result<()> {
     })
 }
 
-/// Starts the other clients in waves of `size`, each when the previous one has converged. Returns the catalog that they converge to.
+/// Starts the remaining clients in waves of `size`, waiting for convergence after each wave. Returns the final catalog.
 ///
-/// Joins that overlap share gossip packets, so a wave costs the other agents far less than as many single joins.
+/// Concurrent joins share gossip packets, so a wave costs the other agents far less than the same number of sequential joins.
 pub fn clients(fleet: &mut Fleet, size: usize) -> Result<Catalog> {
     let (leader, elections, clients) = (api::leader()?, fleet.events.elections, fleet.clients.clone());
     let (began, mut last, mut started) = (Instant::now(), Instant::now(), 0);

@@ -112,7 +112,7 @@ impl Subject {
 pub enum Chore {
     /// Anti-entropy's comparison with the catalog.
     Compare,
-    /// The network coordinate.
+    /// A network coordinate update.
     Coordinate,
     /// Resolving the token, when the agent's cached permissions expire.
     ResolveToken,
@@ -134,7 +134,7 @@ impl Progress {
         self.round.fetch_add(1, Relaxed) + 1
     }
 
-    /// Waits until `wanted` queries have reported.
+    /// Waits until `wanted` queries have seen the current change.
     pub async fn reached(&self, wanted: usize, limit: Duration) -> Result<()> {
         let mut count = self.count.subscribe();
         let waited = tokio::time::timeout(limit, count.wait_for(|count| *count >= wanted)).await;
@@ -166,7 +166,7 @@ impl Client {
         Self { index, nodes, address, token: SecretToken::new(token(index)), server: server.rpc, pool }
     }
 
-    /// The first round of anti-entropy.
+    /// Registers the node and its services, like an agent's first anti-entropy sync.
     pub async fn register(&self) -> Result<()> {
         self.perform(Chore::Compare).await?;
         // A substitute for `serfHealth`: the leader would remove a node that has that check but is not a gossip member.
@@ -201,7 +201,7 @@ impl Client {
         upstreams.chain([Subject::POPULAR, Subject::Key])
     }
 
-    /// Repeats a blocking query until it fails. It reports its first response, and each change of a later round.
+    /// Repeats a blocking query until it fails. Reports the first response and each new round's change to `progress`.
     pub async fn watch(self: Arc<Self>, subject: Subject, progress: Arc<Progress>) -> Result<()> {
         let mut min_index = self.read(subject.query(), QueryOptions::default()).await?.meta.index;
         progress.report();
@@ -227,7 +227,7 @@ impl Client {
         }
     }
 
-    /// Fails a check of the subject or writes the key, marked with `round`.
+    /// Changes the subject by failing a check or writing the key. The written data includes `round`.
     pub async fn change(&self, subject: Subject, round: u64) -> Result<()> {
         self.write(match subject {
             Subject::Service { slot, .. } => {

@@ -95,7 +95,7 @@ impl Server {
     }
 }
 
-/// Each token has the identities of its node and its services, so no two have the same permissions.
+/// Creates a token per node, with its node and service identities, so that no two tokens have the same permissions.
 fn create_tokens(at: SocketAddr, nodes: usize) -> Result<()> {
     let put = |path: &str, body: Value| {
         let path = format!("{path}?token={MANAGEMENT_TOKEN}");

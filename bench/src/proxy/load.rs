@@ -21,7 +21,7 @@ const WINDOW: u32 = 4 << 20;
 const REQUEST_LIMIT: Duration = Duration::from_secs(20);
 /// Maximum queued requests per connection in a fixed-rate run. Excess requests count as errors.
 const BACKLOG: usize = 4096;
-/// The header of a gRPC message.
+/// Length in bytes of a gRPC message header.
 const PREFIX: usize = 5;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub(super) struct Row {
     pub(super) connections: usize,
 }
 
-/// Starts a backend whose task is in `tasks`. It must be called within the runtime.
+/// Spawns a backend on `tasks`. Must be called within the runtime.
 pub(super) fn backend(protocol: Protocol, tasks: &mut JoinSet<()>) -> Result<SocketAddr> {
     let socket = TcpSocket::new_v4()?;
     socket.bind(([127, 0, 0, 1], 0).into())?;
@@ -66,7 +66,7 @@ fn size_of_response(path: &str) -> Result<usize> {
     Ok(size)
 }
 
-/// Reads until `buffer` has a whole head, and returns its length.
+/// Reads until `buffer` holds a complete HTTP head, and returns the head's length.
 async fn read_head(stream: &mut TcpStream, buffer: &mut Vec<u8>) -> Result<usize> {
     buffer.clear();
     loop {
@@ -168,7 +168,7 @@ impl Client {
                 stream.write_all(request.as_bytes()).await?;
                 let head = read_head(stream, buffer).await?;
                 ensure!(buffer.starts_with(b"HTTP/1.1 200"), "{}", String::from_utf8_lossy(&buffer[..head]));
-                // All three proxies keep the backend's Content-Length.
+                // All three proxies preserve the backend's Content-Length, so the body is never chunked.
                 let mut received = buffer.len() - head;
                 while received < bytes {
                     buffer.clear();
@@ -196,7 +196,6 @@ impl Client {
     }
 }
 
-/// The results measured by the clients.
 #[derive(Default)]
 pub(super) struct Outcome {
     /// Latencies of successful requests, in ascending order.

@@ -61,7 +61,6 @@ struct Bench<'a> {
     backends: JoinSet<()>,
 }
 
-/// Prints the table of these rows.
 pub(super) fn run(options: &Options, programs: Vec<Program>, rows: &[Row], memory: bool) -> Result<()> {
     let mut bench = Bench {
         options,
@@ -146,7 +145,7 @@ impl Bench<'_> {
                 errors[program] += failed;
             }
         }
-        // Half of Envoy's maximum, or of our own if there is no Envoy.
+        // Send at half of Envoy's maximum rate, or half of the built-in proxy's if Envoy is not measured.
         let rate = rates.median(usize::from(self.options.envoy.is_some())) / 2.0;
         for _ in 0..self.options.rounds {
             let direct = self.at_rate(backend, row, rate)?;

@@ -1,4 +1,4 @@
-//! Starts a calling and a called HTTP sidecar for each program. The called sidecar enforces one path rule.
+//! Starts a downstream (caller) and an upstream (callee) HTTP sidecar for each program. The callee enforces one path rule.
 
 use super::{load::Protocol, register};
 use crate::{
@@ -37,7 +37,6 @@ impl Program {
     }
 }
 
-/// Two sidecars.
 pub(super) struct Pair {
     /// The upstream listener of the caller.
     pub(super) entrance: SocketAddr,
@@ -151,7 +150,7 @@ impl Mesh {
         Ok(process)
     }
 
-    /// Writes a leaf and the roots of the mesh, and returns the `listen` sections of the callee and the caller.
+    /// Writes a leaf certificate and the mesh CA roots, and returns HAProxy's `listen` sections for the callee and the caller.
     fn haproxy_sections(
         &self,
         dir: &Path,

@@ -59,7 +59,7 @@ pub(super) fn jwks(input: &[u8]) {
         });
         signed.is_some_and(|signed| keys.iter().take(2).any(|key| key.verifies(&signed)))
     };
-    // The input chooses both the key and the signature, so either result is possible.
+    // Ignore the result: the input chooses both the key and the signature, so verification may legitimately succeed.
     verifies(&String::from_utf8_lossy(algorithm), signature);
     for field in ["k", "n", "x"] {
         let Some(Ok(secret)) = json["keys"][0][field].as_str().map(|text| BASE64.decode(text)) else {
@@ -131,7 +131,7 @@ impl Fetch for Provider {
     }
 }
 
-/// `auto_config` verifies a token and maps its claims as a `jwt` auth method does.
+/// Whether a server accepts the token. Uses `auto_config`, which verifies tokens and maps claims like a `jwt` auth method.
 fn server_accepts(pair: &Ed25519KeyPair, token: &str) -> bool {
     let config = json!({
         "JWKSURL": "https://idp.invalid/keys", "JWTSupportedAlgs": ["EdDSA"], "BoundIssuer": "idp", "BoundAudiences": ["web"],

@@ -62,7 +62,7 @@ pub(super) fn dns_question(input: &[u8]) {
     }
 }
 
-/// A recursor that sends `answer` after the ID of the query.
+/// A recursor that responds with the query's ID followed by `answer`.
 fn recursor(answer: &[u8]) -> ScriptedNet {
     let (udp, tcp, length) = (answer.to_vec(), answer.to_vec(), (answer.len() + 2) as u16);
     ScriptedNet {

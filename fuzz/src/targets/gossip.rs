@@ -4,7 +4,7 @@ use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 use std::{collections::BTreeMap, hash::Hasher as _, time::Duration};
 
-/// A member of an unencrypted pool. The packets of the corpus are addressed to its name, address and bump.
+/// A member of an unencrypted pool. The corpus's packets depend on this `name`, `addr` and `bump`, so keep them stable.
 fn member() -> gossip::Core {
     let config = gossip::CoreConfig {
         name: "n1".into(),
@@ -34,7 +34,7 @@ fn seal(content: &[u8]) -> Vec<u8> {
     [&[0x10][..], &hasher.finish().to_be_bytes(), content].concat()
 }
 
-/// Input: packets, delivered one per second, both raw and with a valid checksum. None may remove the member from its own table.
+/// Input: packets, delivered one per second, both raw and with a valid checksum. No packet may remove the member from its own table.
 pub(super) fn gossip_packet(input: &[u8]) {
     let (mut core, from) = (member(), ([10, 0, 0, 1], 2).into());
     let mut now = Duration::ZERO;

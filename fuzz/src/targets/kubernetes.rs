@@ -7,7 +7,8 @@ use k8s_core::{
 };
 use serde_json::Value;
 
-/// Input: a pod or custom resource as JSON. A pod's patch must apply, and the result must be registrable and not be injected again.
+/// Input: a pod or custom resource as JSON. A pod's injection patch must apply. The patched pod must be registrable, and must not be
+/// injected a second time.
 pub(super) fn admission_request(input: &[u8]) {
     let Ok(object) = serde_json::from_slice::<Value>(input) else { return };
     let install = |login| Install {

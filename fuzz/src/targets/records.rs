@@ -1,4 +1,4 @@
-//! The decoder of extensible records, in both layouts.
+//! The decoder of extensible records, in both the tagged and the positional layout.
 
 use serde::{Serialize, de::DeserializeOwned};
 use types::{
@@ -35,7 +35,7 @@ fn round_trips<T: Serialize + DeserializeOwned>(message: &[u8]) -> Option<T> {
     let tagged = |value: &T| codec::encode_as(TAGGED, value).expect("what was decoded can be encoded");
     let again: T = codec::decode(&tagged(&value)).expect("what was encoded can be decoded");
     assert_eq!(tagged(&again), tagged(&value), "round trip");
-    // A value that no API accepts may read back differently from the positional layout, or not at all.
+    // Only check for panics: in the positional layout, a value that no API accepts need not round-trip.
     let _ = codec::decode::<T>(&codec::encode(&value).expect("what was decoded can be encoded"));
     Some(value)
 }

@@ -20,7 +20,7 @@ fn apply_atomically(store: &mut Store, command: &Command) -> (CommandResponse, C
     let mut unchanged = store.clone();
     let (response, changes) = apply(store, command);
     let failed = match &response {
-        // A failed restore discards its chunks.
+        // Exempt a restore in progress, because a failed restore changes the state by discarding its chunks.
         CommandResponse::Refused(_) => !unchanged.is_restoring(),
         CommandResponse::Txn(answer) => !answer.errors.is_empty(),
         _ => false,
@@ -46,7 +46,7 @@ pub(super) fn log_entry(input: &[u8]) {
     assert_reloads(&store);
 }
 
-/// Builds a value from few names and small numbers, so that commands touch the same rows. Each byte is one choice.
+/// Generates a value from a few names and small numbers, so that commands often touch the same rows. Each byte makes one choice.
 fn generate<T: DeserializeOwned>(variants: &[&str], choices: &[u8]) -> Option<T> {
     const WORDS: &[&str] = &[
         "",
@@ -89,7 +89,7 @@ pub(super) fn commands(input: &[u8]) {
         let (before, topics) =
             (run_query(&store, &query, &[]).0, catalog::wake_topics(&store, &query, false));
         let (_, changes) = apply_atomically(&mut store, &command);
-        // A query without topics does not block.
+        // A query that subscribes to no change topics never blocks, so it needs no wake-up.
         if !topics.is_empty() && run_query(&store, &query, &[]).0 != before {
             assert!(topics.iter().any(|topic| changes.touches(topic)), "{command:?} does not wake {query:?}");
         }

@@ -92,7 +92,7 @@ pub(super) fn archive(input: &[u8]) {
     assert_eq!(unpack(&written), Some((meta, state)));
 }
 
-/// Writes a log. The first byte of each part selects the meaning of the rest.
+/// Writes a Raft log. In each part of the input, the first byte selects an action and the rest is its body.
 fn write_log(segments: &Segments, input: &[u8]) -> io::Result<()> {
     segments.files().create_dir(segments.dir())?;
     let (mut segment, mut offset, mut number) = (1_u64, HEADER as u64, 0_u64);

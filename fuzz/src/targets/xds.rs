@@ -96,8 +96,8 @@ async fn exchange(requests: &[&[u8]]) -> Vec<DeltaDiscoveryResponse> {
     responses
 }
 
-/// Input: protobuf requests. The server must stop sending when the proxy does, and never repeat a nonce. Its resources must match
-/// Envoy's schema, and must not be removed by the same response.
+/// Input: protobuf requests. The server must go quiet once the proxy does, and never repeat a nonce. Resources must match Envoy's schema,
+/// and no response may both send and remove a resource.
 pub(super) fn xds_request(input: &[u8]) {
     let mut nonces = BTreeSet::new();
     for response in simulate(exchange(&parts(input))) {

@@ -141,7 +141,7 @@ impl Cluster {
         Self::datacenters(setup, setup.datacenter_size(), settings)
     }
 
-    /// Like [`Self::new`], but every `size` servers form a separate datacenter. Client agents join the first.
+    /// Like [`Self::new`], but every `size` servers form a separate datacenter. Client agents join the first datacenter.
     ///
     /// # Errors
     /// As [`Self::new`].
@@ -387,7 +387,7 @@ pub(crate) fn eventually<T>(
 /// Checks that size-limited file systems can be mounted.
 ///
 /// # Errors
-/// The reason why they cannot.
+/// This machine lacks the capability. The error gives the reason.
 pub fn try_disk(dir: &Path) -> Result<()> {
     Disk::mount(&dir.join("try-disk")).map(drop)
 }
@@ -395,7 +395,7 @@ pub fn try_disk(dir: &Path) -> Result<()> {
 /// Checks that network namespaces and the switch can be created.
 ///
 /// # Errors
-/// The reason why they cannot.
+/// This machine lacks the capability. The error gives the reason.
 pub fn try_net() -> Result<()> {
     Net::new(1, 0).map(drop)
 }

@@ -122,11 +122,11 @@ impl Server {
         }
     }
 
-    /// Sets the soft limit on descriptors and returns the previous one, if the process of this epoch still runs.
+    /// Sets the soft file descriptor limit and returns the previous limit. Returns `None` if the process of `epoch` has exited.
     pub fn limit_descriptors(&self, epoch: u32, limit: u64) -> Option<u64> {
         let process = self.process.lock();
         let pid = process.as_ref().filter(|_| self.epoch() == Some(epoch))?.pid;
-        // The child has inherited the hard limit.
+        // Use this process's hard limit, which the child has inherited.
         let limit = Rlimit { current: Some(limit), ..getrlimit(Resource::Nofile) };
         prlimit(Some(pid), Resource::Nofile, limit).ok()?.current
     }

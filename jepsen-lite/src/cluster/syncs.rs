@@ -17,7 +17,7 @@ impl Syncs {
         &self.0
     }
 
-    /// Sets the delay of each sync, including those that are waiting.
+    /// Sets the delay of each sync. It also applies to syncs that are already waiting.
     ///
     /// # Errors
     /// The control file cannot be written.

@@ -31,7 +31,7 @@ impl Usage {
     }
 }
 
-/// Files that the server removes meanwhile count as empty.
+/// Returns the bytes allocated below `path`. A file that is deleted during the scan counts as empty.
 fn allocated(path: &Path) -> u64 {
     let below = std::fs::read_dir(path).into_iter().flatten().flatten().map(|entry| allocated(&entry.path()));
     path.symlink_metadata().map_or(0, |file| file.blocks() * 512) + below.sum::<u64>()

@@ -67,7 +67,7 @@ impl<'a> Attack<'a> {
         loop {
             pause(Duration::from_millis(injector.rng.random_range(rest_ms(self.mix.kinds().len()))), over);
             if over() {
-                // A server may have failed to start under another fault.
+                // Heal once more, because another nemesis's fault may have kept a server from starting.
                 return injector.heal();
             }
             let injected = injector.inject();
@@ -81,13 +81,14 @@ impl<'a> Attack<'a> {
         }
     }
 
-    /// Returns the nemesis if the run has only one. With several, other faults could explain a lack of progress or reset the metrics.
+    /// Returns the run's nemesis if there is exactly one. Nemesis-specific checks need that, because other faults could explain a lack of
+    /// progress or reset the metrics.
     fn alone(&self) -> Option<Nemesis> {
         self.mix.kinds().next().filter(|_| self.mix.kinds().len() == 1)
     }
 
-    /// Runs the nemesis's progress check, if any, and returns a success message. It must run before the workload, whose snapshots
-    /// would replace the log that a follower has to catch up on.
+    /// Runs the nemesis's progress check, if any, and returns a success message. Call it before the workload. The workload triggers
+    /// snapshots, which would compact the log that the check's follower has to catch up on.
     ///
     /// # Errors
     /// The check cannot be set up.

@@ -52,7 +52,7 @@ impl<'a> Injector<'a> {
         Ok(Some(match self.kind {
             Nemesis::None => return Ok(None),
             Nemesis::Kill => {
-                // Start by killing all servers, which only data on disk survives.
+                // Make the first round kill all servers, so that only data on disk survives.
                 self.round += usize::from(self.round == 0) * 3;
                 self.claimed = self.victims(4);
                 self.claimed.retain(|n| self.processes.claim_to_stop(*n));
@@ -154,7 +154,7 @@ impl<'a> Injector<'a> {
         all
     }
 
-    /// Picks victims by cycling through the first `kinds` of: one server, the leader, a majority, all.
+    /// Picks the victims. Successive rounds cycle through one server, the leader, a majority and all, using only the first `kinds`.
     fn victims(&mut self, kinds: usize) -> Vec<usize> {
         match self.round % kinds {
             0 => vec![self.any()],
@@ -225,8 +225,8 @@ impl<'a> Injector<'a> {
         Ok(what)
     }
 
-    /// Verifies from the `Date` header that the server sees the clock offset. This works only after a forward jump, since servers
-    /// refresh the header once a second has passed.
+    /// Verifies from the `Date` header that the server sees the clock offset. This works only for a forward jump, because a server
+    /// refreshes its cached `Date` only when its clock has advanced by a second.
     fn verify_clock_offset(&self, victim: usize, seconds: i64) -> Result<()> {
         let mut client = Client::new(self.cluster.servers[victim].http(), Duration::from_secs(3));
         let date = |client: &mut Client| match client.send("GET", "/v1/status/leader", "") {
@@ -262,7 +262,7 @@ impl<'a> Injector<'a> {
         };
         for n in &victims {
             let syncs = self.cluster.servers[*n].syncs()?;
-            // Every server has synced since its first start.
+            // Every server syncs at its first start, so a count of zero means that the library is not intercepting syncs.
             ensure!(syncs.count()? > 0, "the server's syncs bypass the preloaded library");
             syncs.delay(delay)?;
         }
@@ -274,7 +274,7 @@ impl<'a> Injector<'a> {
         let victim = self.leader_or_any();
         let server = &self.cluster.servers[victim];
         let (epoch, open) = (serving(server)?, server.usage().ok()?.descriptors);
-        // The limit applies to a descriptor's number, so at 3 not even a closed one can be reused.
+        // The limit caps descriptor numbers, not their count. At 3, the server cannot even reuse a descriptor that it closes.
         let limit = if self.round % 4 < 2 { 3 } else { open + 2 };
         self.limited = Some((victim, epoch, server.limit_descriptors(epoch, limit)?));
         Some(format!("limit of {limit} descriptors for {}, which has {open} open", server.name))
@@ -319,7 +319,7 @@ impl<'a> Injector<'a> {
                 let Ok((Some(configuration), _)) = read else { return false };
                 configuration["Servers"].as_array().is_some_and(|all| all.iter().all(|s| s["Node"] != **name))
             };
-            // A configuration that is still there after a later write is committed.
+            // Read the configuration again after a successful write, which proves that the configuration is committed.
             is_absent(&mut client)
                 && matches!(client.send("PUT", "/v1/kv/jepsen/left", name).done(), Done::Yes(_))
                 && is_absent(&mut client)
@@ -327,7 +327,7 @@ impl<'a> Injector<'a> {
     }
 }
 
-/// The epoch of a server that has finished starting. Until then, it may exit for a lack of resources.
+/// Returns a server's process epoch once it has finished starting. During startup, a lack of resources may make it exit.
 fn serving(server: &Server) -> Option<u32> {
     let epoch = server.epoch()?;
     let reply = Client::new(server.http(), Duration::from_secs(1)).send("GET", "/v1/status/leader", "");

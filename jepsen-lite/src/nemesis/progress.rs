@@ -1,6 +1,6 @@
-//! Liveness while a fault lasts: a quorum that is slow but works makes progress.
+//! Liveness checks during a fault: a slow but working quorum must make progress.
 //!
-//! Each check runs in the first datacenter, and returns how long the progress took or describes its absence.
+//! Each check runs in the first datacenter. It returns how long the cluster took, or describes the stall.
 
 use crate::{
     client::{Client, Done},

@@ -102,7 +102,7 @@ pub(super) fn run(stage: &Stage<'_>) -> Result<Verdict> {
         return Ok(found);
     }
 
-    // The first cluster keeps probing and replicating to a failed server's address after a new server there has joined the second.
+    // Give a failed server's address to a new server of the second cluster. The first cluster keeps probing and replicating to it.
     let failed = SERVERS - 1;
     stage.cut(failed, 0..failed);
     reuse(stage, &mut sides, failed, "new-server")?;

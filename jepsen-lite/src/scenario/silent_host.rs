@@ -87,7 +87,7 @@ pub(super) fn run(stage: &Stage<'_>) -> Result<Verdict> {
     std::thread::scope(|scope| {
         let stop = StopOnDrop(done);
         for watcher in &watchers {
-            // A watcher that cannot start sees no change, which is reported.
+            // No error handling is needed: a watcher that cannot start sees no change, and that is reported as a violation.
             scope.spawn(move || stage.net.enter().map(|()| watcher.follow(done)));
         }
         let verdict = rounds(stage, &watchers);

@@ -1,7 +1,7 @@
 //! Decides whether a series of measurements keeps growing.
 //!
-//! The first quarter is warm-up. Each other quarter is reduced to its minimum, which ignores peaks and the sawtooth of logs and allocators.
-//! A series grows if the minimum rises twice, so neither a single step nor a plateau counts.
+//! The first quarter is warm-up. Each remaining quarter is reduced to its minimum, which ignores peaks and the sawtooth of logs and
+//! allocators. A series grows if each minimum exceeds the previous minimum, so neither a single step nor a plateau counts as growth.
 
 /// Three samples for each quarter.
 pub const SAMPLES_MIN: usize = 12;
@@ -21,7 +21,7 @@ impl Trend {
         (len >= SAMPLES_MIN).then(|| Self([1, 2, 3].map(minimum)))
     }
 
-    /// Whether both rises exceed `noise`.
+    /// Whether the minimum rises by more than `noise` from each quarter to the next.
     pub fn grows(self, noise: u64) -> bool {
         self.0.windows(2).all(|pair| pair[1] > pair[0] + noise.max(pair[0] * RISE_PERCENT / 100))
     }

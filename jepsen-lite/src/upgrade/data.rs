@@ -20,9 +20,9 @@ pub(super) struct Entry {
     pub(super) query: &'static str,
 }
 
-/// The entries that are rewritten while versions are mixed, each with the format whose fixture stores it.
+/// The entries that are rewritten in a mixed-version cluster, each with the storage format whose fixture contains the entry.
 ///
-/// Writing a `terminating-gateway` entry, or an `exported-services` entry with resources, would prevent a rollback.
+/// A `terminating-gateway` entry, or an `exported-services` entry with resources, is not included: writing it would prevent a rollback.
 const REWRITTEN: [(u8, Entry); 15] = {
     const fn entry(kind: &'static str, name: &'static str, query: &'static str) -> Entry {
         Entry { kind, name, query }
@@ -90,7 +90,7 @@ impl<'a> Expected<'a> {
         self.edit(agent, entries, |entry| entry["Meta"]["rewrite"] = (*mark).into())
     }
 
-    /// Edits entries through `agent`. Every server's own copies must then differ from the old ones by that edit only.
+    /// Edits entries through `agent`. Afterwards, each server's stored entries must differ from the old entries only by that edit.
     pub(super) fn edit(
         &mut self,
         agent: &Server,

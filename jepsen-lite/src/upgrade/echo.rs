@@ -24,7 +24,7 @@ impl Echo {
         let accepting = listener.try_clone()?;
         let thread = thread::spawn(move || {
             for stream in accepting.incoming().map_while(Result::ok) {
-                // The caller reports a failed connection.
+                // Ignore errors, because the client side reports a failed connection.
                 let _ = answer(stream);
             }
         });
@@ -34,7 +34,7 @@ impl Echo {
 
 impl Drop for Echo {
     fn drop(&mut self) {
-        // This fails the pending `accept`.
+        // Shutting down the listener makes the pending `accept` fail.
         if rustix::net::shutdown(&self.listener, rustix::net::Shutdown::Both).is_ok() {
             let _ = self.thread.take().map(JoinHandle::join);
         }

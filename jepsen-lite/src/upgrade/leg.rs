@@ -276,8 +276,8 @@ pub(super) fn stop(agent: &Server) -> Result<()> {
     Ok(())
 }
 
-/// Returns the log lines that would alert an operator. Ignores openraft's errors for requests and heartbeats to a stopping server,
-/// which are also returned to the sender.
+/// Returns the log lines that would alert an operator. Ignores openraft's errors about requests and heartbeats to a stopping server, since
+/// the sender also receives those errors.
 fn alarming(agent: &Server) -> Vec<String> {
     let log = agent.log();
     let ends = ["[ERROR] openraft::raft::raft_inner:", "[ERROR] openraft::core::heartbeat::worker:"];

@@ -67,7 +67,7 @@ impl<'a> Mesh<'a> {
         let (client, echo) = (&cluster.clients[0], Echo::start()?);
         let put = |path: &str, body: Value| stored::store(client.http(), &format!("PUT {path} {body}"));
         let register = |name: &str, upstreams: Value| {
-            // The default check would be critical for up to 10 s after each start.
+            // Replace the sidecar's default check, which would be critical for up to 10 s after each start.
             let sidecar = json!({
                 "Port": free_ports(1)?[0],
                 "Checks": [{"CheckID": name, "Name": "Alive", "TTL": "24h"}],
@@ -77,7 +77,7 @@ impl<'a> Mesh<'a> {
             let service =
                 json!({"Name": name, "Address": "127.0.0.1", "Port": echo.port, "Connect": connect});
             put("/v1/agent/service/register", service)?;
-            // Unlike an initial status, an update survives a restart.
+            // Set the check's status through an update, because an initial status would not survive a restart.
             put(&format!("/v1/agent/check/update/{name}"), json!({"Status": "passing"}))
         };
         // Override the stored `proxy-defaults`, which select HTTP.

@@ -1,4 +1,4 @@
-//! What a binary supports, which decides what the test stores and how it calls through the mesh.
+//! A binary's capabilities. They determine what the test stores and how it makes mesh calls.
 
 use anyhow::{Context, Result, ensure};
 use harness::process::clean_command;
@@ -16,8 +16,8 @@ pub struct Release {
 }
 
 impl Release {
-    /// Identifies a binary by its commands, because none reports its format. The built-in proxy came with format 2, peering with format 3,
-    /// and `operator format` with format 4.
+    /// Infers a binary's storage format from its subcommands, because no release reports its format. The built-in proxy came with format 2,
+    /// peering with format 3, and `operator format` with format 4.
     ///
     /// # Errors
     /// The binary does not run, or does not know those commands.

@@ -4,7 +4,7 @@ use super::election;
 use crate::{exit::Conclusion, report, workload::Violation};
 use std::time::Duration;
 
-/// The longest accepted write outage, in elections. A split vote needs two, and the machine may be busy.
+/// The longest accepted write outage, in election durations. A split vote takes two elections, and the machine may be busy.
 const ELECTIONS_MAX: f64 = 3.0;
 
 /// The table header.
@@ -36,7 +36,7 @@ pub struct Row {
 }
 
 impl Row {
-    /// The longest pause, counted in elections.
+    /// The longest write outage, as a multiple of one election's duration.
     pub fn elections(&self) -> f64 {
         self.pause.as_secs_f64() / election().as_secs_f64()
     }

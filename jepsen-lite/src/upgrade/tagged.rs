@@ -57,7 +57,7 @@ fn write_and_check(leg: &Leg<'_>, plan: &Plan, expected: &mut Expected<'_>, row:
 /// Writes the entries, and returns them keyed by their API path.
 fn write(leg: &Leg<'_>, expected: &mut Expected<'_>) -> Result<Answers> {
     let server = &leg.cluster.servers[0];
-    // The leader refuses the fields until it has learned that every server supports them.
+    // Retry, because the leader rejects format 4 fields until it has learned that every server supports them.
     eventually(TIMEOUT, leg.interrupted, || {
         leg.cluster.servers.iter().try_for_each(|server| check_format(server, "Supported"))
     })?;
@@ -95,12 +95,12 @@ fn check_format(agent: &Server, column: &str) -> Result<()> {
     Ok(())
 }
 
-/// Checks that an older agent cannot overwrite the entries with its reduced view of them.
+/// Checks that an older agent, which does not see format 4 fields, cannot drop them by writing the entries back.
 fn check_overwrites(client: &Server, written: &Answers) -> Result<()> {
     for (path, Said { body, .. }) in written {
         // An older agent cannot read the `*/*` entry by name.
         let mut body = if path == ALL_NAMESPACES { body.clone() } else { get(client, path)? };
-        // The reduced gateway has no listener, which alone would make it invalid.
+        // The older agent's view of the gateway has no listener. Add a listener, or the write would fail for that unrelated reason.
         if body["Kind"] == "api-gateway" {
             body["Listeners"] = json!([{"Name": "open", "Port": 80, "Protocol": "http"}]);
         }
@@ -117,7 +117,7 @@ fn check_overwrites(client: &Server, written: &Answers) -> Result<()> {
     Ok(())
 }
 
-/// Checks that `old` exits on a server's data, names the format and changes no file.
+/// Checks that `old` refuses to start on a server's format 4 data, names the format in its error, and changes no file.
 fn check_refusal(cluster: &Cluster, old: &Release) -> Result<()> {
     let server = &cluster.servers[0];
     stop(server)?;

@@ -1,7 +1,8 @@
-//! Change queries: clients rebuild a prefix or a service from its changes, on changing servers, and compare it with the listing.
+//! Change queries: clients rebuild a KV prefix or a service from change queries to varying servers, and compare that replica with a full
+//! listing.
 //!
-//! A replica at index `R` must equal a listing with an index of at most `R` that was read after it. The pair is then recorded under
-//! one index, so that [`rules::contents`] compares them.
+//! If a listing is read after a replica reached index `R`, and the listing's index is at most `R`, the two must be equal. Both are then
+//! recorded under one index, so that [`rules::contents`] compares them.
 
 use super::{Checked, Worker, Workload, interface::check_rules, worker};
 use crate::{

@@ -84,7 +84,7 @@ impl Kind {
     }
 }
 
-/// Updates a token. Config entries are never updated, since a write would legitimately recreate a deleted one.
+/// Updates a token. Config entries are never updated, since an update would legitimately recreate a deleted entry.
 fn update_token(worker: &mut Worker<'_>, number: u64) {
     let value = worker.value();
     let body = json!({"Description": label(worker, number, value)}).to_string();
@@ -113,8 +113,8 @@ fn listing(call: &Call<Op>) -> Option<&Listing> {
     }
 }
 
-/// Finds a listing that contains an object already known to be deleted. Within a datacenter, that is known once the deletion is
-/// acknowledged there, or once the object has appeared in one listing and is missing from a later one.
+/// Finds a listing that contains an object already known to be deleted. A deletion is known in a datacenter once it is acknowledged there,
+/// or once the object has disappeared from that datacenter's listings.
 fn resurrected(calls: &[Call<Op>]) -> Option<Finding> {
     let mut by_end: Vec<_> = calls.iter().filter(|call| call.outcome == Outcome::Ok).collect();
     by_end.sort_by_key(|call| call.end);

@@ -20,7 +20,7 @@ const REMOVED: u64 = 2;
 #[derive(Debug)]
 pub struct Tokens;
 
-/// Enables ACLs, and allows what the other workloads do without a token.
+/// Settings that enable ACLs, but still allow the other workloads' requests without a token.
 pub fn acl_settings() -> String {
     format!(
         "acl {{ enabled = true default_policy = \"allow\" tokens {{ initial_management = \"{MANAGEMENT}\" }} }}\n"

@@ -74,7 +74,7 @@ pub struct Worker<'a> {
     /// The random number generator.
     pub rng: SmallRng,
     client: Client,
-    /// Set for the final reads. Until it returns true, a failed request is retried once. After that, no requests are sent.
+    /// During the final reads, tells whether time is up. Before that, a failed request is retried once; afterwards, nothing is sent.
     pub over: Option<&'a dyn Fn() -> bool>,
     /// The client's history.
     pub calls: Vec<Call<Op>>,

@@ -1,4 +1,4 @@
-//! Finds which source files of a crate use items of which others.
+//! Builds the graph of imports between a crate's source files.
 //!
 //! Each path is followed through aliases, globs and re-exports to the file that defines the item. Declaring a module or
 //! re-exporting an item is not a use. The analysis is syntactic: it sees neither method calls nor macro expansions.

@@ -51,7 +51,7 @@ fn tests_comments_and_other_crates_do_not_count() {
     }
 }
 
-/// A crate in which each module uses the next one and the last one, and the last one uses the first.
+/// A crate whose modules form a ring. Every module also uses the last module.
 fn ring(modules: usize) -> Graph {
     let source = |file: &str| {
         if file == "lib.rs" {

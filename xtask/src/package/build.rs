@@ -79,8 +79,7 @@ pub(super) fn cargo() -> OsString {
     std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into())
 }
 
-/// Maps this machine's source directories, which would appear in panic messages, to their replacements. For rustc, the last match
-/// wins.
+/// Returns the path prefix remappings that keep this machine's directories out of panic messages. In rustc, the last match wins.
 fn prefixes(root: &Path, mut cargo: Command) -> Result<BTreeMap<PathBuf, String>> {
     let metadata = output(cargo.args(["metadata", "--locked", "--format-version=1"]).current_dir(root))?;
     let metadata: Value = serde_json::from_str(&metadata)?;

@@ -1,4 +1,4 @@
-//! `cargo xtask dist`: all files of a release. `cargo xtask build` makes only their binaries.
+//! `cargo xtask dist` builds all files of a release. `cargo xtask build` builds only the binaries.
 
 use super::{
     Parts, archive, build, commit_time, debian, entries, image, notices, output, rpm, sbom,
@@ -18,7 +18,6 @@ const HELP: &str =
   --binaries  takes the programs from DIR/TRIPLE/ instead of building them
   --out       where the files go, which must be empty; target/artifacts by default";
 
-/// The command line.
 #[derive(Debug, Default)]
 pub(crate) struct Options {
     targets: Vec<Target>,

@@ -1,7 +1,7 @@
 //! `cargo xtask image`: a container image archive, built without Docker.
 //!
-//! The system files, Envoy and each of our binaries are separate layers whose files
-//! all have the same time, so a layer's digest changes only with its content and a runtime imports only what is new.
+//! The system files, Envoy and each of our binaries are separate layers. All files have the same modification time, so a layer's digest
+//! changes only with its content, and a container runtime imports only changed layers.
 
 mod archive;
 mod download;
@@ -33,7 +33,6 @@ nobody:x:65534:65534:nobody:/nonexistent:/bin/false
 
 const GROUP: &str = "root:x:0:\nconsul:x:1000:\nsidecar:x:5995:\nconnect-init:x:5996:\nnogroup:x:65534:\n";
 
-/// The command line.
 #[derive(Debug)]
 pub(crate) struct Options {
     envoy: Option<PathBuf>,
@@ -185,7 +184,7 @@ fn system_files(root: &Path, tree: &Tree) -> Result<()> {
         tree.directory(&format!("usr/{dir}"), 0o755)?;
         tree.link(dir, &format!("usr/{dir}"))?;
     }
-    // Group write lets platforms that assign their own user IDs grant access through the group.
+    // Make these directories group-writable, for platforms that run containers with an arbitrary user ID.
     for (dir, mode) in
         [("tmp", 0o1777), ("run", 0o755), ("root", 0o700), ("consul/data", 0o775), ("consul/config", 0o775)]
     {

@@ -18,7 +18,6 @@ const SYSTEM_LIBRARIES: [&str; 7] = [
     "ld-linux-aarch64.so.1",
 ];
 
-/// A program to be packaged.
 #[derive(Debug)]
 pub(super) struct Program {
     pub(super) target: Target,
@@ -28,7 +27,6 @@ pub(super) struct Program {
     pub(super) libgcc: bool,
 }
 
-/// A version of glibc.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Glibc(pub(super) u32, pub(super) u32);
 

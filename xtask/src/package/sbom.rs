@@ -34,7 +34,7 @@ pub(super) fn document(root: &Path, target: Target) -> Result<Value> {
 
 fn component(registry: &str, name: &str, version: &str, license: &str) -> Value {
     let url = format!("pkg:{registry}/{}@{}", name.replace('@', "%40"), version.replace('+', "%2B"));
-    // Old crates write a slash for OR.
+    // Older crates separate alternative licences with `/` instead of SPDX's `OR`.
     let expression = Vec::from_iter(license.split('/').map(str::trim)).join(" OR ");
     json!({ "type": "library", "name": name, "version": version, "purl": url, "licenses": [{ "expression": expression }] })
 }

@@ -31,10 +31,10 @@ use types::{
 
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
-/// First probes are spread over at most this time, so that a takeover is quick.
+/// Maximum jitter of a check's first probe. It is short, so that checks taken over from another checker resume quickly.
 const FIRST_PROBE_DELAY: Duration = Duration::from_secs(5);
 const RUNNING_MAX: usize = 2048;
-/// A probe that is queued for longer fails, so that no result stays passing on an overloaded checker.
+/// A probe that is queued for longer than this fails, so that an overloaded checker leaves no stale passing status.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The settings of a checker.
@@ -53,7 +53,7 @@ pub struct Settings {
     pub token: Box<dyn Fn() -> SecretToken + Send + Sync>,
 }
 
-/// Starts the checker. It ends with the tasks of `ports`.
+/// Starts the checker, which runs until `ports.tasks` shuts down.
 pub fn start(settings: Settings, ports: Ports, metrics: &Metrics) {
     let probes = Probes {
         environment: ports.environment.clone(),
@@ -234,7 +234,7 @@ impl Probes {
                 Observation {
                     status: outcome.status,
                     is_conclusive: result.is_ok(),
-                    // The output quotes the target, whose length the catalog does not limit.
+                    // Truncate the output, because it quotes the check's target, which can be arbitrarily long.
                     output: local::truncate_ttl_output(&outcome.output, 2 * CHECK_OUTPUT_MAX_SIZE_DEFAULT)
                         .into(),
                 }

@@ -55,7 +55,7 @@ pub(crate) async fn reload(inner: &Arc<Inner>, files: FileDefinitions) -> Result
     load(inner, files, &PersistedPorts::default(), &[]).await
 }
 
-/// Loads the files, then the persisted registrations.
+/// Loads the file-defined registrations, then the persisted API registrations.
 pub(crate) async fn start(inner: &Arc<Inner>, files: FileDefinitions) -> Result<(), LocalError> {
     let Some(persistence) = &inner.persistence else { return reload(inner, files).await };
     let store = &persistence.store;
@@ -112,7 +112,6 @@ fn replace(next: &mut Registry, files: &FileDefinitions, now_ms: u64) -> Result<
     Ok(all)
 }
 
-/// Restores the persisted API registrations.
 async fn restore(inner: &Arc<Inner>, persistence: &Persistence) -> Result<(), LocalError> {
     let store = &persistence.store;
     for (path, mut p) in store.services().await.map_err(unreadable)? {

@@ -30,7 +30,7 @@ pub struct Ports {
     pub query: Arc<dyn rpc::Reader>,
     /// Returns the size of the LAN pool, which scales the full sync interval.
     pub cluster_size: Arc<dyn Fn() -> usize + Send + Sync>,
-    /// Returns the names of other live agents with this agent's node ID, as after a machine was cloned, or renamed and moved.
+    /// Returns the names of other live agents that have this agent's node ID, e.g. after a machine was cloned, or renamed and moved.
     pub twins: Arc<dyn Fn() -> Vec<NodeName> + Send + Sync>,
     /// Increments the named metric when ACLs block a catalog write.
     pub blocked: Arc<dyn Fn(&'static str) + Send + Sync>,
@@ -87,7 +87,7 @@ impl Inner {
         self.started.elapsed().as_millis() as u64
     }
 
-    /// The moment at which [`Self::now_ms`] is `ms`.
+    /// Converts a [`Self::now_ms`] timestamp to an `Instant`.
     pub(crate) fn at_ms(&self, ms: u64) -> Instant {
         self.started + std::time::Duration::from_millis(ms)
     }
@@ -150,7 +150,7 @@ impl Inner {
         }
     }
 
-    /// Persists and applies a client's write atomically. It may touch only `service`, its sidecar, their checks, and `check`.
+    /// Persists and applies an API write atomically. The write may touch only `service`, its sidecar, their checks, and `check`.
     pub(crate) async fn write(
         self: &Arc<Self>,
         service: Option<&Key>,
@@ -163,14 +163,14 @@ impl Inner {
         }
     }
 
-    /// Saves a change that has taken effect, now or as soon as the disk allows.
+    /// Saves an already applied change. A failed save is retried in the background.
     pub(crate) async fn persist(&self, change: &Change) {
         if let Some(persistence) = &self.persistence {
             persistence.flush(self, persistence.changed(change)).await;
         }
     }
 
-    /// Saves the ports of file-defined sidecars, now or as soon as the disk allows.
+    /// Saves the ports of file-defined sidecars. A failed save is retried in the background.
     pub(crate) async fn persist_ports(&self) {
         if let Some(persistence) = &self.persistence {
             persistence.mark([File::Ports]);
@@ -178,7 +178,7 @@ impl Inner {
         }
     }
 
-    /// Applies and saves the report of a TTL check. It takes effect even if saving fails, or traffic would go to a failed instance.
+    /// Applies and saves a TTL check's report. The report applies even if saving fails, so that a failed instance gets no traffic.
     pub(crate) async fn report(&self, report: PersistedCheckState) -> Result<(), LocalError> {
         let (now, jitter) = (self.now_ms(), self.jitter());
         let PersistedCheckState { key, status, output, .. } = &report;
@@ -220,7 +220,6 @@ impl Inner {
         self.update(key, "Check is now critical", |r| r.update_check(key, status, output, now, jitter));
     }
 
-    /// Marks a TTL check as expired.
     pub(crate) fn expire(&self, key: &Key, output: &str) {
         let (now, jitter) = (self.now_ms(), self.jitter());
         let text = "Check missed TTL, is now critical";
@@ -250,8 +249,8 @@ impl Inner {
         }
     }
 
-    /// Returns the token for a sync operation. Node updates use the agent token, as do deregistrations, whose original token may have
-    /// been deleted.
+    /// Returns the token for a sync operation. Node updates use the agent token. So do deregistrations, because the token that made the
+    /// registration may have been deleted.
     pub(crate) fn token_of(&self, operation: &Operation) -> SecretToken {
         let own = match operation.command() {
             Command::Deregister(_) => true,

@@ -35,7 +35,7 @@ impl Severity {
 
 #[derive(Default)]
 struct TtlState {
-    /// The last report since the start.
+    /// The check's last report since the agent started.
     report: Option<PersistedCheckState>,
     /// The healthiest status that a restart could restore.
     on_disk: Severity,
@@ -69,7 +69,7 @@ impl Persistence {
         Self { store, queue: Queue::default(), ledger: Mutex::default(), dirtied: Notify::new() }
     }
 
-    /// Saves the result of `write`, and then applies it. `excerpt` copies the rows that it can touch.
+    /// Previews `write` on a copy, saves the result, then applies it to the registry. `excerpt` copies the rows that `write` can touch.
     pub(crate) async fn write_ahead(
         &self,
         inner: &Arc<Inner>,
@@ -89,14 +89,14 @@ impl Persistence {
             .map(|file| file.content(&preview).map(|content| (file, content)))
             .collect::<io::Result<_>>()
             .map_err(failed)?;
-        // Mark the files dirty first, so that a failed or cancelled write is rolled back to the unchanged registry.
+        // Mark the files dirty first, so that they are rewritten from the unchanged registry if the write fails or is cancelled.
         self.mark(planned.keys().filter(|file| !matches!(file, File::State(_))).cloned());
         let transaction = self.store.transaction(planned.clone());
         turn.run(|waiter| transaction.commit(waiter)).await.map_err(failed)?;
 
         let change = inner.register(write)?;
         self.changed(&change);
-        // A reload may have come between the preview and the write.
+        // A reload may have changed the registry since the write was previewed.
         let registry = inner.registry.lock();
         let mut ledger = self.ledger.lock();
         for (file, saved) in &planned {

@@ -13,7 +13,6 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
 use types::definition::CheckDefinition;
 
-/// Shortest interval of a probe.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 struct Handle {

@@ -12,11 +12,10 @@ use std::{
 };
 use tokio::fs;
 
-/// Maximum size in bytes of a file to load.
 const FILE_SIZE_MAX: u64 = 4 << 20;
 /// Owner-only permissions, because registrations contain tokens.
 const MODE: u32 = 0o600;
-/// Ports of the sidecars that files define.
+/// Stores the ports assigned to sidecars that are defined in configuration files.
 const PORTS_FILE: &str = "sidecar-ports.json";
 
 /// The persistence directories. The caller's lock serializes writes.
@@ -57,7 +56,7 @@ impl File {
 }
 
 impl Store {
-    /// Creates the directories, unless the disk is full or read-only. The first write then creates them.
+    /// Creates the directories. If the disk is full or read-only, creation is deferred to the first write.
     pub(crate) async fn open(root: PathBuf) -> io::Result<Self> {
         let store = Self { root };
         for folder in [Folder::Services, Folder::Checks, Folder::States] {

@@ -24,7 +24,7 @@ use types::{
 /// Maximum writes per Raft log entry.
 const BATCH_MAX: usize = 64;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(15));
-/// Maximum backoff while another node holds this node's name, so that this agent registers soon after the other one dies.
+/// Maximum backoff while another node holds this node's name. It is short, to claim the name soon after that node dies.
 const REFUSED_RETRY_MAX: Duration = Duration::from_secs(5);
 /// Recheck interval while another live agent is registered with this node ID.
 const DUPLICATE_ID_RETRY: Duration = Duration::from_secs(2);
@@ -34,7 +34,7 @@ const SYNC_WAIT: Duration = Duration::from_secs(2);
 const REAP_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum jitter for an externally triggered full sync.
 const FULL_SOON_SPREAD: Duration = Duration::from_secs(2);
-/// How long a write whose outcome is unknown may still reach the catalog, and undo what was written after it.
+/// How long a write with an unknown outcome may still reach the catalog and overwrite newer writes.
 const LATE_WRITE_WINDOW: Duration = Duration::from_secs(120);
 /// Mean interval between full syncs during `LATE_WRITE_WINDOW`.
 const LATE_WRITE_INTERVAL: Duration = Duration::from_secs(5);
@@ -51,7 +51,6 @@ pub(crate) struct SyncSignal {
 }
 
 impl SyncSignal {
-    /// Wakes the loop after a change.
     pub(crate) fn wake(&self) {
         self.work.notify_one();
     }
@@ -101,7 +100,7 @@ struct Loop {
     reap_at: Instant,
     /// The name of another live agent that is registered in the catalog with this agent's node ID.
     twin: Option<NodeName>,
-    /// The time until which an earlier write may still arrive. `None` before the first full sync.
+    /// The time until which a delayed write may still reach the catalog. `None` before the first full sync.
     late_writes_until: Option<Instant>,
 }
 
@@ -129,8 +128,8 @@ fn report(command: &Command) {
     }
 }
 
-/// Includes the node in the write, so that it is rejected if another live node holds the name. Otherwise the services and checks
-/// would be registered on that node. An unchanged node is not rewritten.
+/// Adds a node update to the write, so that the write is rejected if another live node holds this node's name. Otherwise the services and
+/// checks would be registered on that other node. An unchanged node is not rewritten.
 fn with_node_update(command: &Command) -> Command {
     match command {
         Command::Register(r) => {
@@ -214,7 +213,7 @@ impl Loop {
             self.full_at = Instant::now() + delay;
         }
         if outcome.is_ok() {
-            // Check after the full sync, which waits for a server, because other members are unknown until then.
+            // Look for a duplicate node ID only now: the full sync waits for a server, and no members are known before that.
             outcome = self.check_duplicate_id().await;
         }
         if self.twin.is_some() {
@@ -300,8 +299,8 @@ impl Loop {
         let name = self.inner.config.lock().node.name.clone();
         let remote = self.node_state(name).await?;
         if self.late_writes_until.is_none() {
-            // An earlier run of this agent may have had a write in flight. Detect such a run by the node's tagged addresses: a node
-            // that the leader registered from gossip lacks some of them.
+            // A previous run of this agent may have left a write in flight. The catalog node's tagged addresses reveal a previous run,
+            // because a node that only the leader registered lacks some of them.
             let own = &self.inner.config.lock().node.tagged_addresses;
             let has =
                 |node: &Node, key: &str| node.tagged_addresses.as_ref().is_some_and(|t| t.contains_key(key));
@@ -335,7 +334,7 @@ impl Loop {
             rest = later;
             match self.submit(now).await {
                 Ok(()) => {}
-                // One forbidden row must not hold up the others.
+                // Retry the batch's writes individually, so that one ACL denial does not block the rest.
                 Err(RequestError::PermissionDenied(_)) if now.len() > 1 => {
                     for op in now {
                         if let Err(e) = self.single(op).await {
@@ -375,10 +374,10 @@ impl Loop {
         }
     }
 
-    /// Retries a write that ACLs denied. A service's token may lack `node:write`, so the service is registered without updating the
-    /// node, which the leader creates from gossip if the agent has no token.
+    /// Retries a write that ACLs denied.
     ///
-    /// A deregistration that was denied to the agent token is retried with the registration's token.
+    /// A service is retried without the node update, because its token may lack `node:write`. If the agent has no token, the leader creates
+    /// the node from gossip. A deregistration is retried with the registration's token instead of the agent token.
     async fn retry_denied(&self, op: &Operation, error: RequestError) -> Result<(), RequestError> {
         let retry = match op.command() {
             Command::Register(r) if r.service.is_some() || !r.checks.is_empty() => {

@@ -112,7 +112,7 @@ pub struct Gce {
     pub label: Option<(String, String)>,
     /// `project_name`; by default the host's.
     pub project: Option<String>,
-    /// A valid regular expression for whole zone names.
+    /// A validated regular expression that must match the whole zone name.
     pub zone_pattern: Option<String>,
     /// Replaces the application default credentials.
     pub credentials_file: Option<String>,
@@ -133,7 +133,7 @@ pub struct Kubernetes {
     pub host_network: bool,
 }
 
-/// Whether a join entry is meant as a query, even a malformed one. No address has `=` outside a template.
+/// Whether a join entry is an auto-join query, even a malformed one. A plain address never contains `=` outside a template.
 pub fn is_query(entry: &str) -> bool {
     let mut outside = entry.split("}}").map(|part| part.split("{{").next().unwrap_or_default());
     entry.contains("provider=") || outside.any(|text| text.contains('='))
@@ -156,7 +156,7 @@ pub fn redact(entry: &str) -> String {
         return "hidden".to_owned();
     };
     let provider = pairs.get("provider").unwrap_or_default();
-    // An ignored key may be a misspelled secret, or the rest of an unquoted one.
+    // Treat a query with warnings as invalid: an unknown key may be a misspelled secret key, or the tail of an unquoted secret.
     let valid = Query::read(entry).is_ok_and(|(_, warnings)| warnings.is_empty());
     if !valid && reader(provider).is_some() {
         return format!("provider={provider} hidden");
@@ -167,7 +167,7 @@ pub fn redact(entry: &str) -> String {
             break;
         } else if is_sensitive(key) {
             words.push(format!("{key}=hidden"));
-            // With unknown keys, what follows may be the rest of an unquoted secret.
+            // Stop if the query has unknown keys, because the following words may be the tail of an unquoted secret.
             if !valid {
                 break;
             }
@@ -199,7 +199,7 @@ const CONSUL_ONLY: [&str; 12] = [
 /// An unusable query. The agent still starts, and skips it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Problem {
-    /// Names the setting and the cause, but no value.
+    /// The error message. It names the setting and the cause, but quotes no value.
     pub message: String,
     /// Whether Consul has the provider and Praetor does not.
     pub unsupported: bool,
@@ -226,7 +226,7 @@ pub(crate) fn warnings(config: &RuntimeConfig) -> impl Iterator<Item = String> {
     })
 }
 
-/// The problems of all join lists.
+/// Returns a problem for each unusable query in the join lists.
 pub fn problems(config: &RuntimeConfig) -> Vec<Problem> {
     queries(config)
         .filter_map(|(key, entry)| {

@@ -79,7 +79,7 @@ pub fn decode(text: &str) -> Result<Vec<u8>, NotBase64> {
             break;
         }
         let bytes = (group << (6 * (4 - digits))).to_be_bytes();
-        // Two digits make one byte, three make two, four make three.
+        // A group of n base64 digits decodes to n - 1 bytes.
         out.extend_from_slice(&bytes[1..digits]);
     }
     Ok(out)

@@ -2,21 +2,19 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-/// A hint on duration syntax.
 pub(crate) const DURATION: &str = "write a number and a unit (ms, s, m or h) in quotes, such as \"10s\"";
 
-/// Lists the valid words, and suggests the nearest.
+/// Lists the valid values, and suggests the closest match for `written`.
 pub(crate) fn one_of(written: &str, valid: &[&str]) -> String {
     format!("the valid values are {}{}", valid.join(", "), suggestion(written, valid))
 }
 
-/// Suggests the nearest word, as the end of a sentence. Empty if none is near.
+/// Returns a message suffix that suggests the closest match for `written`, or an empty string if nothing is close.
 pub(crate) fn suggestion(written: &str, valid: &[&str]) -> String {
     let nearest = syntax::nearest(written, valid.iter().copied());
     nearest.map(|word| format!("; did you mean {word}?")).unwrap_or_default()
 }
 
-/// A hint for an invalid IP address.
 pub(crate) fn ip_address(written: &str) -> String {
     if let Ok(address) = written.parse::<SocketAddr>() {
         format!("write {} without a port, and set the port in the ports block", address.ip())

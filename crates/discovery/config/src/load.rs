@@ -9,7 +9,6 @@ use crate::{
 };
 use std::{fs, io, path::Path};
 
-/// Files larger than this are refused.
 const FILE_SIZE_MAX: u64 = 32 << 20;
 
 /// A failure to read configuration sources. `Display` is the user-facing message.
@@ -76,7 +75,7 @@ pub fn load(flags: &AgentFlags) -> Result<Built, Error> {
     load_over(&[], flags)
 }
 
-/// As [`load`], on top of the settings that `auto_config` has `received`.
+/// Like [`load`], with the settings `received` through `auto_config` as defaults.
 ///
 /// # Errors
 /// [`Error`], whose text is for the operator.
@@ -226,7 +225,7 @@ pub fn env(intro_token: Option<String>) -> Env<'static> {
     }
 }
 
-/// The addresses of this host; none if they cannot be read.
+/// Returns this host's interface addresses, or an empty list if they cannot be read.
 pub fn interfaces() -> Vec<IfAddr> {
     let convert = |found: platform::host::Address| IfAddr {
         name: found.interface,

@@ -26,7 +26,7 @@ fn uuid(text: &str) -> Result<Str, &'static str> {
     if is_uuid(text) { Ok(Str::from(text.to_ascii_lowercase())) } else { Err("uuid is improperly formatted") }
 }
 
-/// The id of the setting `node_id`; `None` if it is not set.
+/// Validates the `node_id` setting. Returns `None` if it is unset.
 ///
 /// # Errors
 /// [`NodeIdError::Configured`].
@@ -37,7 +37,7 @@ pub fn configured(text: &str) -> Result<Option<Str>, NodeIdError> {
     uuid(&text.to_lowercase()).map(Some).map_err(NodeIdError::Configured)
 }
 
-/// The id stored in the file at `path`.
+/// Validates the node ID that was read from the file at `path`.
 ///
 /// # Errors
 /// [`NodeIdError::Stored`].

@@ -4,7 +4,7 @@ use crate::{gossip_key, hint, node_id, origin::located, settings::RuntimeConfig,
 
 const LEVELS: [&str; 6] = ["TRACE", "DEBUG", "INFO", "WARN", "ERR", "ERROR"];
 
-/// An unknown log level, with the valid ones and the place where it was set.
+/// An unknown log level. The message lists the valid levels and the setting's source location.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidLogLevel(String);

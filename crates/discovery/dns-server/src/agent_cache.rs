@@ -18,7 +18,7 @@ const LOOKUPS_MAX: usize = 1024;
 const ROWS_MAX: usize = 100_000;
 /// An entry that is unused for this long is evicted.
 const UNUSED_MAX: Duration = Duration::from_secs(3600);
-/// Time between two executions of a prepared query, which cannot block on its instances.
+/// Refresh interval of a prepared query, whose execution does not support blocking.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const PACE: Pace = Pace {
     wait: Duration::from_secs(60),
@@ -130,7 +130,7 @@ impl AgentCache {
         Self { entries: Arc::new(Mutex::new(Entries { by_key, rows: 0 })), query, tasks }
     }
 
-    /// The result of `lookup`, unless it has been unconfirmed for longer than `max_age`. Zero is no limit.
+    /// Returns the cached result of `lookup`, unless it may have been stale for longer than `max_age`. Zero means no limit.
     pub(crate) fn get(&self, lookup: &Lookup, max_age: Duration) -> Option<Arc<QueryResult>> {
         let key = Key::of(lookup);
         let mut entries = self.entries.lock();
@@ -169,7 +169,7 @@ impl AgentCache {
                     answer = next => answer,
                 };
                 let mut entries = entries.lock();
-                // The key may belong to a newer entry by now.
+                // Once stopped, leave the cache alone, because the key may belong to a newer entry by now.
                 if !stop.is_triggered() {
                     entries.update(&key, answer.map(|update| update.response.result));
                 }

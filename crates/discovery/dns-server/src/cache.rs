@@ -1,5 +1,4 @@
-//! Caches prepared record sets by name, until the catalog's version of their rows changes. Each loop has its own cache, so no lock is
-//! needed.
+//! Caches prepared record sets (views) by name, until their catalog rows change. Each receive loop has its own cache, so no lock is needed.
 
 use dns::{Lookup, Request, View, rtype};
 use lru::LruCache;
@@ -11,7 +10,7 @@ const ENTRIES_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("not zero");
 const ROWS_MAX: usize = 100_000;
 const KEY_INLINE_BYTES: usize = 64;
 
-/// The lowercased name, and the class of record types that share a lookup.
+/// The lowercased name and the query type's group. Record types that need the same lookup are in one group.
 pub(crate) type Key = smallvec::SmallVec<[u8; KEY_INLINE_BYTES]>;
 
 pub(crate) fn key(request: &Request<'_>) -> Key {

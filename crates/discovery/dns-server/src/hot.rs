@@ -31,7 +31,6 @@ pub(crate) struct Hot {
     cache: Cache,
     names: Compressor,
     rng: SmallRng,
-    /// When the batch began.
     batch_start: Instant,
     /// When a rate-limited datagram last got a response.
     refused: Option<Instant>,
@@ -178,7 +177,7 @@ impl Hot {
         self.fail(packet, transport, out)
     }
 
-    /// Rejects a datagram over its source's rate limit. Most are dropped silently, so that a flood gets no responses to react to.
+    /// Rejects a datagram that exceeds its source's rate limit. Most such datagrams are dropped, so that a flooder gets few responses.
     pub fn limited(&mut self, packet: &[u8], out: &mut Vec<u8>) -> Done {
         if self.refused.is_some_and(|at| self.batch_start.saturating_duration_since(at) < REFUSAL_INTERVAL) {
             return Done::Dropped;

@@ -85,8 +85,8 @@ fn is_conclusive(reply: &[u8]) -> bool {
     matches!(reply[3] & 0x0f, rcode::NOERROR | rcode::NXDOMAIN)
 }
 
-/// IPv4 addresses and aliases of a host name, from the first recursor with a conclusive answer. A truncated answer is
-/// requested again over TCP, and used only if no recursor has a complete one.
+/// Resolves a host name's A and CNAME records through the first recursor that answers conclusively. A truncated answer is retried over TCP,
+/// and is used only if no recursor returns a complete answer.
 pub(crate) async fn addresses(net: &dyn Net, host: &Name, config: &DnsConfig, seed: u64) -> Vec<OwnedRecord> {
     let mut rng = SmallRng::seed_from_u64(seed);
     // One question, recursion desired, type A, class IN.
@@ -115,7 +115,7 @@ pub(crate) async fn addresses(net: &dyn Net, host: &Name, config: &DnsConfig, se
     partial
 }
 
-/// `None` if the reply is a failure or malformed.
+/// Parses a reply's records. Returns `None` if the reply reports an error or is malformed.
 fn records(reply: &[u8]) -> Option<Vec<OwnedRecord>> {
     let message = Message::from_vec(reply).ok().filter(|_| is_conclusive(reply))?;
     let name = |n: &hickory_proto::rr::Name| Name::from_labels(n.iter());

@@ -84,7 +84,7 @@ pub(crate) async fn run(socket: Arc<UdpSocket>, mut hot: Hot, shared: Arc<Shared
 async fn send_all(socket: &UdpSocket, mut answers: &[(Peer, &[u8])]) {
     while !answers.is_empty() {
         let sent = batch::send(socket, answers).await;
-        // An error applies only to the first response (unreachable client or oversized datagram), so skip that one.
+        // An error (unreachable client, oversized datagram) concerns only the batch's first response, so skip that response.
         let n = sent.unwrap_or(1).max(1);
         answers = answers.get(n..).unwrap_or_default();
     }

@@ -3,8 +3,8 @@
 use crate::{Key, Registry, SIDECAR_SUFFIX};
 
 impl Registry {
-    /// Returns a registry with only `service`, its sidecar, their checks, and `check`. Writing these gives the same result as on the
-    /// full registry, except for row limits and exposed check ports, which are not persisted.
+    /// Returns a registry with only `service`, its sidecar, their checks, and `check`. A write to these rows behaves as on the full
+    /// registry, apart from row limits and exposed check ports. Those ports are not persisted.
     #[must_use]
     pub fn excerpt(&self, service: Option<&Key>, check: Option<&Key>) -> Self {
         let mut excerpt = Self::new(self.settings.clone());

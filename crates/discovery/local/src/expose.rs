@@ -1,4 +1,4 @@
-//! `expose.checks`: for an application that is reachable only through its proxy, the proxy opens one port per check for this agent.
+//! `expose.checks`: the proxy opens a port per check, so that this agent can probe an application that only the proxy can reach.
 
 use crate::{Change, Key, ProbeKind, Registry, registry::Sync};
 use std::{collections::BTreeMap, sync::Arc};
@@ -114,7 +114,7 @@ impl Registry {
         let moved = address(before) != address(now);
         let (before, after) = (before.and_then(exposes), now.and_then(exposes));
         if before == after {
-            // If the proxy's address has changed, its exposed checks must use the new one.
+            // If the proxy's address changed, point its exposed checks at the new address.
             for check in after.filter(|_| moved).iter().flat_map(|service| self.checks_of(service)) {
                 if self.checks[&check].row.exposed_port > 0 && !change.restart.contains(&check) {
                     change.restart.push(check);

@@ -1,4 +1,4 @@
-//! The state of one external check on its checker, with consul-esm's thresholds and defaults.
+//! The state of one external check on the agent that runs it, with consul-esm's thresholds and defaults.
 
 use crate::ProbeKind;
 use std::{sync::Arc, time::Duration};
@@ -44,7 +44,7 @@ pub fn probe_of(check: &HealthCheck) -> Option<(ProbeKind, CheckDefinition)> {
     Some((kind, definition))
 }
 
-/// The additional results needed to change the status. A result that matches the current status decrements the count.
+/// Additional probe results needed to change a check's status. A result that matches the current status cancels one opposing result.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct FlapThresholds {
     /// Additional successes needed to become passing.
@@ -89,7 +89,7 @@ impl ExternalCheck {
         }
     }
 
-    /// Updates the cached catalog row. Returns false if earlier results do not apply to the new row.
+    /// Updates the cached catalog row. Returns false if earlier probe results do not apply to the new row.
     pub fn update(&mut self, row: &Arc<HealthCheck>, now: Duration) -> bool {
         let old = std::mem::replace(&mut self.stored, row.clone());
         if old.output != row.output {
@@ -151,8 +151,8 @@ mod tests {
     use super::*;
     use types::record::HealthCheckDefinition;
 
-    /// Runs one probe per second: `p` passes, `f` fails, `i` is inconclusive. Returns the write after each: `.` none, `c` critical,
-    /// `d` deregister.
+    /// Runs one probe per second: `p` passes, `f` fails, `i` is inconclusive. Returns the catalog write after each probe: `.` none, `c`
+    /// critical, `d` deregister.
     fn writes(probes: &str, critical: u32) -> String {
         let definition = HealthCheckDefinition {
             deregister_critical_service_after: Duration::from_secs(2),

@@ -56,7 +56,7 @@ impl Registry {
         keys.into_iter().filter_map(|key| self.checks.get_key_value(key))
     }
 
-    /// Returns what changed since the last call.
+    /// Returns the services whose health may have changed since the last call.
     pub fn take_touched(&mut self) -> Touched {
         std::mem::take(&mut self.index.touched)
     }

@@ -14,7 +14,7 @@ fn upstream_ports(service: &ServiceDefinition) -> impl Iterator<Item = i64> {
 }
 
 impl Registry {
-    /// The port that the sidecar already has, else the lowest one that no service and none of its upstreams uses.
+    /// Returns the sidecar's current port, or else the lowest port used by neither a service nor the sidecar's upstreams.
     pub(crate) fn sidecar_port(&self, key: &Key, sidecar: &ServiceDefinition) -> Result<i64, LocalError> {
         if let Some(old) = self.services.get(key)
             && old.row.port != 0
@@ -47,16 +47,17 @@ impl Registry {
         })
     }
 
-    /// Ports of the sidecars that files define.
+    /// The ports of the sidecars that are defined in configuration files.
     pub fn file_sidecar_ports(&self) -> PersistedPorts {
         let sidecars = self.services.iter().filter(|(_, s)| s.source == Source::File && s.is_sidecar);
         PersistedPorts { ports: sidecars.map(|(key, s)| (key.clone(), s.row.port)).collect() }
     }
 
-    /// Assigns missing sidecar ports in file definitions. A sidecar keeps its previous port, unless another definition claims it or
-    /// it is out of range. The rest get the lowest free ports in file order.
+    /// Assigns missing sidecar ports in file definitions. A sidecar keeps its previous port, unless that port is out of range or claimed by
+    /// another definition. The other sidecars get the lowest free ports in file order.
     ///
-    /// At startup the registry is empty: `saved` has the ports of the last run, and `restoring` those of persisted API registrations.
+    /// At startup the registry is empty, so `saved` supplies the last run's ports, and `restoring` the ports of persisted API
+    /// registrations.
     ///
     /// # Errors
     /// No port is left. Returns the service's name and the error.

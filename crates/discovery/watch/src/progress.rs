@@ -27,7 +27,7 @@ pub struct Progress {
     position: Position,
     last: Option<String>,
     failures: u32,
-    /// A copy of the listing that change queries keep up to date.
+    /// A local copy of the watched listing, kept up to date through `/v1/changes`.
     replica: Option<Replica>,
     /// The change query's path. `None` once the agent, or a proxy in front of it, has rejected such a query.
     changes_path: Option<String>,

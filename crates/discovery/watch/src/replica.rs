@@ -1,4 +1,4 @@
-//! Rebuilds the listing that a handler reads from the responses to change queries.
+//! Applies `/v1/changes` responses to a local copy of a listing, so that handlers still receive the full listing.
 
 use crate::result::Pair;
 use config::watch::Target;
@@ -61,13 +61,13 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    /// Starts from a listing and its index.
+    /// Creates a replica from a full listing that was read at index `since`.
     pub(crate) fn new(target: &Target, listing: &str, since: u64) -> serde_json::Result<Self> {
         let rows: Vec<&RawValue> = serde_json::from_str(listing)?;
         Ok(Self { rows: identified(target, &rows)?, since, epoch: String::new() })
     }
 
-    /// Applies a response. Returns the index of the listing, unless that is unchanged.
+    /// Applies a `/v1/changes` response. Returns the new index, or `None` if the listing is unchanged.
     pub(crate) fn apply(&mut self, target: &Target, body: &str) -> serde_json::Result<Option<u64>> {
         let changes: Changes<'_> = serde_json::from_str(body)?;
         let changed = identified(target, &changes.changed)?;

@@ -18,9 +18,7 @@ use runtime::Tasks;
 use std::{fmt::Display, sync::Mutex, time::Duration};
 use types::SecretToken;
 
-/// Maximum number of idle connections in the pool.
 const IDLE_MAX: usize = 64;
-/// Maximum size of a response body.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 type Sender = SendRequest<Full<Bytes>>;
@@ -82,10 +80,10 @@ impl Client {
         self.dialer.settings.token()
     }
 
-    /// Reads the token file again, if the token came from one. Returns whether the token changed.
+    /// Reloads the token file, if there is one. Returns whether the token changed.
     ///
     /// # Errors
-    /// The file has no usable token. The previous one stays in use.
+    /// The file has no usable token. The previous token stays in use.
     pub fn reload_token(&self) -> Result<bool, TokenFileError> {
         self.dialer.settings.token.reload()
     }
@@ -253,7 +251,7 @@ impl Client {
             handshake(TokioIo::new(stream)).await.map_err(|e| failed(e.to_string(), None))?;
         let shutdown = self.tasks.shutdown().clone();
         self.tasks.spawn("agent connection", async move {
-            // A connection error is reported by the requests on that connection.
+            // Ignore connection errors here, because the requests on the connection report them.
             tokio::select! {
                 () = shutdown.wait() => {}
                 _ = connection => {}

@@ -13,14 +13,13 @@ use std::{
 
 pub(crate) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Bytes read at a time.
 const CHUNK_BYTES: u64 = 64 << 10;
 
 /// A body with the leading bytes of a file. Reads block, which is acceptable in a CLI command.
 #[derive(Clone)]
 pub(crate) struct FileBody {
     file: Arc<File>,
-    /// Read offset. The file's cursor is not used, because a resent body starts over while the previous one may still be reading.
+    /// Read offset. The file's shared cursor is unusable: a retry starts over while the previous attempt may still be reading.
     at: u64,
     left: u64,
     progress: Arc<dyn Fn(u64) + Send + Sync>,

@@ -1,8 +1,8 @@
-//! Finds the programs that clients of the agent start, such as Envoy.
+//! Locates external programs that commands launch, such as Envoy.
 
 use std::path::Path;
 
-/// Whether `program` exists: as a path if it has a slash, otherwise in a directory of `search_path`, which has the form of `PATH`.
+/// Whether `program` exists. A name with a slash is a path; any other name is looked up in `search_path`, a `PATH`-style list.
 pub fn exists(program: &str, search_path: &str) -> bool {
     match program.contains('/') {
         true => Path::new(program).is_file(),

@@ -11,7 +11,7 @@ pub enum Rejection<'a> {
     HttpsRequired,
     /// The request's namespace does not exist.
     NamespaceNotFound,
-    /// A binding rule gave a login a name that is not valid for its type.
+    /// During a login, a binding rule produced a bind name that is invalid for the rule's bind type.
     InvalidBindName,
     /// The requested ACL object does not exist.
     ObjectNotFound,

@@ -1,4 +1,4 @@
-//! The ACL token of a client, which may be read again from its file.
+//! A client's ACL token, which can be reloaded from its file.
 
 use crate::{
     setup_error::SetupError,
@@ -53,7 +53,7 @@ impl Token {
         self.file.is_none() && self.secret().is_empty()
     }
 
-    /// Returns whether the token changed. An error leaves it unchanged.
+    /// Reloads the token file and returns whether the token changed. On error, the previous token stays in use.
     pub(crate) fn reload(&self) -> Result<bool, TokenFileError> {
         let Some(path) = &self.file else { return Ok(false) };
         let new = SecretToken::new(text_file(path)?.trim());

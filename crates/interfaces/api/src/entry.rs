@@ -74,7 +74,7 @@ pub fn decode_for(value: &Json, request: &Tenancy) -> Result<ConfigEntry, EntryE
         cx.wrong.sort();
         return Err(EntryError::Types(cx.wrong));
     }
-    // A status that is written back is discarded, so its keys do not matter.
+    // A submitted `Status` is discarded, so ignore unknown keys inside it.
     cx.unknown.retain(|key| !key.starts_with("Status."));
     entry.tenancy = owner.owner(request);
     if !cx.unknown.is_empty() {
@@ -135,7 +135,7 @@ fn unknown_key(key: &str) -> String {
     format!("invalid config key {}", crate::decode::quote(key))
 }
 
-/// Appends an entry as the HTTP API returns it, with the names of its Praetor fields in `Meta`.
+/// Appends an entry as the HTTP API returns it: `Meta` also lists the Praetor-only fields that the entry uses.
 pub fn encode_response(out: &mut Vec<u8>, entry: &ConfigEntry) {
     let mut shown = as_written(entry);
     let fields = Vec::from_iter(shown.body.praetor_fields());

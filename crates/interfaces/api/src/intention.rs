@@ -26,7 +26,7 @@ pub struct IntentionBody {
     pub destination: Str,
     /// Metadata.
     pub meta: Map,
-    /// The JWT requirement, which belongs to the entry of the destination.
+    /// The JWT requirement, which is stored on the destination's `service-intentions` entry.
     pub jwt: Option<IntentionJwt>,
     /// The remaining fields, such as the action and L7 permissions.
     pub details: IntentionSource,
@@ -44,7 +44,7 @@ const TEXT_FIELDS: [&str; 9] = [
     "DestinationNS",
     "DestinationName",
 ];
-/// The other fields, including the read-only and obsolete ones that clients send back.
+/// An intention's remaining fields, including read-only and obsolete fields that clients send back.
 const OTHER_FIELDS: [&str; 14] = [
     "Action",
     "Permissions",

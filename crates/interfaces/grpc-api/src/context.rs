@@ -29,7 +29,7 @@ pub struct ServerInfo {
 
 /// The dependencies and settings of the server-only services.
 pub struct Context {
-    /// Reads and writes.
+    /// The RPC service, which handles reads and writes.
     pub rpc: Arc<Service>,
     /// The live servers of this datacenter.
     pub servers: watch::Receiver<Vec<ServerInfo>>,
@@ -41,7 +41,7 @@ pub struct Context {
     pub connect_enabled: bool,
     /// Source of jitter.
     pub seed: u64,
-    /// Ends the streams.
+    /// The shutdown signal, which ends all response streams.
     pub shutdown: Shutdown,
 }
 
@@ -66,12 +66,12 @@ impl Context {
         self.rpc.admit(true, Instant::now()).map_err(status)
     }
 
-    /// Resolves a token. A call without one is anonymous: the server's own default token never applies to remote clients.
+    /// Resolves a token. A call without a token is anonymous, because the server's default token never applies to remote clients.
     pub(crate) async fn identify(&self, token: &SecretToken) -> Result<Caller, Status> {
         self.rpc.identify(token).await.map_err(status)
     }
 
-    /// Accepts any token but the anonymous one, whatever its permissions.
+    /// Requires a valid, non-anonymous token, regardless of its permissions.
     pub(crate) async fn authenticate(&self, token: &SecretToken) -> Result<(), Status> {
         if self.identify(token).await?.is_anonymous() {
             return Err(Status::unauthenticated(
@@ -121,7 +121,7 @@ impl Context {
     }
 }
 
-/// Counts a call against the limits of its source address and token. A refusal is delayed.
+/// Counts a call against the rate limits of its source address and token. A rejection is returned only after a delay.
 pub(crate) async fn admit_client<T: Sync>(
     limits: Option<&Arc<limits::ClientLimits>>,
     request: &Request<T>,
@@ -144,7 +144,7 @@ pub(crate) async fn admit_client<T: Sync>(
 pub(crate) trait Source: Send + 'static {
     type Message: prost::Message + Clone + PartialEq + 'static;
 
-    /// The current value on the first call. Later calls wait until it may have changed.
+    /// The first call returns the current value immediately. Later calls first wait for a possible change.
     fn next(&mut self, context: &Context) -> impl Future<Output = Result<Self::Message, Status>> + Send;
 }
 
@@ -154,7 +154,6 @@ pub(crate) fn metadata<'a, T>(request: &'a Request<T>, key: &str) -> Result<&'a 
     value.to_str().map_err(|_invalid| Status::invalid_argument(format!("{key} must be printable ASCII")))
 }
 
-/// The caller's ACL token.
 pub(crate) fn token<T>(request: &Request<T>) -> Result<SecretToken, Status> {
     metadata(request, "x-consul-token").map(SecretToken::new)
 }

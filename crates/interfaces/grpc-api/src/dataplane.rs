@@ -62,7 +62,7 @@ impl Dataplane {
             peer: Default::default(),
             node: NodeName::new(node),
         };
-        // Unfiltered, because the caller needs no permission on the node.
+        // Read without ACL filtering, because the caller needs no permission on the node.
         let found =
             self.0.rpc.as_server().query(Query::Merged(Box::new(services)), QueryOptions::default()).await;
         let QueryResult::NodeServices(found) = found.map_err(status)?.result else {
@@ -94,7 +94,7 @@ impl DataplaneService for Dataplane {
     ) -> Result<Response<BootstrapResponse>, Status> {
         self.0.admit_read(&request, RequestArea::DataPlane).await?;
         let token = token(&request)?;
-        // After the linearizable read, a follower also knows every token that was created or deleted before the call.
+        // Do this linearizable read before authorizing, so that a follower has applied all earlier token changes.
         let found = self.find(request.get_ref(), &token).await;
         let caller = self.0.identify(&token).await?;
         let (node, proxy) = found?;

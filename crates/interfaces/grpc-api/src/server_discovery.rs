@@ -47,7 +47,7 @@ impl Source for Servers {
         loop {
             self.list.changed().await.map_err(|_closed| status(RequestError::ShuttingDown))?;
             let list = self.list.borrow_and_update();
-            // An empty list, as before bootstrap, would make clients drop the server that they have.
+            // Never send an empty list (possible before bootstrap), because clients would drop their current server.
             if !list.is_empty() {
                 return Ok(WatchServersResponse {
                     servers: list.iter().map(|s| message(s, self.wan)).collect(),

@@ -40,7 +40,7 @@ impl Client {
             .handshake(TokioIo::new(io))
             .await
             .map_err(transport)?;
-        // Calls report the connection's error.
+        // Ignore connection errors here, because the calls on the connection report them.
         spawner.execute(async move { drop(connection.await) });
         Ok(Self { requests, _tasks: tasks })
     }
@@ -63,7 +63,7 @@ impl Client {
         metadata: HeaderMap,
         messages: Body,
     ) -> Result<Receiver, ReceiveError> {
-        // Send no user agent: a peering acceptor treats a client that has one as Consul, and sends it smaller messages.
+        // Omit the user agent. A peering acceptor assumes that any client with a user agent is Consul, and sends it smaller messages.
         let request =
             Request::post(uri).header(header::CONTENT_TYPE, GRPC_CONTENT_TYPE).header(header::TE, "trailers");
         let mut request = request.body(messages).map_err(transport)?;

@@ -66,12 +66,13 @@ impl<E, D: Message + Default> Decoder for Codec<E, D> {
     }
 }
 
-/// No preallocation and no batching. The size is 1 because tonic's compression divides by it.
+/// Disables preallocation and batching. The buffer size is 1 rather than 0, because tonic's compression divides by it.
 fn unbuffered() -> BufferSettings {
     BufferSettings::new(1, 0)
 }
 
-/// tonic reports an oversized message as `OUT_OF_RANGE`; clients expect `RESOURCE_EXHAUSTED`. Services must not use the former.
+/// Maps tonic's `OUT_OF_RANGE` for an oversized message to the `RESOURCE_EXHAUSTED` that clients expect. Services must therefore not return
+/// `OUT_OF_RANGE` themselves.
 pub(crate) fn correct_size_error(status: Status) -> Status {
     if status.code() == Code::OutOfRange { Status::resource_exhausted(status.message()) } else { status }
 }

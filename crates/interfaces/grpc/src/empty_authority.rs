@@ -1,9 +1,9 @@
 //! Accepts the empty `:authority` that consul-dataplane and Consul's Kubernetes controllers send.
 //!
-//! The `h2` crate resets such a stream and has no option to allow it, but it does allow a missing `:authority`. grpc-go sends the empty
-//! one last among the pseudo-headers, as a one-byte reference to HPACK's static table (RFC 7541, appendix A). This module overwrites that
-//! byte with the reference to an empty `accept` header, which changes neither frame lengths nor the dynamic table. Any other encoding
-//! passes through unchanged, and `h2` still validates everything.
+//! The `h2` crate always resets a stream with an empty `:authority`, but accepts a missing `:authority`. grpc-go sends the header as the
+//! last pseudo-header, encoded as a one-byte index into HPACK's static table (RFC 7541, appendix A). This module overwrites that byte with
+//! the index of an empty `accept` header, which changes neither frame lengths nor the dynamic table. Any other encoding passes through
+//! unchanged, and `h2` still validates everything.
 
 use std::{
     io::{self, IoSlice},
@@ -51,7 +51,7 @@ impl Position {
     }
 }
 
-/// The server side of an HTTP/2 connection, with the replacement applied to what it reads.
+/// Wraps the server side of an HTTP/2 connection, and replaces empty `:authority` headers in its input.
 pub(crate) struct AcceptEmptyAuthority<T> {
     io: T,
     header: [u8; FRAME_HEADER_BYTES],

@@ -11,7 +11,6 @@ use tokio::{task::JoinSet, time::timeout};
 
 /// Concurrent connections per listener. Further clients wait in the kernel's backlog.
 const CONNECTIONS_MAX: usize = 16_384;
-/// Time limit of a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause after a failed `accept`, usually for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -86,7 +85,7 @@ pub async fn serve(listener: GrpcListener, router: Router, keepalive: Keepalive,
     let _ = timeout(DRAIN_TIMEOUT, async { while connections.join_next().await.is_some() {} }).await;
 }
 
-/// The TLS session and the services that it may call, or `None` after logging why the handshake failed.
+/// Performs the TLS handshake. Returns the stream and the services that its client may call, or logs the failure and returns `None`.
 async fn handshake(tls: &Tls, io: Box<dyn Io>, router: Router) -> Option<(Box<dyn Io>, Router)> {
     let accepted = timeout(HANDSHAKE_TIMEOUT, tls.accept_grpc(io)).await;
     let is_peer = matches!(&accepted, Ok(Ok(accepted)) if accepted.is_peer());

@@ -41,7 +41,7 @@ impl Router {
         self
     }
 
-    /// Adds a server that peered clusters may call too. They present no client certificate, so it must authenticate every call itself.
+    /// Adds a service that peered clusters may also call. Peers present no client certificate, so the service must authenticate each call.
     #[must_use]
     pub fn with_peer_service<S>(self, service: S) -> Self
     where
@@ -74,7 +74,7 @@ impl Router {
         };
         let response = handler(request).await;
         match Status::from_header_map(response.headers()) {
-            // Generated servers refuse an unknown method without a message.
+            // Generated servers reject an unknown method with an empty status message, so supply a message.
             Some(status) if status.code() == Code::Unimplemented && status.message().is_empty() => unknown(),
             Some(status) => correct_size_error(status).into_http(),
             None => response,

@@ -1,8 +1,10 @@
 //! Response streams with back-pressure and a send timeout.
 //!
-//! A plain tonic stream has two drawbacks for thousands of long-lived calls. It is not polled while the client does not read, so it cannot
-//! time out, and it keeps a buffer the size of its largest message until it ends. Here the handler runs as a task of the connection,
-//! and tonic encodes each message into a buffer that is freed once sent. Task and body reach the connection in a response extension.
+//! A plain tonic stream has two drawbacks for thousands of long-lived calls. It cannot time out, because it is not polled while the client
+//! is not reading. It also keeps a buffer the size of its largest message until it ends.
+//!
+//! Here the handler runs as a task owned by the connection, and each message's buffer is freed once sent. A response extension passes the
+//! task and the response body to the connection.
 
 use crate::codec::{Codec, correct_size_error};
 use bytes::Bytes;
@@ -54,7 +56,7 @@ impl<T: Message + 'static> Sender<T> {
     pub async fn send(&self, message: T) -> Result<(), SendError> {
         let slot = reserve(&self.0).await?;
         let source = tokio_stream::once(Ok(message));
-        // The client variant differs only in that it appends no trailers.
+        // Use tonic's client-side encoder, which is like the server-side encoder but appends no trailers.
         let mut body = pin!(EncodeBody::new_client(Codec::<T, ()>::default(), source, None, None));
         slot.send(Box::new(body.frame().await.ok_or(SendError)?));
         Ok(())
@@ -79,7 +81,7 @@ where
     F: Future<Output = Result<(), Status>> + Send + 'static,
 {
     let (queue, body) = queue();
-    // Boxed so that the task does not hold room for it twice.
+    // Box the handler's future, or the enclosing task would reserve space for it twice.
     let handler = Box::pin(handler(Sender(queue.clone(), PhantomData)));
     let task = Box::pin(async move {
         let status = tokio::select! {
@@ -95,7 +97,7 @@ where
     response
 }
 
-/// [`streaming()`] for a service that is not generated, because it reads its requests with a [`crate::Receiver`].
+/// Like [`streaming()`], for a non-generated service that reads its requests with a [`crate::Receiver`].
 pub fn respond<T, F>(handler: impl FnOnce(Sender<T>) -> F) -> http::Response<Body>
 where
     F: Future<Output = Result<(), Status>> + Send + 'static,
@@ -106,8 +108,8 @@ where
     response
 }
 
-/// The trailers for a status. tonic also percent-encodes spaces and quotes, which Envoy logs undecoded, so a message that needs no
-/// encoding is sent as it is.
+/// Builds the trailers for a status. A message that needs no percent-encoding is sent verbatim, because tonic would encode spaces and
+/// quotes, and Envoy logs the message undecoded.
 fn trailers(status: &Status) -> Result<HeaderMap, Status> {
     let mut trailers = HeaderMap::new();
     status.add_header(&mut trailers)?;
@@ -120,7 +122,6 @@ fn trailers(status: &Status) -> Result<HeaderMap, Status> {
     Ok(trailers)
 }
 
-/// A response stream that has not started yet.
 struct PendingStream {
     task: BoxFuture<'static, ()>,
     body: Body,

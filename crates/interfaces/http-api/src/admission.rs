@@ -63,7 +63,7 @@ pub(crate) async fn refuse(
     if route.pattern == "/v1/config/" && ctx.tail.split('/').next() == Some(kind) && is_operator(ctx).await {
         return None;
     }
-    // The entry kind of a write is only in the body.
+    // For a config entry write, only the body reveals the entry kind.
     if route.pattern == "/v1/config"
         && let Handler::Wait(write, _) = handler
         && is_operator(ctx).await

@@ -34,7 +34,7 @@ fn kind(name: &Path) -> (&'static str, bool) {
 }
 
 async fn file(path: PathBuf) -> Option<(PathBuf, Vec<u8>)> {
-    // On Windows, every directory has devices such as CON, whose reads never end.
+    // Serve only regular files. On Windows, device names such as CON exist in every directory, and reading them never ends.
     tokio::fs::metadata(&path).await.ok().filter(std::fs::Metadata::is_file)?;
     let bytes = tokio::fs::read(&path).await.ok()?;
     Some((path, bytes))

@@ -1,4 +1,4 @@
-//! The request target, including one that does not fit an `http::Uri`.
+//! HTTP request targets, including targets that `http::Uri` rejects.
 
 use http::request::Parts;
 use http_heads::is_odd;

@@ -11,7 +11,6 @@ use types::SecretToken;
 
 /// Buffer size of the in-memory pipe, per direction.
 const PIPE_BYTES: usize = 64 << 10;
-/// Maximum size of a response body.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// A client of this agent's own API.
@@ -26,7 +25,7 @@ pub struct Loopback {
 pub struct LoopbackAnswer {
     /// HTTP status.
     pub status: u16,
-    /// `X-Consul-Index`, 0 without one.
+    /// `X-Consul-Index`, or 0 if the header is absent.
     pub index: u64,
     /// `X-Consul-ContentHash`.
     pub hash: Option<String>,

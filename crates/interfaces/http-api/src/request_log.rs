@@ -1,4 +1,4 @@
-//! Requests in the agent's log: failed ones at WARN, with a rate limit, and all of them at DEBUG.
+//! Request logging: failures at WARN with a rate limit, and every request at DEBUG.
 
 use crate::{error::elide, heads::Target, redact};
 use http::{StatusCode, request::Parts};
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 const FAILURE_WINDOW: Duration = Duration::from_secs(10);
 /// Failed requests logged per period.
 const FAILURES_MAX: usize = 200;
-/// Failed requests logged per period and client address, so that one client cannot hide the others.
+/// Maximum failures logged per period and client address, so that one client cannot crowd out other clients' failures.
 const FAILURES_PER_CLIENT_MAX: usize = 50;
 /// Logged HTTP methods are truncated to this size, because a client can send an arbitrary method.
 const METHOD_BYTES_MAX: usize = 16;

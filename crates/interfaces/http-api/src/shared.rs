@@ -25,7 +25,7 @@ pub(crate) struct Shared {
     /// Recent TLS handshake failures, so that repeats are not logged.
     pub(crate) refusals: tls::Refusals<Option<IpAddr>>,
     pub(crate) request_log: RequestLog,
-    /// Cache refreshes and event streams.
+    /// Owns the background tasks for cache refreshes and event streams.
     pub(crate) tasks: Tasks,
 }
 

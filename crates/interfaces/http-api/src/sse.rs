@@ -1,9 +1,9 @@
 //! `?watch=sse`: streams the results of a blocking query as server-sent events (HTML Living Standard, section 9.2).
 //!
 //! ```text
-//! id: 42            index of the answer: send it back as `Last-Event-ID`, or as `index=`, to go on after it
+//! id: 42            the response's index; send it as `Last-Event-ID` or `index=` to resume the stream
 //! event: change
-//! data: [...]       the answer's body, on one line; `null` when there is nothing
+//! data: [...]       the response body on one line, or `null` if the object does not exist
 //! ```
 //! A line that begins with `:` is a keep-alive. A failure is sent as `event: error` with the message in a JSON object, and the
 //! watch continues unless the token lacks a permission or was deleted. `/v1/event/list` sends each user event separately, as
@@ -35,7 +35,7 @@ use types::{
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// Initial and maximum backoff after a failed query.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
-/// Number of events buffered for a slow client. The next event covers any changes that it missed.
+/// Number of events buffered for a slow client. Changes that occur while the buffer is full are covered by the next event.
 const EVENT_BUFFER: usize = 1;
 
 /// Starts an event stream with the results of a read.
@@ -150,7 +150,7 @@ fn fire_event(event: &UserEvent) -> Bytes {
     out.into()
 }
 
-/// Limits the wait of a read to the keep-alive interval, and returns its pacing.
+/// Caps a read's blocking time at the keep-alive interval, and returns the poller that paces its queries.
 fn paced(plan: &mut Read) -> Poller {
     let wait = plan.options.max_wait.map_or(KEEP_ALIVE, |w| w.min(KEEP_ALIVE));
     plan.options.max_wait = Some(wait);
@@ -159,7 +159,7 @@ fn paced(plan: &mut Read) -> Poller {
     Poller::new(pace, seed).resume(plan.options.min_index)
 }
 
-/// Streams a change query. After an error it sends all rows again, because the servers may have been recovered in between.
+/// Streams a change query. After an error it resends all rows, because a disaster recovery may have replaced the servers' state.
 async fn stream_changes(
     server: &Shared,
     mut plan: Read,
@@ -225,7 +225,7 @@ async fn stream_results(server: &Arc<Shared>, mut plan: Read, events: &mpsc::Sen
         let pause = if failed {
             poller.failed()
         } else {
-            // Record a lower index too: it means that the state was replaced or the object deleted, and is sent as a change.
+            // Accept an index that went backwards: the state was replaced or the object deleted, which the client must see as a change.
             last_sent = index;
             poller.answered(index, started.elapsed()).pause
         };

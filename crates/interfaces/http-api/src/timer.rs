@@ -12,8 +12,8 @@ use std::{
 
 type Alarm = Pin<Box<tokio::time::Sleep>>;
 
-/// A per-connection timer whose deadlines are cheap to extend. An extension is only recorded, and the runtime's shared timer wheel is
-/// updated when the old deadline fires. Hyper creates a sleep for each request, and these reuse one Tokio timer.
+/// A per-connection timer whose deadline is cheap to extend. Extending only records the new deadline; the runtime's shared timer wheel is
+/// updated when the old deadline fires. The sleeps that hyper creates for each request all reuse one Tokio timer.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct PatientTimer(Arc<Mutex<Option<Alarm>>>);
 
@@ -117,7 +117,7 @@ mod tests {
         let mut ended = Vec::new();
         for (until, then) in [(5, 5), (60, 60), (10, 60), (70, 70), (200, 200)] {
             let mut limit = timer.sleep_until(at(until));
-            // As after each request, create a new sleep, sometimes with an earlier deadline.
+            // Create a new sleep as hyper does after each request, sometimes with an earlier deadline.
             let asleep = futures_util::poll!(&mut limit).is_pending();
             drop(limit);
             timer.sleep_until(at(then)).await;

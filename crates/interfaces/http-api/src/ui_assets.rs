@@ -67,7 +67,7 @@ const FILES: &[(&str, &[u8])] = files![
 struct Files {
     /// A content hash over all files.
     version: String,
-    /// Filled on first use, because most pages do not load the editor.
+    /// Each file is compressed on first use, because some files, such as the editor, are rarely loaded.
     compressed: BTreeMap<&'static str, OnceLock<Bytes>>,
 }
 

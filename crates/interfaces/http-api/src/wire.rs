@@ -1,7 +1,8 @@
 //! Encodes responses to woken blocking queries without hyper.
 //!
-//! One change can wake thousands of requests. Creating a hyper connection for each costs more than the write itself, and most get the
-//! same bytes. Only the common case is encoded here, exactly as hyper would: HTTP/1.1, a body of known length, and keep-alive.
+//! One change can wake thousands of requests, most of which get identical responses. Creating a hyper connection for each request costs
+//! more than the socket write. Only the common case is encoded here, exactly as hyper would: HTTP/1.1, a body of known length, and
+//! keep-alive.
 
 use crate::{
     HttpConfig,
@@ -26,7 +27,7 @@ const JOINED_MAX: usize = 16 << 10;
 /// Maximum body size that is cached for the next request.
 const CACHED_BODY_MAX: usize = 4 << 20;
 
-/// Headers that change what hyper writes. Operators can configure any header.
+/// Headers that hyper treats specially. They can occur because operators may configure arbitrary response headers.
 static SPECIAL: [HeaderName; 5] =
     [header::CONNECTION, header::CONTENT_LENGTH, header::DATE, header::TRAILER, header::TRANSFER_ENCODING];
 
@@ -54,7 +55,7 @@ struct Head {
     unix_seconds: u64,
 }
 
-/// Encodes responses, and caches the most recent one with gzip and without.
+/// Encodes responses, and caches the latest gzipped response and the latest uncompressed response.
 #[derive(Default)]
 pub(crate) struct Encoder([ArcSwapOption<Wire>; 2]);
 
@@ -163,7 +164,7 @@ mod tests {
     use super::*;
     use tokio::io::{AsyncReadExt as _, BufWriter, duplex};
 
-    /// TLS holds output back until a flush, as the `BufWriter` does.
+    /// The `BufWriter` stands in for TLS, which also holds output back until a flush.
     #[tokio::test]
     async fn a_slow_reader_gets_every_byte_through_a_buffering_stream() {
         for (rest, window) in

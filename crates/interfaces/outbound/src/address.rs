@@ -30,7 +30,7 @@ impl Target {
         let text = text.trim();
         let (bare, zone) = without_zone(text);
         let url = Url::parse(&bare).map_err(|e| e.to_string())?;
-        // The `url` crate would accept `http:x` and `http:///x`.
+        // Check the authority here, because the `url` crate would accept `http:x` and `http:///x`.
         let rest = text.split_once("://").map_or("", |(_, rest)| rest);
         if rest.starts_with(['/', '\\', '?', '#']) || rest.is_empty() {
             return Err("no Host in request URL".to_owned());
@@ -43,7 +43,7 @@ impl Target {
             return Err(format!("unsupported protocol scheme {:?}", url.scheme()));
         }
         let user = user(&url);
-        // Neither fails for a URL with a host.
+        // These setters cannot fail for a URL with a host.
         let _ = url.set_username("");
         let _ = url.set_password(None);
         Ok((Self { url, zone }, user))
@@ -95,7 +95,7 @@ impl Target {
         &self.url[..Position::AfterQuery]
     }
 
-    /// Whether the host is that of `first` or a subdomain of it, and so may receive its credentials.
+    /// Whether this host equals the host of `first` or is its subdomain, and so may receive credentials meant for `first`.
     pub(crate) fn is_within(&self, first: &Self) -> bool {
         match (self.url.host(), first.url.host()) {
             (Some(Host::Domain(own)), Some(Host::Domain(first))) => {
@@ -165,7 +165,7 @@ pub fn redact_url(text: &str) -> String {
     let (user, path) = match at {
         None => (String::new(), format!("{authority}{path}")),
         Some(at) => {
-            // A user name without a password is usually a token.
+            // A user name without a password is usually a token, so redact it too.
             let name = rest[..at].split_once(':').map(|(name, _)| format!("{name}:"));
             (format!("{}{REDACTED}", name.unwrap_or_default()), rest[at..].to_owned())
         }

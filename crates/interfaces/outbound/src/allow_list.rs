@@ -6,7 +6,7 @@ use types::net::Cidr;
 /// Suffix of the error for a host with no allowed address.
 pub(crate) const NOT_ALLOWED: &str = "the address is not in external_checks.allowed_networks";
 
-/// The host itself, and the ranges of cloud metadata services.
+/// Address ranges of the local host and of cloud metadata services.
 const RESERVED: [&str; 8] = [
     "0.0.0.0/8",
     "127.0.0.0/8",
@@ -18,7 +18,7 @@ const RESERVED: [&str; 8] = [
     "fd00:ec2::/32",
 ];
 
-/// Networks that may be connected to. A reserved address needs an entry within its own range, so `0.0.0.0/0` does not include it.
+/// The allowed target networks. A reserved address is allowed only by an entry inside its reserved range, and so not by `0.0.0.0/0`.
 #[derive(Clone, Debug)]
 pub struct AllowList(pub Vec<Cidr>);
 

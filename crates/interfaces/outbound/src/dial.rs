@@ -45,7 +45,7 @@ pub enum DialError {
     /// None of the host's addresses is on the allow list.
     #[error("dial tcp {0}: {NOT_ALLOWED}")]
     NotAllowed(SocketAddr),
-    /// No address accepted the connection; this one failed first.
+    /// No address accepted the connection. Holds the first failure.
     #[error("dial tcp {address}: connect: {}", io_text(.cause))]
     Connect { address: SocketAddr, cause: io::Error },
     /// The task of a connection attempt panicked or was cancelled.
@@ -136,7 +136,7 @@ impl Confinement {
 }
 
 impl Dialer {
-    /// `agent_tls`, if given, supplies the client certificate and CAs.
+    /// Creates a dialer. `agent_tls`, if given, supplies the client certificate and CAs.
     pub fn new(environment: &Environment, agent_tls: Option<Arc<::tls::Tls>>) -> Self {
         Self {
             tls: TlsSettings::new(agent_tls, environment.authorities.clone()),
@@ -244,7 +244,7 @@ impl Dialer {
         if response.status() != StatusCode::OK {
             return Err(failed(&response.status()));
         }
-        // The response holds the connection until its stream is handed over.
+        // Keep `response` alive, because it owns the connection until the upgrade completes.
         let stream = hyper::upgrade::on(&mut response).await.map_err(|e| failed(&e))?;
         Ok(Box::pin(TokioIo::new(stream)))
     }
@@ -288,7 +288,7 @@ fn is_local(error: &io::Error) -> bool {
 }
 
 async fn connect_any(host: &str, addresses: Vec<SocketAddr>) -> Result<Stream, DialError> {
-    // An address that drops packets must not use up the whole timeout.
+    // Stagger parallel attempts, so that an address that drops packets does not use up the whole timeout.
     let mut waiting = addresses.into_iter();
     let mut open = JoinSet::new();
     let mut failure = None;
@@ -316,7 +316,7 @@ async fn connect_any(host: &str, addresses: Vec<SocketAddr>) -> Result<Stream, D
 
 async fn connect(address: SocketAddr) -> Result<TcpStream, DialError> {
     let stream = TcpStream::connect(address).await.map_err(|cause| DialError::Connect { address, cause })?;
-    // Only a hint to the kernel.
+    // Ignore errors, because `TCP_NODELAY` is only an optimization.
     let _ = stream.set_nodelay(true);
     Ok(stream)
 }

@@ -45,7 +45,7 @@ impl Hop {
                 headers.append(name.clone(), value);
             }
         }
-        // These are derived from the body.
+        // Drop user-supplied framing headers, because framing is derived from the body.
         for own in [header::CONTENT_LENGTH, header::TRANSFER_ENCODING, header::TRAILER] {
             headers.remove(own);
         }

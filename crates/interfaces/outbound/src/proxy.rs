@@ -1,5 +1,5 @@
 //! Proxy selection from `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`, by Go's rules.
-//! Rust crates follow curl's rules, which have no ports in `NO_PROXY` and also proxy loopback addresses.
+//! Existing crates follow curl instead: they support no ports in `NO_PROXY`, and they proxy loopback addresses.
 
 use crate::address::{Target, credentials, redact_url};
 use http::HeaderValue;

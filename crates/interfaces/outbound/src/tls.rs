@@ -35,7 +35,7 @@ impl TlsSettings {
         // The zone of an IPv6 address is not part of its name.
         let name = match ServerName::try_from(name.split('%').next().unwrap_or(name).to_owned()) {
             Ok(name) => name,
-            // The name is not verified, and an IP address suppresses SNI.
+            // With verification off, replace an invalid server name with a placeholder IP address, for which no SNI is sent.
             Err(_) if options.skip_verify => Ipv4Addr::UNSPECIFIED.into(),
             Err(e) => return Err(format!("tls: bad server name: {e}")),
         };
@@ -59,7 +59,7 @@ impl TlsSettings {
         if let Some(roots) = agent.or_else(|| self.host.known()) {
             return roots;
         }
-        // The first use reads hundreds of files, which must not block the runtime.
+        // Loading the host's CAs on first use reads hundreds of files, which must not block the runtime.
         let host = self.host.clone();
         let read = tokio::task::spawn_blocking(move || host.roots()).await;
         read.unwrap_or_else(|_ended| Arc::new(RootCertStore::empty()))

@@ -9,14 +9,14 @@ pub struct DialTrace(pub(crate) Arc<Mutex<Progress>>);
 
 #[derive(Default)]
 pub(crate) struct Progress {
-    /// The last connection is still resolving its name, was not allowed, or failed on this host.
+    /// Whether the last connection never dialed its target: name lookup is pending, the address is not allowed, or a local error occurred.
     pub target_untried: bool,
     pub lookup_time: Duration,
 }
 
 impl DialTrace {
-    /// Whether the result of a request that took `elapsed` reflects the target's health. A timeout is inconclusive if name lookups
-    /// used at least half of it.
+    /// Whether the result of a request that took `elapsed` reflects the target's health. A timed-out request is inconclusive if name
+    /// lookups took at least half of `timeout`.
     pub fn is_conclusive(&self, elapsed: Duration, timeout: Duration) -> bool {
         let progress = self.0.lock();
         !progress.target_untried && (elapsed < timeout || progress.lookup_time < timeout / 2)

@@ -84,7 +84,7 @@ impl Cluster {
         instances.map(|service| ServiceId::new(&service.tenancy, &service.service)).collect()
     }
 
-    /// Maps each service or wildcard that the entries link to a terminating gateway to its registered gateways.
+    /// Returns the registered terminating gateways, indexed by each service or wildcard that `entries` link to them.
     pub(crate) fn terminating_gateways(
         &self,
         entries: &[Arc<ConfigEntry>],

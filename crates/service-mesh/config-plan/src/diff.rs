@@ -9,7 +9,7 @@ use types::entry::ConfigEntry;
 const NOT_CONTENT: [&str; 8] =
     ["Kind", "Name", "Namespace", "Partition", "Hash", "CreateIndex", "ModifyIndex", "Status"];
 const SOURCE_LISTS: [&str; 2] = ["Sources", "DryRunSources"];
-/// Keys that identify the source of an intention, each with its prefix in a path.
+/// The keys that identify an intention source, each with the prefix that its value gets in a diff's field path.
 const SOURCE_NAME: [(&str, &str); 5] = [
     ("Peer", "peer:"),
     ("SamenessGroup", "sameness-group:"),
@@ -82,7 +82,7 @@ fn flatten<'a>(path: String, value: &'a Json, leaves: &mut BTreeMap<String, &'a 
                 flatten(if path.is_empty() { key.clone() } else { format!("{path}.{key}") }, inner, leaves);
             }
         }
-        // The order of sources has no meaning.
+        // Identify intention sources by name instead of position, because their order has no meaning.
         Json::Array(sources) if SOURCE_LISTS.contains(&path.as_str()) => {
             for source in sources {
                 let name = source_name(source);

@@ -35,7 +35,7 @@ enum Stage {
     Protocol,
     Intention,
     WildcardIntention,
-    /// A removed source falls back to the wildcard intention, so the wildcard must be updated first.
+    /// An entry that loses a source. That source falls back to the wildcard intention, so the wildcard must be written first.
     ShrunkIntention,
     Resolver,
     Splitter,
@@ -116,7 +116,7 @@ fn sources(entry: &ConfigEntry) -> BTreeSet<[Str; 5]> {
     parts.map(|parts| parts.map(|part| fold(part))).collect()
 }
 
-/// Returns the ordered changes, and the entries that result from applying the accepted ones.
+/// Returns the ordered changes, and the entries that result from applying the accepted changes.
 pub(crate) fn apply(
     cluster: &Cluster,
     proposals: &[Proposal],

@@ -71,7 +71,7 @@ pub struct Document<'a> {
 }
 
 impl<'a> Document<'a> {
-    /// Matches a parsed file with the fields of its kind.
+    /// Matches the keys of a parsed file against the schema of its entry kind.
     pub fn new(root: &'a Node) -> Self {
         let kind = kind_member(root).and_then(|member| match &member.value.data {
             Data::Text(word) => EntryKind::parse(word),
@@ -158,7 +158,7 @@ impl<'a> Document<'a> {
     }
 }
 
-/// Returns diagnostics for a rejected entry that was not read from its own file.
+/// Returns diagnostics for a rejected entry that is given as JSON, with no source file of its own.
 pub fn explain(value: &serde_json::Value) -> Vec<String> {
     let Ok(node) = syntax::json::read(&value.to_string()) else { return Vec::new() };
     let document = Document::new(&node);

@@ -1,7 +1,7 @@
 //! Individual intentions. Each source in a service-intentions entry is one intention, with the entry's service as its destination.
 //!
-//! An intention created through the legacy API has its own ID, timestamps and metadata until it is written through another API. It
-//! can be edited by ID as long as all intentions of its destination are legacy ones.
+//! An intention created through the legacy API has its own ID, timestamps and metadata. A write through any other API drops them. Editing
+//! by ID works only while every intention of the destination is a legacy intention.
 
 pub(crate) mod admission;
 pub mod conditions;
@@ -207,7 +207,7 @@ pub fn upsert(
         }
         _ => {}
     }
-    // A client that is unaware of conditions would write the permissions back without them, widening access.
+    // Consul's clients drop Praetor-only permission conditions, so writing an intention back could widen access.
     let old = stored.and_then(|entry| pair.find(entry));
     if old.is_some_and(|old| is_extended(old.source))
         && !wanted.permissions.is_empty()

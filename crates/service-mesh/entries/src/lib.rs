@@ -34,8 +34,8 @@ pub fn prepare(entry: &mut ConfigEntry) -> Result<(), Refusal> {
     check_values(&entry.body)
 }
 
-/// Like [`prepare`], for an entry stored by another cluster. Keeps legacy intention IDs, and headers with disallowed operators, which
-/// are never sent to proxies.
+/// Like [`prepare`], for an entry stored by another cluster. Preserves legacy intention IDs. Also preserves headers with disallowed Envoy
+/// command operators, which are never sent to proxies.
 ///
 /// # Errors
 /// As [`prepare`].
@@ -58,7 +58,7 @@ fn finish(entry: &mut ConfigEntry) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Whether proxies can compile all of a source's regexes. A source stored before regexes were validated may have invalid ones.
+/// Whether proxies can compile all of a source's regexes. This can be false for a source stored before regexes were validated.
 pub fn has_valid_regexes(source: &IntentionSource) -> bool {
     rules::patterns::has_valid_regexes(source)
 }
@@ -78,9 +78,10 @@ pub fn read(value: &serde_json::Value) -> Result<ConfigEntry, Refusal> {
     Ok(entry)
 }
 
-/// Like [`read`], for `config_entries.bootstrap`. An error there stops the agent, so values that Consul accepts only produce
-/// warnings. Headers with disallowed operators are removed. An entry with a value that proxies reject is kept, because its other
-/// fields may restrict access.
+/// Like [`read`], for `config_entries.bootstrap`. An error there stops the agent, so anything that Consul accepts is only a warning.
+///
+/// Headers with disallowed Envoy command operators are removed. An entry is kept even if proxies would reject one of its values, because
+/// its other fields may restrict access.
 ///
 /// # Errors
 /// The entry breaks a rule of its kind.

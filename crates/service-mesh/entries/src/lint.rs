@@ -88,7 +88,7 @@ impl fmt::Display for Finding {
 pub struct Report {
     /// Findings that do not depend on the catalog.
     pub findings: Vec<Finding>,
-    /// Services and subsets that need instances, each with the findings to report if it has none.
+    /// Services and subsets that should have instances, each with the findings to report if it has no instances.
     pub targets: BTreeMap<Target, Vec<Finding>>,
     /// Other names that should exist. [`Referent::missing`] checks them.
     pub references: BTreeMap<Referent, References>,

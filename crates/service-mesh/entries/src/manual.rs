@@ -2,7 +2,7 @@
 //!
 //! Names and types come from the records in `types::entry`, and the examples from `configs/entries`. `manual/kinds.md` introduces each
 //! kind. `manual/fields.txt` has a line `Record.Field = default | description` for each field; the default is optional. A field of a
-//! flattened record is looked up under the record that holds it first.
+//! flattened record is first looked up under the name of the enclosing record.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},

@@ -25,7 +25,7 @@ const MISMATCH: &str = "tls: private key does not match public key";
 enum Key {
     /// RSA: modulus without leading zeros.
     Rsa(Vec<u8>),
-    /// Elliptic curve: the public point, when the key carries it.
+    /// Elliptic curve: the public point, if the private key's encoding includes it.
     Curve(Option<Vec<u8>>),
     /// Another key type, whose public key would have to be derived.
     Other,

@@ -1,13 +1,13 @@
 //! Envoy's format strings, used in access logs and header values: text with command operators such as `%REQ(:METHOD):10%`.
 //!
-//! Envoy rejects a whole listener or route table over one `%` that begins neither an operator nor `%%`.
+//! Every `%` must start an operator or `%%`. A single stray `%` makes Envoy reject the whole listener or route table.
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
 /// Longest argument of a command operator, in bytes.
 pub const ARGUMENT_BYTES_MAX: usize = 2048;
 
-/// The kind of argument of each operator.
+/// Maps each command operator to the kind of argument that it takes.
 static OPERATORS: LazyLock<BTreeMap<&str, &str>> = LazyLock::new(|| {
     let lines = include_str!("operators.txt").lines().filter(|line| !line.starts_with('#'));
     lines.filter_map(|line| line.split_once(' ')).collect()
@@ -120,7 +120,7 @@ fn accepts(kind: &str, argument: &str, length: Option<&str>) -> bool {
             let mut names = argument.splitn(2, '?');
             names.all(|name| is_header_name(name.strip_prefix(':').unwrap_or(name)))
         }
-        // `%n` of strftime is a line break.
+        // Reject strftime's `%n`, which expands to a line break.
         ("time", _) => !argument.split('%').skip(1).any(|directive| {
             directive
                 .trim_start_matches(|c: char| c.is_ascii_digit() || "-_^#EO".contains(c))

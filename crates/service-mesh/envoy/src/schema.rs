@@ -15,17 +15,17 @@ pub(crate) struct Schema {
 pub(crate) enum Form {
     /// An object with its fields.
     Plain,
-    /// Any message, with its type.
+    /// `google.protobuf.Any`: a message with an `@type` field.
     Any,
     /// A string such as `"1.5s"`.
     Duration,
     /// The bare value of the wrapper's only field.
     Wrapper,
-    /// An object with any fields.
+    /// `google.protobuf.Struct`: an object with arbitrary fields.
     Struct,
-    /// Any JSON.
+    /// `google.protobuf.Value`: an arbitrary JSON value.
     Value,
-    /// Any list.
+    /// `google.protobuf.ListValue`: an array of arbitrary values.
     List,
 }
 

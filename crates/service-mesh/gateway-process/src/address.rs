@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 /// The default gateway port.
 pub(crate) const PORT: u16 = 8443;
 
-/// A flag that cannot be used. The message names it and the reason.
+/// An invalid flag. The message names the flag and the reason.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidFlag(pub(crate) String);

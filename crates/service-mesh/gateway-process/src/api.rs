@@ -121,7 +121,7 @@ pub(crate) async fn read(
 pub(crate) fn check_federation(agent_self: &[u8], agent_address: &str) -> Result<(), Failure> {
     let response: Value = serde_json::from_slice(agent_self).unwrap_or_default();
     let setting = response["DebugConfig"]["ConnectMeshGatewayWANFederationEnabled"].as_bool();
-    // Only a server's setting is meaningful: client agents never have it.
+    // Check only on a server, because client agents never have the federation setting.
     if response["Config"]["Server"] == true && setting == Some(false) {
         return Err(Failure {
             hint: Some(

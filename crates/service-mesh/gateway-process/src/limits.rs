@@ -2,7 +2,7 @@
 
 use proxy::Limits;
 
-/// File descriptors for everything but tunnels.
+/// File descriptors reserved for uses other than tunnels.
 const OTHER_FILES: u64 = 128;
 /// Maximum unsent bytes queued in a socket, in addition to those in flight.
 const UNSENT_BYTES: u32 = 512 << 10;

@@ -10,7 +10,7 @@ const EJECTION_TIME: Duration = Duration::from_secs(5);
 pub(crate) struct Overrides {
     /// The bound addresses, which replace the listener addresses in the plans.
     pub(crate) listen: Vec<SocketAddr>,
-    /// This gateway's own addresses. A remote backend with one of them would cause a routing loop.
+    /// This gateway's own addresses. A remote backend at any of these addresses would cause a routing loop.
     pub(crate) own: BTreeSet<HostPort>,
     pub(crate) connect_timeout: Option<Duration>,
 }
@@ -63,7 +63,7 @@ impl Overrides {
         if omitted.len() == omitted_before { routes } else { Routes::of(plans) }
     }
 
-    /// Tunnels are few and long-lived, so by default they go to the less busy backend, and one failure ejects it.
+    /// Applies defaults that suit few, long-lived tunnels: prefer the less busy backend, and eject a backend after one failure.
     fn tune(&self, cluster: &mut Cluster) {
         cluster.connect_timeout = self.connect_timeout.or(cluster.connect_timeout);
         if cluster.tls.is_some() {

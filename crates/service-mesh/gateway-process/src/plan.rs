@@ -248,7 +248,7 @@ fn registration(
             "TCP": checked.to_string(),
             "Interval": "10s",
             "DeregisterCriticalServiceAfter": after,
-            // The gateway is already listening when it registers.
+            // Start as passing, because the gateway is already listening when it registers.
             "Status": "passing",
         },
     });

@@ -51,7 +51,7 @@ impl Kind {
         }
     }
 
-    /// Returns the first label of the `stat_prefix` of this kind's filter chains, or `None` if it is routed by cluster name.
+    /// Returns the first label of `stat_prefix` in this kind's filter chains. `None` if the kind is routed by cluster name instead.
     pub fn stat_prefix(self) -> Option<&'static str> {
         match self {
             Self::RemoteService | Self::RemoteServer => Some("mesh_gateway_remote"),
@@ -68,7 +68,7 @@ impl Kind {
     }
 
     fn of_cluster(name: &str) -> Self {
-        // The label before the trust domain.
+        // Classify the cluster by the label that precedes the two-label trust domain.
         match name.rsplit('.').nth(2) {
             _ if name.starts_with(EXPORTED) => Self::ExportedService,
             Some("external") => Self::PeerService,
@@ -110,7 +110,7 @@ impl Routes {
             let backends = healthy.map(|endpoint| (endpoint.host.clone(), endpoint.port)).collect();
             out.by_cluster.insert(name.clone(), Route { kind: Kind::of_cluster(name), backends });
         }
-        // All listeners have the same chains.
+        // One listener suffices, because all listeners have the same filter chains.
         let chains = plans
             .iter()
             .find_map(|plan| if let Resource::Listener(one) = plan { Some(&one.chains) } else { None });
@@ -137,7 +137,7 @@ impl Routes {
         out
     }
 
-    /// The number of routes. The two names for the servers of another datacenter count as one.
+    /// The number of routes. A remote datacenter's servers count once, although they have both an exact and a wildcard name.
     pub fn count(&self) -> usize {
         self.by_name
             .iter()

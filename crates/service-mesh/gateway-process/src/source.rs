@@ -1,7 +1,7 @@
-//! Watches the gateway's plans, and falls back to routes from the catalog while the agent has none.
+//! Watches the gateway's plans, and falls back to routes from the catalog while the agent provides no plans.
 //!
-//! The fallback applies with an agent before 0.2.0, with a token that cannot write the gateway's service, and while the registration
-//! cannot reach the catalog. Federation must work in each case.
+//! The fallback keeps federation working in three cases: the agent is older than 0.2.0, the token cannot write the gateway's service, or
+//! the gateway's registration has not reached the catalog.
 
 use crate::{
     api::Agent,
@@ -27,7 +27,7 @@ use tokio::{
 
 /// Requests for plans count as failing once their backoff reaches this.
 const FAILING_BACKOFF: Duration = Duration::from_secs(1);
-/// How long plans may be missing or slow before the gateway reads the catalog. It is longer than it takes to restore a lost registration.
+/// How long to wait for plans before falling back to the catalog. This leaves enough time to restore a lost registration.
 const PLANS_TIMEOUT: Duration = Duration::from_secs(15);
 /// The first delay is about the time that a new registration takes to reach the catalog.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_secs(5));
@@ -46,7 +46,7 @@ pub(crate) struct Source {
 enum FetchError {
     /// The agent does not know the gateway, refuses its token, or is too old.
     NoPlans(String),
-    /// The agent or the servers are unavailable, so the last routes stay.
+    /// The agent or the servers are unavailable. The gateway keeps its current routes.
     Error(String),
 }
 
@@ -54,7 +54,7 @@ impl Source {
     /// Watches and applies plans. Returns only if the first plans are unusable. After a hot restart, the predecessor's routes count
     /// as existing routes, which failed queries must not remove.
     pub(crate) async fn follow(&self, has_predecessor: bool) -> Result<Infallible, RunError> {
-        // The catalog has no routes for the services of another partition.
+        // The catalog fallback only builds routes for the default partition.
         let is_in_partition = self
             .agent
             .api

@@ -74,7 +74,7 @@ pub struct RoutingInputs {
     pub trust_domain: Option<String>,
     /// Whether connections to servers are routed.
     pub expose_servers: bool,
-    /// This gateway's own addresses. A remote gateway with one of them is omitted, because it would cause a routing loop.
+    /// This gateway's own addresses. A remote gateway at any of these addresses is omitted, to avoid a routing loop.
     pub own: BTreeSet<HostPort>,
     /// Servers in the local datacenter.
     pub servers: Vec<Server>,
@@ -113,7 +113,7 @@ impl Table {
                 out.add(format!("{datacenter}.internal.{trust_domain}"), Kind::RemoteService, host_ports);
             }
             if inputs.expose_servers {
-                // If no gateway advertises server routing, use them all: older gateways may not set the flag.
+                // If no gateway advertises server routing, use all gateways, because older gateways may not set the flag.
                 let any_serves_servers = gateways.iter().any(|g| g.serves_servers);
                 let host_ports =
                     gateways.iter().filter(|g| g.serves_servers || !any_serves_servers).map(|g| &g.host_port);

@@ -8,7 +8,7 @@ use tokio::{io::Interest, net::TcpStream};
 const COPY_BYTES: usize = 32 << 10;
 /// Reads up to this size are copied instead of spliced. It fits a full TLS record with its header.
 const SMALL_READ_BYTES: usize = 20 << 10;
-/// A burst of this size is likely to be followed by another, which is then spliced from the start.
+/// After a burst of this size, another large burst is likely, so the next burst is spliced from its first byte.
 const BULK_BYTES: usize = 64 << 10;
 /// The number of consecutive transfers after which the task yields.
 const YIELD_INTERVAL: u32 = 16;
@@ -25,7 +25,7 @@ enum Failed {
 /// Forwards until both directions reach EOF, or one fails. Dropping the future loses data in flight.
 ///
 /// # Errors
-/// Either socket fails. Data already received from it is forwarded first, until the future of `stalled` resolves.
+/// Either socket fails. Data already received from it is forwarded first, unless `stalled` resolves earlier.
 pub async fn carry<F: Future<Output = ()>>(
     client: &TcpStream,
     backend: &TcpStream,
@@ -61,8 +61,8 @@ pub async fn carry<F: Future<Output = ()>>(
     }
 }
 
-/// Whether the peer had sent a FIN before the write failed. The kernel reports a reset only once, so after any other write error, an
-/// EOF from a read is not a clean close.
+/// Whether the peer had sent a FIN before the write failed. If not, a later EOF on the socket is not a clean close, because the kernel
+/// reports a reset only once.
 pub fn follows_orderly_close(write_error: &io::Error) -> bool {
     write_error.kind() == io::ErrorKind::BrokenPipe
 }
@@ -205,7 +205,7 @@ async fn write_all(to: &TcpStream, mut data: &[u8]) -> io::Result<()> {
 
 /// Half-closes the socket. An already disconnected socket is not an error.
 fn half_close(to: &TcpStream) -> io::Result<()> {
-    // The data is complete, so a later abort must not discard it.
+    // All data has been written, so restore the default linger. Otherwise closing the socket could discard unsent data.
     let socket = socket2::SockRef::from(to);
     socket.set_linger(None)?;
     match socket.shutdown(Shutdown::Write) {

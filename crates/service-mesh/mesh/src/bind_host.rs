@@ -4,7 +4,7 @@ use std::fmt;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum BindHost {
-    /// Only this address. For Envoy, `::` covers no IPv4 address.
+    /// A single address. In Envoy, binding `::` accepts no IPv4 connections.
     Address(String),
     /// Every address of both IP versions.
     DualStack,

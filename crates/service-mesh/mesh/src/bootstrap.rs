@@ -359,7 +359,7 @@ impl Bootstrap<'_> {
     }
 }
 
-/// Adds the tag `consul.source.version` to the metrics of a proxy with this `config`, unless `version` is empty or the user sets the tag.
+/// Adds the metrics tag `consul.source.version` to a proxy's `config`, unless `version` is empty or the user has set that tag.
 pub fn tag_version(config: &mut Map<String, Json>, version: &str) {
     const TAG: &str = "consul.source.version=";
     let settings = Settings::of(Some(config.clone().into()));
@@ -370,7 +370,7 @@ pub fn tag_version(config: &mut Map<String, Json>, version: &str) {
     }
 }
 
-/// The strings of a list. Configuration files store a single element without its list.
+/// Iterates over a list of strings. Also accepts a bare string, because configuration files unwrap single-element lists.
 fn texts(list: Option<&Json>) -> impl Iterator<Item = &str> {
     let list = match list {
         Some(Json::Array(list)) => list.as_slice(),

@@ -155,7 +155,7 @@ impl Clusters<'_> {
             return self.add_cluster(out, chain, primary, plan(name, primary), settings);
         }
         let others = resolver.failover.iter().filter_map(|id| chain.targets.get(id));
-        // Name members before sorting, so that reordering them preserves their connections.
+        // Name the aggregate's member clusters before sorting, so that reordering does not rename them and drop their connections.
         let member = |(i, target)| (format!("{FAILOVER_PREFIX}{i}~{name}"), target);
         let mut members: Vec<_> = std::iter::once(primary).chain(others).enumerate().map(member).collect();
         for (name, target) in &members {
@@ -282,8 +282,8 @@ impl Clusters<'_> {
         target.datacenter == self.agent.datacenter && target.peer.is_empty()
     }
 
-    /// Adds a passthrough cluster for each local target with instances that may be dialed by their IP (`DialedDirectly`). Returns the
-    /// clusters with those IPs. The IP of `caller` is left out, because a connection to it would reach the application, not the proxy.
+    /// Adds a passthrough cluster for each local target that has `DialedDirectly` instances. Returns each cluster with its instances' IPs.
+    /// The IP of `caller` is omitted, because a connection to that IP would reach the application instead of the proxy.
     pub(crate) fn add_direct(
         &self,
         out: &mut Resources,
@@ -349,7 +349,7 @@ impl Clusters<'_> {
         self.gateways(gateways, of, from, &direct)
     }
 
-    /// Returns a partition's mesh gateways, to use in place of the endpoints `direct`, or `None` until they are loaded.
+    /// Returns a partition's mesh gateways as endpoints that replace `direct`. Returns `None` until the gateways are loaded.
     fn gateways(
         &self,
         datacenter: Option<&Str>,

@@ -44,11 +44,11 @@ pub(crate) fn name(
     server_name(&format!("destination.{plain}"), service, tenancy, datacenter, trust_domain)
 }
 
-/// The hosts and routes of the HTTP addresses on each port. They share a filter chain.
+/// The hosts and routes of HTTP destinations, by port. All destinations on a port share one filter chain.
 type HttpPorts = BTreeMap<u16, Vec<(Str, Route)>>;
 
 impl Upstreams<'_> {
-    /// Adds the destinations that a service may call to the outbound listener. Returns whether any is direct.
+    /// Adds a service's callable destinations to the outbound listener. Returns whether any destination is `Direct`.
     pub(crate) fn add_destinations(
         &self,
         out: &mut Resources,
@@ -76,7 +76,7 @@ impl Upstreams<'_> {
                 all.push((entry, destination, allowed));
             }
         }
-        // Allowed destinations come first, so that an address shared with a denied one stays open.
+        // Sort allowed destinations first, so that an address shared with a denied destination stays reachable.
         all.sort_by_key(|(.., allowed)| !allowed);
         let mut direct = BTreeSet::new();
         let (mut ports, mut by_name, mut taken) = (HttpPorts::new(), BTreeSet::new(), BTreeSet::new());
@@ -145,7 +145,7 @@ impl Upstreams<'_> {
                 });
             }
         }
-        // Inspection waits for the client's first bytes, which stalls protocols whose server speaks first.
+        // With direct destinations, inspect only the ports that need it: waiting for the client's bytes stalls server-first protocols.
         let inspected = |ports: Vec<u16>| match direct.is_empty() {
             _ if ports.is_empty() => None,
             true => Some(Ports::ALL),
@@ -171,7 +171,7 @@ impl Upstreams<'_> {
         !direct.is_empty()
     }
 
-    /// Adds the cluster for one address, with the service's terminating gateways as endpoints. Returns `None` until they are loaded.
+    /// Adds the cluster for one address, with the service's terminating gateways as endpoints. `None` until the gateways are loaded.
     fn add_destination(
         &self,
         out: &mut Resources,

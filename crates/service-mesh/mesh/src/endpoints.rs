@@ -146,7 +146,7 @@ pub(crate) fn add(
     endpoints.into_iter().for_each(|endpoints| out.add_endpoints(endpoints));
 }
 
-/// Groups endpoints by rank. Those without a valid port are left out.
+/// Groups endpoints by rank, skipping endpoints without a valid port.
 pub(crate) fn groups(endpoints: &[Endpoint]) -> Vec<Group> {
     let mut by_rank = BTreeMap::<&Rank, Vec<proxy_plan::Endpoint>>::new();
     for e in endpoints {
@@ -154,7 +154,7 @@ pub(crate) fn groups(endpoints: &[Endpoint]) -> Vec<Group> {
         let (host, healthy, weight) = (e.address.as_str().into(), e.healthy, clamped(e.weight));
         by_rank.entry(&e.rank).or_default().push(proxy_plan::Endpoint { host, port, healthy, weight });
     }
-    // A plan's priorities start at 0 and have no gaps.
+    // Renumber the priorities, because a plan's priorities must start at 0 and have no gaps.
     let (mut priority, mut previous) = (0, None);
     let group = |(rank, endpoints): (&Rank, _)| {
         priority += u32::from(previous.replace(rank.priority).is_some_and(|before| before != rank.priority));

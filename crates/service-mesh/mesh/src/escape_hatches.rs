@@ -52,7 +52,7 @@ fn add_discovered(out: &mut Resources, mut custom: Json, mut plan: Cluster, foun
     endpoints.into_iter().for_each(|endpoints| out.add_endpoints(endpoints));
 }
 
-/// Adds the cluster of `envoy_local_cluster_json`; false if that is not set, or the proxy executes plans.
+/// Adds the cluster from `envoy_local_cluster_json`. Returns false if the key is unset, or for the plan-based built-in proxy.
 pub(crate) fn add_application(out: &mut Resources, name: &str, settings: &Settings) -> bool {
     if out.is_planned() {
         return false;
@@ -73,8 +73,8 @@ pub(crate) fn add_application(out: &mut Resources, name: &str, settings: &Settin
     true
 }
 
-/// Adds the listener from `envoy_listener_json`, or returns false if it is unset. For a built-in proxy, such an upstream is already
-/// closed.
+/// Adds the listener from `envoy_listener_json`, or returns false if the key is unset. For a built-in proxy, an upstream with this key has
+/// already been made to fail closed.
 pub(crate) fn add_listener(out: &mut Resources, name: &str, settings: &Settings) -> bool {
     match EscapeHatch::LISTENER.read(settings) {
         Ok(None) => return false,

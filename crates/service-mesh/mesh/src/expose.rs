@@ -35,8 +35,8 @@ impl Application<'_> {
         if exposed.local_path_port == 0 { self.port } else { exposed.local_path_port }
     }
 
-    /// The name and host of a path's own cluster; `None` if `local_app` serves it. A cluster has one protocol, so HTTP/1.1 and
-    /// HTTP/2 paths on the same port cannot share one.
+    /// The name and host of an exposed path's dedicated cluster, or `None` if `local_app` serves the path. HTTP/1.1 and HTTP/2 paths on the
+    /// same port need separate clusters, because a cluster has a single protocol.
     fn cluster_of(&self, exposed: &ExposePath) -> Option<(String, &str)> {
         let is_http2 = |path: &ExposePath| upstream_protocol(&path.protocol) == UpstreamProtocol::Http2;
         let (port, http2) = (self.port_of(exposed), is_http2(exposed));
@@ -50,7 +50,7 @@ impl Application<'_> {
     }
 }
 
-/// Adds a listener for a path, and its cluster unless `local_app` serves it. Without `callers` it is open to all.
+/// Adds a listener for an exposed path, plus a cluster unless `local_app` serves the path. Without `callers`, any client may connect.
 pub(crate) fn path(
     out: &mut Resources,
     exposed: &ExposePath,

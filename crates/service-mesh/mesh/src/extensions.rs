@@ -49,7 +49,7 @@ struct Extension {
 enum Change {
     /// Inserts an HTTP or network filter.
     Filter(Filter),
-    /// Calls an external authorizer, which may be a mesh service. The built-in proxy supports it if the plan is set.
+    /// Calls an external authorizer, which may be a mesh service. The second field is `Some` if the built-in proxy supports the call.
     Authorize(Filter, Option<Box<authorizer::Planned>>, Option<filters::TargetService>),
     /// Injects a fault into every request.
     Fault(Side, Fault),
@@ -179,7 +179,7 @@ impl Extensions {
             let encoded = changed.and_then(|changed| {
                 let Some(after) = changed else { return Ok(None) };
                 match envoy::validate(kind.message(), &after) {
-                    // Blame the extension only if the resource was valid before it was applied.
+                    // Blame the extension only if the resource was valid without the extension.
                     Err(why) if envoy::validate(kind.message(), before).is_ok() => Err(why.to_string()),
                     _ => encode(&after).map(|bytes| Some((after, bytes))),
                 }

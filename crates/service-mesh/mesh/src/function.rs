@@ -97,7 +97,7 @@ mod tests {
         let cluster = Writer::default().cluster(&found.cluster("c", Duration::from_secs(1)), Style::Plain);
         assert!(cluster.to_string().contains("\"lambda.cn-north-1.amazonaws.com.cn\""), "{cluster}");
         assert_eq!((found.asynchronous, found.payload_passthrough), (true, false));
-        // No test can call a function, so only Envoy's schema checks these messages.
+        // Tests cannot invoke a Lambda function, so only check these messages against Envoy's schema.
         envoy::encode("envoy.config.cluster.v3.Cluster", &cluster).unwrap();
         let mut http = Box::default();
         found.answer(&mut http);

@@ -34,7 +34,7 @@ pub(crate) fn plan(
                     Ok(text) => out.add.push(AddedHeader { name: name.clone(), value: text.into(), replace }),
                     Err(why) => {
                         left_out.push(why);
-                        // If an invalid header was to be replaced, remove it so that the sender cannot spoof it.
+                        // If a `Set` is invalid, remove the header, so that the sender's own value does not pass through.
                         out.remove.extend((replace && check_name(name).is_ok()).then(|| name.clone()));
                     }
                 }

@@ -88,7 +88,7 @@ pub(crate) fn accept_from_mesh(http: &mut Http, mesh: Option<&Mesh>, via: Via) {
     let sanitized = mesh.and_then(|m| m.http.as_ref()).is_some_and(|h| h.sanitize_x_forwarded_client_cert);
     http.normalize = paths::incoming(mesh);
     http.forward_cert = match via {
-        // The peer's CA controls the subject and DNS names, and could use them to spoof other fields of the header.
+        // Do not forward the subject and DNS names: the peer's CA could use them to spoof other `x-forwarded-client-cert` fields.
         Via::Peer => ForwardCert::Replace,
         _ if !sanitized && http.protocol != Protocol::Grpc => ForwardCert::Append,
         Via::Gateway => ForwardCert::Consume,

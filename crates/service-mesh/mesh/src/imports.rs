@@ -29,7 +29,7 @@ pub(crate) struct Import {
 }
 
 impl Import {
-    /// `None` while the service has no usable instance.
+    /// Reads an imported service. Returns `None` while it has no usable instance.
     pub(crate) fn read(inputs: &Inputs<'_>, peer: &Peer, owner: &Tenancy, service: &str) -> Option<Self> {
         let found =
             inputs.read(peer_health(owner, PeerName::new(peer.name()), service, ServiceLookup::Connect))?;
@@ -38,7 +38,7 @@ impl Import {
             .iter()
             .filter_map(|row| Some((row, usable(row.service.peer_meta.as_deref()?.clone(), peer)?)));
         let (first, meta) = rows.next()?;
-        // A cluster has a single SNI, so keep only the instances that agree with the first.
+        // A cluster has a single SNI, so keep only the instances with the same SNI as the first instance.
         let same = rows.filter(|(_, other)| other.sni == meta.sni).map(|(row, _)| row);
         let rows: Vec<_> = std::iter::once(first).chain(same).cloned().collect();
         let tagged = first.service.tagged_addresses.as_ref().and_then(|all| all.get(VIRTUAL_TAG));
@@ -62,7 +62,7 @@ fn usable(mut meta: PeerMeta, peer: &Peer) -> Option<PeerMeta> {
     (!meta.sni.is_empty() && !meta.spiffe_ids.is_empty()).then_some(meta)
 }
 
-/// Drops the duplicates among a peer's endpoints, and those that Envoy would reject.
+/// Drops a peer's duplicate endpoints, and any endpoint that Envoy would reject.
 pub(crate) fn dialable(mut all: Vec<Endpoint>) -> Vec<Endpoint> {
     // Among duplicate addresses, the unhealthy endpoint wins.
     all.sort_by_key(|endpoint| endpoint.healthy);

@@ -1,4 +1,4 @@
-//! The inputs of a proxy's configuration, and the tracking of which ones it reads.
+//! The inputs of a proxy's configuration, with dependency tracking.
 
 use crate::{bind_host::BindHost, plan::clusters::locality};
 use std::{cell::RefCell, collections::HashSet, net::IpAddr, num::NonZeroU32, sync::Arc};
@@ -204,8 +204,8 @@ impl<'a> Inputs<'a> {
         }
     }
 
-    /// Mesh instances of a service that match the filter, or else its terminating gateways. Gateways are not filtered:
-    /// they select the instances behind them by subset name.
+    /// Returns a service's mesh instances that match the filter, or else its terminating gateways. The filter does not apply to gateways,
+    /// because a gateway selects the instances itself, by subset name.
     pub(crate) fn instances(
         &self,
         datacenter: Option<&Str>,

@@ -35,7 +35,7 @@ pub(crate) struct Providers {
     pub(crate) issuers: Issuers,
     /// Verifiers by case-folded provider name.
     verifiers: BTreeMap<Str, Verifier>,
-    /// The headers that providers set from claims or the payload, including those of unusable providers.
+    /// The headers that providers set from a token's claims or payload. Unusable providers' headers are included.
     claim_headers: BTreeSet<String>,
 }
 
@@ -155,7 +155,7 @@ impl Providers {
 
     /// Returns the JWT filter, if one is needed. It must precede the access rules, which handle missing tokens.
     pub(crate) fn filter(&self) -> Option<Filter> {
-        // Dry runs come first, while the token is still in the request.
+        // Run dry-run verifiers first, before an enforcing verifier can strip the token from the request.
         let (dry_run, enforced): (Vec<_>, Vec<_>) = self.verifiers.values().partition(|v| v.dry_run);
         let groups = dry_run.into_iter().map(|verifier| vec![verifier]).chain(alternatives(enforced));
         let group = |group: Vec<&Verifier>| ProviderGroup {
@@ -248,7 +248,7 @@ fn verified_tls(server: &Server<'_>, system_roots: &str) -> Result<ClientTls, Re
         (None, "") => {
             return Err("the agent's host has no CA certificates: install them or set TrustedCA".into());
         }
-        // Inline, because the proxy may run in a container with another file system.
+        // Inline the CA certificates, because the proxy may run in a container with a different file system.
         (None, pem) => Source::Inline(pem.into()),
     };
     let host = server.host.trim_end_matches('.');

@@ -1,8 +1,13 @@
-//! Fallbacks for a listener or route configuration with access rules that a proxy has rejected (NACK).
+//! Fallbacks for when a proxy NACKs a listener or route configuration that has access rules.
 //!
-//! After a NACK the proxy keeps the old resource, and so its outdated rules. It is therefore offered, in order: the new resource
-//! without its dry run, then without user-supplied conditions (clients that depend on them are denied), the old resource with those simplified rules, and one
-//! that denies everything. Fallbacks are computed from finished resources, only after a NACK.
+//! After a NACK the proxy keeps the old resource, and with it the outdated access rules. It is therefore offered, in order:
+//!
+//! 1. The new resource without its dry-run rules.
+//! 2. The new resource without user-supplied conditions. Clients that depend on such conditions are denied.
+//! 3. The old resource with the simplified rules of step 2.
+//! 4. A resource that denies everything.
+//!
+//! Fallbacks are computed from finished resources, and only after a NACK.
 
 use crate::{
     kind::{Kind, ROOTS},
@@ -49,8 +54,8 @@ pub(crate) fn fallbacks(
 
 pub(crate) const NO_ROOTS_VERSION: &str = "refused";
 
-/// Builds a replacement for peer roots that a proxy rejected. Envoy requires a certificate, so it uses the local roots. That denies
-/// the peer: they never sign the peer identities that every user of the secret requires.
+/// Builds a replacement for peer roots that a proxy rejected. Envoy requires at least one certificate, so the local roots are used. This
+/// denies the peer: every TLS context with this secret requires a peer identity, which the local CA never signs.
 pub(crate) fn no_peer_roots(resources: &Resources, name: &str) -> Option<Resource> {
     let mut secret = resources.get(Kind::Secret, &Str::new_static(ROOTS))?.to_json(Kind::Secret);
     secret["name"] = name.into();
@@ -167,7 +172,8 @@ fn simplify_rules(rules: &mut Json) {
     });
 }
 
-/// Replaces a principal's user-supplied request conditions with the constant `value`. They appear there alongside address conditions.
+/// Replaces a principal's user-supplied header and path conditions with the constant `value`. A principal has such conditions when its
+/// permissions also match on addresses.
 fn simplify_principal(principal: &mut Json, value: bool) {
     let plain = is_plain(principal);
     let Some((kind, of)) = principal.as_object_mut().and_then(|fields| fields.iter_mut().next()) else {

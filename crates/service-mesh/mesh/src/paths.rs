@@ -36,11 +36,11 @@ pub(crate) fn outgoing(mesh: Option<&Mesh>) -> Normalization {
     Normalization { underscores: None, ..incoming(mesh) }
 }
 
-/// Makes a gateway resolve dot segments regardless of the `mesh` entry, and reject those it cannot resolve. Other escaped slashes
-/// follow the `mesh` entry, because many APIs use them in names.
+/// Makes a gateway resolve dot segments regardless of the `mesh` entry, and reject paths whose dot segments it cannot resolve. Escaped
+/// slashes elsewhere in a path follow the `mesh` entry, because many APIs use them in names.
 ///
-/// With `host`, the gateway also rejects non-canonical hosts, ignoring case and port. Virtual host matching ignores everything after
-/// a colon, so header conditions could otherwise see a different host than the routes.
+/// With `host`, the gateway also rejects non-canonical hosts, ignoring case and port. Virtual host matching ignores everything after a
+/// colon, so header conditions could otherwise see a different host than the routes.
 pub(crate) fn protect_gateway(http: &mut Http, mesh: Option<&Mesh>, host: bool) {
     let underscores = http.normalize.underscores;
     http.normalize = Normalization { path: true, underscores, strip_host_dot: host, ..outgoing(mesh) };
@@ -48,7 +48,7 @@ pub(crate) fn protect_gateway(http: &mut Http, mesh: Option<&Mesh>, host: bool) 
 }
 
 /// Builds a route that returns 400 for requests in which `route`'s prefix rewrite would create a `..` segment. For example, replacing
-/// `/public` with `/static/` turns `/public../admin` into `/static/../admin`. It must precede `route`.
+/// `/public` with `/static/` turns `/public../admin` into `/static/../admin`. The returned route must precede `route`.
 pub(crate) fn rewrite_guard(route: &Route) -> Option<Route> {
     let (PathMatch::Prefix(prefix), Action::Forward(forward)) = (&route.matches.path, &route.action) else {
         return None;

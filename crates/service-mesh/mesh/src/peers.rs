@@ -12,7 +12,7 @@ use types::{
     query::{Query, QueryResult},
 };
 
-/// Prefix of the names of secrets that hold a peer's roots. They sort after `roots`, because older built-in proxies trust the first.
+/// Name prefix of the secrets that hold peer roots. It must sort after `roots`: older built-in proxies trust the first roots secret.
 pub(crate) const SECRET_PREFIX: &str = "roots:";
 /// A regular expression for one component of a SPIFFE ID. It excludes the separators of `x-forwarded-client-cert`.
 pub(crate) const ANY_COMPONENT: &str = "[^/;,]+";
@@ -22,7 +22,7 @@ pub(crate) const ANY_COMPONENT: &str = "[^/;,]+";
 pub(crate) struct Peer(Arc<TrustBundle>);
 
 impl Peer {
-    /// `None` if the bundle has no roots, or a name that could be confused with a local one.
+    /// Returns `None` if the bundle has no roots, or has a name that could be confused with a local name.
     pub(crate) fn new(bundle: &Arc<TrustBundle>) -> Option<Self> {
         let has_roots = bundle.root_pems.iter().any(|pem| !pem.trim().is_empty());
         let names = is_label(&bundle.peer) && is_trust_domain(&bundle.trust_domain);
@@ -155,14 +155,14 @@ pub(crate) fn imports(inputs: &Inputs<'_>, partition: &str) -> Vec<ImportedServi
 pub(crate) struct Consumers {
     /// Peers whose TLS connections reach the sidecar, because mesh gateways pass TCP through.
     pub(crate) direct: Vec<Peer>,
-    /// Peers whose HTTP requests a mesh gateway forwards. Their certificates are rejected, so that they cannot bypass the gateway's
-    /// routes.
+    /// Peers whose HTTP requests a mesh gateway forwards. The sidecar rejects these peers' own certificates, so that the peers cannot
+    /// bypass the gateway's routes.
     pub(crate) forwarded: Vec<Peer>,
 }
 
 impl Consumers {
     pub(crate) fn read(inputs: &Inputs<'_>, owner: &Tenancy, service: &str) -> Self {
-        // All proxies share this input, so a partition without peers needs no watch per service.
+        // Check the partition's peer list first. All proxies share that watch, so without peers no per-service watch is needed.
         if all(inputs, owner.partition()).is_empty() {
             return Self::default();
         }

@@ -1,7 +1,7 @@
 //! The xDS stream of a built-in proxy that executes plans.
 //!
-//! All plans share one resource type, so each response contains all changes, and only one is outstanding at a time. A proxy that
-//! NACKs a response has applied what it could decode and closed the rest, so nothing is resent.
+//! All plans share one resource type, so each response contains all changes, and at most one response is unacknowledged. Nothing is resent
+//! after a NACK: the proxy has applied the plans that it could decode, and fails closed for the rest.
 
 use crate::{
     kind::Kind,

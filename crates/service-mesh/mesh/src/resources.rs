@@ -113,7 +113,7 @@ impl Resources {
 
     /// Reports a part omitted from a resource that is otherwise served.
     pub(crate) fn report(&mut self, kind: Kind, subject: &str, why: String) {
-        // The parentheses ensure that no resource has this name, so `keep` retains nothing for it.
+        // Parenthesize the subject so that it equals no resource name. Otherwise `keep` would restore that resource's old version.
         let report = (kind, Str::from(format!("({subject})")), why);
         if self.refused.last() != Some(&report) {
             self.refused.push(report);
@@ -133,7 +133,6 @@ impl Resources {
         self.keeps_nothing = true;
     }
 
-    /// Whether a cluster was added.
     pub(crate) fn has_cluster(&self, name: &str) -> bool {
         self.get(Kind::Cluster, &Str::new(name)).is_some()
     }

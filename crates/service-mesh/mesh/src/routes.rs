@@ -25,8 +25,8 @@ pub(crate) fn for_caller(out: &mut Resources, chain: &Chain, caller: Caller<'_>)
     reported(out, &chain.service, plan)
 }
 
-/// Returns a mesh gateway's routes for requests from peers. Peer proxies cannot see the router, so the gateway applies it. Default
-/// retries are omitted, because they would multiply with the peer's own.
+/// Returns a mesh gateway's routes for requests from peers. The gateway applies the service-router, because the peer's proxies cannot see
+/// that entry. Default retries are omitted, because they would multiply with the peer's own retries.
 pub(crate) fn for_peers(out: &mut Resources, chain: &Chain) -> Vec<Route> {
     let timeouts = chain.route_defaults.as_ref().map(|d| RouteDefaults {
         request_timeout: d.request_timeout,
@@ -56,8 +56,8 @@ pub(crate) fn table(name: &str, hosts: Vec<VirtualHost>) -> RouteTable {
     RouteTable { name: name.into(), hosts, ..RouteTable::default() }
 }
 
-/// Builds an inline route table. Envoy rejects a listener whose inline routes name a missing cluster, so that validation is disabled
-/// unless `has_clusters`.
+/// Builds an inline route table. Cluster validation is disabled unless `has_clusters`, because Envoy would reject a listener whose inline
+/// routes name a missing cluster.
 pub(crate) fn inline(name: &str, host: &str, routes: Vec<Route>, has_clusters: bool) -> Routes {
     let validate_clusters = (!has_clusters).then_some(false);
     Routes::Inline(Box::new(RouteTable { validate_clusters, ..table(name, vec![any_host(host, routes)]) }))

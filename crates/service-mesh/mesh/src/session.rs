@@ -1,14 +1,14 @@
 //! The state of one delta xDS stream: the proxy's subscriptions, its resource versions, and what to send next.
 //!
-//! A response contains only changes, and each type has at most one unacknowledged response. Envoy warms a new cluster until it
-//! receives its endpoints (even if the cluster is removed meanwhile), and a listener until it receives its routes. These are
-//! therefore resent even if unchanged.
+//! A response contains only changes, and each type has at most one unacknowledged response. Envoy warms a new cluster until its endpoints
+//! arrive (even if the cluster is removed meanwhile), and a listener until its routes arrive. Endpoints and routes are therefore resent
+//! after their cluster or listener, even if unchanged.
 //!
-//! After a NACK, the proxy keeps its previous resource. If that has different access rules, the proxy gets a stricter fallback: see
-//! `nack_fallback`.
+//! After a NACK, the proxy keeps its previous resource. If that resource has different access rules, the proxy gets a stricter fallback:
+//! see `nack_fallback`.
 //!
-//! A peer's roots are untrusted input, and a proxy that holds invalid ones rejects every listener that uses them. They are therefore
-//! sent alone, and replaced after a NACK.
+//! A peer's roots are untrusted input, and invalid roots make a proxy reject every listener that uses them. Peer roots are therefore sent
+//! in a response of their own, and replaced after a NACK.
 
 use crate::{
     clusters::FAILOVER_PREFIX,
@@ -79,8 +79,8 @@ struct Sent {
     at: u64,
 }
 
-/// The state of one resource type. Collections that every proxy fills are hash tables, because a B-tree allocates eleven entries up
-/// front.
+/// The state of one resource type. Collections that are never empty use hash tables to save memory, because a B-tree allocates eleven
+/// entries up front.
 #[derive(Default)]
 struct Channel {
     /// Whether the proxy has requested this type.
@@ -268,7 +268,7 @@ impl Session {
                 return None;
             }
         }
-        // A proxy that rejected a listener keeps the old one, so the old clusters must not be removed.
+        // A proxy that NACKed a listener keeps the old listener, so the old clusters must not be removed.
         let dependents = [Kind::Listener, Kind::Route];
         let keeps_old = |kind| self.channels.get(kind).is_some_and(|c| c.refused_at == Some(self.generation));
         let settled = !self.is_waiting(&dependents) && !dependents.iter().any(keeps_old);
@@ -324,7 +324,7 @@ impl Session {
                 let gone = channel.due.iter().filter(|name| resources.get(kind, name).is_none());
                 let last = gone.filter_map(|name| match self.endpoints.get(name) {
                     Some(last) => Some((name.clone(), last.clone())),
-                    // Send empty endpoints for a removed cluster, which may still be warming, even from an earlier stream.
+                    // Send empty endpoints for a removed cluster: Envoy may still be warming it, even from an earlier stream.
                     None if !channel.has.contains_key(name)
                         && resources.get(Kind::Cluster, name).is_none() =>
                     {

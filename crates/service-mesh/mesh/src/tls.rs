@@ -55,8 +55,8 @@ pub(crate) fn params(min_version: &str, max_version: &str, cipher_suites: &[Str]
         "TLSv1_3" => Some(TlsVersion::V1_3),
         _ => Some(TlsVersion::Auto),
     };
-    // Envoy defaults to a minimum of TLS 1.2 and, as a client, a maximum of 1.2. Setting only one bound past those would leave an
-    // empty range.
+    // Envoy's default minimum is TLS 1.2, as is its default maximum as a client. If only one bound is configured, adjust the other so that
+    // the range is not empty.
     let (least, most) = match (min_version, max_version) {
         ("TLSv1_3", "" | "TLS_AUTO") => (min_version, min_version),
         ("" | "TLS_AUTO", "TLSv1_0" | "TLSv1_1") => (max_version, max_version),
@@ -77,7 +77,7 @@ pub(crate) fn to_server(roots: Source, host: &str) -> ClientTls {
     ClientTls {
         params: Some(TlsParams { max_version: Some(TlsVersion::V1_3), ..TlsParams::default() }),
         alpn: Vec::new(),
-        // Without SNI, a shared server presents the certificate of another host.
+        // Send the host name as SNI, or a server with several virtual hosts may present the wrong certificate.
         sni: if is_ip { Str::default() } else { host.into() },
         certificate: None,
         trust: Trust::External(roots, vec![name]),
@@ -113,8 +113,9 @@ impl Identity<'_> {
 
     /// Returns the server TLS settings for connections from one peer's services.
     ///
-    /// Peers never share a filter chain, with each other or with the local mesh. Envoy's SPIFFE validator would choose the roots by
-    /// the first URI of a certificate while RBAC matches any of its names, so a peer's CA could add someone else's identity.
+    /// Peers never share a filter chain, with each other or with the local mesh. On a shared chain, Envoy's SPIFFE validator would select
+    /// the roots by a certificate's first URI, while RBAC matches any of its names. A peer's CA could then impersonate any service by
+    /// adding a second name.
     pub(crate) fn incoming_from(&self, out: &mut Resources, peer: &Peer, alpn: &[&str]) -> Box<ServerTls> {
         self.downstream(
             alpn,

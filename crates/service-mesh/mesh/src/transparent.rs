@@ -40,7 +40,7 @@ fn virtual_addresses(addresses: &VirtualAddresses) -> Vec<IpAddr> {
     std::iter::once(&addresses.own).chain(&addresses.manual).filter_map(|text| text.parse().ok()).collect()
 }
 
-/// A chain for the connections that dialed one of these addresses, at this port or any.
+/// Builds a filter chain that matches these original destination addresses, and `port` if given.
 pub(crate) fn dialed(addresses: Vec<IpAddr>, port: Option<u16>, handler: Handler) -> FilterChain {
     FilterChain { matches: ChainMatch { addresses, port, ..ChainMatch::default() }, ..http::chain(handler) }
 }
@@ -88,13 +88,13 @@ impl Upstreams<'_> {
         let far = intentions.allowed_elsewhere(inputs, source);
         for (of, name) in near.chain(far.iter().map(|(of, name)| (of, name))) {
             let query = Query::Chain { tenancy: of.clone(), service: ServiceName::from(name.clone()) };
-            // Explicit upstreams get no virtual IP chain, and neither does the proxy's own service outside Kubernetes, but their
+            // Two kinds of service get no virtual IP chain: explicit upstreams and, outside Kubernetes, the proxy's own service. Their
             // instances can still be dialed by IP.
             let is_own = of == tenancy && fold(name) == fold(own);
             if explicit(of, name)
                 || is_own && !inputs.read(query.clone()).as_deref().is_some_and(has_cluster_ip)
             {
-                // Most services never dial their own instances, so avoid that watch unless it is needed.
+                // Most services never dial their own instances, so watch the own service's instances only with `DialedDirectly`.
                 if let Some(Ok(chain)) = self.clusters.chain(of, name, &Str::default(), &overrides)
                     && (!is_own
                         || is_dialed_directly(proxy)
@@ -137,7 +137,7 @@ impl Upstreams<'_> {
         chains.extend(imported.map(|(ip, handler)| dialed(vec![ip], None, handler)));
         let has_ports = !by_port.is_empty();
         chains.splice(0..0, by_port);
-        // Envoy accepts no redirected IPv6 connections.
+        // Only the built-in proxy accepts redirected IPv6 connections.
         if out.is_planned() {
             let mut counterparts = Counterparts::default();
             instances.iter().for_each(|rows| counterparts.read(rows));
@@ -160,7 +160,7 @@ impl Upstreams<'_> {
             let handler = tcp_proxy("upstream.original-destination", ORIGINAL, self.logs);
             listener.default_chain = Some(Box::new(http::chain(handler)));
         }
-        // A chain for one service's port would otherwise hide all other services from connections to that port.
+        // Match the address before the port. Otherwise one service's port-specific chain would shadow all other services on that port.
         listener.address_first = self.add_destinations(out, &intentions, own, &mut listener) || has_ports;
         // Envoy rejects a listener without any chain.
         if listener.all_chains().next().is_some() {

@@ -199,7 +199,7 @@ impl Upstreams<'_> {
                 out.refused.push((Kind::Listener, Str::new(id), text));
                 None
             }
-            // Returning an error would leave a transparent proxy without a filter chain, so the connection would be passed through.
+            // Fail closed. After an error, a transparent proxy would have no filter chain and would pass the connection through.
             Err(_) if out.is_planned() => {
                 out.report_closed(Kind::Listener, id, function::NAME);
                 return Ok(Handler::Close);
@@ -212,14 +212,14 @@ impl Upstreams<'_> {
             Node::Resolver(resolver) => out.has_cluster(&cluster(&resolver.target)),
             _ => true,
         });
-        // A change to inline routes drains the listener's connections.
+        // Inline only the default routes, because a change to inline routes drains the listener's connections.
         let (routes, normalize) = if chain.default && chain.route_defaults.is_none() {
             (routes::inline(id, &host, each, has_clusters), Normalization::default())
         } else {
             let validate_clusters = (self.validate_clusters && has_clusters).then_some(true);
             let table =
                 RouteTable { validate_clusters, ..routes::table(id, vec![routes::any_host(id, each)]) };
-            // Normalize even without a router, so that adding one does not drain the listener.
+            // Normalize paths even without a service-router, so that adding a router later does not drain the listener.
             (out.add_routes(table), self.normalization)
         };
         let mut http = http::routed(&stat_prefix, &chain.protocol, routes, self.logs);

@@ -23,9 +23,9 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
-/// Largest head of an HTTP request or response at the built-in proxy.
+/// Maximum size of an HTTP request or response head in the built-in proxy.
 pub const HEAD_BYTES_MAX: usize = 60 << 10;
-/// Most header fields of an HTTP request or response at the built-in proxy.
+/// Maximum number of header fields per HTTP request or response in the built-in proxy.
 pub const HEADER_FIELDS_MAX: usize = 100;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -55,7 +55,7 @@ pub struct AmbiguousFraming;
 pub struct Admitted {
     /// The request head.
     pub head: Head,
-    /// The client's address according to trusted proxies, if they gave one.
+    /// The client address that trusted proxies reported, if any.
     pub client: Option<IpAddr>,
 }
 
@@ -88,7 +88,7 @@ impl Arrival<'_> {
     fn is_untrusted(&self, name: &str) -> bool {
         let is_claim = |filter: &Filter| matches!(filter, Filter::Jwt(jwt) if jwt.claim_headers.iter().any(|h| h == name));
         match name.strip_prefix("x-envoy-") {
-            // The caller's sidecar uses some of these headers to report its rewrites to the application.
+            // Within the mesh, keep the `x-envoy-*` headers in which the caller's sidecar reports the original request.
             Some(rest) => {
                 self.edge || !matches!(rest, "original-path" | "original-host" | "external-address")
             }
@@ -165,7 +165,7 @@ fn append(headers: &mut HeaderMap, name: HeaderName, value: HeaderValue) {
     }
 }
 
-/// Merges a header's values into one field. Empty values are dropped, as in Envoy, so that both count the same hops.
+/// Merges a header's values into one field. Drops empty values, so that `X-Forwarded-For` hops are counted as in Envoy.
 fn join(headers: &mut HeaderMap, name: HeaderName, separator: &[u8]) {
     let values = headers.get_all(&name).into_iter().map(HeaderValue::as_bytes);
     let values: Vec<&[u8]> = values.filter(|value| !value.is_empty()).collect();
@@ -210,7 +210,7 @@ fn validate(Parts { method, uri, version, mut headers, extensions, .. }: Parts) 
     if method.as_str().bytes().any(|b| b.is_ascii_lowercase()) {
         return Err(Reply::bad_request("http1.invalid_method"));
     }
-    // A forwarding header listed in `Connection` would be stripped, and the last proxy mistaken for the client.
+    // Reject `X-Forwarded-*` in `Connection`: it would be stripped as hop-by-hop, and the last proxy mistaken for the client.
     let forwarding = ["x-forwarded-for", "x-forwarded-host", "x-forwarded-proto"];
     if headers.contains_key(header::CONNECTION)
         && forwarding.iter().any(|name| is_token_in(&headers, &header::CONNECTION, name))
@@ -252,7 +252,7 @@ fn not_a_path() -> Reply {
 
 fn parsed_target(uri: Uri) -> Result<(Uri, Target), Reply> {
     let parsed = uri.path_and_query().ok_or_else(not_a_path)?;
-    // `http://host` and `http://host?query` have an implied path. The first displays as `/` but would be sent empty.
+    // `http://host` and `http://host?query` have an implied path. `http://host` displays it as `/`, but would send it empty.
     let target = match parsed.as_str() {
         "/" => PathAndQuery::from_static("/"),
         text if text.starts_with('?') || !text.is_ascii() => {
@@ -290,7 +290,7 @@ fn is_authority(text: &str) -> bool {
     let (host, _) = split_port(text);
     match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
         Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
-        // gRPC clients send the escaped path of a Unix socket. A comma could be mistaken for two `Host` headers.
+        // Allow `%`, because gRPC clients send an escaped Unix socket path. Reject `,`, which looks like two joined `Host` headers.
         None => {
             !host.is_empty()
                 && host.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._~%!$&'()*+;=".contains(&b))
@@ -387,7 +387,7 @@ fn normalize_path(head: &mut Head, settings: &Normalization) -> Result<(), Reply
     let Cow::Owned(mut target) = path else { return Ok(()) };
     target.extend(head.target.query().into_iter().flat_map(|query| ["?", query]));
     if redirects {
-        // A location that starts with two slashes would name another host.
+        // Collapse leading slashes, because a `Location` that starts with `//` would redirect to another host.
         let location = format!("/{}", target.trim_start_matches(['/', '\\']));
         let location = location.parse().map_err(|_e| invalid_path())?;
         return Err(Reply { status: StatusCode::TEMPORARY_REDIRECT, ..invalid_path() }

@@ -130,7 +130,7 @@ fn is_listed(names: &[Text], name: impl AsRef<str>) -> bool {
 
 fn owns(authorizer: &Authorizer, name: &HeaderName) -> bool {
     let AuthorizerProtocol::Http(http) = &authorizer.protocol else { return false };
-    // CGI servers read an underscore as a hyphen.
+    // Treat `_` as `-` in header names, because CGI servers do not distinguish them.
     let is_owned =
         is_listed(&http.to_upstream, name) || is_listed(&http.to_upstream, name.as_str().replace('_', "-"));
     is_owned && !is_fixed(name) && ![XFCC, "x-forwarded-for", "x-forwarded-proto"].contains(&name.as_str())
@@ -141,7 +141,7 @@ fn is_sent(plan: &HttpAuthorizer, name: &HeaderName) -> bool {
         || !is_fixed(name) && is_listed(&plan.to_authorizer, name)
 }
 
-/// Whether an authorizer sets this header and none reads the client's value. Routes and rules must then not see that value either.
+/// Whether some authorizer sets this header and no authorizer reads it. If so, routes and rules must not see the client's value.
 pub(crate) fn is_only_an_output(filters: &[Filter], name: &HeaderName) -> bool {
     let mut authorizers = filters
         .iter()
@@ -156,7 +156,7 @@ pub(crate) fn owned_headers(authorizer: &Authorizer, headers: &HeaderMap) -> Vec
     headers.keys().filter(|name| owns(authorizer, name)).cloned().collect()
 }
 
-/// Builds the check request for an HTTP request or, if there is none, for a connection. Returns `None` if it cannot be encoded.
+/// Builds the check request for an HTTP request, or for the connection if no request is given. `None` if encoding fails.
 pub fn check_request(
     authorizer: &Authorizer,
     facts: &Facts<'_>,

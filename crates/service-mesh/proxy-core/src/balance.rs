@@ -169,21 +169,21 @@ impl<H: Host> Balancer<H> {
         true
     }
 
-    /// Decides whether to eject an apparently dead endpoint beyond the default limit, which allows no ejections with fewer than ten
-    /// endpoints.
+    /// Decides whether to eject an apparently dead endpoint although the default ejection limit is reached. That limit (10%) permits no
+    /// ejection in a cluster of fewer than ten endpoints.
     fn make_room(&mut self, key: u64, cause: Observation, now: Duration) -> bool {
         if matches!(cause, Observation::Status(..502 | 505..)) {
             return false;
         }
-        // A sidecar returns 503 for both a dead and an overloaded application, and further ejections would worsen an overload. So
-        // restore the endpoint previously ejected for this reason, which also suits rolling restarts.
+        // A sidecar returns 503 whether its application is dead or overloaded, and more ejections would worsen an overload. So end the
+        // previous provisional ejection before adding another. This also suits rolling restarts.
         for member in self.members.iter_mut().filter(|member| member.ejections.is_provisional) {
             member.ejections.until = member.ejections.until.min(now);
         }
         self.invalidate();
         let has_room = self.members.iter().any(|other| other.host.key() != key && other.is_available(now));
         if !has_room {
-            // The last available endpoint is failing too, so restore the ejected ones, which may have recovered.
+            // The last available endpoint is failing too, so restore ejected endpoints, which may have recovered.
             for member in self.members.iter_mut().filter(|member| member.ejections.exceeds_limit) {
                 member.ejections.until = member.ejections.until.min(now);
             }
@@ -201,8 +201,8 @@ impl<H: Host> Balancer<H> {
         member.ejections.is_silent
     }
 
-    /// Returns a healthy but ejected endpoint, for when [`Self::choose`] finds none. Ejections within a configured limit are never
-    /// overridden.
+    /// Returns a healthy but ejected endpoint, for when [`Self::choose`] finds nothing. With an explicit `max_percent`, only endpoints
+    /// ejected by a failed probe qualify.
     pub fn last_resort(&self, plan: &Cluster, avoid: &[u64]) -> Option<&H> {
         let has_limit = plan.ejection.as_ref().is_some_and(|ejection| ejection.max_percent.is_some());
         let candidates = self.members.iter().filter(|member| {

@@ -85,8 +85,7 @@ impl Connection {
         self.session.as_ref()?.peer.as_ref()
     }
 
-    /// Returns the client's SPIFFE ID. A certificate with several URIs has no identity, because it could match the rules of any of
-    /// them.
+    /// Returns the client's SPIFFE ID. A certificate with several URIs has no identity, because it could match several callers' rules.
     pub fn identity(&self) -> Option<&str> {
         match (&self.session.as_ref()?.auth, &self.peer()?.uris[..]) {
             (ClientAuth::Mesh(_), [uri]) => Some(uri),

@@ -176,8 +176,9 @@ impl<'a> Rules<'a> {
 
     /// Whether the current rules still allow a previously allowed request. Its JWTs are not verified again.
     ///
-    /// `stages` holds the request before each authorizer and after the last, so that each filter sees the version that would reach
-    /// it. The stages are only valid while the current authorizers are a prefix of the `earlier` ones.
+    /// `stages` holds a snapshot of the request before each authorizer and after the last authorizer, so that each filter is evaluated on
+    /// the request as it would arrive there. The snapshots are valid only while the current authorizers are a prefix of the authorizers in
+    /// `earlier`.
     pub fn still_allow(&self, earlier: &Http, stages: &[Admitted], tokens: &Tokens) -> bool {
         let mut stages = stages.iter();
         let mut called = earlier.filters.iter().filter(|filter| matches!(filter, Filter::Authorize(_)));
@@ -350,7 +351,7 @@ pub fn final_status(code: u16) -> StatusCode {
         .unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
-/// The identity in the first element of `x-forwarded-client-cert`, if that has the form that a mesh gateway writes.
+/// Returns the SPIFFE ID in the first `x-forwarded-client-cert` element, if the element is in a mesh gateway's format.
 fn forwarded_id(header: &str) -> Option<&str> {
     let (by, rest) = header.strip_prefix("By=")?.split_once(";Hash=")?;
     let rest = rest.trim_start_matches(|c: char| c.is_ascii_hexdigit()).strip_prefix(";URI=")?;

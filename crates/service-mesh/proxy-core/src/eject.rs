@@ -42,7 +42,7 @@ impl Streaks {
     }
 }
 
-/// Updates a failure streak, and returns whether it reached its limit. Reaching the limit resets it.
+/// Updates a failure streak. If the streak reaches `limit`, resets it and returns true.
 fn reaches(streak: &mut u32, failed: bool, limit: Option<u32>) -> bool {
     *streak = if failed { streak.saturating_add(1) } else { 0 };
     let reached = failed && limit.is_some_and(|limit| *streak >= limit);

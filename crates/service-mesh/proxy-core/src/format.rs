@@ -106,7 +106,7 @@ impl<'a> Facts<'a> {
 
     fn text(&self, name: &str, argument: &str) -> Option<Cow<'a, str>> {
         let Self { connection, record, request, response, trailers, .. } = *self;
-        // `A?B` is the first of two headers that is present.
+        // An argument `A?B` selects header `A`, or header `B` if `A` is absent.
         let first = |get: &dyn Fn(&str) -> Option<Cow<'a, str>>| argument.splitn(2, '?').find_map(get);
         let found: Cow<'a, str> = match name {
             "REQ" | "REQUEST_HEADER" => first(&|name| {
@@ -317,7 +317,7 @@ mod tests {
     fn every_announced_operator_has_a_value() {
         with_facts(|facts| {
             let connection = Facts { request: None, response: None, ..facts };
-            // Routes are unnamed, as they are in Envoy's configuration.
+            // `ROUTE_NAME` has no value, because routes are unnamed, as in the configuration generated for Envoy.
             for name in proxy_plan::OPERATORS.split_whitespace().filter(|name| *name != "ROUTE_NAME") {
                 let operator = Operator { name, argument: "host", length: usize::MAX };
                 assert!(facts.value(&operator).or_else(|| connection.value(&operator)).is_some(), "{name}");

@@ -1,5 +1,5 @@
-//! Scans an HTTP/2 client's frames for two things that h2 has no API for: counting the requests that h2 itself rejects, and accepting
-//! the `:authority` of gRPC clients on a Unix socket. h2 still validates every frame.
+//! Scans an HTTP/2 client's frames for two things that h2 has no API for. It counts the requests that h2 itself rejects. It also rewrites
+//! the percent-encoded `:authority` that gRPC clients send on a Unix socket. h2 still validates every frame.
 
 use crate::connection::HTTP2_PREFACE;
 use std::ops::Range;
@@ -9,7 +9,7 @@ const HEADERS: u8 = 1;
 const CONTINUATION: u8 = 9;
 const END_HEADERS: u8 = 0x4;
 const PADDED_OR_PRIORITY: u8 = 0x28;
-/// Pseudo-headers come first, so only this much of a header block is searched.
+/// How much of a header block is searched for `:authority`. A prefix suffices, because pseudo-headers come first.
 const SEARCHED_BYTES: usize = 1 << 10;
 
 /// The state of the incremental frame scanner.
@@ -113,7 +113,7 @@ impl Block<'_> {
         }
     }
 
-    /// Skips a string. Its range is empty if it has Huffman coding.
+    /// Skips an HPACK string and returns its byte range, or an empty range if it is Huffman-coded.
     fn plain_string(&mut self) -> Option<Range<usize>> {
         let is_plain = self.bytes.get(self.at)? & 0x80 == 0;
         let length = self.integer(0x7f)?;

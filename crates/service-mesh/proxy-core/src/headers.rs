@@ -23,7 +23,7 @@ fn is_hop_by_hop(name: &HeaderName) -> bool {
     )
 }
 
-/// Whether a header controls the message's framing or destination, so that no setting may change it.
+/// Whether a header controls the message's framing or destination. No setting may change such a header.
 pub(crate) fn is_fixed(name: &HeaderName) -> bool {
     is_hop_by_hop(name) || name == header::CONTENT_LENGTH || name == header::HOST
 }

@@ -13,7 +13,7 @@ use proxy_plan::{Jwt, Keys, Provider, Str, defaults};
 use serde_json::Value as Json;
 use std::sync::Arc;
 
-/// Most tokens that the built-in proxy verifies for one request and provider.
+/// Maximum JWTs that the built-in proxy verifies per request and provider.
 const TOKENS_MAX: usize = 8;
 /// The default size of a provider's verified token cache.
 const CACHE_DEFAULT: usize = 100;
@@ -27,7 +27,7 @@ pub type Tokens = Vec<(Str, Json)>;
 /// The keys of a provider.
 pub struct KeySet {
     keys: Vec<Key>,
-    /// Tokens whose signature these keys have verified. Their claims are checked every time.
+    /// Cache of tokens whose signature was verified with these keys. Claims are still checked on every request.
     verified: Mutex<LruCache<Box<str>, ()>>,
 }
 
@@ -76,10 +76,10 @@ fn locations(provider: &Provider) -> (Vec<(&str, &str)>, Vec<&str>) {
     (headers.collect(), provider.parameters.iter().map(Str::as_str).collect())
 }
 
-/// Returns everything after `prefix` in a header. Trailing text makes the token malformed, since the application might read a second
-/// token from it.
+/// Returns everything after `prefix` in a header value. Text after the token is included on purpose and makes the token malformed, since
+/// the application might read that text as a second token.
 fn after<'a>(value: &'a HeaderValue, prefix: &str) -> Option<&'a str> {
-    // A value that is not text may still hold a token for the application, so it counts as a malformed one.
+    // Treat a non-ASCII value as a malformed token, because the application might still find a token in it.
     let Ok(value) = value.to_str() else { return Some("") };
     Some(value.split_once(prefix)?.1.trim_start())
 }
@@ -90,7 +90,7 @@ pub fn find<'a>(provider: &'a Provider, head: &'a Head) -> Vec<&'a str> {
     let mut out = Vec::new();
     for (name, prefix) in headers {
         let values = head.headers.get_all(name);
-        // `Authorization` must not be repeated. Envoy joins the fields into a malformed token.
+        // A repeated `Authorization` header counts as a malformed token, as in Envoy, which joins the fields.
         let is_ambiguous = values.iter().nth(1).is_some() && name.eq_ignore_ascii_case("authorization");
         let tokens = values.iter().filter_map(|value| after(value, prefix));
         out.extend(tokens.map(|token| if is_ambiguous { "" } else { token }));
@@ -152,7 +152,7 @@ pub(crate) fn verify(
         {
             let found = find(provider, head);
             let (Some(first), keys) = (found.first(), keys(&provider.keys)) else { continue };
-            // Every token must be valid, because the application may not read the first one.
+            // Every token must be valid, because the application might use any of them.
             let checked = match found.len() {
                 ..=TOKENS_MAX => {
                     found.iter().map(|token| check(provider, token, keys.as_deref(), now)).collect()

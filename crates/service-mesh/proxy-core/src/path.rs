@@ -1,4 +1,4 @@
-//! Path normalization. Access rules, routes and the application all get its result.
+//! Path normalization. Access rules, routes and the application all see the normalized path.
 
 use std::borrow::Cow;
 
@@ -65,7 +65,7 @@ pub(crate) fn canonical(path: &str) -> Option<Cow<'_, str>> {
     let mut out = String::with_capacity(plain.len());
     let mut segments = plain.split('/').skip(1).peekable();
     while let Some(segment) = segments.next() {
-        // Some applications ignore path parameters (after `;`).
+        // Treat `..;x` as `..`, because some applications ignore path parameters.
         match segment.split(';').next().unwrap_or_default() {
             "." => {}
             ".." => out.truncate(out.rfind('/').unwrap_or(0)),
@@ -140,7 +140,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(2000))]
 
-        /// The next proxy normalizes again, and must authorize the path that this one routed.
+        /// The next proxy normalizes the path again, and must authorize the same path that the first proxy routed.
         #[test]
         fn normalizing_twice_changes_nothing(path in r"/(/|\\|\.|%|%2[eEfF5]|%3[0-2]|%65|2|e|0|a|é|;){0,12}") {
             if let Some(once) = canonical(&path) {

@@ -46,7 +46,7 @@ impl Target {
         }
     }
 
-    /// Returns the form to pass to hyper. It has the same length as the original, which can therefore replace it on the wire.
+    /// Returns the masked target to pass to hyper. It has the original's length, so the original can be substituted on the wire.
     pub fn masked(&self) -> &PathAndQuery {
         &self.masked
     }
@@ -111,7 +111,7 @@ mod tests {
     }
 
     proptest! {
-        /// The text goes on the wire without hyper's validation.
+        /// An unmasked target bypasses hyper's validation on its way to the wire.
         #[test]
         fn a_target_cannot_break_its_request_line(raw in "(/|http://h|)[/?#\"<>`é%a]{0,6}[ \r\n\t\0\x7f]?[?\"a]{0,3}") {
             if let Some((_, target)) = read(raw.as_bytes()) {

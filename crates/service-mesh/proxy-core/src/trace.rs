@@ -32,7 +32,7 @@ fn parse(header: &str) -> Option<(u128, u64, bool)> {
 }
 
 impl Span {
-    /// Continues the trace of a request or starts one, and makes this span the parent of the upstream's.
+    /// Continues a request's trace or starts a new trace. Updates `traceparent`, so that the upstream's span is a child of this span.
     pub fn start(headers: &mut HeaderMap, sampling: Ppm, rng: &mut dyn RngCore) -> Self {
         let id = rng.next_u64().max(1);
         let span = match parse(text(headers.get(TRACEPARENT))) {

@@ -81,7 +81,7 @@ pub enum Decision {
     Always(bool),
     /// The decision depends on the connection or request.
     Conditional {
-        /// The name of the entry and the JWT that it requires of every request.
+        /// The `service-intentions` entry's name and its JWT requirement, which every request must meet.
         token: Option<(Str, Condition)>,
         /// The permissions, of which the first match applies. If there are none, a valid JWT suffices.
         permissions: Vec<Permission>,

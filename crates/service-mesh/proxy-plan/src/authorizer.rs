@@ -5,7 +5,7 @@ use std::time::Duration;
 use types::Str;
 
 plans! {
-    /// An external service that authorizes requests or connections. If it does not respond, they are denied.
+    /// An external service that authorizes requests or connections. Traffic is denied if the service does not respond.
     pub struct Authorizer {
         /// The authorizer's cluster.
         pub cluster: Str,
@@ -48,7 +48,7 @@ sparse_plans! {
         pub to_authorizer: Vec<Text>,
         /// Authorizer response headers to set on an allowed request. Client-supplied values are removed.
         pub to_upstream: Vec<Text>,
-        /// Authorizer response headers to append to those of an allowed request.
+        /// Authorizer response headers whose values are appended to an allowed request's headers.
         pub appended_to_upstream: Vec<Text>,
         /// Authorizer response headers to add to the client's response if the request is allowed.
         pub to_allowed_client: Vec<Text>,
@@ -63,7 +63,7 @@ sparse_plans! {
         pub bytes_max: u32,
         /// Whether a longer body is truncated for the authorizer instead of rejected.
         pub allows_partial: bool,
-        /// A gRPC authorizer gets bytes instead of text.
+        /// Whether a gRPC authorizer receives the body as raw bytes instead of a string.
         pub as_bytes: bool,
     }
 }

@@ -13,13 +13,13 @@ plans! {
         Empty,
         /// One fixed address.
         Static(Address),
-        /// The [`Endpoints`] resource with the cluster's name. While it is missing, the previous endpoints are kept.
+        /// The [`Endpoints`] resource with the cluster's name. While that resource is missing, the previous endpoints are kept.
         Catalog,
         /// The proxy resolves host names.
         Dns {
             /// The host names.
             groups: Vec<Group>,
-            /// Every address of a name is an endpoint, not only the first.
+            /// Whether all of a name's addresses become endpoints, instead of only the first address.
             all: bool,
             /// Whether Envoy marks the cluster ready before its names resolve. The built-in proxy always does.
             background: bool,
@@ -103,7 +103,7 @@ sparse_plans! {
         pub retry_budget: Option<RetryBudget>,
     }
 
-    /// A limit on retries in flight that grows with the requests.
+    /// A limit on concurrent retries that is proportional to the number of active requests.
     #[derive(Copy)]
     pub struct RetryBudget {
         /// The allowed retries, as a share of pending and in-flight requests.
@@ -125,7 +125,8 @@ sparse_plans! {
         pub enforcing_failures: Option<u32>,
         /// Consecutive 502, 503 or 504 responses that eject an endpoint. `None` disables this check.
         pub gateway_errors: Option<u32>,
-        /// Consecutive connection failures, resets or timeouts that eject an endpoint. If set, they count only towards this limit.
+        /// Consecutive connection failures, resets or timeouts that eject an endpoint. If set, such errors do not count towards `failures`
+        /// or `gateway_errors`.
         pub local_failures: Option<u32>,
         /// The maximum percentage of endpoints that may be ejected at the same time.
         pub max_percent: Option<u32>,

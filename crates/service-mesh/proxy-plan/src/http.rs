@@ -45,9 +45,9 @@ plans! {
     /// How the client address is derived from `X-Forwarded-For`.
     #[derive(Copy)]
     pub enum ForwardedFor {
-        /// The address is this many entries from the end. The header is not changed.
+        /// The client address is this many entries from the end of the header, which is forwarded unchanged.
         Trust(u32),
-        /// Like `Trust`, but 0 means the connection's address, and that address is appended to the header.
+        /// Like `Trust`, but the connection's address is appended to the header, and 0 selects that address.
         Append(u32),
     }
 
@@ -87,13 +87,13 @@ plans! {
         ListenerAccess,
         /// Applies [`Route::access`](crate::Route::access), if there is any.
         RouteAccess,
-        /// Applies [`VirtualHost::intentions`](crate::VirtualHost::intentions). Without them the request is denied.
+        /// Applies [`VirtualHost::intentions`](crate::VirtualHost::intentions). If that field is unset, the request is denied.
         Intentions,
         /// Denies a client unless its certificate has exactly one URI, which matches this pattern.
         OnlyCallers(Pattern),
         /// Applies the rate limit of the route, or else of its virtual host.
         RateLimit,
-        /// Denies a path in which an application may still find a `..` segment: beside an escaped slash, or with parameters.
+        /// Denies a path in which an application may still see a `..` segment, as in `..%2f` or `..;x`.
         DenyAmbiguous {
             /// Also denies an authority that is not a plain host with an optional numeric port.
             host: bool,

@@ -1,4 +1,4 @@
-//! Verification of JSON Web Tokens. Access rules decide whether a request needs one.
+//! Verification of JSON Web Tokens. Access rules decide whether a request needs a token.
 
 use crate::{BackOff, Source};
 use std::time::Duration;
@@ -72,7 +72,7 @@ sparse_plans! {
         pub timeout: Duration,
         /// How long fetched keys are cached.
         pub cache_duration: Option<Duration>,
-        /// Envoy's listener starts before the keys arrive. In the built-in proxy, requests wait for them.
+        /// Whether Envoy starts the listener before the keys are fetched. The built-in proxy instead makes requests wait for the keys.
         pub fast_listener: bool,
         /// The number of retries after a failed fetch, and their backoff.
         pub retry: Option<(u32, Option<BackOff>)>,

@@ -49,7 +49,7 @@ pub mod xds {
 pub const FORMAT: u32 = 2;
 /// The key of [`FORMAT`], as a decimal string, in the metadata of an xDS node.
 pub const FORMAT_KEY: &str = "plan_format";
-/// The xDS type of all plans. It is one type, so that one response changes a listener, its routes and their clusters together.
+/// The xDS type URL of all plans. With a single type, one response can update a listener, its routes and clusters atomically.
 pub const TYPE_URL: &str = "type.googleapis.com/praetor.plan.Resource";
 
 plans! {

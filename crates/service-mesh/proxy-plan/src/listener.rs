@@ -73,11 +73,11 @@ sparse_plans! {
         /// The filter chains. The most specific match wins, comparing fields in this order without backtracking: port, address,
         /// server name, TLS, HTTP, source.
         pub chains: Vec<Chain>,
-        /// Whether to match the address before the port, falling back to the chains that leave a field unset if none matches it.
+        /// Whether to match the address before the port. If no chain matches a field's value, chains that leave the field unset apply.
         pub address_first: bool,
-        /// The chain for connections that match no other. If it is unset, they are closed.
+        /// The chain for connections that match no other chain. Without it, such connections are closed.
         pub default_chain: Option<Box<Chain>>,
-        /// Envoy spreads connections evenly over its workers. The workers of the built-in proxy share all connections anyway.
+        /// Whether Envoy balances connections exactly across its workers. The built-in proxy's workers always share connections.
         pub exact_balance: bool,
         /// The limits of a listener for clients outside the mesh.
         pub edge: Option<Edge>,
@@ -103,7 +103,7 @@ sparse_plans! {
         pub matches: ChainMatch,
         /// `None` for plaintext, or TLS that is passed through.
         pub tls: Option<Box<ServerTls>>,
-        /// Connection-level access rules. An update also closes established connections that it denies.
+        /// Connection-level access rules. When they change, established connections that are now denied are closed.
         pub access: Option<Box<Guard>>,
         /// The connection limit. Excess connections are closed.
         pub max_connections: Option<u32>,
@@ -123,7 +123,7 @@ sparse_plans! {
         pub tls: bool,
         /// The connection starts with an HTTP request.
         pub http: bool,
-        /// The client has a loopback address, or one of these.
+        /// The client's address is a loopback address or is in this list.
         pub loopback_or: Vec<IpAddr>,
     }
 

@@ -3,7 +3,8 @@
 use crate::Ppm;
 use types::Str;
 
-/// The command operators that the built-in proxy expands, separated by white space. Others are `-` in a log, and empty in a header.
+/// The command operators that the built-in proxy expands, separated by white space. Any other operator expands to `-` in a log, and to
+/// nothing in a header.
 pub const OPERATORS: &str = "BYTES_RECEIVED BYTES_SENT CONNECTION_ID CONNECTION_TERMINATION_DETAILS DOWNSTREAM_DIRECT_LOCAL_ADDRESS
     DOWNSTREAM_DIRECT_LOCAL_ADDRESS_WITHOUT_PORT DOWNSTREAM_DIRECT_LOCAL_PORT DOWNSTREAM_DIRECT_REMOTE_ADDRESS
     DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT DOWNSTREAM_DIRECT_REMOTE_PORT DOWNSTREAM_LOCAL_ADDRESS

@@ -5,8 +5,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::sync::OnceLock;
 use types::Str;
 
-/// An RE2 regex that must match the whole text or, with `SEARCH`, matches anywhere and captures groups. It is compiled on
-/// deserialization or else on first use, so an agent that only sends it never compiles it.
+/// An RE2 regex. It must match the whole text, unless `SEARCH` is set; then it matches anywhere and captures groups.
+///
+/// Compilation happens on deserialization or first use, so an agent that only sends a pattern never compiles it.
 #[derive(Clone)]
 pub struct Pattern<const SEARCH: bool = false> {
     source: Str,

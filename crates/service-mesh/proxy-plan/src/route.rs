@@ -67,7 +67,7 @@ plans! {
         ServerError,
         GatewayError,
         Reset,
-        /// A reset before any of the request was sent. Only an `http-route` can name it.
+        /// A reset before any of the request was sent. Only an `http-route` can configure this condition.
         ResetBeforeRequest,
         ConnectFailure,
         EnvoyRatelimited,
@@ -105,7 +105,7 @@ plans! {
     pub struct HashPolicy {
         /// The attribute to hash.
         pub key: HashKey,
-        /// Later policies are skipped once there is a hash.
+        /// Whether to skip the remaining hash policies once a hash has been computed.
         pub terminal: bool,
     }
 
@@ -153,7 +153,7 @@ sparse_plans! {
         pub headers: Headers,
         /// The intentions of the service.
         pub intentions: Option<Box<Guard>>,
-        /// The rate limit shared by all routes that have none of their own.
+        /// The rate limit shared by all routes without a limit of their own.
         pub rate_limit: Option<RateLimit>,
         /// The faults that callers may request by [label](Fault::label).
         pub callee_faults: Vec<Fault>,
@@ -305,7 +305,7 @@ sparse_plans! {
         pub strip_query: bool,
     }
 
-    /// A delay and an abort, each with its share of the requests.
+    /// An injected delay and an injected abort, each with the share of requests that it affects.
     #[derive(Copy, PartialOrd, Ord)]
     #[allow(missing_docs, reason = "self-explanatory")]
     pub struct Fault {

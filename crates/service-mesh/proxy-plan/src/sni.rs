@@ -1,7 +1,7 @@
 //! SNI aliases for service names that are not valid DNS labels. Envoy can send any SNI, but rustls only sends DNS names.
 //!
-//! An invalid label is split into pieces of the form `_cTEXT_`, ending with `_eTEXT_`. Valid labels are unchanged, so wildcards still
-//! match.
+//! An invalid label is encoded as a sequence of `_cTEXT_` labels and a final `_eTEXT_` label. Valid labels are unchanged, so wildcards
+//! still match.
 
 const LABEL_BYTES_MAX: usize = 63;
 const PIECE_BYTES: usize = LABEL_BYTES_MAX - "_c_".len();

@@ -112,7 +112,7 @@ impl Admin {
     }
 }
 
-/// Binds the admin address and points the static listeners at it. If none is configured, they use a free loopback port.
+/// Binds the admin address and points the static listeners at it. Without a configured address, uses a free loopback port.
 pub(crate) fn bind(options: &mut Options, network: &dyn Network) -> Result<Vec<TcpListener>, RunError> {
     let listen = |address: SocketAddr, bind: fn(SocketAddr) -> io::Result<std::net::TcpListener>| {
         let socket = network

@@ -1,8 +1,8 @@
 //! Hands the listening sockets of a running proxy to a new process, so that an upgrade refuses no connection.
 //!
 //! The successor connects to a Unix socket and sends the length and text of its name. The predecessor answers with one byte for each
-//! descriptor, and then [`END`]. Both accept connections until the successor sends [`READY`]. If it exits before, nothing has changed.
-//! Different releases speak this protocol with each other.
+//! descriptor, and then [`END`]. Both accept connections until the successor sends [`READY`]. If the successor exits
+//! before that, the predecessor keeps serving. The protocol must stay compatible across releases.
 
 use parking_lot::Mutex;
 use platform::socket::unix::{
@@ -163,7 +163,7 @@ fn bind(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Returns the predecessor's sockets. The last is the one for hot restarts.
+/// Requests the predecessor's sockets. The last socket returned is the hot restart socket itself.
 async fn request(predecessor: &mut UnixStream, name: &str) -> io::Result<Vec<Socket>> {
     require_same_user(predecessor)?;
     predecessor.write_u16(name.len().try_into().map_err(io::Error::other)?).await?;

@@ -16,7 +16,7 @@ pub struct Options {
     pub xds: Option<XdsSource>,
     /// The fallback source, used if `xds` is unset, unreachable at startup, or served by an older agent.
     pub http: Option<HttpSource>,
-    /// `None` serves no admin API, unless a static listener needs one.
+    /// The admin API's address. With `None`, the admin API runs only if a static listener needs it.
     pub admin: Option<AdminAddress>,
     /// Additional admin pages. If set, the admin API is read-only, and a wildcard address binds both IPv4 and IPv6.
     pub admin_pages: Option<Arc<dyn AdminPages>>,
@@ -55,10 +55,10 @@ pub struct AdminAddress {
     pub required: bool,
 }
 
-/// What happens if the agent refuses the proxy, or its first plans have no listener or one that cannot be bound.
+/// How to handle a startup failure: the agent rejects the proxy, the first plans have no listener, or a listener cannot be bound.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Startup {
-    /// The process exits with that error.
+    /// The process exits with the error.
     FailFast,
     /// The process logs the error and retries, as Envoy does.
     Retry,
@@ -135,7 +135,7 @@ impl Options {
         }
     }
 
-    /// Returns the name for hot restarts. A process only takes over from one with the same name.
+    /// Returns the name for hot restarts. A process takes over only from a predecessor with the same name.
     pub(crate) fn name(&self, id: &str) -> String {
         let namespace = self.tags.fixed.get("consul.source.namespace");
         format!("{}/{id}", namespace.map_or("default", String::as_str))

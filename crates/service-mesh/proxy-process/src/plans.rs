@@ -23,7 +23,7 @@ pub struct Plans {
     state: Mutex<State>,
     /// Triggered once the initial plans are applied.
     first: Shutdown,
-    /// Hashes the plans that come without a version.
+    /// Hashes unversioned plans to give them a version.
     versions: RandomState,
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct State {
 }
 
 impl Plans {
-    /// Applies the static resources. A port that is in use is not fatal: all proxies of a host may share a central setting.
+    /// Applies the static resources. A port in use is not fatal: central configuration may give all proxies on a host the same port.
     pub(crate) async fn new(proxy: Proxy, startup: Startup, resources: Vec<Resource>) -> Self {
         let store = Store::new(resources.iter().map(Resource::key).collect());
         for error in proxy.apply(Update { changed: resources, removed: Vec::new() }).await {
@@ -72,7 +72,7 @@ impl Plans {
         state.refused = refused;
     }
 
-    /// Applies one response. `is_registered` is false for a proxy that only its flags describe.
+    /// Applies one response. `is_registered` is false for a proxy that is defined only by command-line flags.
     ///
     /// # Errors
     /// With [`Startup::FailFast`], the first response is unusable.
@@ -93,7 +93,7 @@ impl Plans {
             if let Some(error) = failed.first() {
                 return Err(RunError::Listen(error.to_string()));
             }
-            // A registered proxy waits for a configuration that it can serve.
+            // If a registered proxy's plans were omitted or rejected, keep running, because a later update may fix them.
             let may_recover = is_registered && !(state.refused.is_empty() && state.store.rejected.is_empty());
             if listeners().is_empty() && !may_recover {
                 return Err(RunError::NothingToDo(Vec::from_iter(state.refused.iter().cloned()).join("; ")));
@@ -108,7 +108,7 @@ impl Plans {
         Ok(())
     }
 
-    /// Replaces all plans but the static ones. `omitted` has the reasons for those that their source left out.
+    /// Replaces all non-static plans. `omitted` explains each plan that the source left out.
     ///
     /// # Errors
     /// With [`Startup::FailFast`], the first plans are unusable.

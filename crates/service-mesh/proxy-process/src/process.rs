@@ -102,7 +102,7 @@ impl Process {
         self.sockets.admin.plans.clone()
     }
 
-    /// Whether another process serves until this one is ready.
+    /// Whether a predecessor process is serving traffic until this process is ready.
     pub fn has_predecessor(&self) -> bool {
         self.sockets.restart.as_ref().is_some_and(HotRestart::is_shared)
     }
@@ -117,8 +117,8 @@ impl Process {
 
     /// Serves until a signal, `POST /quitquitquit`, a hot restart or a failure, and then drains.
     ///
-    /// `follow` applies plans, and `maintain` runs until the drain. `withdraw` runs before the drain, unless another process has the
-    /// listeners. It returns whether it has deregistered the proxy.
+    /// `follow` applies plans, and `maintain` runs until the drain. `withdraw` runs before the drain, unless another process shares the
+    /// listeners, and returns whether it deregistered the proxy.
     ///
     /// # Errors
     /// `follow` fails, or a task panics.
@@ -149,7 +149,7 @@ impl Process {
             let mut has_plans = outcome.is_ok();
             if let Some(sockets) = &sockets {
                 admin.draining.trigger();
-                // Deregister before any handover, or this would remove the successor's registration.
+                // Deregister before any socket handover, because deregistering later would remove the successor's registration.
                 tokio::select! {
                     is_deregistered = withdraw => has_plans &= !is_deregistered,
                     () = sockets.serve_admin() => {}
@@ -215,7 +215,7 @@ impl Sockets {
     }
 }
 
-/// Returns when no connection is left. `sockets` is `None` if another process has them.
+/// Drains until no connection is left. `sockets` is `None` if another process has taken over the listening sockets.
 async fn drain(admin: &Admin, sockets: Option<Sockets>, keeps_idle_connections: bool) {
     let proxy = &admin.plans.proxy;
     let wait_for_all = async || {

@@ -106,7 +106,7 @@ impl Store {
             Ok(resource) if resource.key() == plan.key => Ok(resource),
             Ok(resource) => Err(format!("it holds {}", resource.key())),
             Err(error) => {
-                // The error message may quote a value from the plan, such as a private key.
+                // For secrets, report only the position, because the parser's message may quote a private key.
                 let message = error.to_string();
                 let reason = match plan.key.starts_with("secret/") || message.contains("PRIVATE KEY") {
                     true => format!("invalid at column {}", error.column()),

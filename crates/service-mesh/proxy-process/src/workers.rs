@@ -40,7 +40,7 @@ impl Workers {
 
 impl Drop for Workers {
     fn drop(&mut self) {
-        // A blocking name lookup must not delay the exit.
+        // Do not wait for the runtime's threads, because a blocking name lookup would delay the exit.
         if let Some(pool) = self.pool.take() {
             pool.shutdown_background();
         }

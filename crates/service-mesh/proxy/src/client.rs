@@ -12,7 +12,6 @@ use proxy_core::{
 use proxy_plan::{self as plan, Str};
 use std::sync::Arc;
 
-/// An accepted connection.
 pub(crate) struct Client {
     pub(crate) shared: Arc<Shared>,
     pub(crate) facts: Connection,
@@ -21,7 +20,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Returns the connection's filter chain under the current plans, provided that chain would accept its TLS handshake.
+    /// Returns the connection's filter chain under the current plans. `None` if that chain would not have accepted the TLS handshake.
     pub(crate) fn chain(&self, snapshot: &Snapshot) -> Option<Chain> {
         let chain = snapshot.by_address.get(&self.address)?.select(&self.facts)?;
         let wanted = chain.plan().tls.as_ref().map(|tls| &tls.clients);

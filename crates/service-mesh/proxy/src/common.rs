@@ -33,9 +33,9 @@ use tokio::{
 
 /// Maximum concurrent HTTP requests in the built-in proxy.
 const REQUESTS_MAX: usize = 32_768;
-/// Bytes of all request heads at the built-in proxy, beyond the first 8 KiB of each.
+/// Maximum total bytes of request heads in the built-in proxy. The first 8 KiB of each head are not counted.
 const HEADS_BYTES_MAX: usize = 64 << 20;
-/// Bytes of all bodies that the built-in proxy holds for retries, mirrors and the gRPC bridge.
+/// Maximum total bytes of bodies that the built-in proxy buffers for retries, mirrors and the gRPC bridge.
 const BODIES_BYTES_MAX: usize = 64 << 20;
 /// The maximum timer duration. A later deadline is rearmed when the timer fires.
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);

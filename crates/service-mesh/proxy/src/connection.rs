@@ -21,7 +21,7 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{io::AsyncReadExt as _, time::timeout};
 use tokio_rustls::LazyConfigAcceptor;
 
-/// Longest request line by which the built-in proxy recognizes HTTP.
+/// Maximum length of a request line that the built-in proxy inspects to detect HTTP.
 const INSPECTED_BYTES_MAX: usize = 16 << 10;
 /// The type of the record that begins a TLS connection.
 const TLS_HANDSHAKE: u8 = 22;
@@ -66,7 +66,7 @@ pub(crate) async fn serve(
             }
         }
     };
-    // The rules may have changed during the handshake.
+    // Select the filter chain again, because the plans may have changed during the handshake.
     drop(chain);
     let changes = client.shared.changes.subscribe();
     let Some(chain) = client.chain(&client.shared.snapshot.load()) else { return };
@@ -182,7 +182,7 @@ async fn inspect(
                         (false, true, hello.server_name.map(sni::resolve).map(Str::from));
                 }
                 Err(gateway::hello::HelloError::NotTls) => tls = false,
-                // The SNI could not be parsed, so no chain may match.
+                // Fail the connection: with an unparsable SNI, it must not match any filter chain.
                 Err(error) => return Err(io::Error::new(io::ErrorKind::InvalidData, error)),
             }
         }

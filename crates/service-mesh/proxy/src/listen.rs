@@ -48,7 +48,7 @@ pub(crate) struct Sockets {
     open: Mutex<BTreeMap<Str, Open>>,
     /// The number of listeners that could not be bound.
     pub(crate) unbound: watch::Sender<usize>,
-    /// The snapshot's generation and the number of drains that the sockets reflect. Its lock serializes [`Self::reconcile`].
+    /// The snapshot generation and drain count at the last [`Self::reconcile`]. The lock also serializes calls to that method.
     reconciled: tokio::sync::Mutex<(u64, usize)>,
 }
 

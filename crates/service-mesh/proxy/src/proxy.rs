@@ -105,7 +105,7 @@ impl Proxy {
         self.sockets.unbound.subscribe()
     }
 
-    /// The number of pipes that hold bytes of a connection.
+    /// The number of `splice` pipes in use.
     pub fn pipes_in_use(&self) -> usize {
         self.shared.common.pipes.in_use()
     }

@@ -1,7 +1,7 @@
 //! Forwards bytes in both directions between two established connections, with or without TLS.
 //!
 //! Data moves in batches of many TLS records, with one read and one write system call per batch. The buffers belong to the worker thread, so
-//! an idle connection holds none. A stalled direction keeps the unsent rest of one batch and reads nothing until that is written.
+//! an idle connection holds none. A stalled direction keeps its batch's unsent bytes, and stops reading until they are written.
 
 use crate::tls::RECORD_BYTES;
 use gateway::Count;
@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Bytes read at once in one direction. With TLS overhead a batch still fits four 64 KiB TCP segments.
 const BATCH_BYTES_MAX: usize = 254 << 10;
-/// Room for the headers and tags of a batch's records, so that a peer's batch takes one read.
+/// Extra buffer space for a batch's TLS record headers and authentication tags, so that a peer's full batch fits in one read.
 const OVERHEAD_BYTES: usize = 1 << 10;
 /// Bytes forwarded before the task yields to other connections.
 const YIELD_BYTES: usize = 512 << 10;
@@ -43,7 +43,7 @@ thread_local! {
 ///
 /// # Errors
 /// A socket or TLS error, or `UnexpectedEof` for a missing `close_notify`. No `close_notify` is sent after an error. Data already
-/// received from the failed side is forwarded first, until the future of `stalled` resolves.
+/// received from the failed side is forwarded first, unless `stalled` resolves earlier.
 pub(crate) async fn relay<S: Io, F: Future<Output = ()>>(
     a: &mut Endpoint<S>,
     b: &mut Endpoint<S>,
@@ -168,7 +168,7 @@ impl<S: Io> Endpoint<S> {
     /// Takes over a connection whose handshake is complete.
     pub(crate) fn tls((socket, tls): (S, impl Into<Connection>), needs_close_notify: bool) -> Self {
         let mut tls = Box::new(tls.into());
-        // The queue is bounded by the batch size: nothing is read until it is empty.
+        // rustls needs no buffer limit: nothing is read until its queue is empty, so the queue holds at most one batch.
         tls.set_buffer_limit(None);
         let records_left = match tls.negotiated_cipher_suite() {
             Some(SupportedCipherSuite::Tls12(suite)) => {
@@ -206,14 +206,14 @@ impl<S: Io> Endpoint<S> {
             Some(Poll::Ready(Ok(0))) => Err(ErrorKind::UnexpectedEof.into()),
             Some(Poll::Ready(read)) => read,
             Some(Poll::Pending) => {
-                // rustls shrinks its record buffer when it attempts a read.
+                // Attempt an empty read, which makes rustls shrink its record buffer.
                 let _ = tls.read_tls(&mut NoData);
                 return Poll::Pending;
             }
         };
         decrypted.clear();
         let next = read.and_then(|n| decrypt(tls, &received[..n], decrypted)).unwrap_or_else(|e| {
-            // Sends the alert, if there is one and the socket has room.
+            // Best effort: send any pending TLS alert if the socket has room.
             let _ = self.poll_flush(cx);
             Direction::Failed(e.kind())
         });
@@ -306,7 +306,7 @@ fn decrypt(tls: &mut Connection, mut records: &[u8], plaintext: &mut Vec<u8>) ->
             Err(_) => {
                 tls.read_tls(&mut records)?;
                 if let Err(e) = tls.process_new_packets() {
-                    // Deliver the records before the failure, which were authenticated.
+                    // Still deliver the records that were authenticated before the failure.
                     let _ = tls.reader().read_to_end(plaintext);
                     return Err(io::Error::new(ErrorKind::InvalidData, e));
                 }

@@ -23,7 +23,7 @@ use std::{
 pub(crate) struct Snapshot {
     /// Listeners by name.
     pub(crate) listeners: Arc<BTreeMap<Str, Arc<Listener>>>,
-    /// A connection finds its listener by address, because the name changes with the protocol.
+    /// Listeners by address. Open connections use this index, because a listener's name changes with its protocol.
     pub(crate) by_address: Arc<AHashMap<Str, Arc<Listener>>>,
     /// Changes whenever the listeners change.
     pub(crate) generation: u64,
@@ -170,7 +170,7 @@ pub(crate) fn update(shared: &Arc<Shared>, update: Update, keys: &mut KeyRegistr
     let previous = shared.snapshot.load_full();
     let (mut next, mut endpoints, mut routes_changed) = (Snapshot::clone(&previous), Vec::new(), false);
     let removed = || update.removed.iter().filter_map(|key| key.split_once('/'));
-    // Endpoints are removed only with their cluster, because the agent omits them while its query is pending.
+    // Remove endpoints only together with their cluster, because the agent also omits endpoints that are still loading.
     for (kind, name) in removed() {
         match kind {
             "listener" => drop(Arc::make_mut(&mut next.listeners).remove(name)),

@@ -176,7 +176,7 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // The data is complete, so a later abort must not discard it.
+        // All data has been written, so disable the reset on close, which could discard unsent data.
         self.reset_on_close(false);
         either!(&mut self.io, Io::Tcp | Io::Unix, io => Pin::new(&mut io.split().1).poll_shutdown(cx))
     }

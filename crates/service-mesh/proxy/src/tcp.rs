@@ -133,7 +133,7 @@ fn log_tunnel(Client { facts, .. }: &Client, record: &Record, event: &str) {
     );
 }
 
-/// Closes a connection without an upstream. A mesh or terminating gateway that would have passed TLS through sends an alert first.
+/// Closes a connection that has no upstream. On a TLS passthrough chain, a mesh or terminating gateway first sends a TLS alert.
 async fn refuse(client: &Client, chain: &Chain, stream: Stream, why: Refusal) {
     let Client { shared, facts, .. } = client;
     shared.common.report_refusal(why);
@@ -173,7 +173,7 @@ async fn connect(
     }
     let (shared, name) = (&client.shared, plan.cluster.as_ref().or(client.facts.server_name.as_ref()));
     let cluster = name.and_then(|name| shared.cluster(name, None));
-    // A client must not gain the proxy's identity by using the SNI to select a cluster that presents the proxy's certificate.
+    // The SNI must not select a cluster that presents the proxy's certificate, or any client could assume the proxy's identity.
     let Some(cluster) = cluster.filter(|cluster| plan.cluster.is_some() || cluster.passes_through()) else {
         stats.no_route.increment();
         record.flag("NC");

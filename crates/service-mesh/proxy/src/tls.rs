@@ -18,16 +18,16 @@ use rustls::{
 };
 use std::sync::Arc;
 
-/// Plaintext in a full record. With its overhead it fits an allocation of 16 KiB. Records of a whole number of pages would also each be copied
-/// to an address five bytes past the source's page offset, which is the slowest case of `rep movsb` on AMD Zen 3.
+/// Plaintext bytes in a full TLS record, chosen so that the record fits a 16 KiB allocation. The size also avoids being a whole number of
+/// pages, or each copy would land five bytes past its source's page offset, the slowest case of `rep movsb` on AMD Zen 3.
 pub(crate) const RECORD_BYTES: usize = (16 << 10) - 64;
 /// `RECORD_BYTES` as a rustls fragment size, which includes the record header.
 const FRAGMENT_SIZE: Option<usize> = Some(RECORD_BYTES + 5);
 /// The size of each cluster's TLS session cache.
 const CLIENT_SESSIONS: usize = 16;
 
-/// A configuration that is built on first use, and again when a secret has changed. Each has its own session cache, so a session
-/// is never resumed under other roots.
+/// A rustls configuration that is built on first use, and rebuilt when a secret changes. A rebuild starts a new session cache, so a session
+/// is never resumed under different roots.
 pub(crate) struct Cached<T>(Mutex<Option<(u64, Built<T>)>>);
 
 type Built<T> = Result<Arc<T>, Str>;

@@ -159,7 +159,7 @@ pub fn server_names(
     parents: &[ResourceReference],
     route: &[Str],
 ) -> Vec<String> {
-    // A route attached to the whole gateway expects TLS passthrough, so it binds to a terminating listener only by name.
+    // A route attached to the whole gateway expects TLS passthrough. It binds to a terminating listener only by naming that listener.
     let is_named = parents.iter().any(|parent| parent.section_name == listener.name);
     let reads_sni = listener.tls.passthrough || (is_named && !listener.tls.certificates.is_empty());
     match route {
@@ -414,7 +414,7 @@ impl<'a> Bindings<'a> {
             let text = format!("failed to bind route {} to gateway {name}: {why}", route.name);
             out.push(condition("Bound", false, "FailedToBind", &text, resource));
         }
-        // A route with a missing JWT provider stays bound and denies requests, which a broader route would otherwise match.
+        // A route with a missing JWT provider stays bound and denies its requests. If unbound, they would match a broader route.
         out.extend(route.parents.iter().filter_map(|parent| {
             let text = self.missing_provider(&parent.owner(route.tenancy), providers.iter().copied())?;
             Some(condition("ResolvedRefs", false, "JWTProviderNotFound", &text, parent.clone()))

@@ -102,7 +102,7 @@ pub struct Routed {
     pub route: Route,
     /// Key of the next node; empty if the proxy responds itself.
     pub next: Str,
-    /// Keys of the resolvers of its mirrors, in their order.
+    /// The resolver node key of each of the route's mirrors, in order.
     pub mirrors: Vec<Str>,
 }
 

@@ -34,8 +34,7 @@ pub fn merged(view: &View<'_>, service: &NodeService) -> Option<NodeService> {
     }
     let mut out = service.clone();
     let proxy = out.proxy.get_or_insert_default();
-    // For upstreams, the proxy's registered gateway mode outranks the upstream defaults, which outrank its centrally configured
-    // mode.
+    // An upstream's mesh gateway mode comes from the proxy's registration, else the upstream defaults, else the proxy's central mode.
     let registered_mode = proxy.mesh_gateway.mode.clone();
     fill_config(proxy, all.and_then(|d| d.config.as_ref()).map(Opaque::to_json), own);
     let first = |own: Option<&Str>, all: Option<&Str>| {
@@ -75,7 +74,8 @@ pub fn merged(view: &View<'_>, service: &NodeService) -> Option<NodeService> {
     Some(out)
 }
 
-/// As [`merged`], for the HTTP API: a transparent proxy also lists the upstreams that have overrides, and `*` only if that has settings.
+/// Like [`merged`], for the HTTP API. A transparent proxy also lists the upstreams that have overrides. The `*` upstream is listed only if
+/// it has settings.
 pub fn displayed(view: &View<'_>, service: &NodeService) -> Option<NodeService> {
     let mut out = merged(view, service)?;
     if out.proxy.as_ref().is_none_or(|proxy| proxy.mode != "transparent") {

@@ -7,7 +7,7 @@ use types::{
     names::fold,
 };
 
-/// Whether a permission has a condition that Consul lacks, apart from those on claims.
+/// Whether a permission has a Praetor-only condition, not counting conditions on JWT claims.
 pub fn has_conditions(permission: &IntentionPermission) -> bool {
     permission.conditions != IntentionConditions::default() || !permission.not.is_empty()
 }
@@ -33,7 +33,7 @@ pub fn jwts_of(permission: &IntentionPermission) -> impl Iterator<Item = &Intent
     permission.jwt.iter().chain(permission.not.iter().filter_map(|not| not.jwt.as_ref()))
 }
 
-/// The sources of an entry of `owner` as if its dry run were enforced.
+/// Returns an entry's sources as if its dry run were enforced. `owner` is the entry's tenancy.
 pub fn with_dry_run(body: &ServiceIntentions, owner: &Tenancy) -> Vec<IntentionSource> {
     let key = |s: &IntentionSource| (fold(&s.sameness_group), fold(&s.peer), s.owner(owner), fold(&s.name));
     let replaced: BTreeSet<_> = body.dry_run_sources.iter().map(key).collect();

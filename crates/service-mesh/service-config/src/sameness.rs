@@ -45,10 +45,10 @@ pub fn is_default(entry: &ConfigEntry) -> bool {
     matches!(&entry.body, EntryBody::SamenessGroup(body) if body.default_for_failover)
 }
 
-/// The sources of the view's intentions with each group replaced by one source per member.
+/// Returns the intention sources with each sameness group replaced by one source per member.
 ///
-/// A source that names the peer or partition itself wins over a group. Among groups that share a member, `deny` wins over permissions,
-/// and those over `allow`.
+/// A source that names the peer or partition directly wins over a group. Among groups that share a member, the precedence is `deny`, then
+/// L7 permissions, then `allow`.
 pub fn expand_sources(view: &View<'_>, sources: &[IntentionSource]) -> Vec<IntentionSource> {
     let destination = view.tenancy();
     let key = |s: &IntentionSource| (fold(&s.peer), s.owner(destination), fold(&s.name));

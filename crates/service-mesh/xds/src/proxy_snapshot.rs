@@ -16,10 +16,10 @@ const INPUT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum time between rebuilds, which batches changes.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
 
-/// A proxy's input subscriptions. Each keeps its start time until it is marked as settled.
+/// A proxy's input subscriptions, each with its start time while the input is still missing.
 ///
-/// Results arrive at any time, so inputs are marked as settled only just before a build. An input that settles later still counts as
-/// missing, and its notification triggers the next build.
+/// Results arrive at any time, so inputs are marked as settled only just before a build. An input that settles later counts as missing for
+/// that build, and its notification triggers the next build.
 #[derive(Default)]
 struct Subscriptions(HashMap<Arc<Input>, (Subscription, Option<Instant>)>);
 
@@ -198,7 +198,7 @@ impl ProxySnapshot {
         let Some(service) = &self.service else { return Ok(()) };
         match self.shared.agent.authorize_service(&self.token, &self.proxy.tenancy, service).await {
             Err(error @ RequestError::PermissionDenied(_)) => Err(error),
-            // Proxies stay connected while the servers are unreachable.
+            // Tolerate other errors, so that proxies stay connected while the servers are unreachable.
             Err(error) => {
                 tracing::debug!(%error, "the token of a proxy cannot be looked at now");
                 Ok(())

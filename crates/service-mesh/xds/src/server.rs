@@ -137,7 +137,7 @@ impl Xds {
                 && (version != known || over)
             {
                 let body = format.map_or_else(|| to_json(resources), |format| plans(resources, format));
-                // Keep the watches only for a caller that sent a version, since others may not poll again.
+                // Keep the watches running only if the caller sent a version. A caller without a version may never poll again.
                 if !known.is_empty() {
                     snapshot.linger();
                 }

@@ -83,7 +83,7 @@ mod tests {
     #[tokio::test]
     async fn a_request_is_decoded_or_refused_with_a_status() {
         let read = async |request: Vec<u8>| {
-            // A message of type `Vec<u8>` has its bytes in field 1, which is the request's node.
+            // prost encodes a `Vec<u8>` message as field 1, which in a discovery request is `node`.
             let (sender, body) = grpc::channel();
             sender.send(request).await.unwrap();
             drop(sender);

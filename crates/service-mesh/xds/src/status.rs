@@ -46,7 +46,7 @@ pub struct ProxyStatus {
     pub refused: Vec<Refused>,
 }
 
-/// The status of each proxy: streaming ones by stream, polling ones by tenancy, node and ID.
+/// The status of each proxy. Streaming proxies are keyed by stream, and polling proxies by tenancy, node and ID.
 #[derive(Default)]
 pub(crate) struct Statuses {
     /// Boxed, because ascending keys leave B-tree nodes half empty.

@@ -1,6 +1,6 @@
 //! Owns the watch tasks.
 //!
-//! Each proxy has several watches. Spawning them on [`Tasks`] would add a tracing span and a shutdown signal, doubling their size.
+//! Each proxy has several watches. Spawning them on [`Tasks`] would add a tracing span and a shutdown signal, doubling each task's size.
 
 use parking_lot::Mutex;
 use runtime::Tasks;
@@ -27,7 +27,7 @@ impl Drop for Joined {
 impl WatchTasks {
     pub(crate) fn new(owner: &Tasks) -> Self {
         let mut set = JoinSet::new();
-        // An empty set would not register the waker of the task below.
+        // Keep the set non-empty, because polling an empty `JoinSet` would not register the joining task's waker.
         set.spawn(std::future::pending());
         let set = Arc::new(Mutex::new(Some(set)));
         let (joined, shutdown) = (Joined(set.clone()), owner.shutdown().clone());

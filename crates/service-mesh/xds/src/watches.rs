@@ -46,7 +46,7 @@ const CONSISTENT_READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the watches of a polling proxy outlive a response, so that its next request finds them running.
 const LINGER: Duration = Duration::from_secs(5);
-/// Maximum responses with lingering watches. Beyond this, watches end immediately.
+/// Maximum number of polls whose watches are kept for `LINGER`. Further polls' watches end immediately.
 const LINGERING_MAX: usize = 16_384;
 
 /// Includes the token because results are filtered by ACLs.
@@ -121,7 +121,7 @@ impl Subscription {
     pub(crate) fn answer(&self) -> Option<InputValue> {
         self.0.answer.lock().clone()
     }
-    /// Whether the watch has a value, or is not expected to get one.
+    /// Whether waiting is over: the watch has a value, or is not expected to get a value.
     pub(crate) fn is_settled(&self) -> bool {
         self.0.denied.load(Relaxed) || self.leaf_error().is_some() || self.0.answer.lock().is_some()
     }
@@ -170,7 +170,7 @@ impl WatchSet {
         drop(entries);
         let mut waiting = entry.waiting.lock();
         if waiting.len() == waiting.capacity() {
-            // Prune disconnected proxies here too, since a result that never changes causes no wake-up.
+            // Prune disconnected proxies here too, because the pruning on wake-up never runs for a result that never changes.
             waiting.retain(|subscriber| subscriber.strong_count() > 0);
         }
         waiting.push(Arc::downgrade(subscriber));
@@ -208,7 +208,7 @@ impl WatchSet {
     }
 }
 
-/// The task that keeps an entry's value current. Each proxy has several, so they hold little state across an `await`.
+/// The task that keeps an entry's value current. Each proxy has several such tasks, so keep their state across `await` small.
 struct Watch {
     set: Arc<WatchSet>,
     key: Key,
@@ -228,7 +228,7 @@ impl Watch {
     /// Runs the blocking query loop. Avoids [`rpc::Follower`], which would hold another copy of the query and its options.
     async fn query(&self) {
         let Input::Read { datacenter, query, filter } = &*self.key.1 else { return };
-        // The first read is consistent, because a restarted server may still be replaying its log. Later ones are stale, which keeps
+        // The first read is consistent, because a restarted server may still be replaying its log. Later reads are stale, which keeps
         // proxies updated while there is no leader.
         let mut consistent_until = Some(Instant::now() + CONSISTENT_READ_TIMEOUT);
         let (mut poller, mut is_failing) = (self.set.poller(), false);
@@ -279,7 +279,7 @@ impl Watch {
         let Some(none) = no_peers(query, error) else {
             return report_failure(is_failing, &self.key.1, error, &self.entry);
         };
-        // Older servers are expected during an upgrade.
+        // Warn only about ACL denials. A server that does not support the query is normal during an upgrade.
         if !std::mem::replace(is_failing, true) && matches!(error, RequestError::PermissionDenied(_)) {
             tracing::warn!(%error, ?query, "a proxy is configured without peers");
         }
@@ -289,7 +289,7 @@ impl Watch {
     async fn checks(&self) {
         let Input::Checks { tenancy, node, service } = &*self.key.1 else { return };
         if node.as_str() != self.set.node.as_str() {
-            // The exposed checks of other agents are unknown.
+            // The proxy is on another node, whose exposed checks this agent does not know.
             publish(&self.entry, InputValue::Checks(Arc::default()));
             return std::future::pending().await;
         }
@@ -346,8 +346,8 @@ impl Watch {
     }
 }
 
-/// Returns an empty result for a peering query that is denied or unsupported. It replaces any earlier result, so peers lose access,
-/// and proxies without peering do not wait for it.
+/// Returns an empty result for a peering query that is denied or unsupported. The empty result replaces any earlier result, so peers lose
+/// access. It also keeps proxies that do not use peering from waiting for the query.
 fn no_peers(query: &Query, error: &RequestError) -> Option<QueryResult> {
     let Query::Peering(query) = query else { return None };
     let rows = match query {

@@ -19,13 +19,13 @@ pub(crate) struct Message {
 pub(crate) struct Node {
     /// The proxy's service ID.
     pub(crate) id: Str,
-    /// The catalog node that it is registered on; empty for the agent's node.
+    /// The proxy's catalog node; empty for the agent's node.
     pub(crate) node_name: Str,
     pub(crate) partition: Str,
     pub(crate) namespace: Str,
     /// The Envoy version; `None` for other clients.
     pub(crate) version: Option<Version>,
-    /// The tracing provider of its bootstrap configuration as JSON; empty for none.
+    /// The tracing provider in the proxy's bootstrap, as JSON; empty if there is none.
     pub(crate) tracer: Str,
     /// The plan format of a built-in proxy; empty for Envoy.
     pub(crate) plan_format: Str,

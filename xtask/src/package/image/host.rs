@@ -141,7 +141,7 @@ impl Tools {
     }
 }
 
-/// The programs that were found, and the packages of those that were not.
+/// Returns the paths of the programs that were found, and the package names of the missing programs.
 fn locate_all<'a>(root: &Root, wanted: &[(&'a str, &str)]) -> (Vec<PathBuf>, BTreeSet<&'a str>) {
     let (mut found, mut missing) = (Vec::new(), BTreeSet::new());
     for (package, names) in wanted {
@@ -174,9 +174,9 @@ fn ca_bundle(root: &Root) -> Result<String> {
     files.iter().map(|file| Ok(fs::read_to_string(file)?.trim_end().to_owned() + "\n")).collect()
 }
 
-/// Adds the copyright file of each package that owns one of `files`, and its version where vulnerability scanners look for it.
+/// For each package that owns one of `files`, adds its copyright file, and records its version for vulnerability scanners.
 fn describe_packages(root: &Root, tree: &Tree, files: &BTreeSet<PathBuf>) -> Result<()> {
-    // dpkg knows a file by only one of its two names, with or without /usr, and fails for the other.
+    // Try each path with and without `/usr`, because dpkg knows a file by only one of the two.
     let names = |file: &PathBuf| {
         let path = format!("/{}", under_usr(file));
         [path["/usr".len()..].to_owned(), path]

@@ -1,7 +1,7 @@
 //! The gRPC check: one `grpc.health.v1.Health/Check` call with `tonic`.
 //!
-//! The call's status is read here, before tonic sees the response. Check output quotes it as the server sent it, and tonic
-//! panics on a `grpc-status-details-bin` header that is not base64.
+//! This module parses the gRPC status before tonic sees the response, for two reasons. The check output must quote the status verbatim, and
+//! tonic panics on a `grpc-status-details-bin` header that is not base64.
 
 use super::{Outcome, tls_options};
 use bytes::Bytes;
@@ -125,7 +125,7 @@ fn describe(error: &(dyn Error + 'static)) -> String {
     if error.is::<LengthLimitError>() {
         return "response too large".to_owned();
     }
-    // hyper's own message is only a category, such as "http2 error".
+    // Prefer the source error, because hyper's own message is only a category, such as "http2 error".
     error.source().unwrap_or(error).to_string()
 }
 

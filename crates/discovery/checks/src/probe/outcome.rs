@@ -2,7 +2,6 @@
 
 use types::record::status::{CRITICAL, PASSING, WARNING};
 
-/// A probe's status and output.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Outcome {
     pub(crate) status: &'static str,

@@ -6,7 +6,7 @@ use std::{net::SocketAddr, time::Duration};
 use tokio::{net::UdpSocket, time::timeout};
 use types::definition::CheckDefinition;
 
-/// Longest wait for an ICMP port unreachable error. No response counts as success.
+/// Longest wait for an ICMP port unreachable error. If nothing arrives, the check passes.
 const RESPONSE_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 const MESSAGE: &[u8] = b"Consul UDP health check\n";
 

@@ -20,7 +20,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 /// Debounce interval for bursts of changes.
 const DEBOUNCE: Duration = Duration::from_millis(20);
 
-/// Wakes local alias checks, by the service that they mirror. Aliases of the node have an empty service ID.
+/// Wake-up channels of local alias checks, keyed by the aliased service. Node aliases use an empty service ID.
 #[derive(Default)]
 pub(crate) struct Aliases(Mutex<BTreeMap<Key, watch::Sender<()>>>);
 
@@ -134,7 +134,7 @@ async fn remote(run: Run) {
         };
         match answer {
             Ok((new, status, output)) => {
-                // Reset the index if it went backwards, because the state was replaced.
+                // Reset the index if it went backwards, which means that the servers' state was replaced.
                 let went_backwards = new < index;
                 index = if went_backwards { 0 } else { new };
                 backoff.reset();

@@ -1,6 +1,5 @@
 //! The syntax of a query: `key=value` or `key="value"`, separated by white space. Quoted values have Go's escapes.
 
-/// Maximum pairs per query.
 const PAIRS_MAX: usize = 32;
 
 /// A query's key-value pairs in order, with lowercased keys.
@@ -13,7 +12,7 @@ pub(super) fn is_name(word: &str) -> bool {
         && word.bytes().filter(u8::is_ascii_digit).count() <= 1
 }
 
-/// Whether the value of a key is hidden. This covers the keys of Consul's other providers too.
+/// Whether a key's value must be redacted. This includes the keys of providers that only Consul supports.
 pub(super) fn is_sensitive(key: &str) -> bool {
     !matches!(key, "tag_key" | "label_key")
         && ["secret", "token", "pass", "key", "credentials"].iter().any(|word| key.contains(word))

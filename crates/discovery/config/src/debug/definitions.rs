@@ -71,7 +71,7 @@ fn service(s: &ServiceDefinition) -> Json {
         .then(|| json!({ "Native": s.native, "SidecarService": s.sidecar.as_deref().map(service) }));
     json!({
         "Address": s.address,
-        // Always empty: a `check` block is the last of `Checks`.
+        // Always empty, because a single `check` block is appended to `Checks`.
         "Check": service_check(&CheckDefinition::default()),
         "Checks": s.checks.iter().map(service_check).collect::<Json>(),
         "Connect": connect,

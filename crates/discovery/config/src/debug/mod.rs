@@ -40,7 +40,7 @@ fn dur(d: Duration) -> Json {
     Json::String(duration::format(d))
 }
 
-/// Formats a duration as configured, even if negative (which acts as zero). Falls back to `unset`.
+/// Formats the duration at `path` as configured, even if negative (which acts as zero). `unset` is the default.
 fn written(c: &RuntimeConfig, path: &str, unset: Duration) -> Json {
     match c.written.get(path) {
         Some(Value::Text(s)) => Json::String(GoDuration(duration::parse_ns(s).unwrap_or(0)).to_string()),

@@ -2,7 +2,7 @@
 
 use crate::schema::{self, Field, Kind};
 
-/// How many blocks deep a misplaced key is searched for. The schema is recursive.
+/// Maximum block depth to search for a misplaced key. A limit is needed because the schema is recursive.
 const SEARCH_DEPTH: usize = 3;
 
 /// Returns a hint for the unknown key `written` in the block at `path`, whose valid keys are `fields`.

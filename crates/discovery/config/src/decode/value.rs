@@ -116,7 +116,7 @@ impl Decoder {
     }
 
     fn map_of(&mut self, node: &Node, path: &Path, fields: &[Field]) -> Option<Value> {
-        // Names of audit sinks are left out of paths.
+        // Omit the names of audit sinks from the key paths in error messages.
         let anonymous = (path.0 == "audit.sink").then(|| path.index(""));
         self.map(node, path, |decoder, value, at| {
             decoder.stanza(value, anonymous.as_ref().unwrap_or(at), fields).map(Value::Map)

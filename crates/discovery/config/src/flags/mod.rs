@@ -17,9 +17,9 @@ pub enum FlagKind {
     Int,
     /// A string.
     Text,
-    /// A repeatable string, listed before the values from files.
+    /// A repeatable string flag, whose values precede the values from configuration files.
     List,
-    /// A repeatable string, listed after the values from files.
+    /// A repeatable string flag, whose values follow the values from configuration files.
     ListAfterFiles,
     /// `key:value`, may be repeated.
     Map,
@@ -124,7 +124,7 @@ fn suggestion(written: &str) -> String {
     flag.map(|name| format!("; did you mean -{name}?")).unwrap_or_default()
 }
 
-/// The flag of that name.
+/// Looks up a flag by name.
 pub fn find(name: &str) -> Option<&'static Flag> {
     FLAGS.iter().find(|f| f.name == name)
 }

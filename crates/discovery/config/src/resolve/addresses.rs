@@ -53,7 +53,7 @@ impl<'a> Expander<'a> {
             .collect()
     }
 
-    /// Parses a setting with a single address. Returns `None` if it is unset or invalid, and records an error for the latter.
+    /// Parses a single-address setting. Returns `None` if it is unset or invalid. An invalid value is recorded as an error.
     fn one(&self, key: &str) -> Option<IpAddr> {
         let words = self.words_of(key, self.r.text(key));
         let word = match words.as_slice() {

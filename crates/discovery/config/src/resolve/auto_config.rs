@@ -43,7 +43,7 @@ pub(super) fn settings(r: &Reader<'_>, env: &Env<'_>, x: &Expander<'_>) -> AutoC
     settings
 }
 
-/// Builds the JWT settings. The server validates them at startup, like those of an auth method.
+/// Builds the JWT settings. The server validates them at startup, as it does an auth method's configuration.
 fn jwt(r: &Reader<'_>) -> serde_json::Value {
     let text = |key: &str| r.text(&format!("{STATIC}.{key}"));
     let list = |key: &str| r.texts(&format!("{STATIC}.{key}"));
@@ -76,12 +76,12 @@ fn jwt(r: &Reader<'_>) -> serde_json::Value {
     })
 }
 
-/// Adds the received settings that no local source has set. Lists are joined.
+/// Merges in the `auto_config` settings that are not set locally. Lists are concatenated.
 pub(super) fn fill_in(merged: &mut Settings, received: &[(&str, Value)]) {
     let is_local_tls = |key: &str| {
         ["defaults", "internal_rpc"].iter().any(|part| merged.get(&format!("tls.{part}.{key}")).is_some())
     };
-    // The TLS version and cipher suites depend on each other, so both must be local or both received.
+    // The TLS version and cipher suites depend on each other, so take both from local settings or both from `auto_config`.
     let own_protocol = is_local_tls("tls_min_version") || is_local_tls("tls_cipher_suites");
     let overridden = |path: &str| match path.strip_prefix("tls.internal_rpc.") {
         Some("tls_min_version" | "tls_cipher_suites") => own_protocol,

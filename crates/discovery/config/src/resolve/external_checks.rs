@@ -1,4 +1,4 @@
-//! `external_checks`.
+//! The `external_checks` stanza.
 
 use super::Reader;
 use crate::settings::ExternalCheckSettings;

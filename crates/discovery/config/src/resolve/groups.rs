@@ -215,7 +215,7 @@ pub(super) fn connect(r: &Reader<'_>) -> ConnectSettings {
     }
 }
 
-/// An unknown policy denies, as in Consul.
+/// Reads the default intention policy. An unknown value means deny, as in Consul.
 fn intention_policy(r: &Reader<'_>) -> Str {
     let policy = r.text("default_intention_policy");
     if matches!(policy, "" | "allow" | "deny") {

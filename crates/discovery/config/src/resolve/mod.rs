@@ -77,7 +77,7 @@ pub fn build(sources: &Sources, env: &Env<'_>) -> Result<Built, ConfigError> {
     build_over(&[], sources, env)
 }
 
-/// Builds the configuration on top of the settings that `auto_config` has `received`, given by dotted path.
+/// Builds the configuration, with the settings `received` through `auto_config` as defaults. They are keyed by dotted path.
 ///
 /// # Errors
 /// The first [`ConfigError`].
@@ -93,7 +93,7 @@ pub fn build_over(
     auto_config::fill_in(&mut merged, received);
     lenient::client(&mut merged, &mut warnings);
     if !sources.flags.dev {
-        // Skipped in dev mode, which opens both gRPC ports: its plaintext port is not a legacy setting.
+        // Skip the legacy TLS fallback in dev mode, which opens both gRPC ports and means `ports.grpc` to be plaintext.
         lenient::grpc_over_tls(&mut merged, &mut warnings);
     }
     let merged = std::sync::Arc::new(merged);

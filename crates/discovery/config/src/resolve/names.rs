@@ -8,7 +8,7 @@ pub(super) fn is_lowercase_name(s: &str) -> bool {
     s.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_'))
 }
 
-/// Letters, digits and inner dashes, at most 63.
+/// Whether `s` has at most 63 letters, digits and dashes, with no dash at either end.
 fn is_dns_label(s: &str) -> bool {
     (1..=63).contains(&s.len())
         && s.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')

@@ -119,7 +119,7 @@ impl<'a> Reader<'a> {
     pub(super) fn duration(&self, path: &str, default: Duration) -> Duration {
         self.duration_named(path, path, default)
     }
-    /// As [`Self::duration`], with another name in the message.
+    /// Like [`Self::duration`], but error messages refer to the setting as `shown`.
     pub(super) fn duration_named(&self, path: &str, shown: &str, default: Duration) -> Duration {
         match self.get(path) {
             Some(Value::Text(s)) => self.parse_duration(shown, s),

@@ -290,7 +290,7 @@ fn service(b: &Block<'_>) -> ServiceDefinition {
             format!("service {name} cannot have both socket path {socket_path} and address/port"),
         );
     }
-    // The list first, then the single block.
+    // The `checks` list comes first, followed by the single `check` block.
     let mut checks: Vec<CheckDefinition> = b.list("checks").iter().map(check).collect();
     checks.extend(b.inner("check").iter().map(check));
     ServiceDefinition {

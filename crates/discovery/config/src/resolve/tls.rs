@@ -73,7 +73,7 @@ fn suites(r: &Reader<'_>, path: &str) -> Vec<Str> {
         }
         out.push(Str::new(name));
     }
-    // Only warn if a supported suite remains. With none, startup fails.
+    // Warn about unsupported CBC suites only if a supported suite remains. Otherwise startup fails with an error.
     if (1..out.len()).contains(&out.iter().filter(|suite| suite.contains("_CBC_")).count()) {
         r.warn(format!("{path}: the CBC suites are ignored"));
     }

@@ -100,7 +100,7 @@ pub(super) fn check(ui: &UiSettings) -> Result<(), ConfigError> {
             )));
         }
         if !is_web_url(url) {
-            // For compatibility, the message shows the metrics proxy's URL.
+            // For compatibility with Consul, the message quotes the metrics proxy's URL instead of the invalid URL.
             return Err(rule(format!(
                 "ui_config.dashboard_url_templates values must be a valid http or https URL. received: {}",
                 quoted(base)

@@ -36,11 +36,10 @@ pub(super) fn string(i: &IfAddr) -> String {
     if u32::from(i.bits) == width { i.ip.to_string() } else { format!("{}/{}", i.ip, i.bits) }
 }
 
-/// The attribute `name` of an address.
 pub(super) fn of(i: &IfAddr, name: &str) -> Result<String, String> {
     let (n, width) = number(i.ip);
     let (first, last, _) = bounds(i);
-    // The network and broadcast addresses are unusable, unless the network has no others.
+    // The network and broadcast addresses are unusable, unless they are the network's only addresses.
     let room = last - first >= 2 && width == 32;
     let v4 = width == 32;
     Ok(match name {

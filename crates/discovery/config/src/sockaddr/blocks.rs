@@ -86,7 +86,6 @@ const BLOCKS: &[(u32, &[&str])] = &[
     (7335, &["192.0.0.0/29"]),
 ];
 
-/// Blocks that are not forwardable.
 const NOT_FORWARDED: &[&str] = &[
     "0.0.0.0/8",
     "127.0.0.0/8",
@@ -106,7 +105,7 @@ const NOT_FORWARDED: &[&str] = &[
     "ff00::/8",
 ];
 
-/// Networks of hosts that are not on the public Internet, for choosing an address to advertise.
+/// Private networks, from which the advertise address is chosen.
 const PRIVATE_V4: &[&str] = &[
     "10.0.0.0/8",
     "100.64.0.0/10",
@@ -120,7 +119,7 @@ const PRIVATE_V4: &[&str] = &[
 const PRIVATE_V6: &[&str] = &["::1/128", "fc00::/7", "fe80::/10"];
 
 fn within(ip: IpAddr, blocks: &[&str]) -> bool {
-    // A v4-mapped address is a v6 address here.
+    // An IPv4-mapped address is matched as IPv6.
     blocks
         .iter()
         .filter_map(|b| Cidr::parse(b))

@@ -5,7 +5,7 @@ use crate::settings::Cidr;
 use pattern::Regex;
 use std::{cmp::Ordering, net::IpAddr};
 
-/// Returns the addresses that match `selector` and `param` if `keep` is set, or else those that do not.
+/// Filters addresses by `selector` and `param`. Keeps the matches if `keep` is set, and the non-matches otherwise.
 pub(super) fn select(
     selector: &str,
     param: &str,
@@ -87,8 +87,8 @@ fn matcher(selector: &str, param: &str) -> Result<Matcher, String> {
     })
 }
 
-/// Flags joined by `|`, as go-sockaddr reads them: the interface has all of the interface flags, or the address has any of
-/// the address properties. `loopback` and `multicast` are both.
+/// Parses flags joined by `|`. As in go-sockaddr, an address matches if its interface has all of the interface flags, or if it has any of
+/// the address properties. `loopback` and `multicast` belong to both groups.
 fn flags(names: &str) -> Result<Matcher, String> {
     let (mut interface, mut address) = (Vec::new(), Vec::<fn(&IfAddr) -> bool>::new());
     for name in names.split('|').map(str::trim) {
@@ -111,7 +111,7 @@ fn flags(names: &str) -> Result<Matcher, String> {
     }))
 }
 
-/// Whether an address has the flag of that name.
+/// Returns the predicate for the flag `name`.
 pub(super) fn flag(name: &str) -> Result<fn(&IfAddr) -> bool, String> {
     Ok(match name.to_lowercase().as_str() {
         "broadcast" => |i| i.broadcast,
@@ -159,7 +159,7 @@ impl Order {
     pub(super) fn asc(key: &str) -> Self {
         Self { key: key.to_owned(), descending: false }
     }
-    /// Reads `default,-type,+size`.
+    /// Parses a list of sort keys such as `default,-type,+size`.
     pub(super) fn parse(keys: &str) -> Result<Vec<Self>, String> {
         keys.split(',')
             .map(|k| {
@@ -186,7 +186,7 @@ impl Order {
             "private" => is_private(b.ip).cmp(&is_private(a.ip)),
             // Sizes compare only within a family; IPv4 comes first in either direction.
             "size" if a.ip.is_ipv6() != b.ip.is_ipv6() => return a.ip.is_ipv6().cmp(&b.ip.is_ipv6()),
-            // The largest network first: a floating /32 comes after the machine's own address.
+            // Sort larger networks first, so that a floating /32 comes after the machine's own address.
             "size" => a.bits.cmp(&b.bits),
             "type" => a.ip.is_ipv6().cmp(&b.ip.is_ipv6()),
             _ => Ordering::Equal,

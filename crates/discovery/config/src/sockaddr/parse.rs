@@ -1,12 +1,11 @@
 //! Parses templates into literal text and pipelines.
 
-/// Text or a pipeline.
 pub(super) enum Piece {
     Text(String),
     Pipeline(Pipeline),
 }
 
-/// Commands whose results feed the next one's last argument.
+/// A sequence of commands. Each command's result becomes the last argument of the next command.
 pub(super) struct Pipeline(pub(super) Vec<Command>);
 
 /// A function with arguments, or a value alone.
@@ -35,7 +34,6 @@ type ParseError = (usize, String);
 
 const DEPTH_MAX: usize = 32;
 
-/// Names that may be called.
 pub(super) const FUNCTIONS: &[&str] = &[
     "GetAllInterfaces",
     "GetDefaultInterfaces",
@@ -98,7 +96,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Piece>, ParseError> {
     }
 }
 
-/// `{{- ` with a blank after the dash.
+/// Whether `rest` starts a trim marker, whose dash must be followed by a space: `{{- `.
 fn is_trim_marker(rest: &str) -> bool {
     rest.strip_prefix('-').is_some_and(|r| r.starts_with(char::is_whitespace))
 }
@@ -128,7 +126,7 @@ impl Parser<'_> {
             Some(c) => self.wrong(format!("unexpected {:?} in {place}", c.to_string())),
         }
     }
-    /// Whether the action or the group ends here.
+    /// Whether the parser is at the end of a `{{ }}` action or a parenthesized group.
     fn at_end(&self) -> bool {
         let rest = self.rest();
         rest.starts_with("}}") || rest.starts_with("-}}") || rest.starts_with(')')

@@ -1,4 +1,4 @@
-//! Typical mistakes in flags, agent files and service definitions, and the help that each gets.
+//! Tests the hints for typical mistakes in flags, agent files and service definitions.
 
 use config::{
     Env, Sources, flags, load, parse_service_file,

@@ -58,7 +58,7 @@ pub(super) fn check(bytes: &[u8]) -> Result<PersistedCheck, PersistError> {
     let check = api::request::register(&body).map_err(malformed)?.checks.pop();
     let check = check.filter(|c| !c.check_id.is_empty()).ok_or_else(|| malformed("the check has no ID"))?;
     let definition = file.chk_type.map(|mut fields| {
-        // The row has the ID, and the registry derives the addresses of exposed checks.
+        // Drop redundant fields: the check's row already has the ID, and the registry derives the addresses of exposed checks.
         fields.retain(|name, _| !matches!(name.as_str(), "CheckID" | "ProxyHTTP" | "ProxyGRPC"));
         api::request::check_definition(&serde_json::to_vec(&fields)?).map_err(malformed)
     });

@@ -8,7 +8,7 @@ use std::{borrow::Cow, fmt};
 /// The position of invalid UTF-8 in a body.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BadText {
-    /// The JSON key that contains the invalid bytes, or whose value does.
+    /// The JSON key of the member whose key or value contains the invalid bytes.
     pub key: Option<String>,
     /// The 1-based line number.
     pub line: usize,

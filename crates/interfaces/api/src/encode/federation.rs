@@ -23,7 +23,7 @@ pub fn federation_state(out: &mut Vec<u8>, state: &FederationState) {
     o.close();
 }
 
-/// `/v1/internal/federation-states/mesh-gateways`: gateways by datacenter. Datacenters without any are omitted.
+/// `/v1/internal/federation-states/mesh-gateways`: gateways by datacenter. Datacenters without gateways are omitted.
 pub fn federation_gateways(out: &mut Vec<u8>, states: &[Arc<FederationState>]) {
     let mut o = Object::open(out);
     for state in states.iter().filter(|s| !s.mesh_gateways.is_empty()) {

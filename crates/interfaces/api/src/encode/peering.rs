@@ -10,7 +10,7 @@ use types::{
     peering::{PeerMeta, Peering, StreamStatus},
 };
 
-/// A peering with the state of its stream, if the leader reports one.
+/// Encodes a peering, including its stream status if the leader reported it.
 pub fn peering(out: &mut Vec<u8>, p: &Peering, stream: Option<&StreamStatus>) {
     let mut o = Object::open(out);
     o.str(key!("ID"), &p.id);

@@ -121,7 +121,6 @@ pub fn explained(out: &mut Vec<u8>, e: &Executed, meta: &QueryMeta) {
     o.close();
 }
 
-/// Writes the query metadata fields of a response body.
 fn query_meta(o: &mut Object<'_>, meta: &QueryMeta) {
     o.u64(key!("Index"), meta.index.max(1));
     o.u64(key!("LastContact"), u64::try_from(meta.last_contact.as_nanos()).unwrap_or(u64::MAX));

@@ -1,7 +1,7 @@
-//! Keeps Praetor's own fields of a config entry when a Consul client, which drops unknown fields, reads it and writes it back.
+//! Preserves a config entry's Praetor-only fields across a read-modify-write by a Consul client, which drops unknown fields.
 //!
-//! Such a client does carry `Meta`. So responses list the fields in use under [`FIELDS_KEY`], and a write that has the key but none of the
-//! fields gets those of the stored entry.
+//! Such a client does preserve `Meta`, so responses list the Praetor-only fields in use under the `Meta` key [`FIELDS_KEY`]. If a write has
+//! that key but no Praetor-only fields, the fields are restored from the stored entry.
 
 use super::{JsonSink, as_written, content, decode_for};
 use serde_json::{Map, Value as Json};
@@ -11,7 +11,7 @@ use types::entry::{ConfigEntry, Sink};
 /// The `Meta` key that names an entry's Praetor fields. It is never stored.
 pub const FIELDS_KEY: &str = "praetor-fields";
 
-/// The fields that identify the items of a list. Items of other lists are identified by all their Consul fields.
+/// For each list, the fields that identify an item. In lists not named here, an item is identified by all its Consul fields.
 const IDENTITIES: [(&str, &[&str]); 9] = [
     ("Routes", &["Match"]),
     ("Rules", &["Matches"]),
@@ -23,7 +23,7 @@ const IDENTITIES: [(&str, &[&str]); 9] = [
     ("Query", &["Name"]),
     ("VerifyClaims", &["Path"]),
 ];
-/// Lists in which a lost field could widen access.
+/// Lists in which dropping a Praetor-only field could widen access.
 const ACCESS_LISTS: [&str; 5] = ["Sources", "Permissions", "Providers", "VerifyClaims", "Listeners"];
 /// The fields of a gateway's rule whose loss could widen access.
 const RULE_ACCESS: [&str; 2] = ["/Filters/Access", "/Priority"];
@@ -33,7 +33,7 @@ pub fn take_key(written: &mut ConfigEntry) -> bool {
     written.meta.remove(FIELDS_KEY).is_some() && written.body.praetor_fields().is_empty()
 }
 
-/// Why the fields of a stored entry cannot be added back, as a message for the client.
+/// Why the stored entry's Praetor-only fields cannot be restored, as a message for the client.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct RestoreError(String);
@@ -78,7 +78,7 @@ fn to_json(entry: &ConfigEntry, praetor_fields: bool) -> Json {
     serde_json::from_slice(&text).unwrap_or_default()
 }
 
-/// Copies into `written` the fields of `full` that are missing from `known`, the client's view of `full`.
+/// Copies the fields that the client dropped into `written`. These are the fields of `full` that the client's view, `known`, lacks.
 fn graft(name: &str, full: &Json, known: &Json, written: &mut Json) -> Result<(), String> {
     match (full, known, written) {
         (Json::Object(full), Json::Object(known), Json::Object(written)) => {
@@ -88,7 +88,7 @@ fn graft(name: &str, full: &Json, known: &Json, written: &mut Json) -> Result<()
                     Some(known) if known == value => {}
                     Some(known) => match written.get_mut(key).filter(|v| !v.is_null()) {
                         Some(written) => graft(key, value, known, written)?,
-                        // The client saw an empty block, and may have left it out.
+                        // The block has only Praetor fields, so it looked empty to the client, which omitted it. Restore the whole block.
                         None if pruned(known).is_null() => drop(written.insert(key.clone(), value.clone())),
                         None => {}
                     },
@@ -144,7 +144,7 @@ fn identity(list: &str, item: &Json) -> String {
     }
 }
 
-/// A value without the empty blocks that clients add or omit; null if nothing else is left.
+/// Strips empty blocks, which clients freely add or omit. Returns null if nothing remains.
 fn pruned(value: &Json) -> Json {
     match value {
         Json::Object(fields) => {
@@ -164,7 +164,7 @@ mod tests {
     use serde_json::json;
     use types::entry::EntryKind;
 
-    /// The result of a client's read, `edit` and write.
+    /// Simulates a Consul client that reads `stored`, applies `edit` and writes the entry back.
     fn rewritten(stored: &Json, edit: impl Fn(&mut Json)) -> Result<Json, String> {
         let stored = decode(stored).unwrap();
         let mut seen = to_json(&stored, false);

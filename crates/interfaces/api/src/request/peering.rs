@@ -3,7 +3,7 @@
 use crate::decode::{DecodeError, Json, fields, first_value, str_list, str_map};
 use types::{SecretToken, Str, record::Map};
 
-/// A request to generate a peering token, or to establish a peering with one.
+/// A request to generate a peering token, or to establish a peering using a token.
 #[derive(Default, Debug)]
 pub struct PeeringBody {
     /// Local name of the peer.

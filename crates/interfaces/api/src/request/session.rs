@@ -42,7 +42,7 @@ fn format_ns(ns: i64) -> String {
 }
 
 impl SessionRequest {
-    /// Whether the default check `serfHealth` is to be dropped on a node that does not have it.
+    /// Whether to drop the default `serfHealth` check if the session's node lacks that check.
     pub fn serf_is_optional(&self) -> bool {
         self.serf_is_optional
     }

@@ -26,7 +26,7 @@ pub fn txn(body: &[u8], tenancy: &Tenancy) -> Result<Vec<TxnOp>, DecodeError> {
     };
     let mut out = Vec::with_capacity(list.len().min(types::txn::TXN_OPS_MAX + 1));
     for item in list {
-        // If an item has several operation types, the first in the order below wins. An item with none is skipped.
+        // If an item has several operation types, the first in the order below wins. An item without an operation is skipped.
         let mut found: [Option<TxnOp>; 4] = Default::default();
         fields(item, "api.TxnOp", |k, v| {
             let (at, op) = match k {
@@ -90,7 +90,7 @@ fn kv(v: &Json, tenancy: &Tenancy) -> Result<TxnOp, DecodeError> {
 fn decode_base64(v: &Json, to: &mut Bytes) -> Result<bool, DecodeError> {
     let Json::String(text) = v else {
         *to = Bytes::new();
-        // Accepts only `null`.
+        // Not a string: let `set_str` accept `null` and report a type error for anything else.
         return v.set_str(&mut Str::default());
     };
     let bad = |at: usize| DecodeError::Value(format!("illegal base64 data at input byte {at}"));
@@ -172,7 +172,7 @@ fn check(v: &Json, tenancy: &Tenancy) -> Result<TxnOp, DecodeError> {
     Ok(TxnOp::Check { verb: RowVerb::parse(&verb), check: Box::new(row) })
 }
 
-/// Decodes the fields such as `IntervalDuration` that Go clients send. They override the fields without the suffix.
+/// Decodes the `*Duration` fields that Go clients send. For example, `IntervalDuration` overrides `Interval`.
 fn typed_durations(v: &Json, to: &mut Option<Box<HealthCheckDefinition>>) -> Result<(), DecodeError> {
     let mut d = to.take().unwrap_or_default();
     lenient_fields(v, "api.HealthCheckDefinition", |k, v| match k {

@@ -74,7 +74,7 @@ impl Defaults {
 }
 
 impl List {
-    /// Returns the cached entries. Waits for the initial fetch until `first_fetch` after the list was created.
+    /// Returns the cached entries. If the initial fetch is pending, waits for it until the list is `first_fetch` old.
     pub(crate) async fn entries(&mut self, first_fetch: Duration) -> Vec<Arc<ConfigEntry>> {
         // On a timeout, return an empty list.
         let _ =

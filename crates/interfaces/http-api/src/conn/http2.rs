@@ -57,7 +57,7 @@ pub(crate) async fn drive(
         tls::linger(io.as_mut()).await;
     }
     drop(io);
-    // A stream that is still starting may spawn its handler meanwhile.
+    // Loop, because a stream that is still starting may spawn its handler while this waits.
     while !tasks.lock().is_empty() {
         let mut running = std::mem::take(&mut *tasks.lock());
         while running.join_next().await.is_some() {}
@@ -69,7 +69,7 @@ struct Connection {
     peer: Option<IpAddr>,
     shutdown: Shutdown,
     spawner: Spawner,
-    /// A permit for the one concurrent stream that the connection's own slot in the limits covers.
+    /// A single permit. The stream that holds it uses the connection's own slot in the connection limits instead of taking another.
     prepaid: Arc<Semaphore>,
 }
 
@@ -82,7 +82,7 @@ struct Slot {
 impl Connection {
     async fn serve(self: Arc<Self>, io: &mut Box<dyn Io>) -> io::Result<()> {
         let read_timeout = self.dispatcher.shared.config.load().header_read_timeout;
-        // Hyper would wait for the preface without a timeout.
+        // Read the connection preface here, because hyper would wait for it without a timeout.
         let mut preface = [0; PREFACE_BYTES];
         tokio::select! {
             read = timeout(read_timeout, io.read_exact(&mut preface)) => read??,
@@ -115,7 +115,7 @@ impl Connection {
         if request.method() == Method::GET || waits_unparked(&request) {
             return Ok(self.respond(request).await);
         }
-        // Hyper drops this future when the client resets the stream, which must not interrupt a write.
+        // Run the handler as a separate task: hyper drops this future on a stream reset, which must not interrupt a write.
         let (sender, response) = oneshot::channel();
         self.spawner.clone().execute(async move { drop(sender.send(self.respond(request).await)) });
         response.await
@@ -165,7 +165,7 @@ impl Connection {
     }
 }
 
-/// A response body whose chunks keep the slot until they are sent. A client that does not read therefore stays counted.
+/// A response body that holds the stream's slot until all chunks are sent, so a stalled client counts against the connection limits.
 struct Counted {
     body: ReplyBody,
     slot: Option<Arc<Slot>>,

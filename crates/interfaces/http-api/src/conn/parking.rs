@@ -16,7 +16,7 @@ pub(super) struct Parked<'a> {
     pub(super) handler: BoxFuture<'a, Outcome>,
 }
 
-/// The placeholder of an HTTP/1.1 request that keeps its connection open.
+/// The placeholder request that stands in for a parked HTTP/1.1 keep-alive request.
 pub(super) const PERSISTENT: &[u8] = b"GET / HTTP/1.1\r\n\r\n";
 
 /// Whether a GET request is a blocking query.
@@ -33,7 +33,7 @@ pub(super) fn blocks(query: &str) -> bool {
 /// Copies the parts of a request that point into hyper's read buffer, so that the buffer can be freed. Also replaces the header map,
 /// because hyper reuses the previous response's larger map.
 pub(super) fn detach(parts: &mut Parts) {
-    // Nothing reads the scheme or the authority.
+    // Copy only the path and query, because nothing reads the scheme or the authority.
     if let Some(Ok(uri)) = parts.uri.path_and_query().map(|target| target.as_str().parse()) {
         parts.uri = uri;
     }

@@ -21,8 +21,8 @@ const READ_AHEAD_BYTES: usize = 4096;
 
 /// The first bytes of every response, which can be sent early to probe for a disconnect.
 const PREFIX: &[u8; 7] = b"HTTP/1.";
-/// Delay in milliseconds before each byte of `PREFIX` is sent as a probe. A write detects the TCP reset that an earlier write
-/// triggered, so the growing delays cover longer round trips, and finally a client that disconnects later.
+/// Delay in milliseconds before each byte of `PREFIX` is sent as a disconnect probe. One write triggers a TCP reset, and a later write
+/// detects it. The delays grow to cover long round trips and clients that disconnect late.
 const PROBE_PAUSES: [u64; PREFIX.len()] = [0, 0, 10, 200, 2_000, 20_000, 120_000];
 
 /// A stream with pushed-back input that hyper reads first.
@@ -72,7 +72,7 @@ impl Transport {
         }
     }
 
-    /// Sends [`PREFIX`], and resolves only if that fails.
+    /// Sends [`PREFIX`] as disconnect probes. Resolves only if a write fails.
     fn poll_probes(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
@@ -179,7 +179,7 @@ impl AsyncWrite for Lent<'_> {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.output().poll_flush(cx))?;
         self.flushed.store(true, Relaxed);
-        // Hyper does not read during a response, but it flushes each time that it is polled.
+        // Check for a disconnect here: during a response hyper never reads, but it flushes on every poll.
         if self.open_ended.load(Relaxed) {
             match self.transport.stream.poll_ahead(cx)? {
                 Poll::Ready(Ahead::End) => return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into())),

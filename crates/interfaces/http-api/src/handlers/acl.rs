@@ -52,8 +52,8 @@ pub(super) fn plan_one(ctx: &Ctx<'_>, query: AclQuery) -> Result<Read, HttpError
     plan_read(ctx, query, if ctx.names_tenancy() { Shape::OneWithTenancy } else { Shape::OneOrSilence })
 }
 
-/// Adds the default tenancy, which the encoders omit, to an encoded object. Terraform replaces an object that lacks the
-/// namespace or partition of its request.
+/// Adds the default tenancy, which the encoders omit, to an encoded object. Terraform recreates an object if the response lacks the
+/// requested namespace or partition.
 fn add_default_tenancy(object: &mut Vec<u8>, tenancy: &Tenancy) {
     if tenancy.is_default() && object.pop_if(|last| *last == b'}').is_some() {
         object.extend_from_slice(br#","Namespace":"default","Partition":"default"}"#);
@@ -262,7 +262,7 @@ pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {
         AclAnswer::BindingRules(rows) if one => out = first(read, rows, e::binding_rule, |row| &row.tenancy),
         AclAnswer::Tokens(rows) => {
             let mut rows = rows.clone();
-            // A server before format 3 sends the tokens of all namespaces.
+            // Filter by tenancy here, because a server older than storage format 3 returns the tokens of all namespaces.
             if let Query::Acl(AclQuery::TokensIn { tenancy, .. }) = &read.query {
                 rows.retain(|token| token.tenancy == *tenancy);
             }

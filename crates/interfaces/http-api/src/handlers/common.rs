@@ -19,7 +19,6 @@ pub(super) fn done(r: Result<(), PortError>) -> Result<Reply, HttpError> {
     r.map(|()| Reply::empty()).map_err(HttpError::from)
 }
 
-/// A list of strings as JSON.
 pub(super) fn string_list(list: &[Str]) -> Reply {
     let mut out = Vec::with_capacity(64);
     api::encode::strings(&mut out, list);
@@ -69,7 +68,7 @@ pub(super) async fn ask(
     Ok(ctx.server.query.query(query, options.clone()).await?)
 }
 
-/// Runs a non-blocking query that requires servers with format 5.
+/// Runs a non-blocking query that only servers with storage format 5 or later support.
 pub(super) async fn read_once(
     ctx: &Ctx<'_>,
     query: Query,

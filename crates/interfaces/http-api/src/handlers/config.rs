@@ -185,8 +185,8 @@ pub(crate) fn show(read: &Read, response: &QueryResponse) -> Reply {
     Reply::json(out)
 }
 
-/// Adds the `default` partition or namespace, which the encoder omits, if the request named it. Terraform replaces an entry that lacks
-/// the one in its configuration.
+/// Adds the `default` partition or namespace, which the encoder omits, if the request named it. Terraform recreates an entry if the
+/// response lacks the configured partition or namespace.
 fn add_requested_tenancy(object: &mut Vec<u8>, entry: &ConfigEntry, shape: Shape) {
     let Shape::Entry { partition, namespace } = shape else { return };
     for (requested, name, field) in [

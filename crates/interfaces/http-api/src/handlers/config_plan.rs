@@ -56,7 +56,7 @@ pub(crate) fn plan<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Re
     Box::pin(async move {
         let permit = acquire_permit().await?;
         let mut proposals = request::decode(&body, &ctx.tenancy())?;
-        // An entry hidden by ACLs would be mistaken for a missing one.
+        // Check read access first, because an entry hidden by ACLs would be mistaken for a missing entry.
         if let Some(caller) = &ctx.caller {
             for entry in proposals.iter().map(|proposal| &proposal.entry) {
                 let query = Query::ConfigEntry {

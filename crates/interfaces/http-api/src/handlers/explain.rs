@@ -65,7 +65,8 @@ fn explanation_json(ctx: &Ctx<'_>, resolved: &Resolved, own: bool, permission: &
     })
 }
 
-/// Adds a header to a denial with the deciding rule and a rule that would allow the request. Rate-limited by `budget`.
+/// Adds an explanatory header to a denial. It names the deciding rule and suggests a rule that would allow the request. `budget` limits the
+/// rate of explanations.
 pub(crate) async fn explained(ctx: &Ctx<'_>, budget: &Explanations, reply: Reply) -> Reply {
     let ReplyBody::Bytes(text) = &reply.body else { return reply };
     let permission = std::str::from_utf8(text).ok().and_then(Permission::lacking);

@@ -97,7 +97,7 @@ pub(super) async fn exports(
     }
 }
 
-/// The imports of the request's partition; `None` from servers older than format 3.
+/// Reads the imports of the request's partition. Returns `None` if the servers predate storage format 3.
 pub(super) async fn imports(
     ctx: &Ctx<'_>,
     options: &QueryOptions,

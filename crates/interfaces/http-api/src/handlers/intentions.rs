@@ -54,7 +54,7 @@ fn options(ctx: &Ctx<'_>, datacenter: Option<Str>) -> QueryOptions {
     QueryOptions { datacenter, token: ctx.token(), ..QueryOptions::default() }
 }
 
-/// Returns the primary datacenter, or `None` if it is the local one.
+/// Returns the primary datacenter, or `None` if the local datacenter is the primary.
 fn primary(ctx: &Ctx<'_>) -> Option<Str> {
     let primary = &ctx.config.primary_datacenter;
     (!primary.is_empty() && *primary != ctx.config.datacenter).then(|| primary.clone())
@@ -281,7 +281,7 @@ pub(crate) fn exact<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
         let entry = match entry_of(ctx, ctx.datacenter(), &pair.tenancy, &pair.destination).await {
             Ok(entry) => entry,
             Err(refused) if refused.status == StatusCode::FORBIDDEN => {
-                // Read access to the source also suffices. If there is no such intention, return the denial instead of a 404.
+                // Fall back to read access on the source. If the intention is missing, return the denial instead of a 404.
                 let all = all_entries(ctx, ctx.datacenter(), &pair.tenancy).await.map_err(generic_denial)?;
                 let own = |entry: &Arc<ConfigEntry>| {
                     entry.tenancy == pair.tenancy && entry.name.eq_ignore_ascii_case(&pair.destination)
@@ -296,7 +296,7 @@ pub(crate) fn exact<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     })
 }
 
-/// Decodes an intention body. A peer or sameness group in it must match the one in `pair`.
+/// Decodes an intention body. Any peer or sameness group in the body must match `pair`.
 fn decode_body(
     body: &Bytes,
     pair: Option<&Pair>,
@@ -395,7 +395,7 @@ fn id(ctx: &Ctx<'_>) -> Result<Str, HttpError> {
     uuid(ctx.tail, "config entry").map_err(|e| HttpError::bad_request(e.text))
 }
 
-/// Returns a list of entries that contains the intention with this ID, if it exists. Searches all namespaces of the partition.
+/// Returns the entries to search for an intention ID: the request's namespace if the ID is there, or else the whole partition.
 async fn entries_with_id(
     ctx: &Ctx<'_>,
     datacenter: Option<Str>,
@@ -413,7 +413,7 @@ async fn entries_with_id(
     match response.await.map(|response| response.result) {
         Ok(QueryResult::ConfigEntries(entries)) => Ok(entries),
         Ok(_) => Err(unexpected()),
-        // An older server does not know the query.
+        // An older server does not support the partition-wide query, so fall back to the request's namespace.
         Err(RequestError::Malformed(_)) => Ok(own),
         Err(e) => Err(e.into()),
     }

@@ -148,7 +148,7 @@ fn write_node(out: &mut Vec<u8>, node: &Node, contents: &NodeContents) {
     o.close();
 }
 
-/// Returns the node `wanted` with its services and checks, or all nodes, including imported ones, if it is `None`.
+/// Reads the node `wanted` with its services and checks. If `wanted` is `None`, reads all local and imported nodes.
 async fn read_nodes(ctx: &Ctx<'_>, wanted: Option<&str>) -> Result<Reply, HttpError> {
     let options = query_options(ctx, Family::Other)?;
     let only = Some(peer(ctx)).filter(|peer| wanted.is_some() || !peer.is_local());
@@ -172,7 +172,7 @@ async fn read_nodes(ctx: &Ctx<'_>, wanted: Option<&str>) -> Result<Reply, HttpEr
     else {
         return Err(unexpected());
     };
-    // Peers can be collected from the instances, because every imported node has at least one.
+    // Collect the peer names from the service instances, because every imported node has at least one instance.
     let mut peers = BTreeSet::from([peer(ctx)]);
     let mut all = BTreeMap::<(PeerName, Str), NodeContents>::new();
     for row in rows {
@@ -349,7 +349,7 @@ async fn read_mesh(ctx: &Ctx<'_>, focus: Option<&str>, with_graph: bool) -> Resu
     Ok(MeshRead { connections: Connections::new(mesh, routes, meta.filtered_by_acls), graph, meta, options })
 }
 
-/// The queries for the entries that route the calls of a namespace.
+/// Builds the queries for the config entries that determine a namespace's routing.
 fn routing_queries(tenancy: &Tenancy) -> Vec<Query> {
     let entries =
         |tenancy: &Tenancy, kind| Query::ConfigEntries { tenancy: tenancy.clone(), kind: Some(kind) };
@@ -365,7 +365,7 @@ fn routing_queries(tenancy: &Tenancy) -> Vec<Query> {
     out
 }
 
-/// Has the servers expand the sameness groups in intentions to their members, as they do for proxies.
+/// Fetches the intentions with sameness groups expanded to their members. The servers expand them, as they do for proxies.
 async fn with_groups_expanded(
     ctx: &Ctx<'_>,
     entries: Vec<Arc<ConfigEntry>>,
@@ -427,7 +427,7 @@ pub(crate) fn mesh<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     })
 }
 
-/// The list of services needs no config entries, so it neither waits for them nor reports hidden ones.
+/// Lists only the services. No config entries are read, so entries neither wake a blocking query nor count as ACL-filtered.
 async fn services_only(ctx: &Ctx<'_>) -> Result<Reply, HttpError> {
     let options = QueryOptions { filter: None, ..query_options(ctx, Family::Other)? };
     let (rows, meta) = instances(ctx, &options).await?;
@@ -444,7 +444,7 @@ pub(crate) fn metrics<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
         if ctx.config.ui_path.is_none() {
             return Err(HttpError::not_found("UI is not enabled"));
         }
-        // Metrics expose data about all services and nodes.
+        // Require both node and service permissions, because metrics expose data about all services and nodes.
         for resource in [Resource::Node, Resource::Service] {
             ctx.require(resource, Level::Read, &Tenancy::default(), "")?;
         }

@@ -47,7 +47,7 @@ struct Data {
     services: Vec<Str>,
 }
 
-/// Also accepts the protobuf name `sameness_group`.
+/// Deserializes the consumers, also accepting the protobuf field name `sameness_group`.
 fn consumers<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<Consumer>, D::Error> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
@@ -160,7 +160,7 @@ fn decode(kind: ResourceKind, body: &[u8]) -> Result<(Data, BTreeMap<Str, Str>),
     }
 }
 
-/// The kind that a path segment names, and the namespace of such resources.
+/// Parses the resource kind in a path segment, and returns it with the namespace in which such resources live.
 fn scope(ctx: &Ctx<'_>, segment: &str) -> Result<(ResourceKind, Str), HttpError> {
     let kind = ResourceKind::parse(segment).ok_or_else(|| HttpError::not_found("404 page not found\n"))?;
     Ok((
@@ -213,7 +213,7 @@ async fn load(ctx: &Ctx<'_>) -> Result<Vec<Arc<ExportResource>>, HttpError> {
         .map_err(|e| status(StatusCode::INTERNAL_SERVER_ERROR, "DataLoss", &e.to_string()))
 }
 
-/// Submits a change, and turns the outcomes that are failures into errors.
+/// Submits a change, and converts a failed outcome into an HTTP error.
 async fn submit(ctx: &Ctx<'_>, change: ExportChange) -> Result<ExportOutcome, HttpError> {
     let (partition, version) = (Str::new(ctx.tenancy().partition()), Str::new(ctx.params.get("version")));
     let command = Command::Export(Box::new(ExportCommand { partition, change, version }));

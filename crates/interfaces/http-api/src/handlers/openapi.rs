@@ -10,6 +10,6 @@ use http::StatusCode;
 const DOCUMENT: &[u8] = include_bytes!("../../../../../docs/reference/openapi.json");
 
 pub(crate) fn document(_ctx: &Ctx<'_>) -> Result<Reply, HttpError> {
-    // `Content::Json` would be indented again for `pretty`.
+    // Avoid `Content::Json`, with which `?pretty` would re-indent the document.
     Ok(Reply::new(StatusCode::OK, Content::Other("application/json"), DOCUMENT))
 }

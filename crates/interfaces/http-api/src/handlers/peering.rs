@@ -68,7 +68,7 @@ pub(crate) fn list<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
 
 /// Reads one peering or all. A blocking query waits on the stored records only; stream status is read afterwards.
 async fn read(ctx: &Ctx<'_>, name: Option<&str>) -> Result<Reply, HttpError> {
-    // Stream status comes from the leader, so records from a stale read might not match it.
+    // Never read stale: the stream status comes from the leader, and stale peering records might not match it.
     let options = QueryOptions {
         datacenter: None,
         filter: None,

@@ -107,8 +107,8 @@ pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<
     })
 }
 
-/// Validates a client-supplied query ID. This needs `acl:write`, because lookups try IDs before names, so a chosen ID could hijack
-/// another query's clients.
+/// Validates a client-supplied query ID. Choosing an ID needs `acl:write`: lookups try IDs before names, so an ID equal to another query's
+/// name would hijack that query's clients.
 async fn kept_id(ctx: &Ctx<'_>, id: &str) -> Result<Str, HttpError> {
     if ctx.config.acl_enabled {
         let caller = ctx.agent().caller(&ctx.token()).await?;

@@ -13,7 +13,7 @@ pub(super) fn or_submitted<A, T>(
     rows: impl FnOnce(A) -> Option<Vec<T>>,
     submitted: impl Into<T>,
 ) -> T {
-    // A denial is the expected result of a write that removes its own access.
+    // An ACL denial is expected here if the write revoked its own token's access.
     if let Err(error) = &read
         && error.status != StatusCode::FORBIDDEN
     {

@@ -42,8 +42,8 @@ pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<
             ctx.server.submit.submit(datacenter.as_deref(), &token, Command::SessionCreate(Box::new(session)))
         };
         let mut done = submit(session).await;
-        // Retry without the default check if it was rejected. This cannot be known in advance: the token may lack read access to the
-        // node's checks, and older servers do not support optional checks.
+        // If the default `serfHealth` check was rejected, retry without it. The rejection cannot be avoided up front: the token may be
+        // unable to read the node's checks, and older servers do not support optional checks.
         if let Some(mut session) = fallback
             && matches!(&done, Err(RequestError::Refused(text)) if *text == missing_check(SERF_HEALTH))
         {

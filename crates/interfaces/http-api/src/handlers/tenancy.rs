@@ -57,7 +57,7 @@ pub(crate) fn set_partition<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, 
         let query = Query::PartitionDetails { name: Some(row.name.clone()) };
         let submitted = PartitionDetails { row: Arc::new(row.clone()), disable_gossip };
         let row = Box::new(row);
-        // Use the newer command only when needed, because older servers cannot apply it.
+        // Use `PartitionWithoutGossipSet` only when needed, because older servers cannot apply it.
         let command =
             if disable_gossip { Command::PartitionWithoutGossipSet(row) } else { Command::PartitionSet(row) };
         submit(ctx, command).await?;
@@ -113,7 +113,7 @@ fn decode_error(e: DecodeError) -> HttpError {
     HttpError::bad_request(format!("Request decoding failed: {e}"))
 }
 
-/// Returns the name from the path or the body. If both have one, they must match.
+/// Returns the name from the path or the body. If both specify a name, the names must match.
 fn name(ctx: &Ctx<'_>, body: &str) -> Result<Str, HttpError> {
     match (ctx.tail, body) {
         ("", "") => Err(HttpError::bad_request(NO_NAME)),
@@ -154,7 +154,7 @@ async fn lookup(ctx: &Ctx<'_>, query: Query) -> Result<QueryResponse, HttpError>
 /// Checks that the partition and namespace exist.
 ///
 /// # Errors
-/// Status 400, naming the one that is missing.
+/// Status 400, naming the missing partition or namespace.
 pub(crate) async fn must_exist(ctx: &Ctx<'_>, tenancy: &Tenancy) -> Result<(), HttpError> {
     if ctx.config.is_implicit_tenancy(tenancy) {
         return Ok(());
@@ -171,7 +171,7 @@ pub(crate) async fn must_exist(ctx: &Ctx<'_>, tenancy: &Tenancy) -> Result<(), H
     let found = lookup(ctx, Query::Partitions { name: Some(partition) }).await?;
     let partition_exists = found.meta.filtered_by_acls
         || !matches!(found.result, QueryResult::Partitions(rows) if rows.is_empty());
-    // `migrate` matches the text before the hint.
+    // The `migrate` command matches the error text that precedes the hint, so keep that text stable.
     let hint = if partition_exists && tenancy.namespace() == "*" {
         "; this request does not support the wildcard namespace"
     } else {

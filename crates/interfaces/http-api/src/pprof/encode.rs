@@ -15,7 +15,8 @@ pub(super) struct Profile {
     pub(super) values: Vec<(String, u64)>,
 }
 
-/// The messages. Names are indexes into `string_table`. No `int64` is negative here, so `uint64` encodes the same.
+/// The `profile.proto` messages. Names are indexes into `string_table`. `int64` fields are declared as `uint64`, which has the same
+/// encoding for the non-negative values used here.
 mod proto {
     #[derive(prost::Message)]
     pub(super) struct Profile {

@@ -25,7 +25,7 @@ fn parameter(member: Member<'_>, in_path: bool) -> Value {
     out
 }
 
-/// The media types of a body such as `KVEntry[] + text/plain`.
+/// Builds the OpenAPI `content` map from a body description such as `KVEntry[] + text/plain`.
 fn content(kinds: &str) -> Map<String, Value> {
     let one = |kind: &str| {
         let (media, schema) = match kind {

@@ -119,7 +119,7 @@ impl Page<'_> {
         anchors
     }
 
-    /// The entry carries the page's anchors, so that a link to a route or object in the index resolves.
+    /// Renders this page's entry in the index. It repeats the page's anchors, so that links to those anchors in the index resolve.
     fn index_entry(&self) -> String {
         let ids: Vec<_> = self.anchors().iter().map(|id| format!("<a id=\"{id}\"></a>")).collect();
         let paths: BTreeSet<_> =
@@ -133,7 +133,7 @@ impl Page<'_> {
         )
     }
 
-    /// Rewrites a link target that is relative to the index for this page.
+    /// Rewrites a link target from being relative to the index to being relative to this page.
     fn relocate(&self, target: &str, pages: &[Self]) -> String {
         match target.strip_prefix('#') {
             Some(id) => match pages.iter().find(|page| page.anchors().iter().any(|own| own == id)) {

@@ -47,11 +47,11 @@ async fn a_connection_parks_repeatedly_and_each_request_is_accounted_once() {
     assert_eq!(c.answer(false).await.text(), "true");
 }
 
-/// The server's mock clock is fixed at 1970 and hyper uses the system clock, so `Date` shows which of them wrote a response.
+/// The mock clock's fixed date. Hyper uses the system clock, so `Date` shows whether hyper or the server's encoder wrote a response.
 const SERVER_DATE: &str = "Thu, 01 Jan 1970 00:00:00 GMT";
 
 /// Parks and wakes all requests, then resends each. A resent request does not block, so hyper writes its response. Asserts that both
-/// responses match except for `Date`, and returns the woken ones.
+/// responses match except for `Date`, and returns the responses to the parked requests.
 async fn woken_like_hyper(s: &Running, requests: &[String]) -> Vec<TestResponse> {
     s.state.index.send_replace(5);
     let mut clients = Vec::new();
@@ -105,7 +105,7 @@ fn variety() -> Vec<String> {
 
 #[tokio::test]
 async fn a_woken_response_is_the_one_that_hyper_writes() {
-    // No cache, because the value changes while the index stays.
+    // Disable the response cache, because the test changes the value without changing the index.
     let s = Running::start(HttpConfig { answer_cache_bytes: 0, ..HttpConfig::default() }).await;
     let check = async || {
         for woken in woken_like_hyper(&s, &variety()).await {
@@ -170,7 +170,7 @@ async fn pipelined_bytes_survive_wherever_they_are_cut() {
         let mut c = park(&s, &format!("{LEADER}{BLOCKING}{first}")).await;
         assert_eq!(c.answer(false).await.text(), ADDRESS);
         c.raw(second.as_bytes()).await;
-        // A round trip on another connection lets the parked one read.
+        // A round trip on another connection gives the parked connection time to read its input.
         s.ask("GET", "/v1/status/leader", "").await;
         s.state.index.send_replace(6);
         assert_eq!(c.answer(false).await.text(), "hi");
@@ -243,7 +243,7 @@ async fn a_client_that_closed_its_sending_side_gets_its_responses() {
     let s = Running::start(HttpConfig::default()).await;
     let mut c = park(&s, &format!("{BLOCKING}PUT /v1/kv/a HTTP/1.1\r\nContent-Length: 1\r\n\r\nv")).await;
     c.stream.shutdown().await.unwrap();
-    // The server has seen the end of the input once the response begins.
+    // Wait for the response's first byte, which proves that the server has seen EOF.
     c.stream.peek(&mut [0]).await.unwrap();
     s.state.index.send_replace(6);
     let rest = String::from_utf8(c.rest().await).unwrap();

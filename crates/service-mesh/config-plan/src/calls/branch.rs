@@ -43,10 +43,10 @@ pub(super) fn effects(before: &[Branch<'_>], after: &[Branch<'_>]) -> BTreeSet<E
     if !old_routes.eq(new_routes) {
         effects.insert(Effect::Rerouted);
     }
-    // Compare by condition, since the targets may have changed. A condition that only one side has is compared with the other side's
-    // unconditional route.
+    // Pair old and new branches by route condition, since their targets may have changed. If a condition exists in only one version,
+    // compare it with the other version's unconditional route.
     let [old, new] = [before, after].map(denied_shares);
-    // A request may match several conditions, so a route change can move it from any of them to any other.
+    // Route conditions can overlap, so a route change may move a request between any two conditions.
     let may_overlap =
         [&old, &new].iter().any(|shares| shares.keys().filter(|condition| !condition.is_empty()).count() > 1);
     let is_mixed = old.values().chain(new.values()).collect::<BTreeSet<_>>().len() > 1;

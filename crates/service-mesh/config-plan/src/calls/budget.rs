@@ -7,7 +7,7 @@ use std::cell::Cell;
 const STEPS_MAX: usize = 200_000_000;
 /// Memory limit for the outcomes of one service pair, and for the results that a plan retains.
 const BYTES_MAX: usize = 64 << 20;
-/// The cost of looking up the intentions of one target, in evaluations of a rule.
+/// The cost of looking up one target's intentions, in steps. One step is one rule evaluation.
 pub(super) const LOOKUP_STEPS: usize = 20;
 
 /// The error of a plan that exceeds its limits.

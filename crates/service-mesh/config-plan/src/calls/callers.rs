@@ -20,7 +20,7 @@ pub(super) struct Upstream {
     pub(super) service: ServiceId,
     /// Empty for the local datacenter.
     pub(super) datacenter: Str,
-    /// Marks the variant for caller instances that use TCP while other instances of the same service use HTTP routes.
+    /// Set on a second copy of the upstream, needed when some of a caller's instances use TCP and the rest use HTTP routes.
     is_tcp_variant: bool,
 }
 

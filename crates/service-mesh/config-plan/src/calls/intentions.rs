@@ -122,7 +122,7 @@ impl<'a> Intentions<'a> {
             || (self.cluster.is_filtered && !self.permissions.may_read(kind, &name.tenancy, &name.name))
     }
 
-    /// Returns the verdict for a source in another partition when no export of the destination to that partition is known.
+    /// Returns the verdict for a cross-partition call with no known export. `None` if the call is within a partition or is exported.
     pub(super) fn without_export(
         &self,
         source: &ServiceId,

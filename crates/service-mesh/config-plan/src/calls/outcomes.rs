@@ -77,7 +77,7 @@ pub(super) fn compare(
 }
 
 impl<'a> Side<'a> {
-    /// Collects the paths and methods that a rule and its destinations' permissions match on. Paths are those before rewrites.
+    /// Collects the paths and methods that a rule and its destinations' permissions match on. Paths are given as sent, before rewrites.
     fn distinctions(
         self,
         source: &ServiceId,
@@ -158,7 +158,7 @@ impl<'a> Side<'a> {
     }
 }
 
-/// Returns the rule's remaining conditions, such as ` if header x-canary`, or `None` if it matches none of these requests.
+/// Describes a rule's unevaluated conditions, such as ` if header x-canary`. `None` if the rule cannot match `source` and `paths`.
 fn conditions(rule: &Rule, source: &ServiceId, paths: &Paths) -> Option<String> {
     let (http, mut open) = (&rule.http, Vec::new());
     let wanted = Paths::of(&http.path_exact, &http.path_prefix);

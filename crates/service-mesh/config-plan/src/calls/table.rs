@@ -22,7 +22,7 @@ pub(super) type Table = Vec<Rule>;
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct Rule {
     pub(super) http: RouteHttpMatch,
-    /// Empty for all callers.
+    /// The callers to which the rule applies. Empty means all callers.
     pub(super) callers: Vec<RouteCaller>,
     pub(super) partition: Str,
     pub(super) prefix_rewrite: Str,
@@ -132,7 +132,7 @@ pub(super) fn of_chain(
     of_view(version, &version.view(&service.tenancy), service, datacenter, protocol)
 }
 
-/// As [`of_chain`], from the entries of `view`.
+/// Like [`of_chain`], but compiles the chain from the entries in `view`.
 pub(super) fn of_view(
     version: &Version<'_>,
     view: &View<'_>,
@@ -168,7 +168,7 @@ pub(super) fn of_view(
     routes.iter().map(rule).collect()
 }
 
-/// The recursion ends after three levels: a route's splits, a service's splitter and a resolver.
+/// Collects the final targets below `node`. Recursion is at most three deep: a route's splits, a service's splitter, a resolver.
 fn ends(version: &Version<'_>, chain: &Chain, node: &str, share: i64) -> Vec<End> {
     match chain.nodes.get(node) {
         Some(Node::Splitter { splits, .. }) => (splits.iter().filter(|split| split.weight.0 > 0))

@@ -9,7 +9,7 @@ use types::{
     entry::{self, EntryKind, Field, Hundredths, Reading, Shape, Span},
 };
 
-/// Maximum number of reported mistakes. Each suggestion searches all fields.
+/// Maximum number of reported mistakes. It bounds the work, because each suggestion searches all fields.
 const MISTAKES_MAX: usize = 20;
 
 /// A mistake in a file.

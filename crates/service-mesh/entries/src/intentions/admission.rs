@@ -1,6 +1,6 @@
-//! Validation rules for intentions that apply only to new writes.
+//! Intention validation rules that apply only to new writes.
 //!
-//! A stored source that violates them must not block changes to the other sources of its entry.
+//! A stored source that violates these rules must not block changes to the other sources of its entry.
 
 use crate::{
     refusal::{Checked, ensure, quote},
@@ -14,9 +14,9 @@ use types::entry::{IntentionHttp, IntentionJwt, IntentionPermission, IntentionSo
 
 /// Longest name, namespace or partition of a source, in bytes.
 const SOURCE_NAME_MAX: usize = 512;
-/// Maximum providers and claims in an entry's JWT requirement, which is repeated for each source with permissions.
+/// Maximum providers and claims in an entry's JWT requirement. Proxies get a copy of it for each source with permissions.
 const JWT_CONDITIONS_MAX: usize = 64;
-/// Longest claim path and value together, in bytes.
+/// Maximum combined length of a claim's path and value, in bytes.
 const JWT_CLAIM_MAX: usize = 1024;
 
 /// The enforced and the dry-run sources, each with the key under which they were written.
@@ -25,7 +25,6 @@ pub(crate) fn source_lists(body: &ServiceIntentions) -> [(&'static str, &[Intent
     [("Sources", &body.sources), (dry_run, &body.dry_run_sources)]
 }
 
-/// Checks a whole entry.
 pub(crate) fn check(budget: &mut Budget, body: &ServiceIntentions) -> Checked {
     body.jwt.iter().try_for_each(|jwt| check_jwt("JWT", jwt))?;
     for (list, sources) in source_lists(body) {

@@ -5,14 +5,14 @@ use ipnet::IpNet;
 use std::net::IpAddr;
 use types::entry::IntentionConditions;
 
-/// Most items in `IPs`, `RemoteIPs`, `Ports` or `Hosts`.
+/// Maximum number of items in `IPs`, `RemoteIPs`, `Ports` or `Hosts`.
 const CONDITION_ITEMS_MAX: usize = 1024;
 /// Longest host name, in bytes.
 const HOST_MAX: usize = 253;
 
 /// Parses an address or CIDR block. IPv4-mapped IPv6 is refused, because proxies see such callers as IPv4.
 pub fn network(text: &str) -> Option<IpNet> {
-    // `IpNet` alone accepts leading zeros, which other tools read as octal.
+    // Also parse as `IpAddr`, because `IpNet` accepts leading zeros, which other tools read as octal.
     let address: IpAddr = text.split('/').next()?.parse().ok()?;
     let network = if text.contains('/') { text.parse().ok()? } else { IpNet::from(address) };
     (address.to_canonical() == address).then(|| network.trunc())

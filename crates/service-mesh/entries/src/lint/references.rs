@@ -48,8 +48,8 @@ impl Referent {
 
     /// Returns the findings for names that are not in `existing`.
     ///
-    /// Entries are often written before their service is deployed, so a service is reported only if its name looks like a typo of
-    /// another.
+    /// Entries are often written before their service is deployed, so a missing service is reported only if its name looks like a typo of
+    /// an existing service.
     pub fn missing<'a>(
         self,
         references: References,
@@ -78,8 +78,8 @@ impl Referent {
     }
 }
 
-/// Returns the name and its single-letter deletions. Names one typo apart share a variant, which avoids comparing all pairs. Digits
-/// and short words are never deleted from, because they distinguish siblings such as `api-v1` or `db-eu`.
+/// Returns the name and its single-letter deletions. Names one typo apart share a variant, which avoids comparing all pairs. Digits and
+/// short words stay intact, because they distinguish related services such as `api-v1` or `db-eu`.
 fn variants(name: &str) -> Vec<String> {
     let name = name.replace('_', "-");
     let (mut out, mut start) = (Vec::new(), 0);

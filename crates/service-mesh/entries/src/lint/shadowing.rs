@@ -1,5 +1,5 @@
-//! Finds routes and permissions shadowed by an earlier one. Regexes are only compared as text, so there are false negatives but no
-//! false positives.
+//! Finds routes and permissions that an earlier rule shadows. Regexes are compared only as text, so there are false negatives but no false
+//! positives.
 
 use super::{Linter, Problem};
 use types::{

@@ -22,7 +22,7 @@ const PROXY_KEYS: &str = "protocol bind_address bind_port local_service_address 
 const ARGUMENTS: &str = "ProxyType Listener ListenerType Script InsertOptions Config Protocol PluginConfig Debug Patches ARN \
     PayloadPassthrough InvocationMode";
 
-/// Most keys of one opaque map that are compared with the known ones.
+/// Maximum number of keys per opaque map that are checked for typos.
 const KEYS_MAX: usize = 256;
 
 /// A shorter timeout or interval is assumed to be a mistake.
@@ -101,7 +101,7 @@ fn misspelt(key: &str, known: &str) -> Option<String> {
     Some(format!("the key is ignored; did you mean {nearest:?}?"))
 }
 
-/// The keys of opaque maps ignore case and underscores.
+/// Compares keys of opaque maps, ignoring case and underscores.
 fn is_same(key: &str, known: &str) -> bool {
     key.replace('_', "").eq_ignore_ascii_case(&known.replace('_', ""))
 }

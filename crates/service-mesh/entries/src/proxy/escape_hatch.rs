@@ -8,7 +8,7 @@ use types::entry::UpstreamSettings;
 const CLUSTER_TYPE: &str = "envoy.config.cluster.v3.Cluster";
 const LISTENER_TYPE: &str = "envoy.config.listener.v3.Listener";
 
-/// A key of a `Config` map, and the type of the message in it.
+/// A key of a proxy's `Config` map, and the protobuf message type of its value.
 #[derive(Clone, Copy, Debug)]
 pub struct EscapeHatch(&'static str, &'static str);
 
@@ -41,7 +41,7 @@ impl EscapeHatch {
             serde_json::from_str(text).map_err(|e| format!("{key} is not valid JSON: {e}"))?;
         super::require(value.is_object(), format_args!("{key} is not a JSON object"))?;
         if message == CLUSTER_TYPE && value["name"].as_str().is_none_or(str::is_empty) {
-            // Envoy requires a name, and the cluster of an upstream is renamed anyway.
+            // Envoy requires a cluster name. `local_app` also works for an upstream's cluster, which is renamed later.
             value["name"] = "local_app".into();
         }
         let value = envoy::validate(message, &value).map_err(|e| format!("{key}: {:.512}", e.to_string()))?;

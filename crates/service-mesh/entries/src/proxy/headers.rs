@@ -9,15 +9,17 @@ use types::{
     record::Map,
 };
 
-/// Most headers that one route adds to a request or a response.
+/// Maximum number of headers that one route adds to a request or a response.
 pub const HEADERS_MAX: usize = 1000;
 /// Longest name or value of an added header, in bytes.
 pub const HEADER_BYTES_MAX: usize = 16 << 10;
 
-/// The command operators allowed in a header value, which describe only the request and its connections. A service owner's routes run
-/// in every caller's proxy, so they must not read the proxy's environment, metadata or filter state, or evaluate expressions.
+/// The Envoy command operators allowed in a header value. They expose only the request and its connections.
+///
+/// A service owner's routes run in every caller's proxy. Routes must therefore not read that proxy's environment, metadata or filter state,
+/// or evaluate expressions.
 const SAFE_OPERATORS: &str = include_str!("header_operators.txt");
-/// Envoy rewrites these in a header value before it parses the value, even after `%%`, and decodes JSON escapes in their arguments.
+/// Operators that Envoy rewrites before parsing a header value, even after `%%`. The rewrite decodes JSON escapes in their arguments.
 const REWRITTEN_OPERATORS: [&str; 3] = ["DYNAMIC_METADATA", "UPSTREAM_METADATA", "PER_REQUEST_STATE"];
 
 fn is_host(name: &str) -> bool {

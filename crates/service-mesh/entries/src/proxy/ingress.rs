@@ -7,7 +7,7 @@ use types::{
     entry::{GatewaySds, IngressGateway, IngressListener, IngressService},
 };
 
-/// Most hosts in the certificate that the mesh CA issues to an ingress gateway.
+/// Maximum number of hosts in the certificate that the mesh CA issues to an ingress gateway.
 pub const TLS_HOSTS_MAX: usize = 1000;
 /// Maximum total bytes of the hosts in a gateway certificate. Common TLS clients reject certificate chains above 64 KiB.
 pub const TLS_HOST_BYTES_MAX: usize = 40_000;
@@ -21,7 +21,7 @@ pub fn without_port(host: &str) -> &str {
 /// Whether a listener terminates TLS with a certificate from the mesh CA.
 pub fn uses_mesh_certificate(gateway: &IngressGateway, listener: &IngressListener) -> bool {
     match listener_sds(gateway, listener) {
-        // An incomplete SDS configuration must not disable TLS.
+        // If the SDS configuration is incomplete, fall back to the mesh certificate instead of disabling TLS.
         Some(sds) => sds.cluster_name.is_empty(),
         None => gateway.tls.enabled || listener.tls.as_ref().is_some_and(|tls| tls.enabled),
     }

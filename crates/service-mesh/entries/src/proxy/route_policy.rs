@@ -14,7 +14,7 @@ use types::{
 
 /// The extension that injects a fault into all requests of a service.
 pub const FAULT_EXTENSION: &str = "praetor/fault";
-/// Most mirrors of one route.
+/// Maximum number of mirrors per route.
 pub const MIRRORS_MAX: usize = 16;
 /// Longest body of a direct response, in bytes. Envoy rejects a longer one.
 pub const BODY_BYTES_MAX: usize = 4096;
@@ -71,7 +71,7 @@ pub struct Context {
     pub rewrites_prefix: bool,
     /// The route has a retry condition.
     pub retries: bool,
-    /// The route is in a `service-router` and targets the router's own service, so the destination's sidecars can see it.
+    /// The route is in a `service-router` and targets the router's own service, so the destination's sidecars know the route.
     pub stays_in_service: bool,
 }
 
@@ -326,11 +326,11 @@ fn check_rewrite(rewrite: &RegexRewrite, budget: &mut Budget) -> Checked {
     require(!rewrite.pattern.is_empty(), "Pattern is required")?;
     regex("Pattern", &rewrite.pattern, budget)?;
     printable("Substitution", &rewrite.substitution)?;
-    // The empty alternative always matches, so all groups are reported.
+    // Prepend an empty alternative, so that the regex matches any input and reveals its number of capture groups.
     let any = Regex::capturing(&format!("|{}", rewrite.pattern), Dialect::Re2);
     let groups =
         any.map_err(|why| format!("Pattern is not a valid regular expression: {why}"))?.captures("").len();
-    // Envoy accepts an invalid group reference, but truncates the rewritten path at it.
+    // Validate group references here: Envoy accepts an invalid reference, and silently truncates the rewritten path there.
     let mut chars = rewrite.substitution.chars();
     while chars.any(|c| c == '\\') {
         let is_valid = |c: char| c == '\\' || c.to_digit(10).is_some_and(|group| (group as usize) < groups);

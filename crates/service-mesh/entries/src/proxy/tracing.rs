@@ -5,7 +5,7 @@ use crate::refusal::Refusal;
 use types::entry::{Decimal, Tracing};
 use url::{Host, Url};
 
-/// Most attributes in `Tracing.Tags`.
+/// Maximum number of attributes in `Tracing.Tags`.
 pub const TAGS_MAX: usize = 64;
 /// Longest address, tag name or tag value, in bytes.
 pub const TEXT_BYTES_MAX: usize = 1024;

@@ -40,7 +40,7 @@ fn normalize_external(services: &mut [ExternalService]) {
     }
 }
 
-/// Clears a reference's tenancy if it equals the entry's. Kubernetes controllers set it, and older servers cannot store it.
+/// Clears a reference's tenancy if it equals the entry's. Kubernetes controllers set this field, but older servers cannot store it.
 fn normalize_references(owner: &Tenancy, references: &mut [ResourceReference], kind: &'static str) {
     for r in references {
         if r.kind.is_empty() {

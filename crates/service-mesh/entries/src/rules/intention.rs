@@ -18,7 +18,7 @@ use types::{
 };
 
 const DESCRIPTION_MAX: usize = 512;
-/// Most items in the `Not` of a permission.
+/// Maximum number of items in a permission's `Not` list.
 const EXCLUSIONS_MAX: usize = 64;
 
 /// Computes an intention's precedence. An exact destination outranks an exact source, and an exact namespace outranks a wildcard.
@@ -45,7 +45,7 @@ pub(super) fn normalize(name: &str, owner: &Tenancy, b: &mut ServiceIntentions) 
         b.dry_run_sources = std::mem::take(&mut b.sources);
     }
     for s in b.sources.iter_mut().chain(&mut b.dry_run_sources) {
-        // A source does not inherit a wildcard namespace, which would widen an `allow`.
+        // A source must not inherit the destination's wildcard namespace, because that would widen an `allow`.
         if owner.namespace() == ANY && s.namespace.is_empty() {
             s.namespace = Str::new_static(DEFAULT);
         }

@@ -22,7 +22,7 @@ const JWKS_DURATION_HOURS_MAX: i64 = 87_600;
 /// Upper bound for a provider's token cache size and its other counts.
 const COUNT_MAX: i64 = i32::MAX as i64;
 
-/// Most claims that a provider copies to headers.
+/// Maximum number of claims that a provider copies to headers.
 const CLAIM_HEADERS_MAX: usize = 64;
 /// Maximum length of a copied claim's name or header name, in bytes.
 const CLAIM_HEADER_NAME_MAX: usize = 256;
@@ -63,7 +63,7 @@ pub(super) fn check(name: &str, b: &JwtProvider) -> Checked {
 }
 
 fn check_headers(b: &JwtProvider) -> Checked {
-    // Envoy removes these headers, and cannot route a request without `Host`.
+    // Reject `Host`: Envoy removes the token and forwarding headers from a request, and cannot route without `Host`.
     let check_name = |field_path: &str, name: &str| {
         ensure(is_header_name(name) && !name.eq_ignore_ascii_case("host"), || {
             format!("{field_path} must be a valid header name other than Host")
@@ -79,7 +79,7 @@ fn check_headers(b: &JwtProvider) -> Checked {
     ensure(b.claims_to_headers.len() <= CLAIM_HEADERS_MAX, || {
         format!("ClaimsToHeaders has more than {CLAIM_HEADERS_MAX} items")
     })?;
-    // The client's copy of each header is removed before the token is read and the intentions are evaluated.
+    // A claim header must not reuse these names, because it is stripped from the request before JWTs and intentions are checked.
     let locations = b.locations.iter().filter_map(|l| Some(l.header.as_ref()?.name.as_str()));
     let mut taken: BTreeSet<String> = locations
         .chain(b.forwarding.iter().map(|f| f.header_name.as_str()))

@@ -10,7 +10,6 @@ use types::{
     entry::{RequestArea, RequestLimit, RequestRates},
 };
 
-/// Most items in `Tokens.Overrides`.
 const TOKEN_OVERRIDES_MAX: usize = 1024;
 /// Consul's rate limit categories that no Praetor request falls into.
 const UNUSED: [RequestArea; 5] = [

@@ -8,7 +8,7 @@ use service_config::sameness::Member;
 use std::collections::BTreeSet;
 use types::{Str, entry::SamenessGroup};
 
-/// Most members of a group. Each is a failover target of a chain and a source of an intention.
+/// Maximum members per sameness group. Each member adds a failover target to discovery chains and a source to intentions.
 const GROUP_MEMBERS_MAX: usize = 64;
 /// Longest name of a member, in bytes.
 const MEMBER_NAME_MAX: usize = 128;

@@ -95,7 +95,8 @@ fn mutual_tls_mode(mode: &str) -> Checked {
     })
 }
 
-/// Returns warnings for unknown modes. They are stored unchanged, because clients expect to write them and tools compare the result.
+/// Returns warnings for unknown modes. Such modes are stored as is: clients expect the write to succeed, and tools compare the stored entry
+/// with what they wrote.
 pub(super) fn unknown_modes(mode: &str, gateway: &str) -> Vec<String> {
     let mode = types::validate::proxy_mode(mode).err();
     let gateway = types::validate::mesh_gateway_mode(gateway).err();

@@ -1,4 +1,4 @@
-//! Watches the catalog with blocking queries, for a gateway whose agent sends no plans.
+//! Watches the catalog with blocking queries, for a gateway whose agent cannot stream proxy configuration (plans).
 //!
 //! One task owns the [`model::Model`] and publishes routing tables. Each watch runs in its own task and sends updates to the owner
 //! through a bounded channel. While the agent is unreachable, the last table stays in use.
@@ -57,8 +57,8 @@ pub(crate) trait AgentApi: Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<'a, Result<Reply, String>>;
 
-    /// Called when the agent is reachable again after an outage. Synchronous because the calling watch may be cancelled at any time,
-    /// typically by a restarted agent's first catalog response.
+    /// Called when the agent is reachable again after an outage. It is synchronous because the calling watch may be cancelled at any await
+    /// point. A restarted agent's first catalog response typically causes such a cancellation.
     fn reconnected(&self) {}
 }
 
@@ -110,8 +110,8 @@ impl CatalogWatcher {
         }
     }
 
-    /// Publishes a table after each change, until publishing fails. With `has_routes`, failed queries must not remove existing
-    /// routes.
+    /// Publishes a routing table after each change, until publishing fails. Set `has_routes` if the gateway already has routes, which
+    /// failed queries must not remove.
     pub async fn run<E, F: Future<Output = Result<(), E>>>(
         mut self,
         has_routes: bool,

@@ -120,8 +120,8 @@ impl Model {
         self.names.is_some() || !self.inputs.servers.is_empty()
     }
 
-    /// Whether every query has returned, so that a missing name really does not exist. Error responses count: an agent may lack a
-    /// trust domain for a long time, and routes to servers do not need one.
+    /// Whether every query has returned, so that a missing name really does not exist. A query that failed counts as returned: an agent may
+    /// lack a trust domain for a long time, and routes to servers work without it.
     pub fn complete(&self) -> bool {
         let known = |read: &Read| match read {
             Read::Endpoints(of) => self.endpoints.contains_key(of),
@@ -254,7 +254,7 @@ impl Model {
                 }
             }
         }
-        // Check this first, because a default subset replaces `whole` below.
+        // Determine mesh membership first, because a default subset replaces `whole` below.
         let mesh = !found.whole.is_empty() || found.subsets.values().any(|p| !p.is_empty());
         let default = self.resolvers.get(service).map_or("", |r| r.default_subset.as_str());
         if let Some(host_ports) = found.subsets.get(default) {

@@ -46,7 +46,7 @@ pub enum PeerResponse {
     Exports(BTreeMap<String, BTreeSet<String>>),
     /// Addresses.
     Servers(Vec<HostPort>),
-    /// The chain's result.
+    /// The target that the discovery chain resolves to.
     Chain(Target),
     /// Service names.
     Imports(BTreeSet<String>),

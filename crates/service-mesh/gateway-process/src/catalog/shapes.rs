@@ -129,7 +129,7 @@ pub(super) fn trust_domain(body: &[u8]) -> Result<Option<String>, String> {
     Ok(Some(response.trust_domain).filter(|t| !t.is_empty()))
 }
 
-/// Decodes `/v1/health/service/consul`. Unhealthy servers are kept: clients dial a server by name, and the attempt shows if it is up.
+/// Decodes `/v1/health/service/consul`. Unhealthy servers are kept, because clients dial a specific server and detect its failure.
 pub(super) fn servers(body: &[u8]) -> Result<Vec<Server>, String> {
     let rows: Vec<Row> = decode(body)?;
     let server = |r: &Row| Some(Server { node: r.node.node.clone(), host_port: r.lan()? });

@@ -18,7 +18,7 @@ use types::{
     record::{NodeService, ServiceKind},
 };
 
-/// Keys of a proxy's `Config` that do not control access.
+/// Unsupported `Config` keys that are safe to ignore, because they do not control access.
 const IGNORED_KEYS: [&str; 10] = [
     "envoy_listener_tracing_json",
     "envoy_tracing_json",
@@ -40,11 +40,11 @@ const SDS: &str = "a certificate from SDS";
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Plans {
     is_gateway: bool,
-    /// The escape hatch that closes the public listener.
+    /// The unsupported escape hatch, if any, that makes the public listener fail closed.
     inbound: Option<&'static str>,
     has_custom_application: bool,
     pub(crate) tracing: Option<Tracing>,
-    /// Closed clusters, each with the unsupported setting that caused it.
+    /// Clusters that fail closed, each with the unsupported setting responsible.
     closed: BTreeMap<Str, Str>,
     /// The settings and format operators that the proxy ignores.
     pub(crate) ignored: BTreeSet<Str>,
@@ -142,8 +142,8 @@ impl Plans {
                 self.complete(name, http, extensions);
             }
         }
-        // Omit a fully closed listener, so that the proxy also fails its health check. A transparent proxy's outbound listener has
-        // no health check and is kept.
+        // Omit a listener whose chains all fail closed, so that the proxy also fails its health check. A transparent proxy's outbound
+        // listener has no health check and is kept.
         let is_useful = settings.is_empty()
             || listener.all_chains().any(|chain| chain.handler != Handler::Close)
             || listener.original_destination && listener.direction == Some(Direction::Outbound);
@@ -178,7 +178,7 @@ impl Plans {
     fn complete(&mut self, listener: &str, http: &mut Http, extensions: &Extensions) {
         http.filters.extend(extensions.faults(listener).map(Filter::Fault));
         http.tracing = self.tracing.clone().map(|mut tracing| {
-            // Health checks and scrapes are not sampled.
+            // Do not trace exposed paths, which serve health checks and metrics scrapes.
             if listener.starts_with("exposed_path_") {
                 tracing.sampling = Ppm(0);
             }

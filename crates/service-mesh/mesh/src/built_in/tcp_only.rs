@@ -5,7 +5,7 @@ use crate::{extensions::Side, kind::Kind, resources::Resources, settings::Settin
 use serde_json::Value as Json;
 use types::{Str, record::NodeService};
 
-/// Keys of a proxy's `Config` that do not control access.
+/// Unsupported `Config` keys that are safe to ignore, because they do not control access.
 const IGNORED_KEYS: [&str; 9] = [
     "envoy_listener_tracing_json",
     "envoy_tracing_json",
@@ -18,7 +18,7 @@ const IGNORED_KEYS: [&str; 9] = [
     "envoy_extra_static_listeners_json",
 ];
 
-/// Removes the listeners whose extensions or escape hatches the built-in proxy would skip, and reports the settings that it ignores.
+/// Removes listeners that need an extension or escape hatch, which this proxy would silently skip. Also reports ignored settings.
 pub(crate) fn restrict(out: &mut Resources, service: &NodeService) {
     let settings = Settings::new(service.proxy.as_ref().and_then(|proxy| proxy.config.as_ref()));
     let custom = INBOUND_KEYS.into_iter().find(|key| is_set(&settings, key));

@@ -176,7 +176,7 @@ fn an_escape_hatch_closes_what_it_replaces() {
         let mut resources =
             if of_upstream { sidecar(&world, json!({}), hatch) } else { sidecar(&world, hatch, json!({})) };
         assert_names(&resources, key);
-        // A build error must not restore the previous listeners either.
+        // Simulate a build error, which must not bring back the previous, open listeners.
         resources
             .refused
             .extend(["db", "public_listener"].map(|name| (Kind::Listener, name.into(), String::new())));
@@ -228,7 +228,7 @@ fn a_closed_upstream_of_a_transparent_proxy_does_not_pass_through() {
     }
 }
 
-/// A service, an address, and pairs of an IPv4 and an IPv6 address.
+/// A sidecar's service name, its address, and its registered (IPv4, IPv6) address pairs.
 type Registered<'a> = (&'a str, &'a str, &'a [(&'a str, &'a str)]);
 
 /// A transparent proxy of `web`.

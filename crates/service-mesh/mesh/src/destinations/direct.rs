@@ -24,8 +24,8 @@ use types::{
 };
 
 impl Upstreams<'_> {
-    /// Whether intentions allow the proxy's service to connect. Permissions and JWT requirements cannot be enforced here, so they
-    /// deny.
+    /// Whether intentions allow the proxy's service to connect. An intention with permissions or a JWT requirement counts as a deny,
+    /// because neither can be enforced here.
     pub(super) fn may_dial(&self, own: &str, destination: &str) -> bool {
         let tenancy = self.clusters.tenancy;
         let query = Query::Intentions {
@@ -74,7 +74,8 @@ pub(super) fn forbidden() -> Route {
     Route { action: Action::Respond(403, "RBAC: access denied".into()), ..Route::default() }
 }
 
-/// The virtual host that lets other requests on a destination's port leave the mesh, if the proxy allows that.
+/// The catch-all virtual host that passes through requests for other hosts on a destination's port. `None` if the proxy is restricted to
+/// mesh destinations.
 pub(super) fn other_hosts(out: &Resources) -> Option<VirtualHost> {
     let route = catch_all(Forward { timeout: Some(Duration::ZERO), ..to_cluster(ORIGINAL, None) });
     out.has_cluster(ORIGINAL).then(|| routes::any_host(ORIGINAL, vec![route]))

@@ -1,4 +1,4 @@
-//! `builtin/ext-authz`, as Envoy's filters and as a plan.
+//! Translates `builtin/ext-authz` into Envoy filters, and into a plan for the built-in proxy.
 
 use super::{
     Change, ExtensionContext, Side,
@@ -23,7 +23,6 @@ use types::record::ServiceKind;
 /// The cluster name of the first local authorizer. Later ones get a numeric suffix.
 pub(super) const CLUSTER: &str = "local_ext_authz";
 
-/// Reads the extension's arguments.
 pub(super) fn read(
     args: &Settings,
     required: bool,
@@ -102,7 +101,7 @@ pub(super) fn read(
     let asks_by_grpc = http_service.is_null();
     let side = inbound(args, "ListenerType")?;
     let filter = Filter {
-        // A gateway's listeners all have the same direction.
+        // `ListenerType` applies only to sidecars. All of a gateway's listeners count as outbound.
         side: if scope.proxy == ServiceKind::ConnectProxy.as_str() { side } else { Side::Outbound },
         http: Some(filter("envoy.filters.http.ext_authz", "http.ext_authz.v3.ExtAuthz", some(http))),
         network: asks_by_grpc.then(|| {
@@ -153,7 +152,7 @@ pub(super) struct Planned {
 }
 
 impl Planned {
-    /// `None` if the authorizer expects Envoy's metadata.
+    /// Returns `None` if the authorizer needs Envoy metadata, which the built-in proxy cannot send.
     fn new(config: &Settings, target: &Target) -> Option<Self> {
         let needs_metadata = config.list("MetadataContextNamespaces").iter().any(|name| name != "consul");
         if needs_metadata || !config.text("BootstrapMetadataLabelsKey").is_empty() {
@@ -221,7 +220,7 @@ impl Planned {
                 tcp.authorizers.push(self.authorizer.clone());
             }
             (Handler::Http(http), _) => {
-                // `InsertOptions` refers to Envoy filter names, so translate each step to its Envoy filters.
+                // `InsertOptions` refers to Envoy filter names, so translate each of the plan's filters to its Envoy filters.
                 let of_step = |(step, plan)| http_filter(plan).into_iter().map(move |filter| (step, filter));
                 let router = (http.filters.len(), json!({ "name": ROUTER }));
                 let (steps, filters): (Vec<usize>, Vec<_>) =

@@ -56,8 +56,8 @@ impl Extensions {
         None
     }
 
-    /// The first extension that may control access through a filter chain of `listener`. `target` is the cluster or route table that
-    /// the chain leads to. A gateway's listeners are both inbound and outbound, so `either_side` is set for them.
+    /// Returns the first Envoy-only extension that may control access on a filter chain of `listener`. `target` is the chain's cluster or
+    /// route table. Set `either_side` for a gateway, whose listeners are both inbound and outbound.
     pub(crate) fn needing_envoy(
         &self,
         listener: &str,
@@ -101,7 +101,7 @@ impl Extensions {
         self.list.iter().any(|e| !e.is_optional() && e.effect != Ok(Change::Nothing))
     }
 
-    /// Returns the extensions that the proxy ignores: those that do not control access, except valid faults if it `injects_faults`.
+    /// Returns the extensions that the proxy ignores, as they do not control access. With `injects_faults`, valid faults are not ignored.
     pub(crate) fn ignored(&self, injects_faults: bool) -> impl Iterator<Item = &str> {
         let is_ignored = move |e: &&Extension| match e.effect {
             Ok(Change::Nothing) => false,

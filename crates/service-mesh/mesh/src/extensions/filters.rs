@@ -20,9 +20,9 @@ pub(super) const ROUTER: &str = "envoy.filters.http.router";
 const TCP_PROXY: &str = "envoy.filters.network.tcp_proxy";
 /// Default timeout for calls to another service, in nanoseconds.
 const TIMEOUT_NS: i64 = 1_000_000_000;
-/// The first Envoy whose Wasm plugins have `failure_policy`, which replaces `fail_open`.
+/// The first Envoy version in which Wasm plugins have `failure_policy` instead of `fail_open`.
 const FAILURE_POLICY_SINCE: Version = (1, 33, 0);
-/// The first Envoy whose OpenTelemetry log has the fields of `common_config` at its top level.
+/// The first Envoy version in which the OpenTelemetry access log has the `common_config` fields at its top level.
 const FLAT_OTEL_LOG_SINCE: Version = (1, 37, 0);
 
 /// The proxy's kind and location, from which extensions derive upstream cluster names.
@@ -48,7 +48,7 @@ pub(super) struct Filter {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct InsertPosition {
     location: String,
-    /// The filter that the position is relative to; empty for the last one.
+    /// The name of the filter to insert before or after. Empty means the chain's last filter.
     name: String,
 }
 

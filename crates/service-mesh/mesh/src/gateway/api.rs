@@ -57,7 +57,7 @@ pub(crate) fn api_gateway(
     let (roots, mesh_config, leaf) =
         (inputs.read(Query::CaRoots), inputs.shared(tenancy, EntryKind::Mesh), inputs.leaf(tenancy, name));
     let referenced = Referenced::read(inputs, tenancy, name);
-    // Watch JWT providers before any rule needs them, so that adding such a rule does not close the listener while they load.
+    // Watch JWT providers in advance. Otherwise adding the first JWT rule would close the listener while the providers load.
     let _ = inputs.shared(tenancy, EntryKind::JwtProvider);
     let (entry, roots, mesh_config, leaf, referenced) = (entry?, roots?, mesh_config?, leaf?, referenced?);
     let QueryResult::CaRoots(roots) = &*roots else { return None };
@@ -112,7 +112,7 @@ pub(crate) fn api_gateway(
             }
             // The listener has no bound routes, or its inputs are still loading.
             Ok(None) => {}
-            // The previous listener is not kept, because it may admit more clients.
+            // Do not fall back to the previous listener, because its access rules may admit more clients.
             Err(why) if authenticates => out.report(Kind::Listener, &listener.name, why),
             Err(why) => out.refused.push((Kind::Listener, listener.name.clone(), why)),
         }
@@ -129,7 +129,7 @@ struct Port<'a> {
 }
 
 impl Port<'_> {
-    /// Reports the listeners whose TLS versions or cipher suites differ from those that apply.
+    /// Reports listeners whose TLS versions or cipher suites are overridden by another listener on the same port.
     fn report_ignored_tls(&self, out: &mut Resources) {
         let params = |l: &ApiGatewayListener| {
             tls::params(&l.tls.min_version, &l.tls.max_version, &l.tls.cipher_suites)
@@ -265,7 +265,7 @@ impl Gateway<'_> {
         let params = tls::params(&tls.min_version, &tls.max_version, &tls.cipher_suites);
         let mut server = self.clusters.identity.anonymous_server(params, certificates, alpn(protocol));
         if !tls.client_ca.is_empty() {
-            // The CAs are inline instead of in a secret, so that changing them drains the connections they admitted.
+            // Inline the client CAs instead of using a secret, so that a CA change drains the connections admitted under the old CAs.
             server.clients = ClientAuth::Ca {
                 roots: tls.client_ca.clone(),
                 optional: tls.client_certificate_optional,
@@ -275,7 +275,7 @@ impl Gateway<'_> {
         Chain { tls: Some(Box::new(server)), ..http::chain(handler) }
     }
 
-    /// The filter chains of a listener, with TLS for each certificate if it has any.
+    /// Builds a listener's filter chains. If the listener has certificates, the chains terminate TLS with them.
     fn secured(
         &self,
         out: &mut Resources,
@@ -299,14 +299,14 @@ impl Gateway<'_> {
             names.iter().for_each(|name| *seen.entry(name.clone()).or_default() += 1);
             found.push((names, Certificate::Secret(name)));
         }
-        // The agent cannot read the names in certificate files, so with files one chain holds all certificates and the gateway
-        // selects one.
+        // The agent cannot read the host names in file-system certificates. In that case, put all certificates in one chain and let the
+        // gateway select by SNI.
         if found.len() == 1 || has_files {
             return Ok((name, vec![chain(found.into_iter().map(|(_, certificate)| certificate).collect())]));
         }
         let mut chains = Vec::new();
         for (names, certificate) in found {
-            // A name that appears in two certificates is matched for neither.
+            // A host name that appears in several certificates is left out of every chain's SNI match.
             let own: Vec<String> = names.into_iter().filter(|name| seen.get(name) == Some(&1)).collect();
             if !own.is_empty() {
                 chains.push(Chain { matches: http::server_names(own), ..chain(vec![certificate]) });

@@ -50,7 +50,7 @@ pub(crate) fn ingress(
         _ => &none,
     };
     let (roots, mesh_config) = (inputs.read(Query::CaRoots), inputs.shared(tenancy, EntryKind::Mesh));
-    // Use a separate leaf for the hosts, because sidecars copy the client certificate into a request header, which must stay small.
+    // Put the public host names in a separate leaf. The mesh leaf must stay small, because sidecars copy it into a request header.
     let (hosts, left_out) = hosts(agent, body);
     let qualifier = if hosts.is_empty() { "" } else { "?hosts" };
     let (leaf, public_leaf) = (inputs.leaf(tenancy, &name), inputs.leaf_for(tenancy, &name, hosts));

@@ -63,7 +63,7 @@ pub(crate) fn mesh_gateway(
     let proxy = service.proxy.as_deref();
     let settings = Settings::new(proxy.and_then(|p| p.config.as_ref()));
     let mut dialing = Dialing::new(&settings);
-    // Only Envoy is limited to one host name for each cluster.
+    // The built-in proxy resolves all of a cluster's host names. Only Envoy is limited to one.
     dialing.resolve.all |= matches!(requester.kind, ProxyKind::Planned { .. });
     let gateway = Gateway {
         agent,
@@ -220,7 +220,7 @@ impl Gateway<'_> {
             if !exposes {
                 continue;
             }
-            // Prefer the gateways that expose servers. Older ones may lack that metadata.
+            // Prefer gateways that advertise server routing. This is not required, because older gateways may lack the metadata.
             let exposes_servers = |row: &types::record::CheckServiceNode| {
                 row.service.meta.as_ref().and_then(|m| m.get(FEDERATION)).is_some_and(|v| v == "1")
             };

@@ -53,7 +53,7 @@ impl Dialing {
     }
 }
 
-/// Adds a listener that chooses a chain by SNI. A connection that matches none goes to the cluster of that name.
+/// Adds a listener that selects a filter chain by SNI. If no chain matches, the SNI is used as the cluster name.
 fn add_by_server_name(
     out: &mut Resources,
     (name, address, port): &(String, BindHost, i64),

@@ -222,7 +222,7 @@ impl Gateway<'_> {
             .join(".")
     }
 
-    /// The filter chain for the local mesh's connections with this SNI, which is also the name of its cluster and routes.
+    /// Builds the filter chain for local mesh connections with the given SNI. The SNI also names the chain's cluster and routes.
     fn chain(
         &self,
         out: &mut Resources,

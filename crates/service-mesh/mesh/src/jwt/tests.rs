@@ -22,7 +22,7 @@ fn server(entry: &JwtProvider) -> Server<'_> {
     server
 }
 
-/// The providers are named `a`, `b` and so on. The last `dry_runs` are only in a dry run.
+/// Plans providers named `a`, `b` and so on. The last `dry_runs` providers are used only by dry-run intentions.
 fn plan(entries: &[Json], dry_runs: usize) -> Jwt {
     let mut providers = Providers::default();
     for (at, (fields, name)) in entries.iter().zip(["a", "b", "c"]).enumerate() {

@@ -66,8 +66,8 @@ pub(crate) fn of_service(
     Access { default, rules }
 }
 
-/// Plans the `Access` of an API gateway's listener or rule, and the token that a rule requires. Unlike in intentions, the JWT of a
-/// permission is a condition like any other.
+/// Plans the `Access` list of an API gateway's listener or rule, and the rule's JWT requirement. Unlike in intentions, a permission's JWT
+/// is an ordinary match condition.
 pub(crate) fn of_gateway(
     list: &[IntentionPermission],
     jwt: Option<&IntentionJwt>,
@@ -82,7 +82,7 @@ pub(crate) fn of_gateway(
         let all = std::iter::once(planner.matches(p)).chain(p.jwt.iter().map(|jwt| token(issuers, jwt)));
         Permission { when: Condition::All(all.collect()), allow: p.action == "allow" }
     };
-    // Fail closed on an unusable provider: it would prevent a deny, or an exclusion from an allow, from ever matching.
+    // Fail closed if a JWT provider is unusable. Its condition would never match, which would disable a deny or an allow's exclusion.
     let unknown = |jwt: &IntentionJwt| jwt.providers.iter().any(|p| !issuers.contains_key(&fold(&p.name)));
     let is_unverifiable = |p: &IntentionPermission| match p.action == "allow" {
         true => p.not.iter().flat_map(|not| &not.jwt).any(unknown),
@@ -128,7 +128,7 @@ struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    /// `None` if the source cannot be recognized in this filter chain.
+    /// Converts an intention's source. Returns `None` if this filter chain cannot identify such callers.
     fn source(&self, Intention { entry, source }: &Intention<'_>) -> Option<Source> {
         let owner = source.owner(&entry.tenancy);
         // Lowercase only ASCII: other letters are percent-encoded in certificates, so their case is significant.
@@ -159,10 +159,10 @@ impl Planner<'_> {
         Gateways { trust_domain: trust_domain.into(), partition: self.tenancy.partition().into() }
     }
 
-    /// Returns the source to deny under default allow: requests that a mesh gateway forwards from callers that are not known
-    /// consumers.
+    /// Returns an extra source to deny under default allow: traffic that a mesh gateway forwards from anyone but a known consumer peer.
     ///
-    /// If callers cannot be distinguished, the gateway's own export check suffices unless an intention restricts a peer.
+    /// If this chain cannot tell forwarded callers apart, the source is needed only when an intention restricts a peer. Otherwise the
+    /// gateway's own export check suffices.
     fn unidentified(&self, intentions: &[Intention<'_>]) -> Option<Source> {
         let Callers::Mesh { trust_domain, forwarded } = self.chain.callers else { return None };
         let known = if self.chain.http { forwarded } else { &[] };
@@ -203,7 +203,7 @@ impl Planner<'_> {
         let (allow, when) = (permission.action == "allow", self.matches(permission));
         let jwt = permission.jwt.as_ref().filter(|jwt| !jwt.providers.is_empty());
         match jwt.map(|jwt| token(self.issuers, jwt)) {
-            // Without the token, the request must not fall through to a broader permission.
+            // Deny a matching request that lacks the JWT, so that it does not fall through to a broader permission.
             Some(token) if allow => vec![
                 Permission { when: Condition::All(vec![when.clone(), !token]), allow: false },
                 Permission { when, allow },
@@ -269,8 +269,8 @@ fn bare_address() -> String {
     compressed.chain(others).collect::<Vec<_>>().join("|")
 }
 
-/// Builds a condition that fails if the client's entry in `X-Forwarded-For`, `hops` from the end, is not a bare IP address. For such
-/// an entry (one with a port, for example), Envoy falls back to the connection's address, which is a trusted proxy's.
+/// Builds a condition that the client's `X-Forwarded-For` entry, `hops` from the end, is a bare IP address. If the entry has another form,
+/// e.g. with a port, Envoy uses the connection's address, and so mistakes a trusted proxy for the client.
 fn readable_client(hops: u32) -> Condition {
     let later = hops - 1;
     let mut regex = format!(r"(?:.*,)?[ \t]*(?:{})[ \t]*(?:,[^,]*){{{later}}}", bare_address());
@@ -287,7 +287,7 @@ pub(crate) fn token(issuers: &Issuers, jwt: &IntentionJwt) -> Condition {
     let each = jwt.providers.iter().filter_map(|wanted| {
         let (provider, issuer) = issuers.get(&fold(&wanted.name))?;
         let claim = |path: &[Str], value: &Str, in_list: bool| match path.iter().any(Str::is_empty) {
-            // A stored entry may have an empty key, which Envoy rejects.
+            // A stored entry may have an empty key in a claim path. Envoy rejects that, so never match instead.
             true => Condition::Constant(false),
             false => Condition::Claim {
                 provider: provider.clone(),

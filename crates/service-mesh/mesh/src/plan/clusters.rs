@@ -107,7 +107,7 @@ pub(crate) fn of_target(
     or_balancer(plan, resolver.load_balancer.as_ref())
 }
 
-/// Uses this load balancer unless the cluster has one.
+/// Sets the `given` load balancer, unless the cluster already has a load balancer.
 pub(crate) fn or_balancer(mut plan: Cluster, given: Option<&LoadBalancer>) -> Cluster {
     plan.balancer = plan.balancer.or_else(|| balancer(given?));
     if !matches!(plan.balancer, None | Some(Balancer::RoundRobin | Balancer::LeastRequest(_))) {
@@ -136,7 +136,7 @@ pub(crate) fn for_peer(mut plan: Cluster, exported: &str) -> Cluster {
     if is_http(exported) {
         plan.protocol = upstream_protocol(exported);
     }
-    // The peer may have only one gateway, and failover requires ejecting it when the service behind it fails.
+    // Allow ejecting all endpoints: the peer may have a single gateway, and failover happens only once that gateway is ejected.
     if let Some(ejection) = &mut plan.ejection {
         ejection.max_percent.get_or_insert(100);
     }

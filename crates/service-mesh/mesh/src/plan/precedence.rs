@@ -2,7 +2,7 @@
 
 use types::entry::HttpMatch;
 
-/// The rank of a match. The highest rank wins, and ties go to the first.
+/// The rank of a route match. The highest rank wins, and a tie goes to the earlier rule.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Precedence {
     priority: i64,

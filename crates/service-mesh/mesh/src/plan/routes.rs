@@ -254,7 +254,7 @@ struct Planner<'a> {
     chain: &'a Chain,
     defaults: Option<&'a RouteDefaults>,
     left_out: Vec<String>,
-    /// Reported after `left_out`, since a missing route matters more than a missing header.
+    /// Errors of omitted header modifiers. They are reported after `left_out`, since a missing route matters more.
     bad_headers: Vec<String>,
 }
 

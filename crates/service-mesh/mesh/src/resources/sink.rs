@@ -131,7 +131,7 @@ impl Resources {
         }
     }
 
-    /// Adds a cluster without endpoints in place of one that the built-in proxy cannot call.
+    /// Replaces a cluster that the built-in proxy cannot call with an empty cluster.
     pub(crate) fn close_cluster(&mut self, name: &str, setting: &str) {
         let Some(plans) = self.plans.as_mut().filter(|plans| !plans.is_closed(name)) else { return };
         plans.close_cluster(name, setting);
@@ -140,7 +140,8 @@ impl Resources {
         self.report_closed(Kind::Cluster, name, setting);
     }
 
-    /// Reports a resource closed by an unsupported setting. Previous resources are then not retained, since they would bypass it.
+    /// Reports that a resource fails closed because of an unsupported setting. Also stops retaining previous resources, which would bypass
+    /// that setting.
     pub(crate) fn report_closed(&mut self, kind: Kind, name: &str, setting: &str) {
         self.report(kind, name, closed_by(setting));
         self.keep_nothing();

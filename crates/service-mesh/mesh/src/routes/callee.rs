@@ -1,7 +1,7 @@
 //! The parts of a service's router and route defaults that the service's own proxy applies.
 //!
-//! Only the caller knows which route a request matched, so it names the route's fault in a header. The callee injects only faults
-//! that its own router defines, regardless of the header.
+//! Only the caller knows which route a request matched, so the caller names the route's fault in a header. That header can only select
+//! among the faults that the callee's own router defines.
 
 use crate::plan::routes::callee_fault;
 use proxy_plan::{Action, FAULT_HEADER, Fault, Filter, VirtualHost};

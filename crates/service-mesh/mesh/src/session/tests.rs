@@ -231,7 +231,7 @@ fn outdated_rules_are_replaced_after_a_nack() {
     };
     let mut session = settled(&guarded("web", 1));
     assert_eq!(nack_all(&mut session, &guarded("web", 2)), ["Listener l"], "the same may come in");
-    // Expect the new listener, then the old one with the new rules, then its removal.
+    // Expect the new listener, then the old listener with the new rules, then the listener's removal.
     let all = ["Listener l", "Listener l", "Listener  -l"];
     assert_eq!(nack_all(&mut session, &guarded("shop", 2)), all);
     let right = guarded("shop", 3);

@@ -110,7 +110,7 @@ fn trust_hops(chain: &mut Json, skipped: u32) {
     let filters = chain.get_mut("filters").and_then(Json::as_array_mut).into_iter().flatten();
     let settings = filters.filter_map(|filter| field(filter, "typed_config", "typedConfig")?.as_object_mut());
     for manager in settings.filter(|settings| settings.contains_key("http_filters")) {
-        // With `use_remote_address`, 0 hops is the address of the connection.
+        // With `use_remote_address`, 0 trusted hops selects the connection's address instead of the last `X-Forwarded-For` entry.
         let edge = ["use_remote_address", "useRemoteAddress"]
             .iter()
             .any(|key| manager.get(*key) == Some(&Json::Bool(true)));
@@ -129,7 +129,7 @@ fn add_guard(filters: &mut Vec<Json>, inbound: &Inbound, writer: Writer) -> Resu
         filters.iter_mut().find_map(|f| f.pointer_mut("/typed_config/http_filters")?.as_array_mut());
     let why =
         "envoy_public_listener_json: each filter chain of an HTTP service needs an HTTP connection manager";
-    // The user's routes carry no access rules, so they go in the filter itself.
+    // The user's routes have no access rules, so put the rules in the RBAC filter itself.
     let rules = rbac_filter(REQUESTS, writer.rbac(&guard.plan));
     requests.ok_or(why)?.splice(0..0, guard.tokens.iter().flat_map(http_filter).chain([rules]));
     Ok(())

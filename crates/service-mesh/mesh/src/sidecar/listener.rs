@@ -173,7 +173,7 @@ impl Public<'_> {
         let local = inbound(out, mesh, ports.default, ChainMatch::default())?;
         let mut chains = Chains { local, peers: Vec::new(), ports: Vec::new(), unknown_ports: None };
         for peer in &consumers.direct {
-            // Match any exported name, since another service may redirect to this one.
+            // Match the SNI of any exported service, since another exported service may redirect to this service.
             let names = format!("*.{}", peer.export_suffix(tenancy.partition(), trust_domain));
             chains.peers.push(inbound(out, Callers::Peer(peer), ports.default, server_names([names]))?);
         }
@@ -189,8 +189,8 @@ impl Public<'_> {
             chains.ports.push(inbound(out, callers, Some(*port), to_port(*port))?);
         }
         if let Some(names) = &ports.any_name {
-            // Shape this chain like a peer's, the only other kind that the TCP-only proxy parses. Older versions of that proxy then
-            // serve nothing.
+            // Give this deny-all chain the shape of a peer chain, because the TCP-only proxy parses only local and peer chains. Older
+            // versions of that proxy serve nothing when this chain is present.
             let deny = AgentContext { default_allow: false, ..self.agent.clone() };
             let chain = guard::Chain { callers: mesh, http: false, port: None, trusted_hops: 0 };
             chains.unknown_ports = Some(Inbound {

@@ -1,7 +1,7 @@
 //! Routing to named ports.
 //!
-//! The port is part of the SNI, `PORT._port.SERVICE…`, so a gateway that does not know it rejects the connection. Callers and
-//! gateways select only sidecars that list the port, so a sidecar that ignores the SNI never receives such connections.
+//! The port name is part of the SNI, `PORT._port.SERVICE…`, so a gateway that does not know the port rejects the connection. Callers and
+//! gateways select only sidecars that list the port, so such connections never reach a sidecar that ignores the SNI.
 
 use crate::{
     clusters::Clusters,
@@ -99,7 +99,7 @@ impl Clusters<'_> {
         )
     }
 
-    /// The name of the port that callers dial by a number, or `""` for the default port; `None` until the instances are known.
+    /// Maps a dialed port number to the port's name, or `""` for the default port. `None` until the instances are loaded.
     pub(crate) fn dialed_port(&self, called: Called<'_>, number: u32) -> Option<Str> {
         let QueryResult::ServiceHealth(sidecars) = &*self.sidecars(called)? else { return None };
         Some(by_dialed_number(sidecars).remove(&number.into()).unwrap_or_default())

@@ -1,4 +1,4 @@
-//! `RateLimits` of a service, as token buckets in the proxy in front of it.
+//! Enforces a service's `RateLimits` with token buckets in its proxy.
 
 use crate::{
     input::{Inputs, Version},
@@ -10,7 +10,7 @@ use entries::proxy::check_regex;
 use proxy_plan::{Filter, PathMatch, RateLimit, Route, RouteMatch, VirtualHost};
 use service_config::View;
 
-/// The first Envoy that creates a bucket for each value of a descriptor.
+/// The first Envoy version that can create a token bucket per descriptor value, which per-caller limits need.
 const PER_CALLER_SINCE: Version = (1, 34, 0);
 
 /// The rate limits of one service. A no-op if there are none.
@@ -23,7 +23,7 @@ pub(crate) struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// Reads the limits of `service`, and reports what this proxy cannot enforce. `http` is whether it inspects requests.
+    /// Reads the limits of `service`, and reports any that this proxy cannot enforce. `http` is whether the proxy parses HTTP.
     pub(crate) fn new(
         view: &View<'_>,
         service: &str,

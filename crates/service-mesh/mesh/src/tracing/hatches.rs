@@ -18,8 +18,8 @@ use serde_json::Value as Json;
 pub(crate) struct TracingHatches {
     /// `envoy_listener_tracing_json`
     settings: Option<Json>,
-    /// The provider from the plan or from `envoy_tracing_json`. The latter is taken from the proxy's own report: its collector is a
-    /// bootstrap cluster, so Envoy would reject a provider configured after it started.
+    /// The tracing provider, from the plan or from `envoy_tracing_json`. For `envoy_tracing_json`, the value that the proxy reports is
+    /// used. Its collector must be a bootstrap cluster, so Envoy would reject a value that was configured after startup.
     provider: Option<Json>,
 }
 
@@ -50,10 +50,10 @@ impl TracingHatches {
         }
     }
 
-    /// The listener with tracing; `None` when none is configured.
+    /// Returns the listener with tracing added, or `None` if tracing is not configured.
     pub(crate) fn apply(&self, name: &str, listener: &Json) -> Option<Json> {
         self.settings.as_ref().or(self.provider.as_ref())?;
-        // Health checks and scrapes are not sampled.
+        // Do not sample exposed paths, which serve health checks and metrics scrapes.
         let settings = self.settings.as_ref().filter(|_| !name.starts_with("exposed_path_"));
         let mut out = listener.clone();
         for tracing in managers(&mut out).filter_map(|manager| manager.get_mut("tracing")) {

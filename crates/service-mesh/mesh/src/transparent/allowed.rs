@@ -20,7 +20,7 @@ pub(super) fn has_cluster_ip(answer: &QueryResult) -> bool {
     matches!(answer, QueryResult::Chain(parts) if parts.addresses.as_ref().is_some_and(|a| !a.manual.is_empty()))
 }
 
-/// The allowed services of a namespace: those in the catalog, and those that are only a router with a cluster IP.
+/// Returns a namespace's allowed services. Besides catalog services, this includes service-routers that have a cluster IP.
 pub(super) fn services_of(
     inputs: &Inputs<'_>,
     owner: &Tenancy,
@@ -65,7 +65,7 @@ impl<'a> Intentions<'a> {
         first.map_or(default, |i| !i.source.permissions.is_empty() || i.source.action == "allow")
     }
 
-    /// The services in other namespaces that an intention allows. The default policy adds none.
+    /// Returns the services in other namespaces that an intention allows. Default allow does not add services from other namespaces.
     pub(super) fn allowed_elsewhere(&self, inputs: &Inputs<'_>, source: Source<'_>) -> Vec<(Tenancy, Str)> {
         let allowed = |owner: &Tenancy, name: &str| self.allow(source, (owner, name), false);
         let (mut services, mut namespaces) = (BTreeMap::new(), BTreeSet::new());

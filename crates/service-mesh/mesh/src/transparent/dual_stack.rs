@@ -1,7 +1,7 @@
 //! Routes IPv6 addresses like their IPv4 counterparts.
 //!
-//! Virtual IPs are IPv4, and an instance has only one address. A sidecar registers the IPv6 counterpart of either as a tagged
-//! address.
+//! Virtual IPs are IPv4, and an instance has only one address. A sidecar therefore uses tagged addresses to register the IPv6 counterparts
+//! of its virtual IP and instance address.
 
 use super::dialed;
 use proxy_plan::{Chain, Handler};
@@ -41,8 +41,8 @@ impl Counterparts {
         ipv4.into_iter().flat_map(all).map(|(_, ipv6)| IpAddr::V6(*ipv6))
     }
 
-    /// Makes each chain also match the IPv6 counterparts of its addresses. Any service can register a pair, so an ambiguous address
-    /// is blocked, and an address that a chain already matches is not reassigned.
+    /// Makes each chain also match the IPv6 counterparts of its addresses. Any service can register an IPv4/IPv6 pair, so pairs are not
+    /// trusted: an ambiguous address is blocked, and an address that a chain already matches is not reassigned.
     pub(super) fn extend(&self, chains: &mut Vec<Chain>) {
         if self.0.is_empty() {
             return;

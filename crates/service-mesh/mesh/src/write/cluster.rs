@@ -11,7 +11,7 @@ use proxy_plan::{
 };
 use serde_json::{Value as Json, json};
 
-/// Envoy multiplies the healthy share of a group by this percentage. Its default would move traffic away from a group that still has
+/// Envoy's overprovisioning factor, in percent. With the default factor, traffic would spill over from a priority group that still has
 /// healthy instances.
 const OVERPROVISIONING: u32 = 100_000;
 

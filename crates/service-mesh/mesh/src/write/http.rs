@@ -16,10 +16,10 @@ use proxy_plan::{
 };
 use serde_json::{Value as Json, json};
 
-/// Matches a normalized path in which an application may still find a `..` segment: one beside an escaped slash or backslash, or one
-/// with parameters, as in `..;a`.
+/// Matches a normalized path in which an application may still see a `..` segment: `..` next to an escaped slash or backslash, or followed
+/// by path parameters, as in `..;a`.
 const HIDDEN_PARENT: &str = r"(?i).*(?:/|%2f|%5c)(?:\.|%2e){2}(?:(?:/|%2f|%5c|;|%3b).*)?";
-/// Matches a host without a final dot, or an IPv6 address, and an optional port.
+/// Matches a canonical authority: a host name without a trailing dot or an IPv6 address, with an optional port.
 const PLAIN_AUTHORITY: &str = r"(?:[^:;%'\[\]]*[^:;%'.\[\]]|\[[0-9A-Fa-f:.]+\])?(?::[0-9]{1,5})?";
 /// Headers with which Envoy describes a request to the application. Envoy strips client-supplied values only with
 /// `use_remote_address`, if at all.
@@ -57,7 +57,7 @@ impl Writer {
         };
         match plan.forwarded_for {
             None => {}
-            // Without `use_remote_address`, Envoy takes the last address of the header at 0 hops.
+            // Without `use_remote_address`, 0 trusted hops already selects the last `X-Forwarded-For` address.
             Some(ForwardedFor::Trust(hops)) => out["xff_num_trusted_hops"] = hops.saturating_sub(1).into(),
             Some(ForwardedFor::Append(hops)) => {
                 (out["use_remote_address"], out["xff_num_trusted_hops"]) = (true.into(), hops.into());
@@ -80,7 +80,7 @@ impl Writer {
                 json!({}),
             ));
         }
-        // The Lambda filter signs the request, so nothing may change it afterwards.
+        // Put the Lambda filter last, because a later change to the request would invalidate its signature.
         let (last, first): (Vec<_>, Vec<_>) =
             plan.filters.iter().partition(|f| matches!(f, Filter::Lambda { .. }));
         out.extend(first.into_iter().flat_map(http_filter));
@@ -111,12 +111,12 @@ pub(crate) fn rbac_filter(name: &str, settings: Json) -> Json {
 pub(crate) fn http_filter(plan: &Filter) -> Vec<Json> {
     vec![match plan {
         Filter::Jwt(plan) => return jwt::filters(plan),
-        // Envoy's authorizers come from the extension, so this is only a placeholder that denies everything.
+        // For Envoy, the ext-authz extension inserts the real filter, so this is only a deny-all placeholder.
         Filter::Authorize(_) => rbac_filter("envoy.filters.http.ext_authz", json!({ "rules": {} })),
         Filter::Cors => filter(CORS, "http.cors.v3.Cors", json!({})),
         Filter::RouteFault => fault_filter(FAULT, None),
         Filter::CalleeFault(index) => fault_filter(&callee_fault_name(*index), None),
-        // A distinct filter name prevents per-route faults from overriding this one.
+        // Use a distinct filter name, so that per-route faults do not override this filter.
         Filter::Fault(fault) => fault_filter("praetor.fault", Some(*fault)),
         Filter::ListenerAccess => rbac_filter(LISTENER_ACCESS, json!({})),
         Filter::RouteAccess => rbac_filter(REQUESTS, json!({})),
@@ -148,7 +148,7 @@ fn deny_ambiguous(host: bool) -> Json {
         "dot-segments": policy(path),
         "authority": host.then(|| policy(json!({ "not_rule": plain }))),
     }));
-    // A distinct filter name prevents per-route access rules from overriding this one.
+    // Use a distinct filter name, so that per-route access rules do not override this filter.
     rbac_filter("praetor.dot_segments", json!({ "rules": { "action": "DENY", "policies": policies } }))
 }
 

@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 
 /// The filter that verifies tokens.
 pub(crate) const FILTER: &str = "envoy.filters.http.jwt_authn";
-/// The filter that removes a client's own copies of the headers that are set from a token.
+/// The filter that strips client-supplied values from the headers that are filled from JWT claims.
 pub(crate) const CLAIM_HEADERS: &str = "praetor.filters.http.claim_headers";
 
 /// The metadata key of the claims that a provider has verified.
@@ -19,7 +19,7 @@ pub(super) fn payload(provider: &str) -> String {
 }
 
 pub(super) fn filters(plan: &Jwt) -> Vec<Json> {
-    // Envoy's JWT filter removes these headers only for the providers that it actually runs.
+    // Strip claim headers in a separate filter, because Envoy's JWT filter strips them only for the providers that it runs.
     let remove = (!plan.claim_headers.is_empty()).then(|| {
         let removals: Json = plan.claim_headers.iter().map(|name| json!({ "remove": name })).collect();
         let settings = json!({ "mutations": { "request_mutations": removals } });

@@ -68,7 +68,7 @@ impl Writer {
         out
     }
 
-    /// Sets the match and the transport socket of a filter chain, and the plan for the TCP-only proxy.
+    /// Sets a filter chain's match and transport socket. For the TCP-only proxy, also embeds the access plan as metadata.
     pub(crate) fn secure(self, out: &mut Json, plan: &Chain) {
         if plan.matches != ChainMatch::default() {
             out["filter_chain_match"] = chain_match(&plan.matches);
@@ -119,7 +119,7 @@ fn chain_match(plan: &ChainMatch) -> Json {
     let range = |ip: &str, length: u8| json!({ "address_prefix": ip, "prefix_len": length });
     let single = |ip: &IpAddr| range(&ip.to_string(), if ip.is_ipv4() { 32 } else { 128 });
     let sources = (!plan.loopback_or.is_empty()).then(|| {
-        // Envoy rejects a range that occurs twice.
+        // Skip `::1`, which is appended below, because Envoy rejects duplicate ranges.
         let others = plan.loopback_or.iter().filter(|ip| **ip != Ipv6Addr::LOCALHOST).map(single);
         [range("127.0.0.1", 8)].into_iter().chain(others).chain([range("::1", 128)]).collect::<Json>()
     });

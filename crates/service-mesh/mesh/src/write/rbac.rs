@@ -90,7 +90,7 @@ impl Writer {
                 }
             }
             let mut requests = self.permissions(permissions, default);
-            // Only an RBAC principal can match the caller's address. Principals can also match request properties.
+            // Only RBAC principals can match the caller's address, so with an address condition, move all conditions into the principal.
             if permissions.iter().any(|p| has_address(&p.when)) {
                 callers =
                     Condition::all([callers, std::mem::replace(&mut requests, Condition::Constant(true))]);
@@ -105,7 +105,7 @@ impl Writer {
         policies.rules(default)
     }
 
-    /// The requests for which the first matching permission differs from the default.
+    /// Builds a condition for the requests whose first matching permission has the opposite action to `default`.
     fn permissions(self, permissions: &[Permission], default: bool) -> Condition {
         let rule = |p: &Permission| Rule {
             matches: self.condition(&p.when),
@@ -216,13 +216,14 @@ fn authenticated(id: &str) -> Condition {
     Condition::matcher(json!({ "authenticated": { "principal_name": { "safe_regex": { "regex": regex } } } }))
 }
 
-/// Matches the first element of [`XFCC`] as a mesh gateway writes it for a certificate whose only URI is `id`. `rest` matches what follows.
+/// Matches an [`XFCC`] header whose first element a mesh gateway wrote for a certificate with the single URI `id`. `rest` matches the
+/// remainder of the header.
 pub(crate) fn forwarded_for(id: &str, rest: &str) -> Json {
     let regex = format!("^By=[^;,]+;Hash=[0-9a-f]+;URI={id}{rest}$");
     json!({ "header": { "name": XFCC, "string_match": { "safe_regex": { "regex": regex } } } })
 }
 
-/// Requests whose first hop was one of these services. The destination's proxy may have appended an element.
+/// Matches requests that originate from one of `services`. The destination's proxy may have appended its own XFCC element.
 fn first_hop(services: &Services) -> Condition {
     Condition::matcher(forwarded_for(&id(services), "(?:,.*)?"))
 }

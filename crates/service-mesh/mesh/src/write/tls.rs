@@ -57,7 +57,7 @@ fn params(plan: &TlsParams) -> Json {
     }))
 }
 
-/// A `CommonTlsContext` without its validation.
+/// Builds a `CommonTlsContext` without a validation context.
 fn common(plan: Option<&TlsParams>, alpn: &[types::Str], certificates: &[Certificate]) -> Json {
     let (mut secrets, mut pairs) = (Vec::new(), Vec::new());
     for certificate in certificates {

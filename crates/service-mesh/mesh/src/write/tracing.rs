@@ -9,7 +9,7 @@ pub(crate) fn no_sampling() -> Json {
     json!({ "random_sampling": {} })
 }
 
-/// The sampling and the tags.
+/// Builds the sampling and custom tag settings.
 pub(crate) fn settings(plan: &Tracing) -> Json {
     let tags: Json =
         plan.tags.iter().map(|(tag, value)| json!({ "tag": tag, "literal": { "value": value } })).collect();

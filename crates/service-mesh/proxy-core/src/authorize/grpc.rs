@@ -48,7 +48,7 @@ pub(super) fn attributes(
     };
     let (mut source, mut destination) = (peer(connection.remote), peer(connection.local));
     if let Some(client) = connection.peer() {
-        // Only a verified certificate identifies the client, since anyone can put a name in an untrusted one.
+        // Only a verified certificate identifies the client, since an untrusted certificate can claim any name.
         if connection.verifies_certificate() {
             source
                 .principal

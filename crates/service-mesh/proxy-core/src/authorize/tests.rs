@@ -66,7 +66,7 @@ fn a_removed_parameter_has_no_other_spelling() {
     assert_eq!(allowed.target.unwrap().as_str(), "/?b=1");
 }
 
-/// The forwarded headers and the route, after each authorizer has allowed the request with the next of `answers`.
+/// Returns the forwarded headers and the route after all authorizers allow the request. `answers` has one response per authorizer.
 fn decided(
     filters: Json,
     routes: Json,

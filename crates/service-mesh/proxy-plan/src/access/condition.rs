@@ -107,7 +107,7 @@ pub struct Request<'a> {
     pub path: &'a str,
     /// The request headers.
     pub headers: &'a dyn HeaderLookup,
-    /// The client's address according to trusted proxies, if they gave one.
+    /// The client address that trusted proxies reported, if any.
     pub client: Option<IpAddr>,
     /// The first SPIFFE ID in `x-forwarded-client-cert`.
     pub forwarded_id: Option<&'a str>,

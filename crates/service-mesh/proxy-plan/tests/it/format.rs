@@ -1,4 +1,4 @@
-//! The JSON form of plans. Agents and proxies of different releases exchange it, so the recordings only ever gain lines.
+//! The JSON form of plans. Agents and proxies of different releases exchange plans, so the recorded files are append-only.
 
 use proxy_plan::{access, *};
 use serde::de::DeserializeOwned;
@@ -17,7 +17,7 @@ fn each_format_is_read_and_written_as_recorded() {
     assert!(changed.is_empty(), "now written as:\n{}", changed.join("\n"));
 }
 
-/// The variants of an enum, which serde lists in its error for an unknown one.
+/// Returns an enum's variant names, parsed from serde's "unknown variant" error.
 fn variants<T: DeserializeOwned>() -> Vec<String> {
     let error = serde_json::from_str::<T>("\"\"").err().map(|error| error.to_string()).unwrap_or_default();
     error.split('`').skip(3).step_by(2).map(str::to_owned).collect()

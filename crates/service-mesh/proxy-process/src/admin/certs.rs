@@ -8,14 +8,14 @@ use serde_json::{Value as Json, json};
 
 const DAY_SECONDS: i64 = 86_400;
 
-/// One entry for each certificate, with all roots. Like Envoy, it shows one certificate of a chain or a bundle.
+/// Lists each leaf certificate together with all roots. As in Envoy, a chain or bundle is represented by one certificate.
 pub(super) fn json(plans: &[Resource], unix_ms: u64) -> Json {
     let now = i64::try_from(unix_ms / 1000).unwrap_or(i64::MAX);
     let (mut roots, mut leaves) = (Vec::new(), Vec::new());
     for plan in plans {
         let Resource::Secret(secret) = plan else { continue };
         match &secret.value {
-            // After a rotation, the bundle may still hold an expired root.
+            // Show the root that expires last, because after a rotation the bundle may still hold an expired root.
             SecretValue::Roots(pem) => {
                 roots.extend(details(pem, now).max_by_key(|(end, _)| *end).map(|(_, root)| root));
             }

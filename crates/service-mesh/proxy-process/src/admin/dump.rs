@@ -28,7 +28,7 @@ pub(super) fn json(plans: Vec<Resource>, state: &State, problems: &[(String, Str
     Json::from_iter([("configs", vec![dump])])
 }
 
-/// Removes unset fields, private keys and local key sets, which may hold symmetric keys.
+/// Removes unset fields and private keys. Also removes local JWKS documents, which may hold symmetric keys.
 fn clean(value: &mut Json) {
     match value {
         Json::Array(items) => items.iter_mut().for_each(clean),

@@ -1,4 +1,5 @@
-//! Converts the bootstrap's listeners for metrics and readiness to plans. They keep Envoy's names, which the store then reserves.
+//! Converts the bootstrap's metrics and readiness listeners to plans. The plans keep Envoy's resource names, which the plan store reserves
+//! so that the agent cannot replace them.
 
 use super::{BootstrapError, endpoint, named, trusted};
 use crate::json::{address, at, first, list, text};
@@ -20,7 +21,7 @@ pub(super) fn read(document: &Json, ignored: &mut Vec<String>) -> Result<Vec<Res
         let name = text(listener, "name");
         let chain = first(listener, "filter_chains");
         let manager = at(first(chain, "filters"), "typed_config");
-        // A script may have added a filter that restricts access.
+        // Accept only an unmodified listener, because a script may have added a filter that restricts access.
         let is_unchanged = list(listener, "filter_chains").len() == 1
             && at(chain, "filter_chain_match").is_null()
             && list(manager, "http_filters").len() == 1;

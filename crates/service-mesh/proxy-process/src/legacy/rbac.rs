@@ -1,7 +1,8 @@
-//! Converts the RBAC rules of an agent that sends no access plan.
+//! Converts Envoy RBAC rules to an access plan, for an older agent that sends no such plan.
 //!
-//! Their principals are Boolean expressions over sets of services. Any two of those sets are disjoint or nested, so the smallest set
-//! that holds a caller determines the value of every expression. One rule for each set, smallest first, gives the same decisions.
+//! RBAC principals are Boolean expressions over sets of services. Any two such sets are disjoint or nested, so the smallest set that
+//! contains a caller determines the value of every expression. Emitting one rule per set, smallest first, therefore gives the same
+//! decisions.
 
 use crate::json::{list, text};
 use percent_encoding::percent_decode_str;
@@ -21,7 +22,7 @@ enum Principal {
     Services(Services),
 }
 
-/// Converts the `rules` of a filter. Without any, every caller is denied.
+/// Converts the `rules` of an RBAC filter. Without rules, every caller is denied.
 pub(super) fn convert(rules: &Json) -> Result<Access, String> {
     let denies = match text(rules, "action") {
         "" | "ALLOW" => false,

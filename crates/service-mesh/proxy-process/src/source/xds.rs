@@ -25,7 +25,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEPALIVE: Keepalive =
     Keepalive { interval: Duration::from_secs(30), timeout: Duration::from_secs(20) };
 const RETRY_MAX: Duration = Duration::from_secs(3);
-/// Interval for rechecking a NACK (a listener may bind later), and for rereading the token file until the first response.
+/// How often to check whether a NACK still applies, since a listener may bind later. Also how often the token file is reread before the
+/// first response.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum response size. It is large because the first response contains all plans.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
@@ -53,7 +54,7 @@ impl From<ReceiveError> for End {
     }
 }
 
-/// Returns `Ok` only if the HTTP API of `agent` should take over.
+/// Watches and applies plans over xDS. Returns `Ok` only to fall back to the HTTP API of `agent`.
 pub(super) async fn follow(plans: &Plans, source: &XdsSource, agent: Option<&Agent>) -> Result<(), RunError> {
     tracing::info!(address = %source.address, "configuration source: xDS");
     let mut retry = Retry::new(RETRY_MAX);
@@ -74,8 +75,8 @@ pub(super) async fn follow(plans: &Plans, source: &XdsSource, agent: Option<&Age
     }
 }
 
-/// Runs one stream. Returns `Ok` if it must be reopened: to use a new token, or to retract a NACK, since a response can be answered
-/// only once.
+/// Runs one stream. Returns `Ok` if the stream must be reopened, either to use a new token or to retract a NACK. xDS cannot ACK a response
+/// that was already NACKed.
 async fn stream(
     plans: &Plans,
     source: &XdsSource,
@@ -92,7 +93,7 @@ async fn stream(
         let received = tokio::select! {
             received = responses.next(RESPONSE_BYTES_MAX) => received?,
             () = recovered(plans), if is_nacked => return Ok(()),
-            // The agent sends neither plans nor an error to a token that cannot read the proxy.
+            // Reconnect if the token changes: for a token that cannot read the proxy, the agent sends neither plans nor an error.
             () = token_changed(&token, current_token), if is_first => return Ok(()),
         };
         let bytes = received.ok_or_else(|| End::Transport("the agent ended the stream".to_owned()))?;
@@ -143,7 +144,7 @@ async fn open(
         .iter()
         .map(|(key, plan)| (key.to_string(), plan.version.to_string()))
         .collect();
-    // An older agent stays silent if the first request has a type that it does not know.
+    // Request Envoy clusters first, because an older agent never responds if the first request has an unknown type.
     let probe = DeltaDiscoveryRequest { node: Some(node(source)), ..request(ENVOY_CLUSTER) };
     for request in [probe, DeltaDiscoveryRequest { initial_resource_versions, ..request(TYPE_URL) }] {
         requests.send(request).await.map_err(|_closed| End::Transport("cannot subscribe".to_owned()))?;
@@ -169,8 +170,8 @@ fn node(source: &XdsSource) -> Node {
     Node { id: source.id.clone(), metadata: Some(Struct { fields }), ..Node::default() }
 }
 
-/// Applies a response. The proxy sends no initial version for the report or for rejected plans, so a stream's first response includes
-/// all that still exist.
+/// Applies a response. A stream's first response always includes the report and any rejected plans that still exist, because the proxy
+/// omits them from `initial_resource_versions`.
 async fn apply(plans: &Plans, response: &DeltaDiscoveryResponse, is_first: bool) -> Result<(), RunError> {
     let encoded = response.resources.iter().map(|resource| Encoded {
         key: &resource.name,

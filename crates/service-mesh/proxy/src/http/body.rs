@@ -86,7 +86,7 @@ impl Body for ResponseBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        // The length is in the headers, if it is known.
+        // Give no size hint, because a known length is already in `Content-Length`.
         SizeHint::default()
     }
 }

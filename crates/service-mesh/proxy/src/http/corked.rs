@@ -76,7 +76,7 @@ impl AsyncRead for Corked {
         if let Poll::Ready(Err(_)) = self.poll_send(cx) {
             (self.batch, self.is_dirty, self.is_scheduled) = (BytesMut::new(), false, false);
         }
-        // h2 reads only when it has decoded all complete frames.
+        // h2 reads only after decoding all complete frames, so it has now processed every request scanned so far.
         if let Some(Inspector { frames, decoded }) = &self.inspector {
             decoded.store(frames.requests(), Relaxed);
         }

@@ -59,7 +59,7 @@ pub(super) struct Exchange {
 pub(super) struct State {
     pub(super) record: Record,
     progress: Duration,
-    /// When the whole request had arrived, or when it was forwarded if that is later.
+    /// The later of two times: when the request was fully received, and when it was forwarded.
     received: Option<Duration>,
     timeout: Duration,
     idle_timeout: Duration,
@@ -67,7 +67,7 @@ pub(super) struct State {
     is_complete: bool,
     /// Set while an upstream's response is forwarded.
     pub(super) cluster: Option<Arc<ClusterStats>>,
-    /// Kept only for a log or a span.
+    /// Request and response details, kept only if an access log or span needs them.
     pub(super) details: Option<Box<Details>>,
     pub(super) reserved: [Option<Reserved>; 2],
     /// The snapshot that the route came from, held until the request is forwarded.
@@ -198,7 +198,7 @@ impl Exchange {
         }
     }
 
-    /// Stops reading a request whose response has ended, since no timeout would cover it.
+    /// Stops reading the request body once the response has ended, since no timeout would bound that read.
     pub(super) fn abandon_request(&self) {
         let recording = self.state.lock().recording.upgrade();
         recording.iter().for_each(|recording| recording.lock().abandon());

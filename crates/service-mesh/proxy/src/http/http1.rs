@@ -1,4 +1,4 @@
-//! Serves an HTTP/1 connection. An idle one is parked without hyper, whose buffers would be most of its memory.
+//! Serves an HTTP/1 connection. While the connection is idle, it is parked: hyper is dropped, which frees most of its memory.
 
 use super::{
     BUFFER_BYTES,
@@ -36,9 +36,10 @@ use std::{
 };
 use tokio::time::{Sleep, sleep};
 
-/// A connection that is reused within this time keeps hyper's buffers for this long. Others are parked after each response.
+/// A connection that is reused within this time is busy, and is parked only after idling this long. Any other connection is parked after
+/// each response.
 const BUSY: Duration = Duration::from_millis(500);
-/// hyper cannot respond to a request whose head is incomplete.
+/// The 408 response, written directly because hyper cannot respond to an incomplete request head.
 const HEAD_TIMED_OUT: &[u8] =
     b"HTTP/1.1 408 Request Timeout\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
 
@@ -136,7 +137,7 @@ impl Session<'_> {
         Some((parts.io.into_inner(), if has_lost_input { End::Closed } else { end }))
     }
 
-    /// Returns when the last exchange ended, if all its bytes were transferred and no new one has started.
+    /// Returns the end time of the last exchange, if all its bytes were transferred and no new exchange has started.
     fn idle_since(&self) -> Option<Duration> {
         let activity = self.peer.activity.lock();
         let is_idle =
@@ -144,7 +145,7 @@ impl Session<'_> {
         is_idle.then_some(activity.idle_since)
     }
 
-    /// Ready when the connection is idle. With a `timer`, it must have been idle for [`BUSY`].
+    /// Ready when the connection is idle. With a `timer`, ready only after the connection has been idle for [`BUSY`].
     fn poll_idle(&self, cx: &mut Context<'_>, timer: Option<Pin<&mut Sleep>>) -> Poll<()> {
         let Some(since) = self.idle_since() else { return Poll::Pending };
         let Some(mut timer) = timer else { return Poll::Ready(()) };
@@ -187,7 +188,7 @@ impl Session<'_> {
             if is_last && !response.status().is_informational() {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
                 if is_http10 {
-                    // Otherwise hyper replaces the `Connection` header with `keep-alive`.
+                    // Mark the response as HTTP/1.0, or hyper would replace `Connection: close` with `keep-alive`.
                     *response.version_mut() = Version::HTTP_10;
                 }
             }

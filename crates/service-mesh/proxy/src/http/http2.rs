@@ -35,12 +35,12 @@ struct Windows {
     small_frames: usize,
 }
 
-/// A downstream proxy multiplexes many clients, so stalled streams must not exhaust the connection window. Circuit breakers bound
-/// their number.
+/// Windows for mesh clients. A downstream proxy multiplexes many clients, so stalled streams must not exhaust the connection window.
+/// Circuit breakers bound the number of such streams.
 const MESH: Windows =
     Windows { stream: STREAM_WINDOW, connection: STREAMS_MAX * STREAM_WINDOW, small_frames: 64 << 20 };
 const EDGE: Windows = Windows { stream: 256 << 10, connection: 4 << 20, small_frames: 4 << 20 };
-/// Response data that the built-in proxy queues for one HTTP/2 client.
+/// Maximum response bytes that the built-in proxy queues per HTTP/2 client.
 const QUEUE_BYTES_MAX: usize = 512 << 10;
 /// Minimum allowance for stream resets: clients may open this many streams before they receive our SETTINGS.
 const RESETS_MIN: u32 = 100;
@@ -70,7 +70,7 @@ pub(super) async fn serve(
     mut closing: Pin<&mut (dyn Future<Output = ()> + Send)>,
 ) {
     let limit = peer.edge.map_or(STREAMS_MAX, |edge| edge.streams.unwrap_or(u32::MAX >> 1));
-    // After a GOAWAY, h2 closes the connection itself once everything is sent.
+    // Always assume unsent data, and leave it to h2 to close the connection once everything is sent after a GOAWAY.
     peer.is_blocked.store(true, Relaxed);
     let decoded = Arc::<AtomicU64>::default();
     let frames = Frames::new(matches!(stream.socket().io, Io::Unix(_)));
@@ -101,7 +101,7 @@ pub(super) async fn serve(
                 }
                 _ => return Poll::Ready(()),
             };
-            // h2 no longer counts a stream that the client has reset, but its task may still be running.
+            // Bound the tasks too: a reset stream no longer counts against h2's stream limit, but its task may still be running.
             if streams.len() > 2 * limit as usize {
                 respond.send_reset(Reason::REFUSED_STREAM);
                 continue;

@@ -10,5 +10,5 @@ pub(crate) const FRAME_BYTES_MAX: u32 = 64 << 10;
 pub(crate) const SEND_BUFFER_BYTES: usize = 128 << 10;
 /// Maximum concurrent streams on an HTTP/2 connection to or from a built-in sidecar.
 pub(crate) const STREAMS_MAX: u32 = 1024;
-/// The part of a head that is not charged to the budget, so that large heads cannot crowd out ordinary ones.
+/// Bytes of each request head that are exempt from the shared head budget, so that large heads cannot crowd out normal requests.
 pub(super) const FREE_HEAD_BYTES: usize = 8 << 10;

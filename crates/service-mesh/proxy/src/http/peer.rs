@@ -27,7 +27,7 @@ use tokio::{sync::watch, time::Sleep};
 
 /// Idle timeout of a downstream connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Idle timeout while draining. An active client sends another request within it, and the response tells it to close.
+/// Idle timeout while draining. An active client sends another request within this time, and is told in the response to close.
 const DRAIN_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for receiving a request head at a sidecar.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
@@ -124,7 +124,7 @@ impl Peer {
         self.closing_since.get().is_some()
     }
 
-    /// Resolves when the client should open a new connection: at a drain, or when the plans no longer serve this one.
+    /// Resolves when the client should reconnect: on a drain, or when the plans no longer serve this connection.
     pub(super) async fn closing(&self, changes: &mut watch::Receiver<Vec<Drain>>) {
         loop {
             let is_drained = changes.borrow_and_update().iter().any(|how| how.covers(self.client.role));
@@ -138,7 +138,7 @@ impl Peer {
         }
     }
 
-    /// Returns when to close the connection if there is no further activity.
+    /// Returns the time at which to close the connection if there is no further activity.
     fn deadline(&self, now: Duration) -> Duration {
         let activity = self.activity.lock();
         let closing = self.closing_since.get().filter(|_| !self.is_blocked.load(Relaxed));
@@ -154,7 +154,7 @@ impl Peer {
             (0, None) => idle_end,
             _ => {
                 let current = activity.current.clone();
-                // Release the lock first, because dropping the exchange acquires it.
+                // Release the activity lock first, because dropping the exchange takes the same lock.
                 drop(activity);
                 current
                     .upgrade()

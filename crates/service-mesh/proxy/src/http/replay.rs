@@ -41,8 +41,7 @@ pub(crate) struct Recording {
     reserved: Reserved,
     /// Bytes of data that may still be recorded.
     room: usize,
-    /// Bytes remaining according to `Content-Length`. An HTTP/1 upstream stops polling after them, without waiting for the end of the
-    /// body.
+    /// Bytes remaining according to `Content-Length`. An HTTP/1 upstream stops polling when this reaches 0, without awaiting end-of-body.
     promised: Option<u64>,
     /// Whether a chunk was forwarded without being recorded.
     has_gap: bool,
@@ -127,7 +126,7 @@ impl Replayable {
 
 impl Drop for Replayable {
     fn drop(&mut self) {
-        // There will be no more attempts, so only a mirror needs the rest to be recorded.
+        // No more retries will follow, so keep recording the body only if a mirror needs it.
         if let Self::Streamed(recording) = self {
             let mut recording = recording.lock();
             recording.room = if recording.on_end.is_some() { recording.room } else { 0 };

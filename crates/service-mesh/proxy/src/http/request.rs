@@ -32,7 +32,7 @@ pub(super) async fn handle(exchange: &Arc<Exchange>, request: Request<Source>) -
         Err(reply) => local(exchange, reply, None),
         Ok((chain, mut request)) => route(exchange, chain, &mut request, body, upgrade, rng).await,
     };
-    // hyper answers in the client's version.
+    // Reset the upstream's HTTP version. hyper adapts the response to the client's version.
     (head.version, head.extensions) = (Version::HTTP_11, Default::default());
     exchange.respond(head.status, &head.headers);
     Response::from_parts(head, ResponseBody::new(content, exchange.clone()))
@@ -109,7 +109,7 @@ fn admit<'a>(
     Ok((chain, arrival.admit(parts, rng)?))
 }
 
-/// Waits for the first fetch of the keys that the request's tokens need.
+/// Waits for the initial JWKS fetch of the providers that the request has tokens for.
 async fn await_keys(chain: &Chain, http: &Http, head: &Head) {
     for filter in &http.filters {
         let Filter::Jwt(settings) = filter else { continue };

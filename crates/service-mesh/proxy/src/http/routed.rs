@@ -35,7 +35,7 @@ pub(super) fn local(exchange: &Exchange, reply: Reply, request: Option<&Head>) -
     let is_malformed = reply.flag == "DPE";
     let (mut head, body) = reply.into_response(request).into_parts();
     if is_malformed && exchange.peer.activity.lock().current.strong_count() > 0 {
-        // Close the connection, because the start of the next HTTP/1 request is ambiguous.
+        // Close the connection, because after a malformed HTTP/1 request it is unclear where the next request starts.
         head.headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     (head, Content::Whole(body))

@@ -97,8 +97,8 @@ impl Source {
         })
     }
 
-    /// Buffers and returns the whole body, or more than `limit` bytes of it. The data stays readable unless this fails or is
-    /// cancelled.
+    /// Buffers and returns the body, stopping once more than `limit` bytes are read. The buffered data can still be read from this source,
+    /// unless the call fails or is cancelled.
     pub(super) async fn peek(
         &mut self,
         limit: usize,

@@ -180,7 +180,7 @@ async fn truncation_and_corruption_fail_after_the_authentic_data() {
         let (result, at_app) = tokio::join!(proxy, receive_slowly(app, 1000));
         assert_eq!(result.unwrap_err().kind(), kind);
         assert!(at_app == data, "{} bytes before {kind}", at_app.len());
-        // An alert or a missing close_notify: never a clean EOF.
+        // The client must see an alert or a missing close_notify, never a clean EOF.
         assert_eq!(client.read(&mut [0]).await.unwrap_err().kind(), kind);
     }
 }

@@ -31,7 +31,7 @@ pub(super) struct Resource {
 
 #[derive(Clone, Message)]
 pub(super) struct ScopeSpans {
-    /// Encoded [`Span`]s, which have the same wire form as nested ones.
+    /// Pre-encoded [`Span`]s. A `bytes` field has the same wire format as a nested message.
     #[prost(bytes = "vec", repeated, tag = "2")]
     pub(super) spans: Vec<Vec<u8>>,
 }

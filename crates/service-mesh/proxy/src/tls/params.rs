@@ -22,7 +22,7 @@ pub(super) fn versions(params: &TlsParams) -> Vec<&'static SupportedProtocolVers
     all.into_iter().filter_map(|(permitted, version)| permitted.then_some(version)).collect()
 }
 
-/// The permitted suites, best first. In TLS 1.3 that is AES-128-GCM, the fastest with AES instructions.
+/// Builds a provider with the permitted suites, best first. TLS 1.3 prefers AES-128-GCM, the fastest suite with AES instructions.
 pub(super) fn provider(params: &TlsParams) -> CryptoProvider {
     let rank = |suite: &SupportedCipherSuite| match suite.tls13() {
         Some(_) => {
@@ -35,7 +35,7 @@ pub(super) fn provider(params: &TlsParams) -> CryptoProvider {
         }
     };
     let mut provider = ring::default_provider();
-    // A root in Vault may have a P-521 key.
+    // Use the extended signature algorithms, because a Vault CA root may have a P-521 key.
     provider.signature_verification_algorithms = tls::signature_algorithms();
     provider.cipher_suites.retain(|suite| rank(suite).is_some());
     provider.cipher_suites.sort_by_key(rank);

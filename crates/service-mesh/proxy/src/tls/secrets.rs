@@ -130,7 +130,7 @@ impl Secrets {
         }
     }
 
-    /// Loads the valid certificates. Fails only if there are none, so that one host's bad certificate cannot break the others.
+    /// Loads the valid certificates. Fails only if none is valid, so that one host's bad certificate cannot break the other hosts.
     pub(super) fn usable_certificates(
         &self,
         wanted: &[Certificate],

@@ -92,8 +92,8 @@ impl ServerCertVerifier for Upstream {
     tls::signature_methods!();
 }
 
-/// Whether the leaf is itself a trusted certificate. Path validation rejects a self-signed leaf marked as a CA, which OpenSSL creates
-/// by default.
+/// Whether the leaf is itself a trusted certificate. This is checked separately because OpenSSL marks self-signed certificates as CAs by
+/// default, and path validation rejects a CA as a leaf.
 fn is_pinned(pinned: &[CertificateDer<'_>], leaf: &CertificateDer<'_>, now: UnixTime) -> bool {
     let is_current = |facts: CertFacts| {
         (facts.not_before..=facts.not_after).contains(&now.as_secs().try_into().unwrap_or(i64::MAX))

@@ -25,7 +25,7 @@ use std::{
     sync::{Arc, Weak},
 };
 
-/// Maximum endpoints to try per cluster on connection failures. Nothing was sent, so these do not count as retries.
+/// Maximum endpoints to try per cluster on connection failures. Nothing was sent, so these attempts do not use up the route's retries.
 const CONNECT_ATTEMPTS: usize = 3;
 /// Maximum resends of a request that no upstream has processed.
 const RESENDS: usize = 3;
@@ -53,7 +53,7 @@ pub(crate) struct Call<'a> {
     pub(crate) rewrites_host: bool,
     /// The snapshot that the route came from.
     pub(crate) earlier: Option<Arc<Snapshot>>,
-    /// Endpoints that are chosen only if there is no other.
+    /// Endpoints to choose only if no other endpoint is available.
     avoided: Vec<u64>,
     /// The last selected endpoint and its cluster, which may be a member of a failover cluster.
     chosen: Option<(Arc<Cluster>, Arc<Host>)>,
@@ -140,8 +140,8 @@ impl<'a> Call<'a> {
                     shared.common.now(),
                 );
                 let healthy = members.clone().filter(|member| member.has_available(now));
-                // Try members with healthy endpoints first, then the rest: below its panic threshold, a member also uses unhealthy
-                // endpoints.
+                // Try failover members with healthy endpoints first. Then try the other members, which may use unhealthy endpoints in
+                // panic mode.
                 let chosen =
                     healthy.chain(members.clone()).find_map(|member| self.choose_in(&member, failed));
                 Some(chosen.or_else(|| members.into_iter().find_map(|member| failed.last_resort(&member)))?)
@@ -200,7 +200,7 @@ impl<'a> Call<'a> {
         Err(self.no_host(last))
     }
 
-    /// Makes one attempt. A request that no upstream can have processed is resent within the same attempt.
+    /// Makes one attempt. If the upstream cannot have processed the request, it is resent without counting as a retry.
     pub(crate) async fn send(&mut self, head: &Head, body: &Replayable) -> Result<UpstreamResponse, Failure> {
         let (mut failed, mut last, mut resends) = (Unreachable::default(), None, 0);
         while let Some((cluster, host)) = self.choose(&failed).await {

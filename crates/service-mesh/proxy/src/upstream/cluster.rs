@@ -82,7 +82,7 @@ pub(super) struct Members {
 impl Cluster {
     pub(crate) fn new(common: &Arc<Common>, plan: Box<plan::Cluster>, previous: Option<&Self>) -> Arc<Self> {
         let kind = |plan: &plan::Cluster| std::mem::discriminant(&plan.discovery);
-        // The agent reports a DNS cluster as `Catalog` until it has loaded the endpoints, so keep the resolved ones meanwhile.
+        // The agent reports a DNS cluster as `Catalog` while its endpoints are loading, so keep the resolved addresses meanwhile.
         let awaits_names = |old: &Self| old.resolved.is_some() && plan.discovery == Discovery::Catalog;
         let alike = previous.filter(|old| kind(&old.plan) == kind(&plan) || awaits_names(old));
         let is_resolved = alike.and_then(|old| old.resolved.as_ref()).is_some_and(|done| done.initialized());
@@ -121,7 +121,7 @@ impl Cluster {
         cluster
     }
 
-    /// Whether a newer plan has taken over the shared endpoints, which this one must then not overwrite.
+    /// Whether a newer version of the cluster has taken over the shared endpoints. If so, this version must not overwrite them.
     pub(super) fn is_replaced(&self) -> bool {
         self.members.lock().owner != self.serial
     }
@@ -237,7 +237,8 @@ impl Cluster {
         }
     }
 
-    /// Counts a failed connection whose requests were cancelled. Clients often give up before the connect timeout.
+    /// Counts a failed connection attempt towards outlier detection, although its requests were cancelled. Clients often give up before the
+    /// connect timeout.
     pub(super) fn observe_abandoned(&self, common: &Common, host: &Host, failure: &Failure) {
         if matches!(failure, Failure::Connect(_)) {
             self.observe(common, host, Observation::ConnectFailure, &mut common.rng());

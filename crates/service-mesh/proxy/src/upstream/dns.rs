@@ -13,7 +13,7 @@ use std::{
 };
 use tokio::time::{Instant, timeout_at};
 
-/// How long new addresses wait for the other lookups of their cluster.
+/// How long to wait for a cluster's remaining lookups before publishing newly resolved addresses.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// Concurrent lookups of one cluster. Each takes a thread.
@@ -29,7 +29,7 @@ pub(super) fn addresses(endpoint: &Endpoint, known: &Known) -> Vec<Str> {
     }
 }
 
-/// Keeps the addresses of a cluster current until it is replaced. A failed lookup keeps the previous ones.
+/// Keeps a cluster's addresses current until the cluster is replaced. A failed lookup keeps the previous addresses.
 pub(super) async fn follow(common: Arc<Common>, cluster: Weak<Cluster>, mut known: Known) {
     let mut failing = BTreeSet::new();
     while let Some(cluster) = cluster.upgrade() {
@@ -87,8 +87,7 @@ async fn lookup(common: &Common, name: Str) -> (Str, io::Result<Vec<IpAddr>>) {
     (name, found)
 }
 
-/// Selects resolved addresses, preferring IPv4. Unless `all` is set, picks one, keeping the previous address while it is still
-/// listed.
+/// Selects resolved addresses, preferring IPv4. Without `all`, selects one, and prefers the previous address if DNS still returns it.
 fn choose(mut found: Vec<IpAddr>, all: bool, previous: Option<&BTreeSet<Str>>) -> BTreeSet<Str> {
     if found.iter().any(IpAddr::is_ipv4) {
         found.retain(IpAddr::is_ipv4);

@@ -41,7 +41,7 @@ impl Http1 {
         let age = Age::new(cluster, common);
         let stream = host.connect(common, cluster, slot).await?;
         let local = stream.socket().local_address();
-        // This equals hyper's default limit. Setting it explicitly would cost an allocation per response.
+        // Rely on hyper's default header limit of 100, because setting the limit explicitly costs an allocation per response.
         const { assert!(HEADER_FIELDS_MAX == 100) };
         let request_line = Arc::<Mutex<RequestLine>>::default();
         let handshake = Builder::new()

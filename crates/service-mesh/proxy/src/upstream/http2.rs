@@ -33,7 +33,7 @@ use tokio::{
 const ASSUMED_STREAMS: usize = 100;
 /// Requests to send before the peer's SETTINGS frame, which some servers send only after the first request.
 const EARLY_STREAMS: usize = 1;
-/// Large enough that stalled clients, each of which holds one stream's window, leave room for the others.
+/// The connection's receive window. It covers every stream's window, so that stalled streams cannot block other streams.
 const CONNECTION_WINDOW: u32 = STREAMS_MAX * STREAM_WINDOW;
 /// gRPC servers close a connection that pings more often than every five minutes without traffic.
 const PING_INTERVAL: Duration = Duration::from_secs(310);
@@ -52,7 +52,7 @@ pub(super) struct Http2 {
     settled: Arc<SetOnce<()>>,
     pub(super) streams: Gauge,
     responses: AtomicU64,
-    /// The response count plus one at the time a cancelled request last triggered a ping.
+    /// `responses + 1` as of the last ping that a cancelled request triggered, or 0 if there was no such ping.
     ping_requested_at: AtomicU64,
     closed: AtomicBool,
     /// Wakes the task that sends pings.
@@ -69,7 +69,7 @@ struct Awaited<'a> {
 impl Drop for Awaited<'_> {
     fn drop(&mut self) {
         let Self { connection, responses } = *self;
-        // Ping at most once between responses, because gRPC servers limit such pings.
+        // Ping at most once between two responses, because gRPC servers limit pings without data.
         if connection.responses.load(Relaxed) == responses
             && connection.ping_requested_at.swap(responses + 1, Relaxed) <= responses
         {
@@ -103,7 +103,7 @@ impl Http2 {
         self.settled.initialized()
     }
 
-    /// Waits for the peer's stream limit. If too many streams are reserved, releases this one and returns false.
+    /// Waits for the peer's stream limit. If the reservations exceed it, releases the caller's reservation and returns false.
     pub(super) async fn keep_stream(&self) -> bool {
         self.settled.wait().await;
         self.streams.lower();
@@ -167,8 +167,8 @@ impl Http2 {
         }
         let response = response?;
         if let Some(sending) = sending {
-            // Send the rest of the body in its own task, so that it does not wait for the client to read the response. It ends with
-            // either stream.
+            // Send the rest of the body in a separate task, so that sending does not depend on the client reading the response. The task
+            // ends when the downstream or upstream stream ends.
             common.spawn("request body", async move {
                 let _ = sending.await;
             });
@@ -181,7 +181,7 @@ impl Http2 {
             self.closed.store(true, Relaxed);
         }
         match error.reason() {
-            // A GOAWAY fails only the streams after the last one that the peer has processed.
+            // A GOAWAY fails only streams above its last stream ID, so the peer has not processed this request.
             Some(Reason::NO_ERROR) if error.is_go_away() && error.is_remote() => Failure::Refused,
             Some(Reason::REFUSED_STREAM) if error.is_remote() => Failure::Refused,
             _ if error.is_library() => Failure::Protocol,

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 /// Idle timeout of connections to the application. Common servers close idle connections after 2 s or more, which could race with a
 /// request.
 const APPLICATION_IDLE: Duration = Duration::from_secs(1);
-/// Default idle timeout of other upstream connections. It is shorter than the remote proxy's.
+/// Default idle timeout of connections to upstreams other than the application. It is shorter than the remote proxy's timeout.
 const IDLE: Duration = Duration::from_secs(300);
 
 /// The state that determines whether a connection may be reused.
@@ -114,7 +114,7 @@ impl Lease {
         let link = {
             let mut pool = host.pool.lock();
             if fresh {
-                // The remaining connections have been idle even longer than the stale one.
+                // A pooled connection turned out to be closed. Discard the rest, which have been idle even longer.
                 pool.idle.clear();
             }
             pool.take(cluster, common, http2, common.now())
@@ -210,7 +210,8 @@ fn put(host: &Host, common: &Common, mut connection: Http1) {
     host.load.freed.notify_one();
 }
 
-/// The attempt outlives a cancelled request, so that outlier detection learns its result. `slot` bounds these tasks.
+/// Opens an HTTP/1 connection in a task that outlives a cancelled request, so that outlier detection still gets the result. `slot` bounds
+/// the number of such tasks.
 async fn connect_http1(
     common: &Arc<Common>,
     cluster: &Arc<Cluster>,

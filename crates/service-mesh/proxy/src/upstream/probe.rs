@@ -1,7 +1,7 @@
-//! Takes an endpoint whose host has vanished out of rotation, long before the catalog knows.
+//! Detects an endpoint whose host has vanished, and takes it out of rotation long before the catalog does.
 //!
-//! Outlier detection would take five timeouts, and then return the endpoint after a fixed time. A probe is a bare TCP connection, which
-//! the kernel of a live host answers even if the application is busy. Only an endpoint that leaves packets unanswered gets probes.
+//! Outlier detection would need five timeouts, and would restore the endpoint after a fixed time. A probe is a bare TCP connection, which a
+//! live host's kernel answers even if the application is busy. An endpoint is probed only after it has left packets unanswered.
 
 use super::{Cluster, cluster::Members, host::Host};
 use crate::{common::Common, network, stats::ClusterStats};
@@ -44,7 +44,7 @@ impl Cluster {
         }
     }
 
-    /// Probes an endpoint until it answers, unless that is under way or outlier detection is off.
+    /// Probes an endpoint until it responds. Does nothing if a probe is already running or outlier detection is off.
     pub(super) fn probe(&self, common: &Arc<Common>, host: &Host) {
         if !self.plan.ejection.as_ref().is_some_and(eject::is_enforced)
             || !self.members.lock().probed.insert(host.key)
@@ -57,7 +57,7 @@ impl Cluster {
             stats: self.stats.clone(),
             address: host.address.clone(),
             key: host.key,
-            // A raised connect timeout indicates a slow link.
+            // A connect timeout above the default indicates a slow link, so use it as the probe timeout.
             timeout: self.plan.connect_timeout.filter(|limit| *limit > CONNECT_TIMEOUT).unwrap_or(TIMEOUT),
         };
         common.spawn("probe", probe.run());

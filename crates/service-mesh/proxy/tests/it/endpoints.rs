@@ -1,4 +1,4 @@
-//! Which endpoint gets a connection while others are slow to resolve, or ejected.
+//! Endpoint selection while some endpoints are ejected or slow to resolve.
 
 use crate::rig::{Rig, TIMEOUT};
 use proxy::{HostNetwork, Network};
@@ -66,7 +66,7 @@ async fn a_failover_target_comes_before_an_ejected_endpoint() {
     ]))
     .await;
     let target = rig.listen("target");
-    // The fourth failure ejects the first endpoint, while the second has had one.
+    // The fourth failure ejects the first endpoint. By then the second endpoint has failed once.
     for count in [1, 1, 1, 2, 2] {
         rig.apply(with(&endpoints[..count])).await;
         let _client = rig.connect("in").await;

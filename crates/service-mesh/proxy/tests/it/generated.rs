@@ -1,5 +1,5 @@
 //! Generated and damaged HTTP/1 byte streams. Whatever a client sends, the application must get plainly framed requests that the
-//! rules allow. `PRAETOR_PROXY_STREAMS` sets their number, and `PRAETOR_SIM_FIRST_SEED` the seed.
+//! rules allow. `PRAETOR_PROXY_STREAMS` sets the number of streams, and `PRAETOR_SIM_FIRST_SEED` the seed.
 
 use crate::rig::{Rig, TIMEOUT, forwarding};
 use parking_lot::Mutex;

@@ -44,7 +44,7 @@ struct Pair {
 const DOMAINS: [&str; 3] = ["local", "west", "north"];
 
 impl Pair {
-    /// `db` is exported to both peers, and to one whose roots are garbage.
+    /// `db` is exported to both peers, and to a third peer with invalid roots.
     async fn new() -> Self {
         let (rig, cas) = (Rig::new(), [Ca::new(), Ca::new(), Ca::new()]);
         let roots =

@@ -27,9 +27,10 @@ pub fn route_jwt(filters: &HttpFilters) -> Option<IntentionJwt> {
         .then(|| IntentionJwt { providers: providers.clone(), unknown: Default::default() })
 }
 
-/// Returns a rule's effective JWT requirement at a listener. The rule's requirement replaces the listener's default. An override then
-/// sets the providers and the claims it names. Other claims required of the same provider are kept, so an override never widens
-/// access by omission.
+/// Returns a rule's effective JWT requirement at a listener.
+///
+/// The rule's requirement replaces the listener's default. The listener's override then determines the providers, and replaces the claims
+/// that it names. A provider's other required claims are kept, so an override never widens access by omission.
 pub fn effective_jwt(listener: &ApiGatewayListener, filters: &HttpFilters) -> Option<IntentionJwt> {
     let base = route_jwt(filters).or_else(|| default_jwt(listener).cloned());
     let Some(overriding) = override_jwt(listener) else { return base };

@@ -52,7 +52,7 @@ pub fn compile(view: &View<'_>, request: &Request<'_>) -> Result<Chain, InvalidC
 /// Looks up every entry that [`compile`] depends on, without expanding nested splitters.
 pub fn trace(view: &View<'_>, service: &str) {
     let request = Request { service, datacenter: "", trust_domain: "", overrides: &Default::default() };
-    // An invalid chain fails in `compile` too, after the same lookups.
+    // Errors can be ignored here: `compile` fails on an invalid chain too, after the same lookups.
     let mut compiler = Compiler::new(view, &request);
     let _ = compiler.start();
     let _ = compiler.start_plain();
@@ -67,7 +67,8 @@ pub fn protocol(view: &View<'_>, service: &str) -> Str {
     Str::new(view.of(&owner).protocol(source))
 }
 
-/// The service whose protocol applies to the traffic for `service`: with a splitter, the first target. All others must agree with it.
+/// Returns the service that determines the protocol of `service`. With a splitter, this is the first split's target, and all other targets
+/// must use the same protocol.
 fn protocol_source<'s>(view: &View<'s>, owner: &Tenancy, service: &'s str) -> (Tenancy, &'s str) {
     let mut source = (owner.clone(), service);
     if view.rules() == Rules::Original {
@@ -493,7 +494,7 @@ impl<'v, 'a> Compiler<'v, 'a> {
         }
     }
 
-    /// The resolver whose timeouts and load balancer apply: for a peer's service, the local one of the same name.
+    /// Returns the resolver whose timeouts and load balancer apply. A peer's service uses the local resolver with the same name.
     fn settings(
         &self,
         target_ref: &TargetRef,
@@ -558,7 +559,7 @@ impl<'v, 'a> Compiler<'v, 'a> {
             policy,
             locality: effective_locality(view.proxy_defaults(), resolver),
             external: external_sni.is_some(),
-            // A peering serves only its own partition.
+            // A peer target is not open to other partitions, because a peering belongs to one partition.
             exported_to: if peer.is_empty() { view.exported_to(service) } else { Vec::new() },
             sni: external_sni.cloned().unwrap_or_else(|| name.clone()),
             name,
@@ -606,7 +607,7 @@ impl Part {
     /// Combines this split with a split of the nested splitter that it targets.
     fn with(&self, inner: &Self) -> Self {
         let (mut split, before) = (inner.split.clone(), &self.split);
-        // The outer modifiers apply first to requests and last to responses. The last one applied wins.
+        // The outer split's header modifiers apply first to requests and last to responses. The modifier applied last wins.
         split.request_headers =
             compose_headers(before.request_headers.as_ref(), inner.split.request_headers.as_ref());
         split.response_headers =

@@ -1,7 +1,8 @@
-//! Accepts the request targets that an `http::Uri` cannot hold, as HTTP/1 connections do.
+//! Lets HTTP/2 accept request targets that `http::Uri` rejects, as HTTP/1 connections already do.
 //!
-//! curl sends `?filter=Node=="a"` unescaped, and `h2` resets such a stream. This reader moves the target into a header. That changes HPACK's
-//! dynamic table, so every header block is decoded, and encoded again without the table. `h2` validates the result.
+//! curl sends `?filter=Node=="a"` unescaped, and `h2` resets such a stream. This reader therefore moves the target into a separate header.
+//! The rewrite would desynchronize HPACK's dynamic table, so every header block is decoded and re-encoded without that table. `h2`
+//! validates the result.
 
 use crate::heads::HEAD_MAX;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
@@ -67,23 +68,23 @@ impl<R: AsyncRead + Unpin> AsyncRead for AcceptAnyTarget<R> {
 
 struct Transcoder {
     decoder: Decoder,
-    /// The remaining bytes of a frame that passes through.
+    /// Number of bytes left in a frame that is being passed through unchanged.
     unchanged: usize,
     block: Option<Block>,
 }
 
-/// A HEADERS frame and its continuations so far.
+/// A HEADERS frame and the CONTINUATION frames received so far.
 #[derive(Default)]
 struct Block {
     stream: u32,
     flags: u8,
     payload: Vec<u8>,
-    /// Includes frame headers, so that empty continuations count too.
+    /// Bytes received, including frame headers, so that empty CONTINUATION frames count towards the header block's size limit.
     wire_bytes: usize,
 }
 
 impl Transcoder {
-    /// Consumes at most one frame. `None` if that needs more input.
+    /// Consumes at most one frame. Returns `None` if more input is needed.
     fn step(&mut self, input: &mut BytesMut) -> Result<Option<Bytes>, &'static str> {
         if self.unchanged > 0 {
             let part = input.split_to(self.unchanged.min(input.len())).freeze();
@@ -147,7 +148,7 @@ impl Transcoder {
     }
 }
 
-/// A HEADERS frame, with as many continuations as `payload` needs.
+/// Encodes `payload` as a HEADERS frame, followed by CONTINUATION frames if needed.
 fn frames(stream: u32, mut flags: u8, mut payload: &[u8]) -> Bytes {
     let (mut output, mut kind) = (Vec::with_capacity(FRAME_HEADER_BYTES + payload.len()), HEADERS);
     loop {

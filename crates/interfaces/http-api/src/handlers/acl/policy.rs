@@ -43,7 +43,7 @@ async fn write_policy(ctx: &Ctx<'_>, policy: AclPolicy, create: bool) -> Result<
     Ok(if warnings.is_empty() { reply } else { reply.with("x-praetor-warning", &warning_header(&warnings)) })
 }
 
-/// Stays below 3 KiB, because reverse proxies refuse a response whose headers exceed 4 KiB.
+/// Builds a header value of less than 3 KiB, because reverse proxies reject responses with more than 4 KiB of headers.
 fn warning_header(warnings: &[String]) -> String {
     const SHOWN: usize = 10;
     const BYTES_EACH: usize = 250;

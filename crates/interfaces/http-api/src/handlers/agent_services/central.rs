@@ -56,7 +56,7 @@ impl Central {
     pub(super) fn fill(&self, service: Arc<NodeService>) -> Arc<NodeService> {
         match merge::displayed(&View::new(&self.entries, &service.tenancy), &service) {
             Some(mut merged) => {
-                // Only catalog responses mark upstreams as centrally configured.
+                // Clear the upstreams' centrally-configured flag, which only catalog responses set.
                 let upstreams = merged.proxy.iter_mut().flat_map(|proxy| &mut proxy.upstreams);
                 upstreams.for_each(|upstream| upstream.centrally_configured = false);
                 Arc::new(merged)

@@ -100,7 +100,7 @@ fn partitions(entry: &ConfigEntry) -> BTreeSet<Str> {
     all.filter(|name| !matches!(*name, "" | "*")).map(fold).collect()
 }
 
-/// Adds the instances, peers and datacenters.
+/// Adds the catalog's service instances, peers and datacenters to `cluster`.
 pub(super) async fn add_catalog(ctx: &Ctx<'_>, cluster: &mut Cluster) -> Result<(), HttpError> {
     for tenancy in cluster.namespaces.clone() {
         let QueryResult::ServiceHealth(rows) = read(ctx, cluster, Query::Instances { tenancy }).await? else {

@@ -1,4 +1,4 @@
-//! Expands the `exported-services` entry on this agent, for servers older than format 3.
+//! Expands the `exported-services` entry on this agent, for servers that predate storage format 3.
 
 use super::super::common::{ask, unexpected};
 use crate::{context::Ctx, error::HttpError};

@@ -80,14 +80,14 @@ pub(in crate::handlers) async fn authorized(
     let mut bundles = trust_bundles(ctx, destination.0.partition()).await?;
     bundles.retain(|bundle| bundle.trust_domain.eq_ignore_ascii_case(trust_domain));
     if bundles.is_empty() {
-        // As in Consul, the caller has verified the certificate, so a service without intentions gets the default policy.
+        // As in Consul, trust the API caller to have verified the certificate: without an intention, the default policy applies.
         return Ok(match matched(ctx, "", source, destination).await? {
             Some(decision) if decision.allowed => untrusted(),
             Some(denied) => denied,
             None => default_decision(ctx),
         });
     }
-    // One remote partition may be peered under several names. Each must allow the connection.
+    // One remote partition may be peered under several peer names. Intentions must allow the connection for every name.
     let (imported, mut decision) = (destination.0.named("", source.0.namespace()), None);
     for bundle in bundles.iter().filter(|b| b.exported_partition.eq_ignore_ascii_case(source.0.partition())) {
         let found = matched(ctx, &bundle.peer, (&imported, source.1), destination).await?;

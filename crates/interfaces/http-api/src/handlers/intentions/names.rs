@@ -12,7 +12,7 @@ const GROUP_PREFIX: &str = "sameness-group:";
 /// Parses a service parameter: `name`, `namespace/name` or `partition/namespace/name`.
 pub(super) fn named(ctx: &Ctx<'_>, parameter: &str, text: &str) -> Result<(Tenancy, Str), HttpError> {
     if text.starts_with(PEER_PREFIX) {
-        // Ignoring the peer would select a different service.
+        // Reject the peer prefix, because ignoring it would select a different service.
         return Err(HttpError::internal(format!(
             "{parameter} {text:?} is invalid: cannot specify a peer here"
         )));
@@ -58,7 +58,7 @@ pub(super) fn pair(ctx: &Ctx<'_>) -> Result<Pair, HttpError> {
     }
     let (from, source) = named(ctx, "source", source)?;
     let (tenancy, destination) = named(ctx, "destination", destination)?;
-    // Peerings and groups belong to the destination's partition.
+    // Peerings and sameness groups belong to the destination's partition.
     let from = if remote { tenancy.named("", from.namespace()) } else { from };
     Ok(Pair { tenancy, from, peer: Str::new(peer), sameness_group: Str::new(group), source, destination })
 }

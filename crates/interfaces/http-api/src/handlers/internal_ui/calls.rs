@@ -35,7 +35,7 @@ impl CallReason {
         }
     }
 
-    /// Whether only a wildcard or the default policy suggests the call.
+    /// Whether the call is inferred only from a wildcard intention or the default policy.
     pub(super) fn is_implied(self) -> bool {
         matches!(self, Self::WildcardIntention | Self::ByDefault)
     }
@@ -52,7 +52,7 @@ pub(super) struct Mesh {
     wildcard: Option<Arc<ConfigEntry>>,
     tenancy: Tenancy,
     pub(super) default_allow: bool,
-    /// Whether the calls that transparent proxies may make were too many to list.
+    /// Whether the implied calls of transparent proxies were omitted, because they exceed `IMPLIED_PAIRS_MAX`.
     pub(super) implied_omitted: bool,
 }
 
@@ -163,7 +163,7 @@ impl Mesh {
         }
     }
 
-    /// The name of a service as it was registered.
+    /// Maps a case-folded service name back to its registered spelling.
     pub(super) fn name<'a>(&'a self, folded: &'a Str) -> &'a Str {
         self.services.get(folded).map_or(folded, |s| &s.name)
     }

@@ -1,5 +1,5 @@
-//! The connections of a namespace after routing, and the intentions that decide them. The overview, the list of connections, the graph
-//! and the topology of a service all show these.
+//! A namespace's connections after routing, and the intentions that allow or deny them. The UI's overview, connection list, graph and
+//! service topology all use this data.
 
 use super::{
     calls::{CallReason, Mesh, Verdict},
@@ -84,7 +84,7 @@ impl Connections {
     fn write_neighbour(&self, out: &mut Vec<u8>, name: &Str, ends: &Ends, reason: CallReason) {
         let unknown = Summary::without_instances(name);
         let summary = self.mesh.services.get(name).unwrap_or(&unknown);
-        // Consul's format cannot represent an unknown verdict.
+        // Always compute a verdict, because Consul's format cannot express "unknown".
         let verdict = self.mesh.verdict(&ends.source, &ends.destination);
         summary.write(out, false, |o| {
             encode::string(o.dynamic("Source"), reason.as_str());
@@ -118,7 +118,7 @@ impl Connections {
         out
     }
 
-    /// A call without a verdict has no `Allowed`.
+    /// Encodes one call. `Allowed` is omitted if the verdict is unknown.
     fn write_call(&self, out: &mut Vec<u8>, ends: &Ends, connection: &Connection) {
         let mut c = Object::open(out);
         encode::string(c.dynamic("Source"), self.mesh.name(&ends.source));

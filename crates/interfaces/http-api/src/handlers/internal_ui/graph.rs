@@ -80,7 +80,7 @@ impl Graph<'_> {
         let mut out = Vec::new();
         let upstreams = self.upstreams();
         for (call @ (source, destination), reason) in &self.mesh.calls {
-            // `Mesh` also lists upstreams in other datacenters.
+            // Skip a call whose upstreams are all remote, e.g. in other datacenters. The next loop adds remote upstreams.
             if upstreams.get(call).is_some_and(|locations| !locations.iter().any(ServiceLocation::is_local)) {
                 continue;
             }
@@ -139,8 +139,8 @@ impl Graph<'_> {
             json!({ "Name": version, "Instances": members.len(), "Passing": passing })
         });
         let is_gateway = instances.iter().any(|instance| instance.row.service.kind.is_gateway());
-        // Derive the mTLS mode from config entries only, so that the UI never wrongly shows it as strict. The default port's number
-        // is irrelevant.
+        // Derive the mTLS mode from config entries only, so that the UI never wrongly shows it as strict. 0 stands in for the service's
+        // default port, whose number does not matter here.
         let mode = if view.plaintext_ports(name, Some(0)).is_empty() { "strict" } else { "permissive" };
         json!({
             "Name": self.mesh.name(name).as_str(),

@@ -25,7 +25,7 @@ pub(crate) fn overview<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
         let overview = match answer.map(|answer| answer.result) {
             Ok(QueryResult::Overview(overview)) => *overview,
             Ok(_) => return Err(unexpected()),
-            // Servers before format 3 do not know the query.
+            // Servers older than storage format 3 do not support this query, so count on this agent.
             Err(RequestError::Malformed(_)) => count_visible(ctx, &options).await?,
             Err(error) => return Err(error.into()),
         };

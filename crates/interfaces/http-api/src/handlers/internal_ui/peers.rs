@@ -52,7 +52,7 @@ pub(crate) fn exported<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     })
 }
 
-/// The services of all peers in the short form, without reading any local instance.
+/// Lists the services imported from all peers in the UI's compact format, without reading local instances.
 pub(crate) fn imported<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let options = QueryOptions { filter: None, ..query_options(ctx, Family::Other)? };
@@ -82,7 +82,7 @@ pub(crate) fn imported<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     })
 }
 
-/// One query for each peer that exports to the request's namespace; `None` from servers without peering.
+/// Builds one query per peer that exports to the request's namespace. Returns `None` if the servers do not support peering.
 async fn instance_queries(
     ctx: &Ctx<'_>,
     options: &QueryOptions,

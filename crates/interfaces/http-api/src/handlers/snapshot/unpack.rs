@@ -14,7 +14,7 @@ const WRITE_BYTES: usize = 64 << 10;
 /// Maximum state size that the servers accept.
 const STATE_BYTES_MAX: u64 = 16 << 30;
 
-/// Passes an archive's state to `send`, and returns the records of a Consul snapshot that could not be converted. If there are any,
+/// Passes an archive's state to `send`, and returns the Consul snapshot records that could not be converted. If any record would be lost,
 /// nothing is sent unless `allow_loss` is set.
 ///
 /// # Errors
@@ -59,7 +59,7 @@ fn verify(state: &mut dyn BufRead, out: impl Write) -> io::Result<()> {
     verifier.finish().map(drop).map_err(io::Error::other)
 }
 
-/// Sends a chunk only once more data follows it, so that the final chunk is sent only by [`Self::finish`].
+/// Splits the state into chunks. A chunk is sent only once more data follows, so that [`Self::finish`] sends the final chunk.
 struct Chunks<F> {
     send: F,
     current: Vec<u8>,

@@ -9,7 +9,7 @@ use pattern::Budget;
 use service_config::permissions::{jwts_of, needs_http};
 use types::entry::IntentionPermission;
 
-/// Most items in the `Access` of a listener or rule.
+/// Maximum number of items in the `Access` list of a listener or rule.
 const ACCESS_RULES_MAX: usize = 1024;
 
 /// Validates an access list. `http` is true for HTTP listeners.

@@ -9,10 +9,10 @@ use service_config::api_gateway::host_and_port;
 use std::{collections::BTreeSet, net::IpAddr};
 use types::entry::{ExternalService, ExternalTls, ServiceRef};
 
-/// Most addresses of an external service.
+/// Maximum number of addresses per external service.
 const EXTERNAL_ADDRESSES_MAX: usize = 10_000;
 
-/// `ports` are the route's services, each with its `Port`.
+/// Validates a route's external services. `ports` lists the route's backend services, each with its `Port`.
 pub(super) fn check<'a>(
     services: &[ExternalService],
     http: bool,

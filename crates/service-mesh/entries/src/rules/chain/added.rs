@@ -51,7 +51,8 @@ pub(super) fn check(name: &str, router: &ServiceRouter) -> Checked {
 }
 
 fn context(name: &str, to: &RouteDestination) -> Context {
-    // Compare only names, since the API request may still override the entry's namespace. Proxies report cross-namespace routes.
+    // Compare only names, since the API request may still override the entry's namespace. If a route turns out to cross namespaces, that
+    // is reported when proxies are configured.
     let is_own = |service: &str| service.is_empty() || fold(service) == fold(name);
     let (policy, response_headers) = (to.policy.clone(), to.response_headers.clone());
     Context {

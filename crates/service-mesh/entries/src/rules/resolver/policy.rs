@@ -13,7 +13,7 @@ use types::{
 const SECOND: i64 = 1_000_000_000;
 /// Longest duration in a destination policy, in hours: ten years.
 const POLICY_DURATION_HOURS_MAX: i64 = 87_600;
-/// Most items in each list of regions or localities.
+/// Maximum number of items in each list of regions or localities.
 const LOCALITIES_MAX: usize = 64;
 /// Linux's maximum keepalive time and interval, in seconds. With a larger value, Envoy fails every connection.
 const KEEPALIVE_SECONDS_MAX: i64 = 32_767;

@@ -4,9 +4,9 @@ use crate::{refusal::quote, rules::patterns::entry_budget};
 use std::collections::BTreeSet;
 use types::entry::{InstanceRateLimits, ServiceDefaults};
 
-/// Most items in `Ports`.
+/// Maximum number of items in `Ports`.
 const PORT_SETTINGS_MAX: usize = 64;
-/// Most items in `RateLimits.InstanceLevel.Routes`.
+/// Maximum number of items in `RateLimits.InstanceLevel.Routes`.
 const RATE_LIMIT_ROUTES_MAX: usize = 256;
 const TRUSTED_HOPS_MAX: u32 = 16;
 

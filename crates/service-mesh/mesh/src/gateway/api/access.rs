@@ -43,7 +43,7 @@ pub(super) fn of_connections(listener: &ApiGatewayListener) -> Option<Box<proxy_
 }
 
 impl Gateway<'_> {
-    /// `None` while the JWT providers are not known.
+    /// Builds a listener's access control. Returns `None` until the JWT providers are loaded.
     pub(super) fn guard<'a>(
         &self,
         out: &mut Resources,
@@ -73,7 +73,7 @@ impl Guard<'_> {
         self.has_tokens || self.has_access
     }
 
-    /// The name of the route configuration. A draining listener without these filters must not get routes that rely on them.
+    /// The route configuration's name. It encodes the access filters, so a draining listener gets no routes that need other filters.
     pub(super) fn route_name(&self) -> String {
         let [jwt, access] = [(self.has_tokens, "-jwt"), (self.has_access, "-access")]
             .map(|(has, suffix)| if has { suffix } else { "" });

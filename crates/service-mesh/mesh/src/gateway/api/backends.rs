@@ -27,7 +27,7 @@ use types::{
 /// The cluster name for an `Unresolved` service. The cluster is never created.
 pub(super) const UNRESOLVED: &str = "unresolved~";
 
-/// One match of a rule, compiled with its backends.
+/// One `Matches` item of an `http-route` rule, compiled together with the rule's backends.
 pub(super) struct Served {
     pub(super) chain: Chain,
     pub(super) http2: bool,
@@ -189,7 +189,7 @@ impl Gateway<'_> {
         }))
     }
 
-    /// Adds the clusters of external authorizers, so that they need no route.
+    /// Adds the clusters of external authorizers, so that an authorizer is reachable without being a route's backend.
     pub(super) fn add_authorizers(&self, out: &mut Resources) {
         for service in out.extensions().authorizer_services() {
             let chain =

@@ -69,7 +69,7 @@ fn virtual_hosts(
     };
     let mut hosts: Vec<_> = all.iter().filter(is_served).cloned().collect();
     if !by_domain.contains_key(own.as_str()) {
-        // Add a virtual host for the listener's own hostname. Otherwise the 421 host of a broader listener would match it.
+        // Add a virtual host for the listener's own hostname. Otherwise its requests would match a wildcard virtual host that returns 421.
         let wider = covering(own).find_map(|pattern| by_domain.get(pattern.as_str()));
         let routes = wider.map(|host| host.routes.clone()).unwrap_or_default();
         hosts.push(VirtualHost { domains: vec![own.clone()], ..routes::any_host(own, routes) });

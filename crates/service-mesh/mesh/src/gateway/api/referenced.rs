@@ -16,8 +16,8 @@ const CERTIFICATES: [EntryKind; 2] = [EntryKind::InlineCertificate, EntryKind::F
 pub(super) struct Referenced(Vec<Arc<ConfigEntry>>);
 
 impl Referenced {
-    /// Returns `None` until all entries are loaded. If a route were missing, a broader one would match its requests and bypass its
-    /// access rules.
+    /// Returns `None` until all entries are loaded. If a route were missing, its requests would match a broader route and bypass the
+    /// missing route's access rules.
     pub(super) fn read(inputs: &Inputs<'_>, own: &Tenancy, gateway: &Str) -> Option<Self> {
         // Request all inputs before checking any, so that they load concurrently.
         let here = ROUTES.into_iter().chain(CERTIFICATES).map(|kind| inputs.entries(own, kind));

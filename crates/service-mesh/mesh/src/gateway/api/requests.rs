@@ -31,7 +31,8 @@ pub(super) fn denies(rule: &HttpRule) -> bool {
     rule.authenticates() || rule.filters.policy.direct_response.as_ref().is_some_and(is_error)
 }
 
-/// Builds a 503 rule to replace a restricted rule that cannot be served, so that no broader rule matches its requests.
+/// Builds a rule that returns 503. It replaces an access-restricted rule that cannot be served, so that requests do not fall through to a
+/// broader rule.
 fn unavailable(rule: &HttpRule) -> HttpRule {
     let mut out = HttpRule { matches: rule.matches.clone(), priority: rule.priority, ..HttpRule::default() };
     out.filters.policy.direct_response = Some(DirectResponse { status: 503, ..DirectResponse::default() });
@@ -92,7 +93,7 @@ impl Gateway<'_> {
         let (mut virtual_hosts, mut added, mut protocol) = (Vec::new(), BTreeSet::new(), "http");
         for (host, mut rules) in by_host {
             let priority = |rule: &Rule<'_>| if listener.route_priorities { rule.rule.priority } else { 0 };
-            // The first route that matches applies.
+            // Sort by descending precedence, because the proxy uses the first matching route.
             rules.sort_by_key(|(m, rule)| Reverse(Precedence::of_entry(priority(rule), m)));
             // Request all inputs before checking any, so that they load concurrently.
             let all: Vec<_> = rules.iter().map(|(m, rule)| self.served(out, m, rule)).collect();
@@ -113,7 +114,7 @@ impl Gateway<'_> {
             }
             virtual_hosts.push(VirtualHost { domains: vec![host.into()], ..routes::any_host(host, routes) });
         }
-        // CORS comes first, because a preflight has no token.
+        // The CORS filter comes first, because a preflight request carries no JWT.
         let mut filters = routes::filters(virtual_hosts.iter().flat_map(|host| &host.routes));
         filters.extend(guard.filters());
         let table = RouteTable {

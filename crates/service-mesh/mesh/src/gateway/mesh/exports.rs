@@ -86,7 +86,7 @@ impl Exports<'_> {
             let Node::Resolver(resolver) = node else { continue };
             let name = self.add_cluster(out, &chain, resolver, identity.as_ref()).to_ascii_lowercase();
             if identity.is_some() {
-                // The cluster presents the gateway's certificate, so the catch-all chain must not reach it by name.
+                // Block this cluster's name as an SNI. Otherwise any client could reach it and connect with the gateway's certificate.
                 let closed =
                     FilterChain { matches: http::server_names([&name]), ..http::chain(Handler::Close) };
                 exported.insert(name, closed);
@@ -133,22 +133,22 @@ impl Exports<'_> {
         let protocol = if protocol == "grpc" { "http2" } else { protocol };
         let mut http = http::routed(stat_prefix, protocol, Routes::Named(route.into()), self.gateway.logs);
         http::accept_from_mesh(&mut http, self.mesh, Via::Peer);
-        // Sidecars and applications read the caller from `x-forwarded-client-cert`, so a certificate with a second URI, or with that
-        // header's separators in its URI, is refused.
+        // Reject a certificate that has a second URI, or `x-forwarded-client-cert` separators in its URI. Either could spoof the caller
+        // identity that sidecars and applications read from that header.
         http.filters = [&[Filter::OnlyCallers(peer.services().into())], filters].concat();
         paths::protect_gateway(&mut http, self.mesh, false);
         Handler::Http(http)
     }
 
-    /// Whether a peer may reach a target. Exports are not transitive, so it must be in this datacenter and partition.
+    /// Whether a peer may reach a target. Exports are not transitive, so the target must be in this datacenter and partition.
     fn is_local(&self, target: &Target) -> bool {
         target.peer.is_empty()
             && target.datacenter == self.gateway.agent.datacenter
             && target.tenancy.node_scope() == *self.partition
     }
 
-    /// Adds the cluster of a resolver and returns its name. Failover is not followed, as it could lead back to the peer. `identity` is
-    /// the gateway's, unless TLS is passed through.
+    /// Adds a resolver's cluster and returns its name. Failover is not followed, as it could lead back to the peer. `identity` is the
+    /// gateway's TLS identity, or `None` for TLS passthrough.
     fn add_cluster(
         &self,
         out: &mut Resources,

@@ -41,7 +41,7 @@ impl Gateway<'_> {
             rows.iter().zip(endpoints::of_rows(rows, AddressScope::Lan, false)).filter_map(|(row, at)| {
                 let meta = row.service.meta.as_ref()?;
                 let port: u16 = meta.get("grpc_tls_port")?.parse().ok()?;
-                // A read replica can never be the leader.
+                // Skip read replicas: peers must reach the leader, and a read replica never leads.
                 let votes = meta.get("read_replica").is_none_or(|value| value != "true");
                 (votes && port > 0).then_some(Endpoint { port: port.into(), ..at })
             });
@@ -50,7 +50,7 @@ impl Gateway<'_> {
         Some(SniRoute { pattern: name.clone(), cluster: name, stat: "local_peering_server" })
     }
 
-    /// Adds the servers of the peers that the local servers dial.
+    /// Adds routes to the servers of each peer that this cluster dials.
     pub(super) fn to_peer_servers(&self, out: &mut Resources, partition: &Tenancy) -> Vec<SniRoute> {
         let mut servers = BTreeMap::<String, Vec<Endpoint>>::new();
         for peering in self.peerings(partition).iter().filter(|p| p.is_dialer() && p.is_live()) {

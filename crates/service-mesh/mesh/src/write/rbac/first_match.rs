@@ -18,7 +18,7 @@ pub(super) struct Rule {
 
 /// The result of the first rule that matches, or false if none does.
 pub(super) fn first_match(rules: Vec<Rule>) -> Condition {
-    // A rule that overlaps no earlier rule with the opposite result can move to the front, which leaves few runs.
+    // To reduce the number of runs, move a rule to the front unless it overlaps an earlier rule with the opposite result.
     let mut earlier = [Scopes::default(), Scopes::default()];
     let (mut ordered, rest): (Vec<_>, Vec<_>) = rules.into_iter().partition(|rule| {
         earlier[usize::from(rule.result)].insert(&rule.scope);
@@ -30,8 +30,8 @@ pub(super) fn first_match(rules: Vec<Rule>) -> Condition {
     combine(&runs, false, true)
 }
 
-/// Combines runs recursively. Alternating between OR and AND forms lets each half merge into the enclosing set, which halves the
-/// depth.
+/// Combines runs recursively. Levels alternate between OR and AND forms, so that each half can be flattened into its parent. This halves
+/// the nesting depth.
 fn combine(runs: &[&[Rule]], default: bool, disjunction: bool) -> Condition {
     let any_with = |runs: &[&[Rule]], result: bool| {
         let rules = runs.iter().copied().flatten().filter(|rule| rule.result == result);

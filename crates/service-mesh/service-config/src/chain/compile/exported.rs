@@ -1,4 +1,4 @@
-//! Rules for the chain of a service that is exported to a peer. A mesh gateway serves it from local instances only.
+//! Validation of the discovery chain of a service exported to a peer. A mesh gateway serves such a service from local instances only.
 
 use super::{Compiler, InvalidChain, STEPS_MAX, TargetRef};
 use crate::{View, chain::Request, is_http};
@@ -21,7 +21,7 @@ impl ExportValidator {
     /// # Errors
     /// A mesh gateway cannot serve the chain.
     pub fn check(&mut self, view: &View<'_>, service: &str) -> Result<(), InvalidChain> {
-        // Compile with an empty datacenter, so that a target has one only if an entry names it.
+        // Compile with an empty datacenter, so that a target has a datacenter only if an entry sets it explicitly.
         let request = Request { service, datacenter: "", trust_domain: "", overrides: &Default::default() };
         let (compiler, here) = (Compiler::new(view, &request), view.tenancy());
         let routes = view.router(service).into_iter().flat_map(|router| &router.routes);
@@ -40,8 +40,8 @@ impl ExportValidator {
         })
     }
 
-    /// Checks a change to a service that stays exported. The gateway passes TCP through, so the peer verifies the target's identity,
-    /// and would refuse a new one until it has been replicated.
+    /// Checks a change to a service that stays exported. The gateway passes TCP through, so the peer verifies the target's identity. The
+    /// peer would reject a new target until that target's identity has been replicated to it.
     ///
     /// # Errors
     /// The change gives a TCP service a new target.

@@ -1,7 +1,7 @@
 //! Failover targets, and sameness groups as targets.
 //!
-//! A group never makes a chain invalid, because it may change, or differ between datacenters, after the resolver was accepted. Members
-//! that do not resolve, such as a partition where the service has another protocol, are left out.
+//! A sameness group never makes a chain invalid, because groups differ between datacenters and can change after the resolver was accepted.
+//! Members that do not resolve are skipped, e.g. a partition in which the service has a different protocol.
 
 use super::{Compiler, Found, TargetRef};
 use crate::sameness::{self, Member};
@@ -17,7 +17,7 @@ impl<'a> Compiler<'_, 'a> {
         target_ref: TargetRef,
     ) -> Result<(Found<'a>, Option<Vec<Found<'a>>>), String> {
         let (target_ref, resolver) = self.find(target_ref)?;
-        // `find` has followed any other redirect.
+        // `find` has already followed every redirect except a redirect to a sameness group.
         let redirect = resolver.and_then(|r| r.redirect.as_ref()).filter(|r| !r.sameness_group.is_empty());
         let Some(redirect) = redirect else { return Ok(((target_ref, resolver), None)) };
         let (owner, none) = (&target_ref.owner, Str::default());
@@ -55,8 +55,8 @@ impl<'a> Compiler<'_, 'a> {
         Ok(out)
     }
 
-    /// Resolves the same service at each group member. A member's own redirect to a group is not followed, since every member usually
-    /// has one.
+    /// Resolves the same service at each group member. A member's own redirect to a group is not followed, since all members usually have
+    /// such a redirect.
     fn members(&self, local: &TargetRef, members: Vec<Member>) -> Vec<Found<'a>> {
         let none = Str::default();
         let target_ref = |member| match member {

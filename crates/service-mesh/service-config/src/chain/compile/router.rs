@@ -43,8 +43,8 @@ impl Compiler<'_, '_> {
         Ok(key)
     }
 
-    /// The destination of a route, or that of each of its splits; none if the proxy responds itself. The splitter of a destination
-    /// applies unless it names a subset.
+    /// Returns a route's destinations: one per split, a single destination without splits, or none if the proxy responds itself. A
+    /// destination's own splitter applies unless the destination names a subset.
     pub(super) fn destinations<'r>(&self, route: &'r Route) -> Vec<(TargetRef, Option<&'r Split>)> {
         let Some(to) = &route.destination else { return vec![(self.named("", "", "", ""), None)] };
         if to.policy.redirect.is_some() || to.policy.direct_response.is_some() {

@@ -1,6 +1,6 @@
 //! Validates and measures chains without building them.
 //!
-//! One write can affect thousands of chains that share splitters and resolvers. Each of those is visited once.
+//! One write can affect thousands of chains that share splitters and resolvers. Each shared splitter or resolver is visited once.
 
 use super::{Compiler, InvalidChain, SHARES_MAX, STEPS_MAX, TargetRef, compile};
 use crate::{View, chain::Request};
@@ -80,7 +80,7 @@ impl Validator {
         let Some(splitter) = compiler.view.of(owner).splitter(service) else {
             return self.resolver(compiler, compiler.target_ref(owner, service, ""));
         };
-        // From here on the chain has the splitter's protocol, so the result holds for every chain.
+        // After this check, the chain's protocol equals the splitter's, so the splitter's result can be reused across chains.
         compiler.join_splitter(owner, service).ok()?;
         let key = (owner.clone(), fold(service));
         if let Some(size) = self.splitters.get(&key) {

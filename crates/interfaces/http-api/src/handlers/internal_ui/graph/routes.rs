@@ -16,7 +16,7 @@ use types::{
     names::fold,
 };
 
-/// The location of a service. A field is empty if it is the same as for the graph itself.
+/// The location of a service relative to the graph. An empty field means the same value as the graph's own location.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ServiceLocation {
     namespace: Str,
@@ -48,7 +48,7 @@ impl ServiceLocation {
         *self == Self::default()
     }
 
-    /// Whether the graph's intentions apply at this location. Federated datacenters replicate them.
+    /// Whether the graph's intentions apply at this location. They do in federated datacenters, which replicate intentions.
     pub(crate) fn shares_intentions(&self) -> bool {
         Self { datacenter: Str::default(), ..self.clone() }.is_local()
     }
@@ -92,7 +92,7 @@ impl Leaf {
 pub(super) struct Routes<'a> {
     view: &'a View<'a>,
     datacenter: &'a str,
-    /// The leaves of each service that has a router, splitter or resolver, by folded name.
+    /// The final destinations of each service that has a router, splitter or resolver, by case-folded name.
     routed: BTreeMap<Str, Vec<Leaf>>,
     /// Like `routed`, but ignoring service routers, because a gateway's route replaces them.
     unrouted: BTreeMap<Str, Vec<Leaf>>,
@@ -146,7 +146,7 @@ impl<'a> Routes<'a> {
         out
     }
 
-    /// The recursion ends after three levels: a compiled router leads to splitters, and these only to resolvers.
+    /// Collects the final destinations below chain node `key`. Recursion is at most three deep: router, splitter, resolver.
     fn walk(&self, chain: &Chain, key: &str, so_far: &Leaf, out: &mut Vec<Leaf>) {
         match chain.nodes.get(key) {
             Some(Node::Router(routes)) => {
