@@ -24,7 +24,6 @@ use std::{
 use tokio::sync::watch;
 use xds::Xds;
 
-/// Timeout for tasks to stop at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A running agent.
@@ -46,7 +45,7 @@ pub struct Agent {
     pub(crate) api_meter: ApiMeter,
     pub(crate) dns: DnsSettings,
     pub(crate) http_client: outbound::Client,
-    /// Set after the agent is built, because the HTTP server holds a reference to it.
+    /// Set after the agent is built, because the HTTP server holds a reference to the agent.
     pub(crate) http: OnceLock<Http>,
     /// The xDS service, set after the agent is built.
     pub(crate) xds: OnceLock<Xds>,

@@ -11,12 +11,11 @@ const PERIOD: Duration = Duration::from_secs(2);
 const DAY_S: i64 = 86_400;
 /// Seconds before expiry at which warnings start.
 const WARN_BEFORE_S: i64 = 7 * DAY_S;
-/// For short-lived certificates, warnings start when the lifetime divided by this value remains.
+/// For a short-lived certificate, warnings start when 1/N of its lifetime remains.
 const WARN_LIFETIME_DIVISOR: i64 = 5;
 /// Seconds between repeated warnings.
 const WARN_INTERVAL_S: i64 = DAY_S;
 
-/// How close a certificate is to expiry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Expiry {
     Far,
@@ -85,7 +84,7 @@ pub(crate) fn start(base: &Arc<Base>, server: Option<&Server>) {
     });
 }
 
-/// Reloads the files. A failure may be transient, such as descriptor exhaustion, and is logged only if it differs from the last.
+/// Reloads the TLS files. A failure may be transient (such as descriptor exhaustion), and is logged unless it repeats `last_failure`.
 fn reload_files(tls: &Tls, last_failure: &mut Option<String>) -> bool {
     let failure = tls.reload().err().map(|error| error.to_string());
     match &failure {

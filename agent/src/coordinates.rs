@@ -71,7 +71,6 @@ pub(crate) fn wan(gossip: &GossipPools, datacenters: &Datacenters) -> Vec<Datace
         .collect()
 }
 
-/// Returns the update interval for a datacenter with `members` agents.
 fn interval(members: usize) -> Duration {
     INTERVAL_MIN.max(Duration::from_secs_f64(members as f64 / RATE_TARGET))
 }

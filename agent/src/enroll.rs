@@ -18,10 +18,9 @@ use types::{
     query::{Consistency, Query, QueryOptions, QueryResponse, QueryResult},
 };
 
-/// Placeholder trust domain for the CSR. The client does not know the real one yet, so the servers substitute it.
+/// Placeholder trust domain for the CSR. The servers replace it with the real domain, which the client does not know yet.
 const ANY_TRUST_DOMAIN: &str = "unknown.consul";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-/// Backoff after a failure.
 pub(crate) const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
 /// Timing of the CA roots watch.
 pub(crate) const ROOTS: Pace = Pace {
@@ -118,7 +117,7 @@ impl CertRequester {
 
     /// Sends the signing request with the agent token, which needs `node:write` where the servers enforce ACLs.
     async fn request(&self, server: SocketAddr, csr: Str) -> Result<Enrolled, RequestError> {
-        // Servers of format 1 cannot decode a request with a token, so an agent without ACLs sends it only when it has to.
+        // Servers at format version 1 cannot decode a request with a token, so an agent without ACLs sends its token only if required.
         if !self.base.config.load().acl.enabled {
             match self.pool.enroll(server, &SecretToken::default(), csr.clone()).await {
                 Err(RequestError::PermissionDenied(_)) => {}

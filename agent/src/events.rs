@@ -23,7 +23,7 @@ const OWN_EVENT_WAIT: Duration = Duration::from_secs(2);
 pub struct Events {
     kept: Mutex<VecDeque<Arc<UserEvent>>>,
     arrived: Arc<Notify>,
-    /// IDs of the latest events that were processed, whether or not they were kept.
+    /// IDs of the most recently processed events, including events that were filtered out.
     processed: watch::Sender<VecDeque<Str>>,
 }
 
@@ -38,10 +38,10 @@ impl Events {
         self.arrived.clone().notified_owned()
     }
 
-    /// Waits until the event `id`, which this agent fired, is listed, or was filtered out.
+    /// Waits until the event `id`, which this agent fired, has been added to the event list or filtered out.
     pub(crate) async fn wait_processed(&self, id: &Str) {
         let mut processed = self.processed.subscribe();
-        // The event has been broadcast either way.
+        // A timeout is not an error, because the event has already been broadcast.
         let _ = tokio::time::timeout(OWN_EVENT_WAIT, processed.wait_for(|ids| ids.contains(id))).await;
     }
 
@@ -110,7 +110,6 @@ pub(crate) fn fire(pool: &GossipHandle, event: &UserEvent) -> Result<(), String>
         .map_err(|e| format!("error broadcasting event: {e}"))
 }
 
-/// Handles events received over gossip.
 struct EventHandler {
     base: Arc<Base>,
     local: LocalState,

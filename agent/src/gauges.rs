@@ -42,7 +42,7 @@ struct ServerGauges {
     datacenters: Arc<Datacenters>,
     metrics: Metrics,
     datacenter: String,
-    /// Each is reported under its current and its legacy metric name.
+    /// Each gauge pair reports one value under both its current and its legacy metric name.
     servers: [Gauge; 2],
     clients: [Gauge; 2],
     applied: Gauge,

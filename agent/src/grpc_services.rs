@@ -25,7 +25,6 @@ pub(crate) struct Backends<'a> {
     pub(crate) dns: DnsServer,
 }
 
-/// Adds this agent's public services to `router`.
 pub(crate) fn add(router: Router, base: &Base, backends: Backends<'_>) -> Router {
     let Backends { service, members, server, peerings, dns } = backends;
     let router = grpc_api::with_dns(router, dns);
@@ -47,7 +46,7 @@ pub(crate) fn add(router: Router, base: &Base, backends: Backends<'_>) -> Router
     grpc_api::with_server_services(router, context)
 }
 
-/// Recomputes the list once per change of gossip or Raft, however many streams watch it.
+/// Recomputes the server list once per gossip or Raft change, regardless of how many streams watch the list.
 pub(crate) fn watch_servers<T: PartialEq + Send + Sync + 'static>(
     server: &Server,
     members: Members,
@@ -97,7 +96,6 @@ fn describe(member: &Member) -> Option<ServerInfo> {
     })
 }
 
-/// A server's advertised WAN address.
 pub(crate) fn wan_address(member: &Member) -> IpAddr {
     member.tag(WAN_ADDRESS_TAG).parse().unwrap_or(member.addr.ip())
 }

@@ -22,7 +22,6 @@ pub(crate) struct Http {
     pub(crate) watches: Watches,
 }
 
-/// Starts serving DNS on `sockets`.
 pub(crate) async fn start_dns(
     base: &Base,
     requests: &Requests,

@@ -73,7 +73,7 @@ pub(crate) async fn start(
         && node.datacenter != node.primary_datacenter
     {
         tunnels::discover_gateways(base, dialer);
-        // Any server of the primary will do, so use a name that stands for all of them.
+        // Any server of the primary datacenter will do, so use a node name that matches any server there.
         let any = members::any_server(&node.primary_datacenter);
         keep_joining(base, gossip, wan, &[Str::from(any)], Signals::default());
     }
@@ -97,7 +97,7 @@ struct Plan {
 struct Signals {
     /// A join has succeeded.
     joined: Shutdown,
-    /// All entries were tried once.
+    /// Every entry of the join list has been tried once.
     tried: Shutdown,
 }
 
@@ -172,8 +172,8 @@ impl Joiner {
         }
     }
 
-    /// Searches the join list each `interval` for the datacenters that have no live server. It joins only servers of those, because
-    /// another address of the list may belong to a datacenter that has left the federation.
+    /// Every `interval`, searches the join list for servers of datacenters that have no live server. No other address is joined, because it
+    /// may belong to a datacenter that has left the federation.
     async fn keep_datacenters(
         &self,
         wan: &GossipHandle,
@@ -185,8 +185,7 @@ impl Joiner {
         loop {
             let lost = move || {
                 let mut members = wan.members().to_vec();
-                // The primary still answers probes when it rejects this cluster because the cluster's predecessor is not yet marked
-                // dead.
+                // Until this cluster's predecessor is marked dead, the primary rejects us but still answers probes. Treat it as lost.
                 if wan.counters().clusters_refused > refusals {
                     members.retain(|member| !member.tag("dc").eq_ignore_ascii_case(&node.primary_datacenter));
                 }
@@ -216,8 +215,8 @@ impl Joiner {
         }
     }
 
-    /// Joins through the fixed entries and each query concurrently, so that a slow provider delays no other entry. Quiet tries
-    /// reuse the last lookup, because cloud APIs have rate limits.
+    /// Joins the fixed addresses and each auto-join query concurrently, so that a slow provider delays no other entry. Quiet attempts reuse
+    /// the last lookup result, because cloud APIs have rate limits.
     async fn join_all(&self, occasion: Try) -> Result<usize, JoinError> {
         let lookups = &watch::Sender::new(self.targets.sources.len());
         let discovered = future::join_all(self.targets.sources.iter().map(|source| async move {

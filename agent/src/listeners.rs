@@ -27,7 +27,6 @@ pub(crate) struct Listeners {
 }
 
 impl Listeners {
-    /// Binds all listeners.
     pub(crate) async fn bind(base: &Base) -> Result<Self, StartError> {
         let config = base.config.load_full();
         let (http, mut unix) = bind_http(&config, &base.tls)?;
@@ -153,7 +152,6 @@ fn set_socket_permissions(path: &Path, settings: &UnixSocketSettings) -> io::Res
     Ok(())
 }
 
-/// The permissions of Unix sockets, if they are configured.
 pub(crate) fn socket_mode(settings: &UnixSocketSettings) -> io::Result<Option<u32>> {
     let mode = settings.mode.as_str();
     let parsed = (!mode.is_empty()).then(|| u32::from_str_radix(mode, 8)).transpose();

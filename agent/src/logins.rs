@@ -14,7 +14,6 @@ use types::{
     query::{Query, QueryOptions, QueryResult},
 };
 
-/// Builds the login handler of a server.
 pub(crate) fn build(base: &Base, environment: &Environment) -> Logins {
     let config = base.config.load();
     let service_config = convert::service(&config);

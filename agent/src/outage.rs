@@ -13,12 +13,12 @@ use types::{
     names::fold,
 };
 
-/// Delay from losing the servers to the first search, plus jitter of up to the same amount.
+/// Delay from losing all servers to the first rejoin attempt. Jitter adds up to the same amount again.
 const GRACE: Duration = Duration::from_secs(5);
-/// Shortest time between two searches.
+/// Minimum interval between rejoin attempts.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-/// Schedules the searches during an outage.
+/// Schedules the searches for servers while none is reachable.
 pub(crate) struct Outage {
     changes: watch::Receiver<u64>,
     grace: Duration,
@@ -31,7 +31,7 @@ impl Outage {
         Self { changes, grace: GRACE.mul_f64(rng.random_range(1.0..2.0)), next: None }
     }
 
-    /// Waits until a search is due. Cancel safe.
+    /// Waits until the next search for servers is due. Cancel safe.
     pub(crate) async fn search_due(&mut self, is_lost: impl Fn() -> bool) {
         loop {
             self.changes.mark_unchanged();

@@ -17,7 +17,7 @@ impl tls::PeeringCertificate for Certificate {
     }
 }
 
-/// Lets peers connect, and runs the streams while this server leads.
+/// Accepts connections from cluster peers, and runs the peering streams while this server is the leader.
 pub(crate) fn start(
     base: &Base,
     server: &Server,

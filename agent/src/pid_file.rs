@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Removes the file when it is dropped.
+/// A guard that removes the pid file on drop.
 pub(crate) struct PidFile {
     path: PathBuf,
     /// The write error, if the file is not written yet.

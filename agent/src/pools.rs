@@ -44,8 +44,8 @@ pub(crate) async fn start(
     started.map_err(|membership::StartError { pool, source }| StartError::Gossip { pool, source })
 }
 
-/// Tracks the formats and addresses of the servers, and stops a server that is a clone of another. Returns whether a server denies
-/// connections that match no intention.
+/// Tracks the servers' format versions and addresses, and stops a server that is a clone of another. The result reports whether any server
+/// denies connections that match no intention.
 pub(crate) fn follow_servers(
     base: &Arc<Base>,
     settings: &Settings,

@@ -13,7 +13,7 @@ use types::query::{Query, QueryResult};
 
 /// Once a leader has been known for this long, it is reported even if initialization is incomplete.
 const INITIALIZATION_WAIT: Duration = Duration::from_secs(15);
-/// How long a new datacenter waits for its CA: a secondary for the primary's signature, a primary for Vault.
+/// How long a new datacenter waits for its CA. A secondary is waiting for the primary's signature, and a primary for Vault.
 const PRIMARY_WAIT: Duration = Duration::from_secs(3);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between requests to the leader.
@@ -55,12 +55,12 @@ impl Startup {
                     hub.wait_applied(applied).await;
                 }
             };
-            // Everything but the mesh works without the primary or Vault.
+            // Continue after a timeout: only the mesh depends on the primary datacenter or Vault.
             let _ = timeout(PRIMARY_WAIT, signed).await;
         }
     }
 
-    /// Waits for readiness as a follower. Its timeout also applies if this server is the leader.
+    /// Waits for readiness as a follower. The timeout of this wait also bounds a leader's initialization.
     async fn as_follower(&self) {
         // An error means that the agent is shutting down.
         let _ = self.server.consensus.leadership_changes().wait_for(|l| l.leader.is_some()).await;

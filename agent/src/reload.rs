@@ -22,7 +22,6 @@ impl Reloading {
 }
 
 impl Agent {
-    /// Propagates the current tokens to all components.
     pub(crate) fn use_tokens(&self) {
         let tokens = &self.base.tokens;
         self.local.set_tokens(tokens.default(), tokens.agent());
@@ -37,7 +36,7 @@ impl Agent {
     pub(crate) async fn reload_config(&self) -> Result<(), String> {
         // Concurrent reloads would interleave their changes.
         let _guard = self.reloading.mutex.lock().await;
-        // First, so that log rotation also works while the configuration is invalid.
+        // Reopen the logs first, so that log rotation works even if the configuration is invalid.
         self.base.world.logs.reopen();
         if let Some(audit) = &self.base.world.audit {
             audit.reopen();

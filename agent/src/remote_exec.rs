@@ -33,7 +33,6 @@ const PARTS_MAX: u32 = 1 << 16;
 /// How long to keep reading after the program exits, for output from its background processes.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs remote execution jobs.
 #[derive(Clone)]
 pub(crate) struct RemoteExec {
     base: Arc<Base>,
@@ -67,7 +66,6 @@ impl RemoteExec {
         Self { base, service, permits: Arc::new(Semaphore::new(RUNNING_MAX)) }
     }
 
-    /// Starts the job that the event names.
     pub(crate) fn begin(&self, event: &UserEvent) {
         let call: Call = match serde_json::from_slice(&event.payload) {
             Ok(call) => call,
@@ -165,7 +163,7 @@ async fn execute(results: &ResultWriter<'_>, job: Job) -> Result<i32, String> {
     let (mut group, mut output) =
         Group::spawn_captured(command).await.map_err(|e| format!("cannot start {program}: {e}"))?;
     store_output(results, &mut output, &mut group).await;
-    // Output that was not stored is discarded, so that the program does not block.
+    // Drain any output that was not stored, so that the program does not block on a full pipe.
     let mut sink = tokio::io::sink();
     let status = tokio::select! {
         status = group.wait() => status,
@@ -208,7 +206,7 @@ fn prepare(job: Job) -> Result<(Process, Option<tempfile::TempPath>), String> {
 
 /// Streams output to the KV store until EOF, the program's exit or a failed write.
 async fn store_output(results: &ResultWriter<'_>, output: &mut Output, program: &mut Group) {
-    /// The most that a program can leave in a pipe (the default of `fs.pipe-max-size`).
+    /// Maximum unread bytes that a program can leave in a pipe (the default of `fs.pipe-max-size`).
     const PIPE_BYTES_MAX: u64 = 1 << 20;
     let (mut part, mut number) = (Vec::with_capacity(PART_BYTES), 0);
     loop {
@@ -225,7 +223,8 @@ async fn store_output(results: &ResultWriter<'_>, output: &mut Output, program: 
         let ended = tokio::time::timeout(FLUSH_INTERVAL, full).await.unwrap_or(false);
         let exited = !matches!(program.try_wait(), Ok(None));
         if exited {
-            // A background process may hold the pipe open. Only reading has a timeout: slow writes must not lose output.
+            // A background process may hold the pipe open, so reading has a timeout. KV writes have none, or slow writes would lose
+            // output.
             let _ = tokio::time::timeout(
                 DRAIN_TIMEOUT,
                 (&mut *output).take(PIPE_BYTES_MAX).read_to_end(&mut part),

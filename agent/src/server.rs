@@ -15,7 +15,6 @@ use raft::{RaftHandle, ServerId};
 use rpc::ViewHub;
 use std::sync::Arc;
 
-/// The server-only components of an agent.
 #[derive(Clone)]
 pub(crate) struct Server {
     pub(crate) consensus: Arc<RaftConsensus>,

@@ -7,7 +7,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-/// Initial and maximum time for which rejections are ignored after a renewal. It doubles while they persist.
+/// Backoff during which certificate rejections are ignored after a renewal. It doubles while the rejections persist.
 const PAUSE: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(300));
 
 /// The failed TLS handshakes with servers, rate-limited.

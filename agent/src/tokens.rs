@@ -28,7 +28,6 @@ const KINDS: [(Kind, &str); 6] = [
 
 type Slots = BTreeMap<Kind, SecretToken>;
 
-/// The agent's current tokens.
 pub(crate) struct Tokens {
     slots: ArcSwap<Slots>,
     /// The file that persists tokens set through the API.
@@ -124,7 +123,6 @@ impl Tokens {
     pub(crate) fn files(&self) -> SecretToken {
         self.first(&[Kind::ConfigFileServiceRegistration])
     }
-    /// The token for replication from the primary datacenter.
     pub(crate) fn replication(&self) -> SecretToken {
         self.first(&[Kind::Replication])
     }

@@ -37,7 +37,7 @@ pub(crate) fn federate(
     Ok(Some((dialer, Inbound::new())))
 }
 
-/// Checks the settings of federation through mesh gateways, and returns the fixed `primary_gateways`. `None` if it is off.
+/// Validates the settings for federation through mesh gateways. Returns the fixed `primary_gateways`, or `None` if it is disabled.
 pub(crate) fn configured_gateways(config: &RuntimeConfig) -> Result<Option<Vec<Endpoint>>, StartError> {
     if !config.server || !config.connect.mesh_gateway_wan_federation {
         return Ok(None);

@@ -49,7 +49,7 @@ pub fn prepare(command: Command) -> Result<Command, Str> {
     }
 }
 
-/// The leader may wrap a write twice more, and every server must be able to decode the result.
+/// The leader may wrap a write in two more command layers, and every server must be able to decode the result.
 const NESTING_MAX: u32 = codec::NESTED_MAX - 2;
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "no other command holds commands")]
@@ -62,7 +62,7 @@ fn nesting(command: &Command) -> u32 {
 }
 
 impl Store {
-    /// Replaces the `ModifyIndex` that a client read from an API gateway or route with the stored one, which a check-and-set compares.
+    /// Translates the `ModifyIndex` that a client read from an API gateway or route into the stored index that check-and-set compares.
     ///
     /// This is safe on outdated state: if the entry has been rewritten, the comparison fails when the command is applied.
     #[expect(clippy::wildcard_enum_match_arm, reason = "clients write entries with these two commands")]

@@ -42,7 +42,7 @@ impl Applier {
         if self.store.staging.as_ref().map_or(0, |staging| staging.loaded) != self.loaded.len() {
             self.abandon();
         }
-        // Chunks load in order, so once one is buffered in memory, all later ones are buffered too.
+        // Chunks must load in order, so once a chunk has been buffered instead of loaded, all later chunks are buffered too.
         if let (Command::RestoreChunk { at, data, .. }, CommandResponse::Ok) = (command, &response)
             && *at as usize == self.loaded.len()
             && let Some(staging) = &mut self.store.staging
@@ -70,8 +70,8 @@ impl Applier {
         self.store.is_restoring()
     }
 
-    /// The complete state, with the chunks of a restore in progress, which stay in memory from then on. `chunk_at` returns the chunk
-    /// in the log entry with the given index.
+    /// Returns the complete state, including the chunks of a restore in progress. These chunks stay in memory afterwards. `chunk_at` reads
+    /// the chunk from the log entry with the given index.
     ///
     /// # Errors
     /// The first error of `chunk_at`. Nothing was changed.

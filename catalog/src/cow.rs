@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-/// Each commit clones the state. This makes an unchanged table cost one reference count, instead of one for each of its maps.
+/// Each commit clones the state. With this wrapper, cloning a table bumps one reference count instead of one per map.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(crate) struct CopyOnWrite<T>(Arc<T>);
 

@@ -61,14 +61,13 @@ impl Store {
         StoredExports { entry, rows: self.export_resources.get(owner.partition()).to_vec() }
     }
 
-    /// Answers [`types::query::Query::ExportResources`].
     pub(crate) fn read_export_resources(&self, partition: &str) -> (QueryResult, u64) {
         let owner = Tenancy::new(partition, "");
         let (_, index) = self.entries.read_entry(&owner, &key_of(&owner));
         (QueryResult::ExportResources(self.stored_exports(&owner)), index)
     }
 
-    /// Returns a conversion to apply before `command`, if `command` would change an entry with embedded format 3 resources.
+    /// If `command` would change an entry that embeds its export resources (format 3), returns the conversion to apply first.
     pub fn export_conversion(&self, command: &Command) -> Option<Command> {
         let entry = written_exports(command)?;
         let (owner, stored) = (&entry.tenancy, self.stored_exports(&entry.tenancy));
@@ -81,7 +80,7 @@ impl Store {
             .then(|| Command::Export(Box::new(ExportCommand { partition, change, version: Str::default() })))
     }
 
-    /// Dry-runs a command on a copy. A format 4 log entry prevents a downgrade, so a write that would fail is not proposed.
+    /// Dry-runs a command on a copy of the state. Even a failed format 4 write prevents a downgrade, so it must stay out of the log.
     pub(crate) fn would_answer(&self, command: &Command) -> CommandResponse {
         self.clone().simulate(command)
     }
@@ -101,10 +100,10 @@ impl Store {
         Ok(set.entry())
     }
 
-    /// Validates the resources embedded in a written entry.
+    /// Validates the export resources embedded in a written entry.
     ///
     /// # Errors
-    /// They are corrupt, or would be too large together with the stored ones.
+    /// The resources are corrupt, or would exceed the size limit together with the stored resources.
     pub(crate) fn admit_packed_resources(&self, entry: &ConfigEntry) -> Result<(), Str> {
         if !has_exports(&entry.tenancy, &entry.key()) || !legacy::is_in(entry) {
             return Ok(());
@@ -130,7 +129,7 @@ impl Store {
         let mut set = ExportSet::open(&owner, &self.stored_exports(&owner)).map_err(text)?;
         let outcome = set.apply(command, index);
         if command.change == ExportChange::Convert {
-            // Leave the entry's keys and index unchanged, because its next write may be a check-and-set.
+            // Leave the entry's keys and index unchanged, because the entry's next write may be a check-and-set.
             self.export_resources.replace(owner.partition(), set.rows());
         } else if matches!(outcome, ExportOutcome::Stored(_) | ExportOutcome::Deleted) {
             let answer = match set.entry() {
@@ -144,8 +143,8 @@ impl Store {
         Ok(outcome)
     }
 
-    /// Stores the `exported-services` entry of a partition that has resources. A resource is kept unless the entry drops all its
-    /// exports.
+    /// Stores the `exported-services` entry of a partition that has export resources. A resource is removed only if the new entry contains
+    /// none of that resource's exports.
     pub(crate) fn rewrite_exports(
         &mut self,
         index: u64,

@@ -50,9 +50,9 @@ fn is_runnable(check: &HealthCheck) -> bool {
         .is_some_and(|probe| !(probe.http.is_empty() && probe.tcp.is_empty() && probe.grpc.is_empty()))
 }
 
-/// Rendezvous hashing, so that a checker that joins or leaves moves only its own share.
+/// Assigns a node to a checker by rendezvous hashing, so adding or removing a checker reassigns only that checker's nodes.
 fn checker_of<'a>(checkers: &'a OrdMap<Str, u64>, node: &str) -> Option<&'a Str> {
-    // Hash twice, because one round of FNV mixes the last bytes poorly, and those are where names differ.
+    // Hash twice: one round of FNV mixes the last bytes poorly, and names often differ only in their last bytes.
     checkers.keys().max_by_key(|checker| fnv1a(&fnv1(checker.bytes().chain(node.bytes())).to_le_bytes()))
 }
 
@@ -224,7 +224,7 @@ impl Store {
             output: result.output.clone(),
             ..HealthCheck::clone(check)
         };
-        // Without a service ID, this would remove the node.
+        // A deregistration without a service ID would remove the whole node.
         if result.deregisters && !check.service_id.is_empty() {
             let request = Deregister {
                 node: check.node,
@@ -232,7 +232,7 @@ impl Store {
                 tenancy,
                 ..Deregister::default()
             };
-            // Deregistration fails only without a node name.
+            // Ignore the result: a deregistration fails only if the node name is empty.
             let _ = self.edit(ctx, changes, |edit| catalog::deregister(edit, &request));
         } else {
             self.store_result(ctx, check, changes);

@@ -13,7 +13,6 @@ use types::{
 };
 
 impl Store {
-    /// Applies [`types::command::Command::EnableGatewayVips`].
     pub(crate) fn enable_gateway_vips(&mut self, index: u64, changes: &mut ChangeSet) {
         if !std::mem::replace(&mut self.vips.for_gateways, true) {
             for (scope, gateway) in self.terminating_gateways() {
@@ -22,7 +21,7 @@ impl Store {
         }
     }
 
-    /// Rebuilds the links after a snapshot was loaded. The addresses themselves are in the snapshot.
+    /// Rebuilds the gateway-to-service links after loading a snapshot. The virtual IPs themselves are in the snapshot.
     pub(crate) fn restore_gateway_links(&mut self) {
         if self.vips.for_gateways {
             for (scope, gateway) in self.terminating_gateways() {
@@ -31,7 +30,7 @@ impl Store {
         }
     }
 
-    /// Reconciles the virtual IPs, and the tagged addresses of the gateway's instances, with its config entry.
+    /// Updates the virtual IPs and the gateway instances' tagged addresses to match the gateway's config entry.
     pub(crate) fn update_gateway_vips(
         &mut self,
         index: u64,

@@ -46,7 +46,7 @@ impl Store {
         self.histories.0.get_mut(&prefix).map(Arc::make_mut)
     }
 
-    /// Records the keys that one log entry changed, which begin at `first` in `changes`.
+    /// Records the keys that one log entry changed. That entry's changes start at position `first` in `changes`.
     pub(crate) fn record_history(
         &mut self,
         ctx: &ApplyCtx,

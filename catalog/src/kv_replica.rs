@@ -50,7 +50,7 @@ impl Store {
         self.owner_exists(tenancy)?;
         self.replicas.check_disjoint(tenancy, prefix)?;
         let Some(table) = self.kv_table(tenancy) else { return Ok(()) };
-        // A lock or TTL on an existing key would modify the replica when it ends.
+        // Existing keys must have no lock or TTL, because releasing the lock or expiring the key would modify the replica.
         match table
             .list(prefix)
             .find(|entry| !overwrite || entry.session.is_some() || table.has_ttl(&entry.key))

@@ -29,8 +29,8 @@ impl Linked {
 }
 
 impl Store {
-    /// Resolves a token's policies and roles. The returned token also links its namespace's defaults, so agents can compile it
-    /// without knowing about them.
+    /// Resolves a token's policies and roles. The namespace's defaults are added to the returned token's links, so agents need no knowledge
+    /// of namespace defaults to compile the token.
     pub fn resolve_token(&self, token: Arc<AclToken>) -> Resolved {
         let own = self.acl.resolve(token);
         let tenancy = &own.token.tenancy;
@@ -50,7 +50,7 @@ impl Store {
         let has_deleted_target = policy_links.any(|link| self.acl.policy(&link.id).is_none())
             || roles.len() < linking.roles.len()
             || !self.stored_defaults(partition, name).dangling.is_empty();
-        // A deleted policy or role has no index of its own, so use its table's.
+        // A deleted policy or role has no index of its own, so use the table's index.
         let tables = has_deleted_target
             .then(|| self.acl.index(&AclTopic::Policies).max(self.acl.index(&AclTopic::Roles)));
         let namespace = self.tenancies.namespace(partition, name).map(|row| row.index);
@@ -59,15 +59,15 @@ impl Store {
         rows.map(|index| index.modify).chain(tables).fold(token.index.modify, u64::max)
     }
 
-    /// Whether storing `row` would add, remove or replace a default. A malformed field counts as a change.
+    /// Whether storing `row` would add, remove or replace a default policy or role. A malformed field counts as a change.
     pub fn changes_defaults(&self, row: &Namespace) -> bool {
         self.linked(row)
             .ok()
             .is_none_or(|new| new.sorted() != self.stored_defaults(&row.partition, &row.name).sorted())
     }
 
-    /// Replaces the links of a namespace that is about to be written with the IDs and names of their targets, so that renaming a
-    /// policy or role changes no permissions. Stored links whose target was deleted are dropped.
+    /// Resolves a namespace's default policy and role links to IDs and names before the namespace is written. Renaming a policy or role
+    /// then changes no permissions. Stored links whose target was deleted are dropped.
     ///
     /// # Errors
     /// The message for the client: the field is malformed, or a new link has no target.
@@ -114,7 +114,6 @@ impl Store {
     }
 }
 
-/// Splits links into resolved and dangling ones.
 fn split(links: Vec<AclLink>, target: impl Fn(&AclLink) -> Option<AclLink>) -> (Vec<AclLink>, Vec<AclLink>) {
     let (mut live, mut dangling) = (Vec::new(), Vec::new());
     for link in links {

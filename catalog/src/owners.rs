@@ -18,7 +18,6 @@ use types::{
 };
 
 impl Store {
-    /// Checks that the partition and namespace exist.
     pub(crate) fn owner_exists(&self, owner: &Tenancy) -> Result<(), Str> {
         if owner.is_default() || self.tenancies.namespace(owner.partition(), owner.namespace()).is_some() {
             return Ok(());
@@ -38,7 +37,7 @@ impl Store {
         self.tenancies.namespaces(partition).iter().map(|row| Tenancy::new(partition, &row.name)).collect()
     }
 
-    /// Checks that the owner of every row that `command` creates exists. Deletes, replication and restores are exempt.
+    /// Checks that `command` creates rows only in existing partitions and namespaces. Deletes, replication and restores are exempt.
     pub(crate) fn owners_exist(&self, command: &Command) -> Result<(), Str> {
         match command {
             Command::Revised(command) | Command::Stamped { command, .. } => self.owners_exist(command),
@@ -127,7 +126,7 @@ impl Store {
         let namespaces = diff.removed_namespaces.iter().cloned();
         for key in namespaces.chain(diff.removed_partitions.iter().map(|name| (name.clone(), Str::default())))
         {
-            // A default namespace has only a row of settings; its contents belong to the partition.
+            // A default namespace's row holds only settings and can always be removed; the namespace's contents belong to the partition.
             if key.1 == DEFAULT || self.may_delete_tenancy(&key.0, &key.1).is_ok() {
                 self.tenancies.remove_replica(ctx.index, &key, changes);
                 self.prune_checkers(&key.0);
@@ -153,7 +152,7 @@ impl Store {
     /// Counts the rows of each kind in the tenancies that match `owner`.
     pub(crate) fn held_by(&self, owner: impl Fn(&Tenancy) -> bool) -> Held {
         let catalog = &self.catalog;
-        // Imported rows belong to their peering. Earlier releases let clients register rows for a peer that has none.
+        // Imported rows belong to their peering, if it exists. Earlier releases let clients register rows for a peer without a peering.
         let holds = |scope: &Scope| {
             owner(&scope.tenancy)
                 && (scope.peer.is_local()

@@ -51,7 +51,7 @@ impl Store {
         self.peerings.get(id)?.bundle.as_ref()
     }
 
-    /// Namespaces and names that the peer has announced.
+    /// Namespaces and names of the services that the peer has announced.
     pub fn imported_names(&self, id: &str) -> &[(Str, Str)] {
         self.peerings.get(id).map_or(&[], |row| &row.names)
     }
@@ -181,7 +181,7 @@ impl Store {
         Ok(done)
     }
 
-    /// Drops a peer's empty tables, because the peer controls how many there are. Empty local tables are kept for their indexes.
+    /// Drops a peer's empty tables, because the peer could create any number of them. Empty local tables are kept for their indexes.
     fn drop_empty_tables(&mut self, index: u64, nodes: &Scope) {
         let has_nodes = self.catalog.nodes.get(nodes).is_some_and(|table| !table.rows.is_empty());
         // Node checks are listed in the table of the default namespace.

@@ -60,7 +60,7 @@ impl<V: Clone> PrefixMap<V> {
         if self.0.len() >= PREFIXES_MAX && !self.0.contains_key(&(tenancy.clone(), prefix.clone())) {
             return Err(format!("the datacenter already has the maximum of {PREFIXES_MAX} prefixes").into());
         }
-        // Check before proposing, so that a rejected write does not raise the log's format.
+        // Check before proposing, so that a rejected write does not raise the log's format version.
         self.check_disjoint(tenancy, prefix)
     }
 }

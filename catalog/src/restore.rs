@@ -38,7 +38,6 @@ impl Store {
         self.staging.as_ref().map(|staging| (staging.id.clone(), staging.bytes))
     }
 
-    /// Stages a chunk.
     pub(crate) fn stage(&mut self, id: &Str, at: u32, data: &Bytes) -> Result<(), Str> {
         if at == 0 {
             self.staging = Some(Staging { id: id.clone(), ..Staging::default() });
@@ -53,7 +52,7 @@ impl Store {
         Ok(())
     }
 
-    /// Replaces the state with the staged snapshot, unless that is invalid. `loader` holds the chunks that were already loaded.
+    /// Replaces the state with the staged snapshot, if the snapshot is valid. `loader` holds the chunks that were already loaded.
     pub(crate) fn commit_restore(
         &mut self,
         ctx: &ApplyCtx,
@@ -68,7 +67,7 @@ impl Store {
         staging.chunks.into_iter().skip(staging.loaded).for_each(|chunk| loader.push(&chunk));
         let restored = loader.finish().map_err(|e| Str::from(e.to_string()))?;
         let log = self.index();
-        // New indexes must exceed both those that clients have seen and those of the restored rows.
+        // New indexes must exceed every index that clients have seen, and every index of a restored row.
         let floor = ctx.index.max(restored.row_index()).max(restored.lineage.floor) + 1;
         *self = restored;
         self.staging = None;

@@ -1,5 +1,5 @@
-//! Decides which commands the leader proposes as [`Command::Revised`]. That prevents a downgrade, so it is used only where the result
-//! can differ.
+//! Decides which commands the leader proposes as [`Command::Revised`], which selects the corrected apply rules. A revised command prevents
+//! a downgrade, so it is used only where the original and revised rules can give different results.
 
 use crate::{
     catalog::has_agent,
@@ -27,7 +27,7 @@ fn is_failure(response: &CommandResponse) -> bool {
         || matches!(response, CommandResponse::Txn(txn) if !txn.errors.is_empty())
 }
 
-/// Whether any revised rule concerns commands of this kind.
+/// Whether `Command::Revised` changes any apply rule for this kind of command.
 pub(crate) fn is_revisable(command: &Command) -> bool {
     changes_entry(command)
         || matches!(command, Command::Register(_) | Command::Txn { .. })
@@ -37,7 +37,7 @@ pub(crate) fn is_revisable(command: &Command) -> bool {
 /// How the revised rules affect a write.
 #[derive(Default, Debug)]
 pub struct Revision {
-    /// The revised form of the command, if its result can differ.
+    /// The revised form of the command, if the original and revised rules can give different results.
     pub command: Option<Command>,
     /// Corrections to apply to the response.
     pub failures: RevisedFailures,
@@ -57,7 +57,8 @@ struct Failure {
 }
 
 impl RevisedFailures {
-    /// Replaces the predicted failures. Any other response is kept, because it results from a concurrent write or a lock delay.
+    /// Replaces each predicted error with the revised rules' error. Any other response results from a concurrent write or a lock delay, and
+    /// is kept.
     pub fn correct(self, response: &mut CommandResponse) {
         let responses = if let CommandResponse::Batch(responses) = response {
             responses.as_mut_slice()
@@ -107,7 +108,7 @@ impl Store {
                 failures.0.push(Failure { position, original, revised });
                 None
             }
-            // For config entries, the rule sets differ only in which writes they reject.
+            // For config entries, the original and revised rules differ only in which writes they reject.
             (false, false) if changes_entry(command) => None,
             _ => Some(wrapped),
         }
@@ -129,7 +130,8 @@ impl Store {
         self.node_with_id(tenancy, id).filter(|row| row.node.name.folded() != name.folded())
     }
 
-    /// Whether a transaction gets a node by its ID, or renames one without an agent, possibly after creating it or deleting its `serfHealth`.
+    /// Whether a transaction reads a node by ID or renames an agentless node. This includes a node that the same transaction creates, or
+    /// whose `serfHealth` check it deletes.
     fn uses_node_ids(&self, ops: &[TxnOp]) -> bool {
         let (mut names, mut has_deleted_check) = (BTreeMap::new(), false);
         ops.iter().any(|op| {

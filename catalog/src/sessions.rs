@@ -115,7 +115,7 @@ impl Store {
         }
     }
 
-    /// Groups a node's sessions by the checks that they depend on. The key `None` stands for the node and lists all of them.
+    /// Groups a node's sessions by the checks that they depend on. The key `None` stands for the node and lists every session.
     fn dependents(&self, nodes: &Scope, node: &Str) -> BTreeMap<Option<RowKey>, Vec<Arc<Session>>> {
         let mut out = BTreeMap::<_, Vec<_>>::new();
         let tables = self.sessions.iter().filter(|(scope, _)| scope.of_nodes() == *nodes);
@@ -148,7 +148,7 @@ impl Store {
         self.update_session_checks(ctx, &session, changes)
     }
 
-    /// Updates the node's session checks that track this session's name. They pass while a session of that name exists.
+    /// Updates the node's `session` checks that track this session's name. Such a check passes while a session of that name exists.
     fn update_session_checks(
         &mut self,
         ctx: &ApplyCtx,

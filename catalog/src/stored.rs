@@ -122,7 +122,7 @@ impl Store {
     pub fn bootstrapped_at(&self) -> u64 {
         self.acl.bootstrapped_at()
     }
-    /// The token stored with a prepared query, which replaces the caller's during execution. Empty if it has none.
+    /// The token stored with a prepared query, or empty. It replaces the caller's token when the query is executed.
     pub fn token_of(&self, request: &Execute) -> SecretToken {
         let explain = Execute { explain: true, ..request.clone() };
         execute(self, &explain).query.map(|query| query.token.clone()).unwrap_or_default()

@@ -40,7 +40,6 @@ fn collect(ops: &[TxnOp], mut run: impl FnMut(&TxnOp) -> Outcome) -> TxnAnswer {
     answer
 }
 
-/// Runs a read-only transaction.
 pub(crate) fn read(store: &Store, ops: &[TxnOp]) -> TxnAnswer {
     let errors = txn::mistakes(ops);
     if !errors.is_empty() {

@@ -26,7 +26,7 @@ pub struct Usage {
     pub connect: BTreeMap<&'static str, usize>,
     /// Keys.
     pub keys: usize,
-    /// Size of the KV history, as its limits count it.
+    /// Size of the KV history in bytes, as counted against the history's size limits.
     pub history_bytes: u64,
     /// Config entries by kind, including kinds with a count of zero.
     pub entries: BTreeMap<&'static str, usize>,
@@ -34,8 +34,8 @@ pub struct Usage {
     pub restricted_entries: Vec<(EntryKind, Tenancy, Str)>,
     /// Sessions with a time to live.
     pub ttl_sessions: usize,
-    /// Cache key: the index of the last counted node or service change, and the index base, since a restore can put different rows at
-    /// the same index.
+    /// Cache key: the index of the last counted node or service change, and the index base. The base is needed because a restore can put
+    /// different rows at the same index.
     counted: (u64, u64),
 }
 
@@ -79,7 +79,6 @@ impl Store {
         new
     }
 
-    /// Answers [`Query::Usage`].
     pub(crate) fn read_usage(&self) -> (QueryResult, u64) {
         let nodes = self.catalog.nodes.iter().filter(|(scope, _)| scope.peer.is_local());
         let mut usage = ServiceUsage {
@@ -94,7 +93,6 @@ impl Store {
         (QueryResult::Usage(Box::new(usage)), self.catalog.rows_index)
     }
 
-    /// Answers [`Query::Overview`].
     pub(crate) fn read_overview(&self, tenancy: &Tenancy) -> (QueryResult, u64) {
         let parts = [
             Query::Nodes { tenancy: tenancy.clone(), peer: PeerName::default() },

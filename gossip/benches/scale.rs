@@ -1,7 +1,8 @@
 //! `cargo bench -p gossip --bench scale -- [--nodes 10000] [--joining 100] [--within 1] [--seed 1] [--loss 0.0]`
 //!
-//! Simulates a large pool. `--joining` of its members join within `--within` seconds; the others start converged. Then the pool idles, one
-//! host goes silent, and a subnet with a tenth of the members does. A cold start, in which all join, needs 100 bytes for each pair of members.
+//! Simulates a large pool. `--joining` members join within `--within` seconds; the others start converged. Three phases follow: the pool
+//! idles, one host goes silent, and a subnet with a tenth of the members goes silent. A cold start, in which all members join, needs 100
+//! bytes of memory per pair of members.
 #![expect(clippy::print_stdout, reason = "a program that prints its findings")]
 
 #[path = "../tests/simnet/mod.rs"]

@@ -12,7 +12,7 @@ const LOG_TAG: &str = "cid_log";
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Claim {
     pub(crate) cluster: ClusterId,
-    /// The member is a server with that cluster's Raft log, and never moves to another one.
+    /// Whether the member is a server that holds the cluster's Raft log. Such a member never switches clusters.
     pub(crate) has_log: bool,
 }
 

@@ -11,9 +11,9 @@ const BUMP_MAX: u64 = (1 << 48) - 1;
 
 /// Identifies one run of a member: 17 bytes on the wire (29 with IPv6).
 ///
-/// Members are keyed by address. `bump` is a generation counter: for the same address the higher one wins, so a restart or a refuted
-/// death supersedes the old identity. `short` is a hash of the name, which distinguishes a returning member from another that reuses
-/// its address.
+/// Members are keyed by address. `bump` is a generation counter. For the same address the higher generation wins, so a restart or a refuted
+/// death supersedes the old identity. `short` is a hash of the name, which distinguishes a returning member from a different member that
+/// reuses the address.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId {
     ip: Ip,
@@ -55,8 +55,8 @@ fn bits(ip: IpAddr) -> Ip {
 }
 
 impl NodeId {
-    /// Identity of the member `name` at `addr`. `bump` must be higher than in every earlier run: milliseconds of
-    /// wall time at start, or one more than the last one that was saved.
+    /// Creates the identity of the member `name` at `addr`. `bump` must be higher than in every earlier run. Use the wall time at startup
+    /// in milliseconds, or the last saved `bump` plus 1.
     pub fn new(addr: SocketAddr, name: &Str, bump: u64) -> Self {
         let hash = crate::seal::fnv64(&[name.as_bytes()]);
         Self {
@@ -89,11 +89,11 @@ impl NodeId {
         let bump = bump.max(self.bump).checked_add(1).filter(|b| *b <= BUMP_MAX)?;
         Some(Self { bump, ..*self })
     }
-    /// Another run of the same member.
+    /// The same member's identity with the generation `bump`.
     pub(crate) fn with_bump(&self, bump: u64) -> Self {
         Self { bump, ..*self }
     }
-    /// Whether both are runs of one member.
+    /// Whether both identities belong to the same member, regardless of generation.
     pub(crate) fn same_member(&self, other: &Self) -> bool {
         (self.ip, self.port, self.short) == (other.ip, other.port, other.short)
     }

@@ -8,7 +8,7 @@ const NOTICEABLE: Duration = Duration::from_millis(50);
 /// The recent peak of the probe timer's delay.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Lag {
-    /// The timer's deadline, and when that was set.
+    /// The probe timer's deadline, and the time at which the deadline was set.
     timer: Option<(Duration, Duration)>,
     peak: Duration,
 }

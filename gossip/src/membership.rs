@@ -66,7 +66,7 @@ pub use stream::{KeysAnswer, StreamAnswer, StreamError};
 /// Largest datagram that is sent or accepted.
 pub const PACKET_BYTES_MAX: usize = 1400;
 const CONTENT_BYTES_MAX: usize = PACKET_BYTES_MAX - OVERHEAD;
-/// From this size on, a pool batches joins and sends confirmations less often.
+/// From this many members on, a pool batches joins and retransmits suspicion confirmations less often.
 const LARGE_POOL: usize = 64;
 /// Capacity of the output queue. Further packets are dropped, which gossip tolerates.
 const OUTPUTS_MAX: usize = 16_384;
@@ -182,14 +182,15 @@ pub struct Core {
     lag: Lag,
     probe: Probe,
     rounds: Schedule,
-    /// Pending relays, ordered by deadline.
+    /// Pending indirect probes on behalf of other members, ordered by deadline.
     relays: Vec<Relay>,
     updates: Queue,
     broadcasts: Queue,
     /// Something was queued since the last gossip round.
     fresh: bool,
     wants: BTreeMap<NodeId, Want>,
-    /// Unknown members that a message mentioned, with its sender. They move to `wants` unless the message also carries their records.
+    /// Unknown members that the current message mentioned, each with the message's sender. Unless the message also carries their records,
+    /// they are moved to `wants` to be fetched.
     mentioned: Vec<(NodeId, Option<NodeId>)>,
     joins: joins::Joins,
     shared_records: Option<SharedRecords>,
@@ -294,8 +295,8 @@ impl Core {
     pub fn members(&self) -> Vec<Member> {
         self.roster.records().map(crate::roster::Record::member).collect()
     }
-    /// Turns `members`, which is [`Self::members`] as of version `since`, into the current list. It reuses unchanged entries, and
-    /// passes the old and the new form of the others to `changed`.
+    /// Updates `members`, a result of [`Self::members`] at version `since`, to the current list. Unchanged entries are reused. For each
+    /// changed entry, `changed` is called with the old and the new value.
     pub fn refresh_members(&self, members: &mut Vec<Member>, since: u64, changed: impl FnMut(&Member)) {
         self.roster.refresh(members, since, changed);
     }
@@ -366,7 +367,7 @@ impl Core {
         self.roster.ring().len()
     }
 
-    /// Whether this pool is large, or the one of `others` members that it is merging with.
+    /// Whether this pool or the pool that it is merging with, which has `others` members, counts as large.
     fn is_large(&self, others: usize) -> bool {
         self.members_alive().max(others) >= LARGE_POOL
     }

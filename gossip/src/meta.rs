@@ -209,7 +209,7 @@ impl Meta {
         types::names::fold(&self.tags().remove("dc").unwrap_or_default())
     }
 
-    /// The format that the member understands.
+    /// The highest format version that the member understands.
     pub(crate) fn format(&self) -> u8 {
         types::format::of_tag(&self.tags().remove(types::format::TAG).unwrap_or_default())
     }
@@ -246,7 +246,7 @@ fn read_tags(r: &mut Reader<'_>, mut each: impl FnMut(Str, Str)) -> Result<(), W
     Ok(())
 }
 
-/// The 16 bytes of a lower-case UUID, or nothing if the text is not exactly one.
+/// Packs a lower-case UUID into 16 bytes. Returns `None` for any other text.
 fn packed_uuid(text: &str) -> Option<[u8; 16]> {
     if text.len() != 36 {
         return None;

@@ -143,7 +143,7 @@ impl<'a> Packet<'a> {
 /// A piggybacked broadcast.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Item<'a> {
-    /// A changed record.
+    /// A changed member record.
     Meta(&'a [u8]),
     /// `from` suspects `target` in `incarnation`, independently of others.
     Suspect { target: NodeId, incarnation: Incarnation, from: NodeId },
@@ -154,7 +154,7 @@ pub(crate) enum Item<'a> {
 }
 
 impl<'a> Item<'a> {
-    /// The queue key. A broadcast replaces any queued one with the same key.
+    /// The queue key. A new broadcast replaces any queued broadcast with the same key.
     pub(crate) fn key(&self) -> u64 {
         match self {
             Self::Meta(record) => Reader::new(record).node().map_or(0, |id| id.key().hashed(0, 0)),
@@ -166,7 +166,7 @@ impl<'a> Item<'a> {
         }
     }
 
-    /// The key of a confirmation by the member with the name hash `by`.
+    /// The queue key of a suspicion confirmation. `by` is the confirming member's name hash.
     pub(crate) fn suspect_key(target: &NodeId, by: u32) -> u64 {
         target.key().hashed(1, by)
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, VecDeque};
 
-/// How many messages that do not fit are skipped before a packet counts as full.
+/// A packet counts as full once this many queued messages have been skipped for not fitting.
 const SKIPPED_MAX: usize = 4;
 
 struct Entry {
@@ -12,7 +12,7 @@ struct Entry {
     sends_max: u8,
 }
 
-/// Encoded messages; those sent least often go first.
+/// Encoded gossip messages. Messages with the fewest transmissions are sent first.
 #[derive(Default)]
 pub(crate) struct Queue {
     slots: Vec<Entry>,

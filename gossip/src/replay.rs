@@ -2,8 +2,8 @@
 
 use std::collections::{HashMap, VecDeque};
 
-/// Maximum tracked senders, where a sender is one run of an agent. The oldest is evicted first, after which only the generation in
-/// member identities protects against its replayed packets.
+/// Maximum tracked senders, where a sender is one run of an agent. The oldest sender is evicted first. Replays from an evicted sender are
+/// limited only by the generation counter in member identities.
 const SENDERS_MAX: usize = 16_384;
 const WORDS: usize = 16;
 const WINDOW: u64 = 64 * WORDS as u64;

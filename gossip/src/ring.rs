@@ -36,8 +36,8 @@ impl<'a, V: Keyed<Key = AddrKey>> Ring<'a, V> {
     /// Members that disagree on the round or the ring choose independently, as in plain SWIM.
     pub(crate) fn probe_target(&self, own: &AddrKey, round: u64) -> Option<&'a V> {
         let others = (self.len() as u64).checked_sub(1).filter(|others| *others > 0)?;
-        // A coprime stride visits every distance. Near the golden ratio, consecutive ones are far apart, so a failed subnet does not
-        // keep probing itself.
+        // A stride coprime to the peer count visits every ring distance. A stride near the golden ratio keeps consecutive distances far
+        // apart, so a failed subnet's members are not assigned to probe each other round after round.
         let stride = (others * 618 / 1000..).find(|stride| gcd(*stride, others) == 1)?;
         let distance = 1 + round % others * stride % others;
         self.0.marked_at((self.0.position(own) + distance as usize) % self.len())

@@ -1,9 +1,9 @@
 //! The member table, indexed by address for the failure detector and by name for the rest of the agent.
 //!
-//! Each name belongs to one address. A second live member that claims it is reported once as a conflict, and gets the name when the
-//! holder goes down. A failed or left holder releases the name immediately, so a member can rejoin from a new address. A live holder
-//! also releases it to a later run with the same node ID, unless that is a clone (`membership::clone`). A new name at a known address
-//! is a rename if the node ID matches, and otherwise another machine that reuses the address.
+//! Each name belongs to one address. A second live member that claims the name is reported once as a conflict, and gets the name when the
+//! holder goes down. A failed or left holder releases the name immediately, so a member can rejoin from a new address. A live holder also
+//! releases the name to a later run with the same node ID, unless that run is a clone (`membership::clone`). A new name at a known address
+//! is a rename if the node ID matches; otherwise another machine has reused the address.
 
 use crate::{
     MemberEvent, NameConflict, NodeId,
@@ -26,7 +26,7 @@ use types::{
 
 /// Maximum tracked addresses. Further ones are rejected.
 pub(crate) const NODES_MAX: usize = 65_536;
-/// Maximum live members that wait for a name held by another.
+/// Maximum number of live members that are waiting for a name held by another member.
 const CONFLICTS_MAX: usize = 8192;
 /// How long a member stays alive after its address is reused, while the new owner's record is unknown.
 const REUSED_ADDRESS_GRACE: Duration = Duration::from_secs(3);
@@ -77,7 +77,7 @@ impl Node {
         }
     }
 
-    /// This node's term in the roster digest. Rosters with the same live identities and record versions have the same sum.
+    /// This node's summand in the roster digest. Rosters with the same live identities and record versions have the same sum.
     fn digest_term(&self) -> u64 {
         if !self.active {
             return 0;
@@ -146,7 +146,7 @@ pub(crate) enum Notification {
 /// All known members, including failed and left ones.
 #[derive(Clone, Default)]
 pub(crate) struct Roster {
-    /// Members by address. Live ones are marked.
+    /// Members by address. The table's mark bit is set for live members.
     nodes: Table<Node>,
     names: Table<Record>,
     /// The number of records with each status.
@@ -191,7 +191,7 @@ impl Roster {
     pub(crate) fn node(&self, addr: &AddrKey) -> Option<&Node> {
         self.nodes.get(addr)
     }
-    /// The node of exactly this run.
+    /// The node with exactly this identity, including its generation.
     pub(crate) fn run(&self, id: &NodeId) -> Option<&Node> {
         self.nodes.get(&id.key()).filter(|n| n.id == *id)
     }
@@ -219,8 +219,8 @@ impl Roster {
         Ring(&self.nodes)
     }
 
-    /// Brings `members`, a list of version `since`, up to date. Only records that changed are decoded. `changed` gets each entry
-    /// that leaves the list, and each that enters it.
+    /// Updates `members`, the member list as of roster version `since`. Only changed records are decoded. `changed` is called for each
+    /// removed entry and each added entry.
     pub(crate) fn refresh(&self, members: &mut Vec<Member>, since: u64, mut changed: impl FnMut(&Member)) {
         let mut old = std::mem::replace(members, Vec::with_capacity(self.names.len())).into_iter().peekable();
         for record in self.names.values() {
@@ -271,7 +271,6 @@ impl Roster {
         Some(result)
     }
 
-    /// Marks `id` as alive.
     pub(crate) fn up(&mut self, id: NodeId, now: Duration) {
         self.clock = now;
         if self.nodes.len() < NODES_MAX && self.nodes.get(&id.key()).is_none() {
@@ -347,7 +346,7 @@ impl Roster {
         }
     }
 
-    /// Returns a name to the runs that lost it to a clone.
+    /// Gives a name back to the original members that lost it to a clone.
     fn return_name(&mut self, name: &Str) {
         let moved_runs: Vec<_> = self.moved_runs.extract_if(.., |past| past.0 == *name).collect();
         for (_, id, _) in moved_runs {
@@ -411,7 +410,6 @@ impl Roster {
         }
     }
 
-    /// Records an incarnation seen for `id`.
     pub(crate) fn observe_incarnation(&mut self, id: &NodeId, incarnation: Incarnation) {
         if incarnation > 0
             && let Some(node) = self.nodes.get_mut(&id.key()).filter(|n| n.id == *id)
@@ -426,7 +424,7 @@ impl Roster {
         node.and_then(|n| n.meta.as_ref()).is_some_and(|meta| meta.encoded() == record)
     }
 
-    /// Stores a record if it is newer than the known one, and returns whether it was.
+    /// Stores a member record if it is newer than the known record. Returns whether it was stored.
     pub(crate) fn learn(&mut self, meta: Meta) -> bool {
         let addr = meta.id.key();
         let Some(node) = self.nodes.get_mut(&addr) else { return false };

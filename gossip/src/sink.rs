@@ -4,7 +4,6 @@ use crate::NodeId;
 use foca::{Header, Message, Notification, Timer};
 use std::time::Duration;
 
-/// A notification from foca.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Note {
     /// Our own identity was declared dead and renewed.
@@ -64,7 +63,7 @@ impl foca::Runtime<NodeId> for Sink {
                 }
                 _ => return,
             },
-            // These describe foca's view, not the pool.
+            // Ignore these notifications: they describe foca's partial view, not the pool.
             Notification::MemberUp(_)
             | Notification::MemberDown(_)
             | Notification::Rename(..)
@@ -75,7 +74,7 @@ impl foca::Runtime<NodeId> for Sink {
         self.notes.push(note);
     }
 
-    /// The packet is built from the header in `DataSent` and the core's own queues.
+    /// Discards foca's packet. The core builds its own from the header in `DataSent` and the gossip queues.
     fn send_to(&mut self, _to: NodeId, _data: &[u8]) {}
 
     fn submit_after(&mut self, event: Timer<NodeId>, after: Duration) {

@@ -4,13 +4,12 @@ use crate::{NodeId, Timing};
 use foca::Incarnation;
 use std::time::Duration;
 
-/// A member that is suspected.
 #[derive(Clone, Debug)]
 pub(crate) struct Suspicion {
     pub(crate) incarnation: Incarnation,
     start: Duration,
     deadline: Duration,
-    /// Name hashes of the members that independently suspect it, up to the number that can shorten the timeout.
+    /// Name hashes of the members that independently raised this suspicion. Capped once more cannot shorten the timeout.
     from: Vec<u32>,
     /// The suspect's host refused our TCP connection.
     refused: bool,
@@ -43,7 +42,7 @@ impl Suspicion {
         (timing.suspicion_mult.saturating_sub(1) as usize).min(members.saturating_sub(2))
     }
 
-    /// Adds a confirmation, and returns whether it counted and should be gossiped.
+    /// Adds a confirmation. Returns whether it counts towards shortening the timeout, and so should be gossiped.
     pub(crate) fn confirm(&mut self, by: &NodeId, timing: &Timing, members: usize) -> bool {
         // The original accuser is not a confirmation, so the list holds one extra entry.
         if self.from.len() > Self::wanted(timing, members) || self.from.contains(&by.short()) {
@@ -64,7 +63,7 @@ impl Suspicion {
         &self.from
     }
 
-    /// Whether the only evidence is the failed probe of `member`.
+    /// Whether `member` is the only accuser, with no other evidence for the suspicion.
     pub(crate) fn rests_on(&self, member: &NodeId) -> bool {
         !self.refused && self.from.iter().all(|by| *by == member.short())
     }

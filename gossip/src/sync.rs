@@ -20,7 +20,6 @@ pub(crate) enum SyncState {
     Left,
 }
 
-/// One member in a full state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct SyncEntry<'a> {
     pub(crate) id: NodeId,
@@ -32,7 +31,6 @@ pub(crate) struct SyncEntry<'a> {
     pub(crate) record: &'a [u8],
 }
 
-/// A user event in a full state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct SyncEvent<'a> {
     pub(crate) ltime: u64,

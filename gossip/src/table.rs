@@ -19,7 +19,7 @@ pub(crate) trait Keyed: Clone {
 /// Consecutive entries; never empty.
 #[derive(Clone)]
 struct Chunk<V: Keyed> {
-    /// A copy of the first key, so that a search reads only the chunk that it ends in.
+    /// A copy of the chunk's first key, so that a binary search dereferences only the chunk that it selects.
     first: V::Key,
     marks: u64,
     entries: Arc<Vec<V>>,
@@ -93,7 +93,7 @@ impl<V: Keyed> Table<V> {
         at.ok().map(|at| &self.chunks[c].entries[at])
     }
 
-    /// Copies the chunk if it is shared, so call it only to change the entry. Its key must stay the same.
+    /// Copies a shared chunk, so call this only to modify the entry. The entry's key must not change.
     pub(crate) fn get_mut(&mut self, key: &V::Key) -> Option<&mut V> {
         let (c, at) = self.find(key);
         at.ok().map(|at| &mut Arc::make_mut(&mut self.chunks[c].entries)[at])

@@ -22,7 +22,6 @@ pub enum WireError {
     Full,
 }
 
-/// Reads from a slice.
 #[derive(Clone, Copy)]
 pub(crate) struct Reader<'a>(&'a [u8]);
 
@@ -65,7 +64,6 @@ impl<'a> Reader<'a> {
         let n = usize::from(self.u8()?);
         self.text_of(n)
     }
-    /// Reads a string of `n` bytes.
     pub(crate) fn text_of(&mut self, n: usize) -> Result<Str, WireError> {
         let text =
             std::str::from_utf8(self.bytes(n)?).ok().ok_or(WireError::Malformed("text is not UTF-8"))?;

@@ -325,7 +325,7 @@ fn a_name_conflict_is_reported_on_both_sides() {
     .expect("the other one has it now");
 }
 
-/// A clone of member 1 joins and may yield the name. Then either of the two stops, at varying times.
+/// A clone of member 1 joins and may yield the name. Then either the clone or the original stops, at varying times.
 #[test]
 fn the_survivor_of_a_member_and_its_clone_has_the_name() {
     for seed in 0..24 {

@@ -1,8 +1,8 @@
 //! Admission of a server that started with an empty disk.
 //!
-//! The server requests admission from any peer that sends it entries or a vote request. The leader grants it once no ongoing election
-//! can depend on a vote that the requester has lost, which holds when every other voter has acknowledged the leader since the
-//! request. The leader then resets the requester's replication progress and sends the log from the start.
+//! The server requests admission from any peer that sends it entries or a vote request. The requester may have forgotten a vote, so the
+//! leader must wait until no ongoing election can depend on that vote. This is the case once every other voter has acknowledged the leader
+//! since the request. The leader then resets the requester's replication progress and sends the log from the start.
 
 use crate::{
     Peer, ServerId, TransportError,
@@ -14,7 +14,7 @@ use openraft::{ServerState, async_runtime::watch::WatchReceiver};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
-/// The interval between attempts to remove the marker file.
+/// The interval between attempts to remove the incomplete-log marker file.
 const UNMARK_RETRY: Duration = Duration::from_millis(100);
 
 impl Shared {
@@ -31,8 +31,8 @@ impl Shared {
                 () = owner.stop.wait() => {}
             }
             owner.disk_guard.end_request();
-            // Check for completion here, because after a restart the log may already be complete, and no new entry may arrive to
-            // trigger the check.
+            // Check now whether catch-up is done: after a restart the log may already be complete, and no new entry may arrive to trigger
+            // the check.
             let applied = index(owner.raft.metrics().borrow_watched().last_applied.as_ref());
             owner.complete_with(applied);
         });
@@ -42,7 +42,7 @@ impl Shared {
         let peer = self.server_metrics.borrow_watched().membership_config.get_node(&target).cloned();
         // Without a log there is no membership to supply the address, so the transport resolves the ID.
         let peer = peer.unwrap_or_else(Peer::default);
-        // The leader waits for a majority, and then for each other voter.
+        // Allow extra time, because the leader first confirms its quorum and then waits for every other voter.
         let limit = self.confirm_limit * 3;
         let response = self.caller.call(target, &peer, Request::Admission, limit).await;
         match response {
@@ -58,14 +58,13 @@ impl Shared {
         }
     }
 
-    /// Handles an admission request.
     pub(crate) async fn admit(&self, id: ServerId) -> Response {
         let requested_at = Instant::now();
         let (leads, others, counts, alone) = {
             let metrics = self.server_metrics.borrow_watched();
             let (now, committed_config) = (&metrics.membership_config, &metrics.committed_membership_config);
-            // If these two servers are the only voters, every commit, including a membership change, needs both, so this server has
-            // all committed entries. During a membership change, that must hold for the committed membership too.
+            // If the requester and this server are the only voters, every commit (including a membership change) needs both, so this
+            // server has all committed entries. During a membership change, the committed membership must also have only these two voters.
             let two = BTreeSet::from([self.id, id]);
             let (now_sets, committed_sets) = (now.get_joint_config(), committed_config.get_joint_config());
             let alone =
@@ -82,7 +81,7 @@ impl Shared {
             self.askers.lock().insert(id, requested_at);
             let acked = !counts
                 || timeout(self.confirm_limit, self.await_acks(requested_at, &others)).await == Ok(true);
-            // Acknowledgements from all other voters are as strong as a quorum, unless some of them have also lost their state.
+            // Acknowledgements from all other voters can replace a quorum check, unless some of those voters have also lost their state.
             let needs_majority =
                 !alone && (!counts || others.iter().any(|id| self.has_requested_since(requested_at, id)));
             if !acked || (needs_majority && self.confirm_leader().await.is_err()) {
@@ -159,14 +158,14 @@ impl Shared {
         if self.disk_guard.is_complete() {
             return;
         }
-        // Remove the marker before the first write, or a commit could depend on a server that cannot vote after a restart.
+        // Remove the incomplete-log marker before the first write, or a commit could depend on a server that cannot vote after a restart.
         self.log.before_next_write(Box::new(self.disk_guard.unmark()));
         self.disk_guard.complete();
         self.may_lead_again();
     }
 
-    /// Lets this server vote once it has applied the missing entries. Log length alone is not enough, because the entries could
-    /// differ.
+    /// Lets this server vote once it has applied the missing entries. Reaching the target log length is not enough, because unapplied
+    /// entries could still differ from the leader's.
     pub(crate) fn complete_with(self: &Arc<Self>, applied: u64) {
         // Use a separate task, so that a slow disk does not delay status updates.
         if self.disk_guard.is_reached_by(applied) && self.disk_guard.begin_request() {
@@ -179,7 +178,7 @@ impl Shared {
     }
 
     async fn complete(&self, applied: u64) {
-        // Flush the log before removing the marker, because a restart without the marker treats the log as complete.
+        // Flush the log before removing the incomplete-log marker, because a restart without the marker trusts the log.
         if let Err(e) = self.log.flush().await {
             tracing::warn!(error = %e, "failed to flush the log after catching up");
             return;
@@ -194,7 +193,7 @@ impl Shared {
         self.candidacy.set_eligible(!self.newer.bars_from_leading());
     }
 
-    /// Removes the marker, retrying until it succeeds, because a majority that restarts with markers cannot elect a leader.
+    /// Removes the incomplete-log marker, retrying until success. If a majority restarted with that marker, no leader could be elected.
     async fn remove_marker(&self) {
         let mut log = runtime::LogThrottle::default();
         loop {

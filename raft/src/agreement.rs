@@ -1,8 +1,9 @@
-//! Keeps clusters apart: agrees on an [`Identity`], and refuses servers that have another one.
+//! Keeps clusters apart: the servers agree on an [`Identity`], and reject servers with a different identity.
 //!
-//! A leader without an agreed identity proposes one to every member, and the identity is agreed once all have stored it. Any later
-//! leader has therefore stored it too and proposes the same one, so a cluster never gets two. A member that runs an earlier release
-//! delays this until it is upgraded or removed. The others learn of the agreement from the leader's next entries or heartbeat.
+//! A leader without an agreed identity proposes an identity to every member. It is agreed once all members have stored it. Any later leader
+//! has therefore stored that identity too and proposes it again, so a cluster never gets two identities. A member that runs an earlier
+//! release delays the agreement until it is upgraded or removed. Followers learn of the agreement from the leader's next entries or
+//! heartbeat.
 
 use crate::{
     AdminError, Peer, ServerId, TransportError,
@@ -33,14 +34,14 @@ impl Shared {
         request: &Request,
     ) -> Option<Response> {
         let ours = self.cluster.agreed();
-        // If only one side has an identity, decide by membership. If neither has, accept: the sender may be a member that this
-        // server does not know yet.
+        // If only one side has an identity, decide by Raft membership. If neither side has an identity, accept: the sender may be a member
+        // that this server does not know yet.
         let related = ours == theirs
             || (ours.is_none() || theirs.is_none()) && {
                 let members = self.member_ids();
                 members.is_empty() || members.contains(&from)
             };
-        // Answer identity requests unless the identities conflict, because their sender decides based on the response.
+        // Answer identity requests unless the identities conflict, because the sender needs the response to decide whether to accept us.
         let is_identity_request = matches!(request, Request::Identify | Request::ProposeIdentity { .. });
         if related
             || (is_identity_request && ours.zip(theirs).is_none())
@@ -51,7 +52,7 @@ impl Shared {
         self.cluster.refused(from, theirs);
         Some(match theirs {
             Some(_) => Response::OtherCluster(ours),
-            // The sender may run an earlier release.
+            // Use a generic error, because a sender without an identity may run an earlier release.
             None => Response::Failed(format!("it holds the Raft log of another cluster; {REMEDY}")),
         })
     }
@@ -143,7 +144,7 @@ impl Shared {
         let members = self.member_ids();
         let call = |request| self.caller.call(id, peer, request, self.confirm_limit);
         let answer = match call(Request::Identify).await {
-            // An earlier release only reveals its leader.
+            // An earlier release cannot report an identity, so use a `ReadPoint` request, which at least reveals its leader.
             Err(TransportError::Unsupported(_)) => call(Request::ReadPoint).await,
             answer => answer,
         };

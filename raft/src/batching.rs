@@ -1,11 +1,11 @@
-//! Lets the clients of one batch of writes or reads join the next.
+//! Briefly delays a batch of writes or reads, so that the previous batch's clients can add their next requests.
 //!
-//! Busy clients would otherwise split into two groups that alternate, and need twice as many rounds.
+//! Busy clients would otherwise split into two alternating groups, and need twice as many rounds.
 
 use std::time::Duration;
 use tokio::{sync::mpsc, time::Instant};
 
-/// Scheduler yields between two batches. Applying, responding and reading the next requests need one each.
+/// Scheduler yields between two batches. Applying, responding and reading the next requests each take one yield.
 const GATHER_TURNS: usize = 4;
 /// Time limit for yielding, so that a runtime that is busy with other work does not delay the batch.
 const GATHER_WAIT: Duration = Duration::from_millis(1);
@@ -17,7 +17,7 @@ const GATHER_WAIT_MAX: Duration = Duration::from_millis(10);
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Previous {
     pub size: usize,
-    /// Whether the new batch started before this one finished, and so has none of its clients yet.
+    /// Whether the next batch started before this batch finished, and so has no requests from this batch's clients yet.
     pub overlaps: bool,
 }
 
@@ -36,8 +36,8 @@ pub(crate) async fn fill<T>(
     batch.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(room));
 }
 
-/// Lets up to `returning` clients of the last batch join the next one, for as long as requests keep arriving. On an idle runtime it
-/// returns within microseconds.
+/// Waits for up to `returning` clients of the previous batch to send their next request, as long as requests keep arriving. On an idle
+/// runtime, this returns within microseconds.
 async fn gather<T>(queue: &mpsc::Receiver<T>, returning: usize) {
     let deadline = Instant::now() + (GATHER_WAIT + GATHER_WAIT_EACH * returning as u32).min(GATHER_WAIT_MAX);
     let (mut queued, mut idle_turns) = (queue.len(), 0);

@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use types::codec::{self, CodecError};
 
-/// How long to omit the identity for a server on an earlier release, before trying it again.
+/// How long to omit the cluster identity from requests to a server on an earlier release, before sending the identity again.
 const OLDER_FOR: Duration = Duration::from_secs(10);
 
 /// The client side of the Raft protocol.
@@ -19,7 +19,7 @@ pub(crate) struct Caller {
     pub(crate) me: ServerId,
     pub(crate) transport: Arc<dyn Transport>,
     cluster: Arc<Cluster>,
-    /// Servers that could not read an identity, and when.
+    /// When each server last failed to decode a request with a cluster identity.
     older: Mutex<BTreeMap<ServerId, Instant>>,
 }
 

@@ -14,7 +14,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-/// Cap on the measured vote latency. A hold lasts two to four times the latency.
+/// Cap on the measured vote latency. After a vote, campaigning is suspended for two to four times that latency.
 const PACE_MAX: Duration = Duration::from_secs(4);
 /// How long the response time of a voter is remembered.
 const VOTERS_PACE_FOR: Duration = Duration::from_secs(30);
@@ -27,7 +27,7 @@ struct State {
     /// Requests that wait for a vote to be synced.
     syncing: usize,
     held_until: Option<Instant>,
-    /// The slowest recent response to a request for a vote, and when it came.
+    /// The latency of the slowest recent vote response, and when that response arrived.
     voters_pace: Option<(Duration, Instant)>,
     /// The election setting that was last passed to openraft.
     is_enabled: bool,
@@ -130,12 +130,12 @@ impl Candidacy {
         }
     }
 
-    /// Ends the hold, because a leader was elected.
+    /// Ends the suspension of campaigning, because a leader was elected.
     pub(crate) fn settle(&self) {
         self.change(|state| state.held_until = None);
     }
 
-    /// Releases holds as they expire. Never returns.
+    /// Re-enables campaigning whenever a suspension expires. Never returns.
     pub(crate) async fn run(&self) {
         loop {
             let until = self.state.lock().held_until;

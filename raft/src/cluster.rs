@@ -16,7 +16,7 @@ use tokio::{
 };
 use types::member::ClusterId;
 
-/// Least time between two log lines about refusals.
+/// Minimum interval between log lines about cluster identity mismatches.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 pub(crate) const REMEDY: &str = "to move a server to another cluster, stop it and empty its data directory";
 
@@ -51,7 +51,7 @@ impl Cluster {
         *self.agreed.lock()
     }
 
-    /// Records another server's agreed identity, to detect a recovery that supersedes ours.
+    /// Records another server's agreed identity, to detect a later quorum recovery that excluded this server.
     pub(crate) fn hear_of(&self, theirs: Identity) {
         if self.agreed().is_some_and(|ours| theirs.supersedes(ours)) {
             // Keep the first superseding lineage.
@@ -59,7 +59,7 @@ impl Cluster {
         }
     }
 
-    /// Counts and logs that `server` and this one refused each other. Returns the reason.
+    /// Counts and logs a cluster identity mismatch with `server`. Returns the reason for the rejection.
     pub(crate) fn refused(&self, server: ServerId, theirs: Option<Identity>) -> String {
         if let Some(theirs) = theirs {
             self.hear_of(theirs);

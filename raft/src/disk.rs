@@ -65,7 +65,7 @@ pub struct DiskStatus {
     pub space: Option<Space>,
     /// The disk counts as full below this many free bytes.
     pub reserved: u64,
-    /// The smoothed time of recent syncs, or of the current one if that is longer.
+    /// The smoothed duration of recent syncs, or the duration of the sync in progress if that is longer.
     pub sync: Duration,
 }
 
@@ -99,7 +99,7 @@ impl Shared {
         }
     }
 
-    /// If voters with a problem of `at_least` this severity leave no healthy majority, returns one of them.
+    /// If so many voters have a disk problem of severity `at_least` or worse that no healthy majority remains, returns one such voter.
     fn quorum_lost_to(&self, at_least: DiskProblem) -> Option<(ServerId, DiskProblem)> {
         let members = self.server_metrics.borrow_watched().membership_config.clone();
         let problem = |id: &ServerId| Some((*id, self.disk_problem(*id).filter(|p| *p >= at_least)?));
@@ -115,9 +115,9 @@ impl Shared {
             return None;
         }
         let adds_data = writes::adds_data(command, &self.published.store.load());
-        // The leader needs twice a follower's margin, because their segment boundaries differ.
+        // The leader keeps twice a follower's free-space margin, because a follower's segment boundaries differ from the leader's.
         let has_room = self.log.has_room(bytes, 2);
-        // A full disk leaves at least 8 margins of log space, of which 6 are usable. Logins may use only half of those, to leave
+        // A disk that counts as full has at least 8 free-space margins of log room, of which 6 are usable. Logins may use 3, to leave
         // room for deletions.
         let fits = if writes::is_login(command) { self.log.has_room(bytes, 5) } else { has_room };
         let own = self.disk_problem(self.id).filter(|problem| {

@@ -1,12 +1,12 @@
 //! Keeps a server that may have lost acknowledged data from voting.
 //!
-//! A server that starts with an empty disk cannot tell whether it is new or has lost entries and votes that its peers rely on.
-//! It therefore rejects replication until a leader admits it (`admission.rs`), and neither votes nor campaigns until it has caught
-//! up with that leader's log; otherwise it could elect a candidate that lacks an acknowledged write. An election without it is
-//! safe, because that quorum still intersects the quorum that committed the write.
+//! A server that starts with an empty disk cannot tell whether it is new or has lost entries and votes that its peers rely on. It therefore
+//! rejects replication until a leader admits it (`admission.rs`). It also neither votes nor campaigns until it has caught up with that
+//! leader's log; otherwise it could elect a candidate that lacks an acknowledged write. An election without this server is safe, because
+//! the electing quorum still intersects the quorum that committed the write.
 //!
-//! The same applies to a log whose last segments were deleted (`lost_log.rs`), and to a disk restored from a backup, once the leader detects the rollback. Until then the server votes with
-//! the log it has.
+//! The same applies to a log whose last segments were deleted (`lost_log.rs`). It also applies to a disk restored from a backup, but only
+//! once the leader detects the rollback; until then the server votes with the log it has.
 //!
 //! A marker file next to the log preserves this state across restarts. Only servers that bootstrap a new cluster vote at once.
 
@@ -29,7 +29,7 @@ enum State {
 
 struct Inner {
     state: State,
-    /// The only other voter, if there are two. It holds every committed entry, so voting for it is always safe.
+    /// The other voter in a two-voter cluster. That voter holds every committed entry, so voting for it is always safe.
     only_peer: Option<ServerId>,
     requesting: bool,
 }
@@ -54,7 +54,7 @@ impl DiskLossGuard {
         Ok(found)
     }
 
-    /// Creates the marker file. Blocks.
+    /// Creates the incomplete-log marker file. Blocks.
     pub(crate) fn mark(&self) -> io::Result<()> {
         self.files.create(&self.dir.join(MARKER))?.sync()?;
         self.files.sync_dir(&self.dir)
@@ -89,7 +89,8 @@ impl DiskLossGuard {
         inner.state == State::Complete || inner.only_peer == Some(candidate)
     }
 
-    /// Returns false while an admission request or the completion is in progress. Otherwise the caller runs one and calls [`Self::end_request`].
+    /// Claims the right to request admission or to finish catch-up. Returns false if either is already in progress. After true, the caller
+    /// must call [`Self::end_request`].
     pub(crate) fn begin_request(&self) -> bool {
         !std::mem::replace(&mut self.inner.lock().requesting, true)
     }
@@ -117,7 +118,7 @@ impl DiskLossGuard {
         self.inner.lock().state = State::Complete;
     }
 
-    /// A blocking function that removes the marker file.
+    /// Returns a blocking closure that removes the incomplete-log marker file.
     pub(crate) fn unmark(&self) -> impl Fn() -> io::Result<()> + Send + 'static {
         let (files, dir) = (self.files.clone(), self.dir.clone());
         move || Self::remove_marker(&*files, &dir)

@@ -28,7 +28,8 @@ impl Identity {
         Self { cluster: ClusterId(id), lineage: 0 }
     }
 
-    /// Whether this is the identity of a later recovery of `other`'s cluster. Of two recoveries from one identity, either may win.
+    /// Whether this identity results from a later recovery of `other`'s cluster. If two recoveries started from the same identity, either
+    /// may supersede the other.
     pub fn supersedes(self, other: Self) -> bool {
         self.cluster == other.cluster
             && self.lineage > other.lineage
@@ -46,7 +47,7 @@ impl Identity {
         Some(Self { cluster: ClusterId::parse(cluster)?, lineage: u64::from_str_radix(lineage, 16).ok()? })
     }
 
-    /// The identity after a recovery with `servers`. It is deterministic, so all of them agree.
+    /// The identity after a quorum recovery with `servers`. It is deterministic, so all recovered servers compute the same identity.
     pub(crate) fn recovered(self, servers: impl Iterator<Item = ServerId>) -> Self {
         let mut hash = crc32fast::Hasher::new();
         hash.update(&self.lineage.to_le_bytes());

@@ -41,7 +41,7 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
         () = shared.tasks.shutdown().wait() => return,
     };
     tracing::error!("a recovery of the datacenter left this server out, so it stops: {REMEDY}");
-    // Stop first, so that no request is served while the marker is synced.
+    // Stop first, so that no request is served while the marker file that blocks restarts is being synced.
     shared.stop.trigger();
     shared.tasks.shutdown().trigger();
     let _ = shared.raft.shutdown().await;

@@ -97,7 +97,7 @@ impl LogClock {
             return own.now();
         }
         let wall = self.wall.unix_ms();
-        // A jump backwards would revive a lock delay that has passed but is still stored.
+        // Setting the log clock back to wall time would revive a lock delay that has expired but is still stored.
         let is_pending = |now: &u64| last_deadline().is_some_and(|deadline| deadline > wall.min(*now));
         let ms = anchor.map(Anchor::now).filter(is_pending).unwrap_or(wall);
         *anchor = Some(Anchor { term, ms, at: Instant::now() });

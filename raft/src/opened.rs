@@ -82,7 +82,7 @@ impl Opened {
         }
         let disk_guard = DiskLossGuard::load(storage.files.clone(), dir.clone(), pristine || lost.is_some())
             .map_err(io)?;
-        // Update the end marker only after the guard has persisted any loss.
+        // Record the log's new end only after `DiskLossGuard` has persisted any loss, or a crash could erase the evidence of that loss.
         segments.mark_end();
         // The identity belongs to the log, so discard it if the log is empty.
         if pristine {
@@ -110,7 +110,7 @@ impl Opened {
         let for_writer = index.clone();
         let placed = Box::new(move |places: &[_]| for_writer.write().placed(places));
         let wal = Wal::start(segments, &found, &storage.driver, placed, tasks).map_err(io)?;
-        // A leader's snapshot is saved before conflicting entries are removed, and a power failure may have come in between. Those
+        // Drop entries that conflict with the snapshot. They remain if the power failed right after a leader's snapshot was saved. These
         // entries were never committed, and openraft would refuse to start with them.
         if let Some(snapshot_end) =
             newest.as_ref().and_then(|(meta, ..)| meta.last_log_id.as_ref()).map(position)

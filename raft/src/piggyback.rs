@@ -1,7 +1,7 @@
 //! Piggybacks the commit index on the next entries during a burst of writes.
 //!
-//! After every commit, openraft sends each follower a request that carries only the new commit index. A follower has one request in
-//! flight, so that round trip delays the next write, whose request carries the index anyway.
+//! After every commit, openraft sends each follower a request that carries only the new commit index. Only one request per follower can be
+//! in flight, so this extra round trip delays the next write. The next write's request carries the commit index anyway.
 
 use crate::type_config::C;
 use futures_util::{Stream, StreamExt, stream};
@@ -9,7 +9,7 @@ use openraft::raft::AppendEntriesRequest;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// How long a commit-only request waits to be superseded by one with entries. There is no wait if writes are further apart than this.
+/// How long a commit-only request waits to be superseded by a request with entries. It does not wait if writes are further apart.
 const COMMIT_DELAY: Duration = Duration::from_millis(1);
 
 /// Drops commit-only requests that are superseded within [`COMMIT_DELAY`].

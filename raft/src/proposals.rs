@@ -21,7 +21,7 @@ pub type Queued = (Data, ProgressResponder<C, ClientWriteResult<C>>);
 
 /// Maximum proposals per batch. A full batch does not delay the next one.
 const BATCH_MAX: usize = 1024;
-/// How long an uncommitted batch holds back the next one.
+/// Maximum time for which an uncommitted batch delays the next batch.
 const COMMIT_WAIT: Duration = Duration::from_millis(5);
 
 /// Submits proposals in the order of their arrival until consensus ends.
@@ -36,7 +36,7 @@ pub(crate) async fn run(shared: Arc<Shared>, queue: mpsc::Receiver<Queued>) {
 async fn submit(shared: &Shared, mut queue: mpsc::Receiver<Queued>) {
     let mut commits = shared.raft.watch_commit_progress();
     let mut batch = Vec::new();
-    // The previous batch: its size, its last index, and until when it holds back the next one.
+    // The previous batch's size and last index, and the time until which that batch delays the next batch.
     let (mut size, mut last, mut until) = (0, 0, Instant::now());
     while queue.recv_many(&mut batch, BATCH_MAX).await > 0 {
         if size < BATCH_MAX && batch.len() < BATCH_MAX {
@@ -48,7 +48,7 @@ async fn submit(shared: &Shared, mut queue: mpsc::Receiver<Queued>) {
             batching::fill(&mut batch, BATCH_MAX, &mut queue, Previous { size, overlaps }).await;
         }
         size = batch.len();
-        // Only a hint for batching: after a change of leader, other entries or none may reach this index.
+        // The predicted last index is only a batching hint: after a leader change, it may hold another entry or never be reached.
         (last, until) = (shared.log.last_index() + size as u64, Instant::now() + COMMIT_WAIT);
         for (data, responder) in batch.drain(..) {
             // Submit without yielding, so that openraft receives the proposals together and merges them.

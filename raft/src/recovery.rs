@@ -82,11 +82,11 @@ pub fn inspect(id: ServerId, storage: &Storage) -> Result<Record, RecoveryError>
 pub fn rewrite(id: ServerId, storage: &Storage, servers: &[Server]) -> Result<Record, RecoveryError> {
     let members = build_membership(servers)?;
     let found = find(id, storage)?;
-    // Change the identity if a server is excluded, because its log may diverge and it must not rejoin with it. Always do so with
-    // several survivors: they must agree on the identity, and one may not know the excluded server.
+    // Change the cluster identity if a server is excluded, so that the server cannot rejoin with a divergent log. With several survivors,
+    // always change it: all survivors must compute the same identity, and some may not know of the excluded server.
     let leaves_out = servers.len() > 1
         || found.record.membership.servers.iter().any(|old| members.get_node(&old.id).is_none());
-    // If an earlier recovery excluded this server, the new lineage must supersede that one.
+    // If an earlier recovery excluded this server, the new lineage must supersede that recovery's lineage.
     let superseded_by = left_out::read(storage).map_err(RecoveryError::Write)?;
     if let Some(stored) =
         Stored::load(&*storage.files, &storage.dir)?.filter(|_| leaves_out || superseded_by.is_some())

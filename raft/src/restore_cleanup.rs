@@ -35,7 +35,8 @@ pub(crate) async fn purge_ended(shared: Arc<Shared>) {
             if shared.raft.metrics().wait_until(|m| index(m.last_applied.as_ref()) >= upto).await.is_err() {
                 return;
             }
-            // Do not force the snapshot: if another restore has started, it should wait instead of including that restore's chunks.
+            // Do not force the snapshot: if another restore has started, the snapshot should wait instead of including that restore's
+            // chunks.
             if let Err(error) = shared.snapshot_up_to(upto, false).await {
                 tracing::warn!(%error, "a restore stays in the Raft log until the next snapshot");
             } else if shared.raft.trigger().purge_log(upto).await.is_err() {

@@ -12,7 +12,7 @@ use types::{
     command::{Command, Proposal},
 };
 
-/// For this long after a chunk, no other restore may replace the one in progress.
+/// For this long after its last chunk, a restore in progress cannot be replaced by another restore.
 const EXCLUSIVE_FOR: Duration = Duration::from_secs(30);
 /// Once restore chunks total this many bytes, the log is purged regardless of its entry count.
 const PURGE_BYTES_MIN: usize = 16 << 20;
@@ -62,8 +62,8 @@ impl Restores {
         (bytes >= PURGE_BYTES_MIN).then_some(last)
     }
 
-    /// Returns a reason to reject `command`. A new restore's first chunk would discard the one in progress, even if its own archive
-    /// turns out to be corrupt.
+    /// Returns a reason to reject `command`. This protects a restore in progress, which a new restore's first chunk would discard even if
+    /// the new archive turns out to be corrupt.
     pub(crate) fn refusal(&self, command: &Command, state: impl FnOnce() -> Arc<Store>) -> Option<Str> {
         let Command::RestoreChunk { id, at: 0, .. } = command else { return None };
         let is_other = state().restore_progress().is_some_and(|(running, _)| running != *id);

@@ -52,7 +52,7 @@ pub(crate) struct Shared {
     pub(crate) clock: Arc<LogClock>,
     pub(crate) candidacy: Arc<Candidacy>,
     pub(crate) disks: Disks,
-    /// For each server that this one has admitted, the index that it must reach before voting.
+    /// For each empty-disk server that this leader has admitted, the index that the admitted server must reach before voting.
     pub(crate) admitted_until: parking_lot::Mutex<BTreeMap<ServerId, u64>>,
     pub(crate) refused_votes: parking_lot::Mutex<RefusedVotes>,
     pub(crate) snapshots: SnapshotDir,
@@ -103,7 +103,6 @@ impl Shared {
             None => Ok((identity, envelope)),
         }
     }
-    /// Records contact with the leader.
     pub(crate) fn heard_from(&self, leader: ServerId) {
         self.heard.note(leader, Instant::now());
         self.candidacy.settle();

@@ -1,13 +1,13 @@
 //! Ends a replication stream whose next entries have been purged.
 //!
-//! openraft looks for new instructions only when a stream has sent every entry or has failed. If a snapshot overtakes a stream and
-//! the log is purged, the stream can read nothing, and the follower accepts each of its empty requests, so neither would ever happen.
+//! openraft replans replication only when a stream has sent every entry or has failed. If the entries that a stream needs are purged after
+//! a snapshot, the stream sends empty requests, which the follower accepts. The stream would then never finish or fail.
 
 use crate::type_config::C;
 use futures_util::{Stream, StreamExt, stream};
 use openraft::raft::AppendEntriesRequest;
 
-/// Passes `requests` through, and ends after the first that is empty although later entries are committed.
+/// Passes `requests` through. Ends the stream after a request that has no entries although later entries are committed.
 pub fn end_when_stale(
     requests: impl Stream<Item = AppendEntriesRequest<C>> + Unpin,
 ) -> impl Stream<Item = AppendEntriesRequest<C>> {

@@ -1,4 +1,4 @@
-//! The format that a restart would require: that of the newest snapshot and the log after it.
+//! The format version that a restart would require, determined by the newest snapshot and the log entries after it.
 
 use crate::{log_store::LogStore, snapshot::SnapshotFile};
 use parking_lot::Mutex;

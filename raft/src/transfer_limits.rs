@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 const MIN: Duration = Duration::from_secs(2);
 const MAX: Duration = Duration::from_secs(30);
 
-/// Per-member transfer timeouts. A timeout causes a full resend, so it must grow until a slow disk or link can succeed.
+/// Per-member transfer timeouts. A timed-out transfer is resent in full, so the timeout must grow until a slow disk or link succeeds.
 #[derive(Default)]
 pub(crate) struct TransferLimits(Mutex<BTreeMap<ServerId, Duration>>);
 
@@ -17,7 +17,6 @@ impl TransferLimits {
         self.0.lock().get(&member).copied().filter(|_| !faults::on(Fault::FixedRaftTimeouts)).unwrap_or(MIN)
     }
 
-    /// Records a successful transfer and its duration.
     pub(crate) fn succeeded(&self, member: ServerId, took: Duration) {
         self.change(member, |limit| (limit * 7 / 8).max(took * 4));
     }

@@ -23,14 +23,14 @@ use tls::Tls;
 use tokio::time::{sleep, timeout};
 use types::{RequestError, SecretToken, Str};
 
-/// The settings and certificate, in the data directory.
+/// The file in the data directory that stores the received settings and certificate.
 const FILE: &str = "auto-config.json";
 /// Marks a data directory whose agent has depended on `auto_config`, even after [`FILE`] is deleted.
 const USED_FILE: &str = "auto-config.used";
 /// Timeout of a request. The server may have to fetch keys from the identity provider.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Reads the configuration, on top of what `auto_config` has received.
+/// Loads the local configuration, layered over the settings received through `auto_config`.
 #[derive(Clone)]
 pub(crate) struct Loader {
     flags: AgentFlags,
@@ -63,14 +63,13 @@ pub(crate) struct Client {
     pub(super) file: PathBuf,
     pub(super) loader: Loader,
     disk: disk::Queue,
-    /// Whether `saved` is newer than the file. A file that Consul wrote stays as it is until then.
+    /// Whether `saved` is newer than the file. A file that Consul wrote is not rewritten until this is true.
     pub(super) is_new: bool,
     /// Whether the last [`Self::save`] failed.
     pub(super) is_unsaved: bool,
 }
 
 impl Client {
-    /// Installs the certificate and the CAs.
     pub(crate) fn install(&self, tls: &Tls) -> Result<(), tls::LoadError> {
         tls.learn(self.saved.learned())
     }
@@ -140,7 +139,7 @@ pub(crate) async fn prepare(
             }
             let (mut rng, mut backoff) = (world.seed.fork("auto_config"), RETRY);
             let (client, built) = loop {
-                // Read each time, so that a corrected CA file takes effect.
+                // Reload the TLS files on each attempt, so that a corrected CA file takes effect.
                 let pool = Pool::new(world.net.clone(), Arc::new(load_tls()?), source, tasks.clone());
                 match request(local, &pool, world).await.and_then(apply) {
                     Ok(received) => break received,
@@ -163,14 +162,14 @@ pub(crate) async fn prepare(
     }
 }
 
-/// Earlier releases ignored `auto_config`. An agent that has run on its local configuration alone must still start with it.
+/// Earlier releases ignored `auto_config`, so an agent that has run on its local configuration alone must still start that way.
 fn ran_without(local: &RuntimeConfig, data: &DataDir) -> bool {
     let exists = |name| data.path(name).exists();
     let self_sufficient = !local.join.lan.is_empty() || local.tls.internal_rpc.cert_file.is_some();
     self_sufficient && exists("serf/local.snapshot") && !exists(FILE) && !exists(USED_FILE)
 }
 
-/// The keyring file overrides `encrypt`, so an agent that missed a key rotation could not join with it.
+/// The keyring file overrides `encrypt`, so its outdated keys would stop an agent that missed a key rotation from joining.
 fn discard_stale_keyring(path: &Path, config: &RuntimeConfig, received: &Received) -> Result<(), String> {
     let Some(key) = received.gossip_key().filter(|key| **key == config.gossip.encrypt) else { return Ok(()) };
     let ring = read_text(path).ok().and_then(|text| Keyring::from_json(&text).ok());

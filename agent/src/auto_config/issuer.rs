@@ -15,7 +15,7 @@ use types::{RequestError, SecretToken, Str, Tenancy, member::MemberStatus};
 
 /// Issues settings, tokens and certificates to client agents.
 pub(crate) struct Issuer {
-    /// The configuration at startup, since the settings that clients get do not reload.
+    /// The configuration at startup. The settings that are sent to clients are not reloadable.
     config: Arc<RuntimeConfig>,
     tls: Arc<tls::Tls>,
     members: Members,

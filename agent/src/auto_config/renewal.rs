@@ -106,7 +106,7 @@ impl Client {
         let renewed = match agent.service.renew_certificate(&base.tokens.agent(), csr).await {
             Ok(enrolled) => {
                 let mut received = self.saved.config.clone();
-                // The next start must find the servers, which may have been replaced.
+                // Refresh the saved server addresses for the next start, because the servers may have been replaced.
                 let servers = join_addresses(&agent.gossip.members);
                 if !servers.is_empty() {
                     received.gossip.servers = servers;
@@ -125,7 +125,7 @@ impl Client {
         self.install_renewed(agent, renewed).await
     }
 
-    /// Joins the servers that answer at `server_addresses`. They may have replaced those in the saved settings.
+    /// Joins the servers that answer at `server_addresses`, in case the servers in the saved settings have been replaced.
     async fn find_servers(&mut self, agent: &Agent, pool: &Pool) -> Result<(), String> {
         let fresh = self.introduce(agent, pool).await?;
         let servers: Vec<_> = fresh.config.gossip.servers.iter().map(Str::to_string).collect();

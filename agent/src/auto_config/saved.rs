@@ -28,7 +28,7 @@ pub(super) struct Certificate {
     key: SecretToken,
 }
 
-/// The settings that a server sends. It cannot set any others.
+/// The only settings that a server can send to a client.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Received {
@@ -208,7 +208,7 @@ impl Saved {
         CertFacts::read_pem(&self.certificate.chain).map_or((0, 0), |cert| (cert.not_before, cert.not_after))
     }
 
-    /// Whether the certificate has all these SANs.
+    /// Whether the certificate has all the SANs in `wanted`.
     pub(super) fn covers(&self, wanted: &config::settings::AutoConfigSettings) -> bool {
         let cert = CertFacts::read_pem(&self.certificate.chain).unwrap_or_default();
         wanted.dns_sans.iter().all(|name| cert.carries(name))

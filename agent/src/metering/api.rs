@@ -8,7 +8,7 @@ use telemetry::{Counter, Metrics, Sample};
 /// Methods that get a series; others are not counted, since a client can make up any number of them.
 const METHODS: [&str; 7] = ["GET", "PUT", "POST", "DELETE", "OPTIONS", "HEAD", "PATCH"];
 
-/// Identifies an endpoint by the memory address of its route pattern, which is cheap to compare, and its method index.
+/// An endpoint key: the memory address of the route pattern (cheap to compare), and the index of the HTTP method.
 type Endpoint = (usize, usize);
 
 #[derive(Clone)]

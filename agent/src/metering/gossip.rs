@@ -45,7 +45,7 @@ impl PoolMeter {
         }
     }
 
-    /// To be called each second. The counts of `partitions` are added to those of `pool`.
+    /// Records the counters of `pool`, summed with the counters of the `partitions` pools. Call once per second.
     pub fn read(&self, pool: &GossipHandle, partitions: &[GossipHandle]) {
         let all: Vec<_> = partitions.iter().chain([pool]).map(GossipHandle::counters).collect();
         let now: [u64; 9] = self.counters.each_ref().map(|(_, of)| all.iter().map(of).sum());

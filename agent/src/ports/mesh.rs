@@ -115,7 +115,7 @@ impl MeshPort for Agent {
                 ProxySource::Node(node) => (node.into(), None),
                 ProxySource::Given(given) => (own(), Some(Arc::from(given))),
             };
-            // A registered proxy has a bootstrap. One that is defined only by the request does not.
+            // Only a registered proxy has a bootstrap configuration; a proxy that is defined only by the request has none.
             let kind =
                 plan_format.map_or(ProxyKind::TcpOnly, |format| ProxyKind::planned(format, given.is_none()));
             let proxy = mesh::Proxy { node, id, tenancy, version: None, tracer: Str::default(), given, kind };

@@ -18,9 +18,9 @@ pub(super) fn check(config: &RuntimeConfig) -> Result<(), StartError> {
     register(config, usize::MAX).map_err(|e| StartError::Setting(explain(config, &e)))
 }
 
-/// Adds the file and line of the definition that causes `error`, if one does.
+/// Adds the file and line of the definition that caused `error`, if a definition caused it.
 pub(crate) fn explain(config: &RuntimeConfig, error: &LocalError) -> String {
-    // The error has only a name, which several definitions may share.
+    // The error identifies the definition only by name, and names may repeat, so search for its position.
     let counts: Vec<_> = (1..=config.services.len() + config.checks.len()).collect();
     let index = counts.partition_point(|count| register(config, *count).as_ref() != Err(error));
     let block = config.written.blocks("services").chain(config.written.blocks("checks")).nth(index);

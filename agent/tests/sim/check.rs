@@ -66,7 +66,7 @@ struct Inner {
     clusters: BTreeMap<&'static str, ClusterId>,
     /// The reporting server and its state digest, by datacenter and index.
     digests: BTreeMap<(&'static str, u64), (String, u64)>,
-    /// The tokens that a datacenter has had, and whether it has deleted each.
+    /// Whether each token seen in a datacenter has been deleted there.
     tokens: BTreeMap<(&'static str, Str), bool>,
     delayed_locks: Vec<String>,
     marks: Marks,
@@ -156,7 +156,7 @@ impl Journal {
         self.0.lock().tokens.insert((datacenter, accessor.clone()), true);
     }
 
-    /// Records a linearizable read of a token. Only its creator reads it, so the reads do not overlap.
+    /// Records a linearizable read of a token. Only the token's creator reads it, so the reads never overlap.
     pub fn token_read(&self, datacenter: &'static str, accessor: &Str, exists: bool) {
         let key = (datacenter, accessor.clone());
         let is_deleted = self.0.lock().tokens.get(&key).copied();

@@ -65,7 +65,7 @@ async fn start_all(world: &Arc<World>) {
     }
 }
 
-/// With only slow disks and links left, each datacenter commits a write that all its servers apply.
+/// Checks that each datacenter commits a write and applies it on all servers, while the only faults are slow disks and links.
 pub async fn progress_while_slow(world: &Arc<World>) {
     let is_slow = |at: &usize| !world.disk(*at).conditions().latency.is_zero();
     if !world.net.is_limited() && !world.all().iter().any(is_slow) {

@@ -30,7 +30,7 @@ pub async fn cause(world: &Arc<World>, rng: &mut ChaCha8Rng) {
 /// Deletes a snapshot, or a segment before the newest.
 async fn delete_file(world: &World, rng: &mut ChaCha8Rng) {
     let at = *world.servers(PRIMARY).choose(rng).expect("servers");
-    // The next regular snapshot would hide a missing repair.
+    // Pause the workload, or the next regular snapshot would mask a failure to repair the file.
     let _paused = world.load.write().await;
     let (disk, id) = world.host(at, |host| (host.files.clone(), host.id));
     let mut files = [files_named(&disk, "snap"), files_named(&disk, "wal")].concat();

@@ -37,7 +37,7 @@ pub const PAUSE_MAX: Duration = Duration::from_secs(5);
 pub struct Turns {
     /// Read-locked by each fault, and write-locked by operator procedures that need a working network.
     faults: RwLock<()>,
-    /// Held while the set of servers changes, or one of them lacks data.
+    /// Held while the set of servers changes, or while a server is missing data.
     topology: Mutex<()>,
     has_new_servers: AtomicBool,
 }
@@ -77,7 +77,6 @@ impl Nemesis {
         *hosts.choose(&mut self.rng).expect("hosts")
     }
 
-    /// One of `hosts`, or all of them.
     fn one_or_all(&mut self, hosts: Vec<usize>) -> Vec<usize> {
         if self.rng.random() { hosts } else { vec![self.pick(&hosts)] }
     }
@@ -354,7 +353,7 @@ impl Nemesis {
         }
     }
 
-    /// Adds empty servers with any `bootstrap_expect`, once.
+    /// Adds servers with empty disks and an arbitrary `bootstrap_expect`, at most once per run.
     async fn new_servers(&mut self) {
         let (world, turns) = (self.world.clone(), self.turns.clone());
         let expect = *[0, 1, 2, 2, 3, 3].choose(&mut self.rng).expect("values");

@@ -195,7 +195,7 @@ impl Net {
         [from, to].iter().filter_map(|ip| s.bandwidth.get(ip)).min().copied()
     }
 
-    /// Waits until a limited link has sent `bytes` more.
+    /// Waits for the time that a bandwidth-limited link needs to send its queue and then `bytes`.
     async fn transmit(&self, from: IpAddr, to: IpAddr, bytes: usize) {
         let Some(bits) = self.bits(from, to) else { return };
         // Round up, so that random signature lengths rarely affect a run.

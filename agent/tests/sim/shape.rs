@@ -45,7 +45,7 @@ kinds![
 pub struct Shape {
     /// Servers of the primary datacenter, which also has two clients.
     pub servers: usize,
-    /// Servers of the secondary datacenter; 0 without one.
+    /// Number of servers in the secondary datacenter; 0 if there is no secondary.
     pub secondary_servers: usize,
     pub has_acls: bool,
     /// Whether the load requests leaf certificates and rotates the CA.

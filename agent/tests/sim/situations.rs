@@ -160,7 +160,8 @@ pub async fn new_addresses(world: &Arc<World>, rng: &mut impl Rng) {
     }
 }
 
-/// Another cluster has the same datacenter name and key. Operators join the two, and one of its agents gets a client's address.
+/// A second cluster has the same datacenter name and gossip key. Operators join the clusters, and an agent of the second cluster takes over
+/// a client's address.
 pub async fn neighbor(world: &Arc<World>, rng: &mut impl Rng) {
     let other = async |at: usize, settings: String| {
         let settings = format!(
@@ -185,7 +186,7 @@ pub async fn neighbor(world: &Arc<World>, rng: &mut impl Rng) {
     }
     sleep(Duration::from_secs(rng.random_range(1..15))).await;
     let Some(client) = other(at, format!("retry_join = [\"{}\"]", ip(NEIGHBOR))).await else { return };
-    // Long enough for every member to try the address.
+    // Wait long enough for every member to contact the reused address.
     sleep(Duration::from_secs(45)).await;
     let (ours, theirs) = (agents(world), [server, client]);
     for _ in 0..4 {

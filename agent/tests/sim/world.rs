@@ -231,7 +231,7 @@ impl World {
         })
     }
 
-    /// Checks an unrequested exit. No simulated fault is fatal to a running server, so only one excluded by a recovery may exit.
+    /// Checks an unrequested exit. No simulated fault is fatal, so a server may exit only if a quorum recovery excluded it.
     fn exited(&self, at: usize) {
         if self.host(at, |host| host.is_left_out) {
             self.journal.mark(Mark::LeftOutServerExited);

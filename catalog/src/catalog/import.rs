@@ -69,7 +69,7 @@ impl Edit<'_> {
     }
 
     fn import_node(&mut self, nodes: &Scope, key: &Str, given: &Node) {
-        // Nodes are keyed by name. After the peer renames a node, the old row may still hold its ID and some of its services.
+        // Nodes are keyed by name, so after the peer renames a node, the old row may still hold the node ID and some services.
         let holder = self.catalog.nodes.get(nodes).and_then(|table| table.by_id.get(&fold(&given.id)));
         if let Some(row) = holder.filter(|holder| *holder != key).and_then(|holder| self.row(nodes, holder)) {
             let without_id = Node { id: Str::default(), ..Node::clone(&row.node) };
@@ -138,7 +138,7 @@ impl Edit<'_> {
         }
     }
 
-    /// Removes up to `limit` imported instances, and the nodes that they leave empty. Returns whether none is left.
+    /// Removes up to `limit` imported instances, and any nodes left empty. Returns whether all instances are gone.
     pub fn purge(&mut self, nodes: &Scope, limit: u32) -> bool {
         let first = |edit: &Self| {
             let (node, row) = edit.catalog.nodes.get(nodes)?.rows.get_min()?;

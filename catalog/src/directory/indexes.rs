@@ -6,7 +6,7 @@ use crate::{
     topic::{TableTopic, Topic},
 };
 
-/// Whether a topic's index is kept in a table of imported rows, which is dropped when it is empty.
+/// Whether a topic's index is stored in a table of imported rows. Such a table is dropped when it becomes empty.
 fn covers_imports(topic: &Topic) -> bool {
     let (Topic::Nodes(scope)
     | Topic::NodeServices(scope, _)

@@ -75,7 +75,7 @@ impl Store {
                 self.entries.read_intentions(tenancy, *about, names)
             }
             Query::Chain { tenancy, service } => self.chain_parts(tenancy, service),
-            // Return the full listing. `acl::changes` computes the delta, because it depends on the caller's permissions.
+            // Return the full listing. The delta depends on the caller's permissions, so `acl::changes` computes it.
             Query::Changes(query) => query::run_query(self, &query.listing, node_meta),
             Query::Merged(query) => self.merged(query, node_meta),
             Query::AllNamespaces { partition, query } => {
@@ -142,7 +142,6 @@ impl Store {
         }
     }
 
-    /// Answers [`Query::Chain`].
     fn chain_parts(&self, tenancy: &Tenancy, service: &ServiceName) -> (QueryResult, u64) {
         let (scope, name) = (Scope::local(tenancy), service.folded());
         let (entries, changed) = self.entries.of_chain(tenancy, service);
@@ -155,7 +154,6 @@ impl Store {
         (QueryResult::Chain(Box::new(ChainParts { entries, trust_domain, addresses })), index)
     }
 
-    /// Answers [`Query::Merged`].
     fn merged(&self, query: &Query, node_meta: &[(Str, Str)]) -> (QueryResult, u64) {
         let (mut result, index) = self.answer(query, node_meta);
         let Some(tenancy) = topics::merge_tenancy(query) else { return (result, index) };

@@ -48,7 +48,6 @@ fn groups_of(tenancy: &Tenancy) -> Topic {
     Topic::ConfigKind(tenancy.node_scope(), EntryKind::SamenessGroup)
 }
 
-/// The topic of the `*/*` intentions of a tenancy's partition.
 fn wildcard_intentions(tenancy: &Tenancy) -> Topic {
     Topic::ConfigKind(tenancy.all_namespaces(), EntryKind::ServiceIntentions)
 }
@@ -89,7 +88,7 @@ fn in_any_namespace(topic: Topic) -> SmallVec<[Topic; 2]> {
     }
 }
 
-/// The topics that a blocking query subscribes to. The next change to its result in `store` notifies one of them.
+/// The topics that a blocking query subscribes to. The next change to the query's result in `store` notifies at least one topic.
 ///
 /// Narrower than [`topics_of`] for proxy queries, so that a write wakes only the affected proxies.
 #[expect(clippy::wildcard_enum_match_arm, reason = "`topics_of` is exhaustive and always sufficient")]
@@ -112,8 +111,8 @@ pub fn wake_topics(store: &Store, query: &Query, narrowed: bool) -> SmallVec<[To
     }
 }
 
-/// The topics that `query` depends on. Its result changes only together with one of them, and their highest
-/// [`Store::topic_index`] then advances. `narrowed` is true if rows are filtered by node metadata or a filter expression.
+/// The topics that `query` depends on. Whenever the result changes, the highest [`Store::topic_index`] of these topics advances. `narrowed`
+/// is true if rows are filtered by node metadata or a filter expression.
 pub fn topics_of(query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
     match query {
         Query::Nodes { tenancy, peer } => smallvec![Topic::Nodes(Scope::new(tenancy, peer).of_nodes())],
@@ -281,7 +280,7 @@ pub fn topics_of(query: &Query, narrowed: bool) -> SmallVec<[Topic; 2]> {
         Query::PreparedQueries { .. } => smallvec![TableTopic::PreparedQueries.into()],
         Query::Deadlines { .. } => smallvec![TableTopic::Deadlines.into()],
         Query::Peering(query) => crate::peering::topics(query),
-        // These never block.
+        // These queries never block.
         Query::Txn(_)
         | Query::Execute(_)
         | Query::KvHistory(_)

@@ -75,7 +75,7 @@ impl Store {
 
     /// The topics that a blocking `query` must watch, given the current state.
     pub(crate) fn peering_topics(&self, query: &PeeringQuery) -> SmallVec<[Topic; 2]> {
-        // Every proxy runs this query. Without peers, no config entry wakes it.
+        // Every proxy runs this query, so config entry changes must not wake it unless the partition has peers.
         if let PeeringQuery::TrustBundles { partition, .. } = query
             && self.peerings.in_partition(partition).all(|row| row.bundle.is_none())
         {
@@ -99,7 +99,7 @@ impl Store {
         self.expand(&home, entry.into_iter().flat_map(|entry| entry.consumers(owner.namespace(), &service)))
     }
 
-    /// Replaces sameness groups by their members. A group that does not exist has none.
+    /// Replaces sameness groups with their members. A missing group expands to nothing.
     fn expand<'a>(&self, home: &Tenancy, listed: impl Iterator<Item = &'a ExportConsumer>) -> Consumers {
         let mut all = Consumers::default();
         let view = View::new(&*self.entries, home);
@@ -153,7 +153,6 @@ impl Store {
             || !standing_gateways(self, &scope, folded).is_empty()
     }
 
-    /// Answers [`PeeringQuery::Exports`].
     pub(super) fn exports(&self, home: &Tenancy) -> Vec<Export> {
         let Some(entry) = self.exported_services(home) else { return Vec::new() };
         let known = if entry.has_wildcards() { self.exportable(home) } else { BTreeMap::new() };
@@ -219,7 +218,6 @@ impl Store {
         all
     }
 
-    /// Answers [`PeeringQuery::TrustBundles`].
     pub(super) fn trust_bundles(
         &self,
         home: &Tenancy,
@@ -234,13 +232,13 @@ impl Store {
         bundles
     }
 
-    /// Peers to which a service is exported, itself or as a target of an exported discovery chain.
+    /// Peers to which a service is exported, either directly or as a target of an exported discovery chain.
     fn peers_reaching(&self, home: &Tenancy, owner: &Tenancy, service: &str) -> BTreeSet<Str> {
         if owner.partition() != home.partition() {
             return BTreeSet::new();
         }
         let mut peers = self.consumers_of(owner, service).peers;
-        // A chain looks up the resolver of each of its targets, whether or not it exists.
+        // A chain's lookups include the resolver key of every target, even if no such resolver exists, so the key identifies a target.
         let resolver = (owner.clone(), EntryKey::new(EntryKind::ServiceResolver, service));
         for entry in self.chain_entries(home) {
             let more = self.consumers_of(&entry.tenancy, &entry.name).peers;

@@ -105,7 +105,7 @@ impl Store {
         })
     }
 
-    /// Whether the lookup may have found instances of gateways at any time since an index.
+    /// Whether the lookup's result may have included gateway instances at any time after the index `since`.
     fn involves_gateways(&self, group: &GroupId, since: u64) -> bool {
         match group.lookup {
             ServiceLookup::Plain => false,

@@ -71,7 +71,7 @@ fn resolve(store: &Store, id_or_name: &str) -> Result<Option<Arc<PreparedQuery>>
     if !query.is_template() {
         return Ok(Some(query.clone()));
     }
-    // The name is interpolated into the query's location, which must not contain NUL. `PreparedQuery::check` covers only the
+    // The name is interpolated into the query's location, which must not contain NUL. `PreparedQuery::check` validates only the unrendered
     // template.
     if id_or_name.contains('\0') {
         return Ok(None);
@@ -163,7 +163,7 @@ fn shuffle(rows: &mut [CheckServiceNode], seed: u64) {
     }
 }
 
-/// Sorts by distance from the `near` node of the request or the query. Returns whether one was specified.
+/// Sorts by distance from the `near` node of the request or the query. Returns whether a `near` node was specified.
 fn sort(store: &Store, wanted: &QueryService, request: &Execute, rows: &mut [CheckServiceNode]) -> bool {
     let near = if request.near.is_empty() { &wanted.near } else { &request.near };
     let node = match near.as_str() {
@@ -175,7 +175,7 @@ fn sort(store: &Store, wanted: &QueryService, request: &Execute, rows: &mut [Che
         },
         name => Str::new(name),
     };
-    // Imported nodes have no coordinates, and none of them is the named node.
+    // Imported nodes have no coordinates, and cannot be the `near` node.
     let Some(first) = rows.first().filter(|row| row.node.peer.is_local()) else { return true };
     let nodes = Scope::local(&first.node.tenancy);
     if let Some(distances) = Distances::from(&store.coordinates, nodes, &node) {

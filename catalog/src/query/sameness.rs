@@ -15,7 +15,7 @@ use types::{
     record::{CheckServiceNode, status},
 };
 
-/// Kinds of entries that decide which members a lookup reads.
+/// Kinds of config entries that determine which sameness group members a lookup reads.
 const MEMBER_KINDS: [EntryKind; 2] = [EntryKind::SamenessGroup, EntryKind::ExportedServices];
 
 /// The tenancy and peer under which a group member's instances are stored.
@@ -65,7 +65,6 @@ impl Store {
         rows.chain(MEMBER_KINDS.map(Topic::EveryConfigKind)).collect()
     }
 
-    /// Answers [`Query::GroupHealth`].
     pub(crate) fn read_group(&self, lookup: &GroupLookup, node_meta: &[(Str, Str)]) -> (QueryResult, u64) {
         let healthy =
             |row: &CheckServiceNode| row.checks.iter().all(|check| check.status != status::CRITICAL);

@@ -1,4 +1,4 @@
-//! Writes a snapshot from the rows of another system, without building its state.
+//! Writes a snapshot from another system's rows, without building a `Store` in memory.
 
 use super::{
     AclState, FRAME_BYTES_MAX, MAGIC, SnapshotError, parts::Sink, record::Record, writer::frame_head,

@@ -24,7 +24,7 @@ pub(crate) struct Sink {
     pub(super) failed: bool,
     /// The highest format of the records so far.
     pub(super) format: u8,
-    /// If set, records are passed to the survey instead of being written.
+    /// If set, records are only inspected for their required format, and are not written.
     pub(super) survey: Option<Survey>,
 }
 
@@ -126,7 +126,6 @@ impl Parts {
     pub(crate) fn each(&mut self, records: impl Iterator<Item = Record> + Send + 'static) {
         self.part(Each(records));
     }
-    /// Adds a custom part.
     pub(crate) fn part(&mut self, part: impl Part + 'static) {
         self.rows.push_back(Box::new(part));
     }

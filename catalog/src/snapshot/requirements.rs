@@ -1,4 +1,4 @@
-//! The format that a state requires.
+//! Computes the format version that a state requires.
 
 use super::{
     parts::{Parts, Sink},
@@ -8,7 +8,7 @@ use crate::store::Store;
 use types::format::{FIRST, Requirement, of_snapshot};
 
 impl Store {
-    /// A lower bound of the state's format, in constant time. It covers the features that write to the log on their own.
+    /// A constant-time lower bound on the state's format version. It covers the features that write to the log without a request.
     pub fn format_in_use(&self) -> u8 {
         let features = [
             (self.histories.0.len(), types::kv_history::FORMAT),

@@ -37,13 +37,13 @@ impl Survey {
     }
 }
 
-/// The format of a record, not counting its tagged fields.
+/// The format version that a record requires, ignoring its tagged fields.
 pub(super) fn released_format(record: &Record) -> u8 {
     match record {
         Record::Entry(entry) => entry.format(),
         Record::PreparedQuery(query) => query.format(),
         Record::Authority(state) => state.config.format(),
-        // This record lists every kind that ever had an entry.
+        // This record lists every config entry kind that was ever stored, including kinds with no remaining entries.
         Record::EntryTable { kinds, .. } => {
             kinds.iter().map(|(kind, ..)| kind.format()).max().unwrap_or(FIRST)
         }
@@ -99,7 +99,7 @@ pub(super) fn released_format(record: &Record) -> u8 {
     }
 }
 
-/// Like [`Record::kind`], but distinguishes the records that it groups together as indexes.
+/// Like [`Record::kind`], but gives each type of index record its own name.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other records that require a format are rows")]
 fn kind(record: &Record) -> &'static str {
     match record {

@@ -26,7 +26,6 @@ use types::{
     record::RaftIndex,
 };
 
-/// This datacenter's ACL state.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(crate) struct AclTable {
     /// Tokens by accessor ID.
@@ -34,7 +33,7 @@ pub(crate) struct AclTable {
     /// Accessor IDs that contain uppercase letters, by their lowercase form.
     capitalized: Lookup<Str>,
     global_tokens: usize,
-    /// Secret to accessor.
+    /// Accessor IDs by secret ID.
     secrets: Lookup<Str>,
     /// Expiring tokens, ordered by expiration time and accessor ID.
     expiries: OrdMap<(u64, Str), ()>,
@@ -50,7 +49,6 @@ pub(crate) struct AclTable {
     pub state: AclState,
 }
 
-/// The anonymous token, used for requests without one.
 fn anonymous() -> AclToken {
     AclToken {
         accessor: Str::new_static(ANONYMOUS),
@@ -124,7 +122,7 @@ impl AclTable {
     pub fn policy_named(&self, tenancy: &Tenancy, name: &str) -> Option<Arc<AclPolicy>> {
         self.policies_spelled(tenancy, name).find(|p| p.name == name)
     }
-    /// The policies that match this name case-insensitively. Earlier releases allowed several.
+    /// The policies that match this name case-insensitively. Earlier releases allowed names that differ only in case.
     fn policies_spelled<'a>(
         &'a self,
         tenancy: &'a Tenancy,

@@ -17,7 +17,6 @@ use types::{
 /// Node scope, folded node name, segment.
 type CoordinateKey = (Scope, Str, Str);
 
-/// Coordinates by node.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(crate) struct CoordinateTable {
     rows: OrdMap<CoordinateKey, (Arc<CoordinateRow>, u64)>,
@@ -28,7 +27,6 @@ pub(crate) struct CoordinateTable {
 }
 
 impl CoordinateTable {
-    /// Rows of one node.
     fn of<'a>(
         &'a self,
         nodes: &Scope,

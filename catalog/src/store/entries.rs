@@ -75,7 +75,6 @@ pub(crate) fn intention_keys(destinations: &[Str]) -> BTreeSet<EntryKey> {
     names.map(|name| EntryKey::new(EntryKind::ServiceIntentions, name)).collect()
 }
 
-/// Entries by kind and name.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(crate) struct EntryTable {
     rows: OrdMap<EntryKey, Arc<ConfigEntry>>,
@@ -169,7 +168,7 @@ impl EntryTable {
         self.replace_with(after, index, tenancy, key, others, changes)
     }
 
-    /// Replaces this table with one that differs in the entry at `key`, if that passes cross-entry validation.
+    /// Replaces this table with an updated copy, if the copy passes cross-entry validation. Only the entry at `key` may differ.
     fn replace_with(
         &mut self,
         mut after: Self,
@@ -216,7 +215,7 @@ impl EntryTable {
         }
     }
 
-    /// Bumps an entry's index, because data that is returned with it has changed.
+    /// Bumps an entry's index. Used when data that is returned along with the entry has changed.
     pub fn touch(&mut self, index: u64, key: EntryKey, changes: &mut ChangeSet) {
         let Some(entry) = self.rows.get_mut(&key) else { return };
         Arc::make_mut(entry).index.modify = index;

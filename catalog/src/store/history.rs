@@ -70,7 +70,7 @@ impl History {
         self.trim_bytes();
     }
 
-    /// Records that the log entry at `index` changed a key from `before`.
+    /// Records that the log entry at `index` changed a key whose previous version was `before`.
     pub fn record(&mut self, key: &Str, index: u64, stamp: &Stamp, before: Option<&Arc<KvEntry>>) {
         let replaced = self.newest_version(key, before);
         self.insert(Arc::new(Undo { key: key.clone(), index, stamp: stamp.clone(), replaced }));
@@ -134,7 +134,7 @@ impl History {
         for undo in &purged {
             self.remove(key, undo.index);
         }
-        // The newest record also stores who wrote the current version.
+        // Keep the newest record without its replaced version, because that record also identifies the current version's writer.
         if let Some(newest) = purged
             .last()
             .filter(|newest| !self.counts.contains_key(key) && (exists || newest.index > through))
@@ -163,7 +163,7 @@ impl History {
         Some(StoredVersion { index, stamp, entry: entry.cloned() })
     }
 
-    /// The current version and the earlier ones, the newest first.
+    /// A key's current and earlier versions, newest first.
     fn chain(
         &self,
         key: &Str,

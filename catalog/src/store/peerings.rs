@@ -22,13 +22,12 @@ pub(crate) struct PeeringRow {
     pub peering: Arc<Peering>,
     pub secrets: PeeringSecrets,
     pub bundle: Option<Arc<TrustBundle>>,
-    /// New roots that wait until the other peerings with the same trust domain have sent them too.
+    /// New CA roots, staged until every other peering with the same trust domain has sent the same roots.
     pub staged: Option<Arc<TrustBundle>>,
-    /// Namespaces and names that the peer exports.
+    /// Namespaces and names of the services that the peer exports.
     pub names: Vec<(Str, Str)>,
 }
 
-/// The table's Raft indexes.
 #[derive(Clone, Copy, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct PeeringIndexes {
     /// Index of the last change to a peering.
@@ -48,7 +47,7 @@ fn key(partition: &str, name: &str) -> Key {
     (Str::new(Tenancy::new(partition, "").partition()), fold(name))
 }
 
-/// Whether a presented secret is the stored one. Comparing digests keeps the time independent of the secret.
+/// Whether the presented secret equals the stored secret. Digests are compared, so that timing reveals nothing about the secret.
 fn is_secret(stored: &SecretToken, presented: &SecretToken) -> bool {
     !stored.is_empty() && Sha256::digest(stored.expose()) == Sha256::digest(presented.expose())
 }
@@ -250,10 +249,10 @@ impl PeeringTable {
         Ok(())
     }
 
-    /// Returns whether the bundle took effect.
+    /// Stores a peer's trust bundle, and returns whether the bundle took effect.
     ///
-    /// Proxies keep one set of roots per trust domain, so peerings that share a domain must agree on its roots: otherwise one peer
-    /// could vouch for the other's identities. New roots are therefore staged until all of them have sent the same ones.
+    /// Proxies keep one set of roots per trust domain, so peerings that share a domain must agree on the roots: otherwise one peer could
+    /// vouch for another's identities. New roots are therefore staged until all peers in the domain have sent the same roots.
     pub fn set_bundle(
         &mut self,
         index: u64,

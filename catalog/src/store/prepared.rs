@@ -65,7 +65,6 @@ impl QueryTable {
         ends.find_map(|n| self.templates.get(&folded[..n])).and_then(|id| self.rows.get(id))
     }
 
-    /// Renders a template for `name`.
     pub(crate) fn rendered(&self, template: &PreparedQuery, name: &str) -> Result<PreparedQuery, String> {
         template::render(template, self.expressions.get(&template.id), name, "")
     }

@@ -11,7 +11,7 @@ pub(crate) struct Staging {
     pub id: Str,
     pub chunks: Vector<Bytes>,
     pub bytes: u64,
-    /// How many chunks the [`crate::Applier`] has loaded. They are empty here, except the first, whose header has the format.
+    /// Number of chunks that the [`crate::Applier`] has loaded. Loaded chunks are emptied, except the first, which has the format header.
     pub loaded: usize,
 }
 

@@ -24,7 +24,6 @@ const IMPLICIT_INDEX: RaftIndex = RaftIndex { create: 1, modify: 1 };
 /// How many rows of each kind a partition or namespace has in other tables.
 pub(crate) type Held = Vec<(&'static str, usize)>;
 
-/// Rows of partitions and namespaces.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(crate) struct TenancyTable {
     partitions: OrdMap<Str, Arc<Partition>>,
@@ -32,7 +31,7 @@ pub(crate) struct TenancyTable {
     without_gossip: OrdSet<Str>,
     /// Namespaces by partition and name.
     namespaces: OrdMap<(Str, Str), Arc<Namespace>>,
-    /// Rows that came from the primary datacenter, by partition and namespace; `""` for the partition itself.
+    /// Rows replicated from the primary datacenter, as (partition, namespace). The namespace is `""` for a partition's own row.
     replicated: OrdSet<(Str, Str)>,
     /// Index of the last change.
     pub index: u64,
@@ -135,7 +134,6 @@ impl TenancyTable {
 }
 
 impl TenancyTable {
-    /// Stores a partition.
     pub(crate) fn set_partition(
         &mut self,
         index: u64,
@@ -157,7 +155,6 @@ impl TenancyTable {
         Ok(())
     }
 
-    /// Stores a namespace.
     pub(crate) fn set_namespace(
         &mut self,
         index: u64,
@@ -193,7 +190,6 @@ impl TenancyTable {
         Ok(())
     }
 
-    /// Checks that a partition may be deleted.
     pub(crate) fn check_partition_delete(&self, name: &str, mut held: Held) -> Result<(), Str> {
         if name == DEFAULT {
             return Err("the default partition cannot be deleted".into());
@@ -286,7 +282,6 @@ fn touch_namespace(partition: &str, name: &str, changes: &mut ChangeSet) {
     changes.touch(Topic::Namespace(Tenancy::new(partition, name)));
 }
 
-/// Checks that a namespace may be deleted.
 pub(crate) fn check_namespace_delete(name: &str, held: &[(&'static str, usize)]) -> Result<(), Str> {
     if name == DEFAULT {
         return Err("the default namespace cannot be deleted".into());

@@ -1,4 +1,4 @@
-//! A listing at any earlier index, with the changes since then, equals the current one.
+//! Tests that applying the reported changes to a listing from any earlier index yields the current listing.
 
 use crate::support::{any::*, asked::queries, *};
 use catalog::{InstanceChanges, KeyChanges, Store, run_query, snapshot};

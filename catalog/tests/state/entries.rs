@@ -179,7 +179,7 @@ fn a_chain_speaks_one_protocol() {
     // Changing a direct or indirect target revalidates the chain.
     put(&mut w, redirect("api", "far", ""));
     assert!(refused(&mut w, defaults("far", "grpc")).contains("discovery chain"));
-    // A `service-defaults` entry without a protocol masks the one in `proxy-defaults`.
+    // A `service-defaults` entry without a protocol masks the protocol of `proxy-defaults`.
     assert!(refused(&mut w, defaults("far", "")).contains("inconsistent protocols"));
     put(&mut w, defaults("far", "http"));
 }
@@ -403,7 +403,6 @@ fn entries_give_a_service_a_virtual_address() {
     assert_eq!(vip(&w, "three").as_deref(), Some("240.0.0.1"), "the lowest one that came back");
 }
 
-/// Makes the namespace `shop`.
 pub(crate) fn make_shop(w: &mut World) {
     w.apply(Command::NamespaceSet(Box::new(Namespace {
         partition: "default".into(),
@@ -485,7 +484,7 @@ fn a_gateways_links_to_other_namespaces_do_not_constrain_local_services() {
     put(&mut w, defaults("web", "tcp"));
 }
 
-/// A splitter whose `ways` shares all go to `next`, each with its own header.
+/// A splitter with `ways` splits that all target `next`, each with its own header.
 fn fan_out(name: &str, ways: i64, next: &str) -> ConfigEntry {
     let split = |i: i64| Split {
         weight: Hundredths(10_000 / ways),
@@ -607,7 +606,7 @@ fn modify_index_rises_with_the_status_and_never_falls() {
     };
     let mut w = World::default();
     let mut status_changes = 0;
-    // A Gray code visits every subset of the entries; in each, every entry is toggled and toggled back.
+    // A Gray code visits every subset of the entries. For each subset, every entry is toggled and toggled back.
     for step in 1..1_usize << entries.len() {
         for toggled in entries.iter().flat_map(|e| [e, e]).chain([&entries[step.trailing_zeros() as usize]]) {
             let before = list(&w);

@@ -1,4 +1,4 @@
-//! The KV history, compared with every earlier state.
+//! Tests the KV history against a record of every earlier state.
 
 use crate::{
     properties::check_snapshot_at,

@@ -16,14 +16,14 @@ use types::{
 const YES: CommandResponse = CommandResponse::Bool(true);
 const NO: CommandResponse = CommandResponse::Bool(false);
 
-/// Partition `p` and the namespaces `team`, with the acceptor `east` and the dialer `west`.
+/// A state with partition `p`, the `team` namespaces, an accepting peering `east` and a dialing peering `west`.
 fn world() -> World {
     let mut w = World { store: universe(), index: 1, ..World::default() };
     w.all([accept("east"), dial("west")].map(command));
     w
 }
 
-/// Asserts that the state is unchanged, and returns the message.
+/// Applies a command that must be rejected without changing the state, and returns the error message.
 fn refusal(w: &mut World, command: PeeringCommand) -> String {
     let before = w.store.catalog_part();
     let CommandResponse::Refused(text) = w.peering(command) else { panic!("not refused") };
@@ -132,7 +132,7 @@ fn a_peer_cannot_add_roots_to_the_trust_domain_of_another() {
     let mut w = world();
     w.all([command(bundle("east", "a.consul", "A"))]);
     assert!(refusal(&mut w, bundle("west", "A.consul", "forged")).contains("belongs to peer \"east\""));
-    // Two peerings with one cluster.
+    // Two peerings with the same remote cluster.
     w.all([command(bundle("west", "a.consul", "A"))]);
     assert_eq!(w.peering(bundle("west", "a.consul", "forged")), NO);
     assert_eq!(w.peering(bundle("east", "a.consul", "B")), NO);

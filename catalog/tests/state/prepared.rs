@@ -88,7 +88,7 @@ fn names_are_unique_and_found_by_name_and_prefix() {
     let long = "m".repeat(2000);
     assert_eq!(service(&format!("geo-{long}")), Some(long.clone()), "of a name of any length");
     assert!(run(&w, named("id-2")).error.contains("only be resolved up by name, not by ID"));
-    // A new name frees the old one.
+    // Renaming a query frees its old name.
     stored(&mut w, query("id-1", "new", "web"), false).unwrap();
     set(&mut w, query("id-7", "geo", "db")).unwrap();
     assert_eq!(

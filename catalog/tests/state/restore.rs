@@ -134,7 +134,7 @@ fn a_reader_does_not_keep_the_chunks_of_a_restore_in_memory() {
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// The next chunk of a restore, or its commit after the last one.
+    /// Applies the next chunk of a restore, or commits the restore after the last chunk.
     Next {
         id: bool,
         batched: bool,

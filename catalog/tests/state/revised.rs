@@ -158,7 +158,7 @@ fn lead(w: &mut World, command: Command) -> CommandResponse {
     response
 }
 
-/// Checks that a client cannot tell which form the leader proposes, alone or in a batch.
+/// Checks that the client gets the same response whether or not the leader proposes the revised form, alone or in a batch.
 fn assert_revised_result(w: &World, command: &Command) {
     let fork = || World { store: w.store.clone(), changes: Default::default(), ..*w };
     let (mut expected, mut alone, mut batched) = (fork(), fork(), fork());
@@ -169,7 +169,7 @@ fn assert_revised_result(w: &World, command: &Command) {
     assert!(alone.store == expected.store && batched.store == expected.store, "{command:?}");
 }
 
-/// Node `a` has no agent and `b` has one. Both run `web`. The lock delay of key `k` has ended, and `session` can lock it.
+/// Two nodes that run `web`; only `b` has an agent. The lock delay of key `k` has ended, so `session` can lock the key.
 fn two_nodes() -> World {
     let mut w = World::default();
     w.ok(with(node("a", 1), service("web")));
@@ -266,7 +266,7 @@ proptest! {
     fn any_write_has_the_result_of_the_revised_rules(commands in vec(any::a_command(), 1..40)) {
         let mut w = World { store: any::universe(), index: 1, ..World::default() };
         for command in commands {
-            // The longest lock delay.
+            // Advance past the longest possible lock delay.
             w.now_ms += 60_000;
             if matches!(command, Command::Register(_) | Command::Txn { .. } | Command::ConfigEntrySet { .. } | Command::EntryChange(_)) {
                 assert_revised_result(&w, &command);

@@ -224,7 +224,6 @@ fn is_compound(command: &Command) -> bool {
     }
 }
 
-/// Whether the result is "not found".
 fn is_absent(result: &QueryResult) -> bool {
     match result {
         QueryResult::Kv(found) => found.is_none(),

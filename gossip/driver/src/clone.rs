@@ -1,10 +1,10 @@
-//! Finds out whether this member is a clone of a running one, or has only moved.
+//! Detects whether this member is a clone of a running member, or has only changed its address.
 
 use crate::driver::Driver;
 use gossip::{Core, NodeId};
 use std::sync::Arc;
 
-/// Probes each earlier run of this member until it is down, and yields the name to it if it responds.
+/// Probes each earlier run of this member until that run is down. If it responds, this member is a clone and yields the name.
 pub(crate) async fn watch(driver: Arc<Driver>) {
     let watching = async {
         loop {

@@ -37,9 +37,9 @@ const STREAMS_IN_MAX: usize = 64;
 const STREAMS_OUT_MAX: usize = 8;
 /// Capacity of the outbound packet queue.
 pub(crate) const PACKETS_MAX: usize = 4096;
-/// Up to this pool size, each change is published immediately.
+/// Up to this pool size, the member list is republished immediately after each change.
 const PUBLISH_IMMEDIATELY_MAX: usize = 128;
-/// Larger pools wait this long per member between publications, because every reader scans the whole list.
+/// Per-member delay between publications of a larger pool's member list, because every reader scans the whole list.
 const PUBLISH_PAUSE_EACH: Duration = Duration::from_micros(500);
 const PUBLISH_PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -77,7 +77,6 @@ struct State {
     next_refusal_log: Duration,
 }
 
-/// A running pool.
 pub(crate) struct Driver {
     pub(crate) config: DriverConfig,
     /// The pool ID that prefixes this pool's packets and stream requests.
@@ -101,7 +100,7 @@ pub(crate) struct Driver {
     disk: disk::Queue,
     /// Notified when the keys in use are not yet saved to the keyring file.
     pub(crate) keys_unsaved: Notify,
-    /// Notified when another run with this member's name and node ID seems to be running.
+    /// Notified when another process with this member's name and node ID seems to be running.
     pub(crate) name_contested: Notify,
     /// Notified when the next deadline may have changed.
     pub(crate) timers: Notify,
@@ -267,7 +266,7 @@ impl Driver {
             }
         }
         self.publish(&mut state, now);
-        // Notify even if the deadline moved later, as after each acked probe, to avoid a spurious wakeup at the old one.
+        // Notify even if the deadline moved later, as after each acked probe, to avoid a spurious wakeup at the old deadline.
         if self.deadline(&state) != deadline {
             self.timers.notify_one();
         }
@@ -331,13 +330,12 @@ impl Driver {
     /// The next deadline for the core's timers or a pending publication.
     fn deadline(&self, state: &State) -> Option<Duration> {
         let core = &state.core;
-        // A server has many partition pools, so suspend the timers of those without other members.
+        // A server has many partition pools, so suspend the timers of pools without other members.
         let asleep = self.id.is_some() && core.is_alone() && !core.is_leaving();
         let publish = (core.version() != state.published).then_some(state.next_publish);
         core.next_deadline().filter(|_| !asleep).into_iter().chain(publish).min()
     }
 
-    /// When the timers are due next.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         self.deadline(&self.state.lock()).map(|at| self.origin + at)
     }
@@ -371,7 +369,7 @@ impl Driver {
         tokio::time::timeout(timeout, work).await.unwrap_or(Err(ExchangeError::Timeout(to)))
     }
 
-    /// Exchanges the full state with `to`. `former` names the member that had the address.
+    /// Runs a push/pull with `to`. `former` is the name of the member last known at that address.
     pub(crate) async fn sync(
         &self,
         to: SocketAddr,
@@ -428,7 +426,7 @@ impl Driver {
             let body = driver.with_core(|core, _| core.ping_request(id));
             let timeout = driver.config.timing.probe_interval;
             let unreachable = |e: &io::Error| {
-                // LAN only: on the WAN, a mesh gateway may have refused the connection.
+                // A refused connection indicates a dead process only on the LAN. On the WAN, the refusal may come from a mesh gateway.
                 if e.kind() == io::ErrorKind::ConnectionRefused && driver.pool() == Pool::Lan {
                     driver.with_core(|core, now| core.ping_refused(now, id, number));
                 }
@@ -449,7 +447,7 @@ impl Driver {
         });
     }
 
-    /// Spawns an outbound push/pull or probe. It is skipped at the concurrency limit, since both recur.
+    /// Spawns an outbound push/pull or TCP probe. At the concurrency limit the work is dropped, since both kinds are periodic.
     fn spawn_stream<F>(&self, work: impl FnOnce(Arc<Self>) -> F + Send + 'static)
     where
         F: Future<Output = ()> + Send,
@@ -485,7 +483,7 @@ impl Driver {
         stream::write(self, stream, None, &response, binding).await.map(drop)
     }
 
-    /// Answers a request for the keys of another pool on this port, which only holders of the default LAN pool's key may make.
+    /// Answers a request for the keys of another pool on this port. Only holders of the default LAN pool's key may ask.
     fn pool_keys(&self, request: &[u8]) -> Option<Vec<u8>> {
         let trusted = self.id.is_none() && self.config.pool == Pool::Lan && self.config.verify_incoming;
         let partition = Core::pool_keys_wanted(request)
@@ -510,7 +508,6 @@ impl Driver {
         self.save_keys().await.inspect_err(|_| self.keys_unsaved.notify_one()).map_err(SaveKeysError::Write)
     }
 
-    /// Applies a keyring operation locally.
     pub(crate) async fn keyring_locally(&self, action: KeyringAction, key: &str) -> KeysAnswer {
         let response = self.change_keys(|core, _| core.keyring_action(action, key)).await;
         response.unwrap_or_else(|e| KeysAnswer { error: e.to_string(), keys: Vec::new() })
@@ -614,7 +611,6 @@ impl Driver {
         *self.state.lock().core.counters()
     }
 
-    /// Whether another member is alive.
     pub(crate) fn has_live_peers(&self) -> bool {
         self.state.lock().core.count(MemberStatus::Alive) > 1
     }

@@ -17,7 +17,6 @@ pub(crate) fn plain(e: &io::Error) -> String {
     }
 }
 
-/// Formats a connect error.
 pub(crate) fn dial(to: std::net::SocketAddr, e: &io::Error) -> String {
     match e.kind() {
         io::ErrorKind::TimedOut => format!("dial tcp {to}: i/o timeout"),
@@ -27,7 +26,6 @@ pub(crate) fn dial(to: std::net::SocketAddr, e: &io::Error) -> String {
     }
 }
 
-/// Formats a read error.
 pub(crate) fn read(e: &io::Error) -> String {
     match e.kind() {
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {

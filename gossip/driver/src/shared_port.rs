@@ -26,7 +26,7 @@ use types::net::Cidr;
 
 /// Maximum attempts to find an ephemeral port that is free for both TCP and UDP.
 const PORT_TRIES: u32 = 16;
-/// Pause after an error of a socket, so that a broken one does not spin.
+/// Backoff after a socket error, so that a broken socket does not cause a busy loop.
 const PAUSE: Duration = Duration::from_millis(50);
 /// Maximum accepted streams that have not sent their pool ID yet.
 const UNROUTED_MAX: usize = 256;
@@ -93,7 +93,7 @@ impl SharedPort {
         self.0.started.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Routes to `driver` until its tasks are shut down. Returns `false` if a running pool has its ID.
+    /// Routes traffic to `driver` until its tasks are shut down. Returns `false` if a running pool already has the same ID.
     pub(crate) fn register(&self, driver: &Arc<Driver>) -> bool {
         let mut pools = self.0.pools.write();
         pools.retain(|_, pool| running(pool).is_some());
@@ -253,7 +253,7 @@ async fn bind(
         let bound = listener.local_addr().map_err(failed("TCP", addr))?;
         match net.bind_udp(bound).await {
             Ok(socket) => return Ok((listener, Arc::from(socket), bound)),
-            // The system gave a port that is free for TCP only.
+            // The ephemeral port is free for TCP but taken for UDP, so try another port.
             Err(e) if addr.port() == 0 && tries < PORT_TRIES && e.kind() == io::ErrorKind::AddrInUse => {}
             Err(e) => return Err(failed("UDP", bound)(e)),
         }

@@ -9,7 +9,6 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum addresses to try per host name.
 const ADDRS_MAX: usize = 64;
 
-/// Host and port of a target.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Target {
     Addr(SocketAddr),

@@ -19,7 +19,7 @@ use types::member::{ClusterId, MemberStatus};
 
 /// Minimum debounce delay before the member snapshot is written.
 const SNAPSHOT_AFTER: Duration = Duration::from_secs(1);
-/// Debounce delay per member. A large snapshot costs more to write, and allows a rejoin even when stale.
+/// Debounce delay per member. A large snapshot costs more to write, and is still useful for rejoining when stale.
 const SNAPSHOT_AFTER_EACH: Duration = Duration::from_millis(50);
 const SNAPSHOT_AFTER_MAX: Duration = Duration::from_secs(60);
 
@@ -90,7 +90,7 @@ pub(crate) async fn persist(
         }
         let mut snapshot = driver.snapshot();
         if snapshot.members.is_empty() && !snapshot.left {
-            // No member is known yet, so keep the previous ones for rejoining, except those that have left.
+            // No member is known yet, so keep the previous run's members for rejoining, except members that have left.
             let members = driver.members();
             let left: BTreeSet<_> =
                 members.iter().filter(|m| m.status == MemberStatus::Left).map(|m| &m.name).collect();
@@ -108,7 +108,7 @@ pub(crate) async fn persist(
     }
 }
 
-/// Logs the first failure to write the members and the recovery. Returns whether this write failed.
+/// Logs when writes of the member snapshot start failing, and when they recover. Returns whether this write failed.
 pub(crate) fn note_write(path: &Path, was_failing: bool, result: io::Result<()>) -> bool {
     match &result {
         Err(error) if !was_failing => {

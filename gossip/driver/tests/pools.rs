@@ -48,7 +48,6 @@ impl Agent {
     async fn join(&self, other: &Self) {
         assert_eq!(self.handle.join(&[other.addr().to_string()]).await, Ok(1));
     }
-    /// Waits until the member list satisfies `wanted`.
     async fn until(&self, what: &str, wanted: impl Fn(&[Member]) -> bool) {
         let mut changes = self.handle.member_changes();
         let seen = tokio::time::timeout(DEADLINE, async {

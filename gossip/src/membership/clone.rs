@@ -1,7 +1,8 @@
 //! Clone handling: an earlier run with this member's name and node ID is still running elsewhere.
 //!
-//! Other members cannot distinguish a clone from a moved member, and give the name to the later run. The later run therefore probes
-//! the earlier one and, if it responds, yields the name by setting [`CLONE_TAG`]. It reclaims the name once the original is down.
+//! Other members cannot distinguish a clone from a moved member, and give the name to the later run. The later run therefore probes the
+//! earlier run. If the earlier run responds, the clone yields the name by setting [`CLONE_TAG`], and reclaims the name once the original is
+//! down.
 
 use super::Core;
 use crate::{MemberError, NodeId, meta::CLONE_TAG, sync::StreamMessage};
@@ -9,7 +10,7 @@ use std::net::SocketAddr;
 use types::Str;
 
 impl Core {
-    /// An earlier run of this member at another address that is not known to be down.
+    /// Returns an earlier run of this member that has another address and may still be running.
     pub fn predecessor(&self) -> Option<NodeId> {
         self.roster.predecessor(&self.meta)
     }

@@ -1,12 +1,11 @@
 //! Keeps the pools of different clusters apart, even if they share a datacenter name and a key.
 //!
 //! Servers get their cluster ID from Raft, and other members from the first pool that they join. A state exchange between different
-//! clusters merges nothing. Packets carry no cluster ID, so a foreign member learned from a packet is excluded when its record
-//! arrives.
+//! clusters merges nothing. Packets carry no cluster ID, so a foreign member learned from a packet is excluded when its record arrives.
 //!
-//! A member without a Raft log can switch clusters while its own has no live server. It does so if it is told to join the other
-//! cluster, if a live member switches, or if one of its servers returns as part of it. This lets clients survive the replacement of
-//! all servers.
+//! A member without a Raft log can switch clusters while its current cluster has no live server. It switches if it is told to join the
+//! other cluster, if a live member switches, or if a former server returns as part of the other cluster. This lets clients survive the
+//! replacement of all servers.
 
 use super::{Core, Leave, Output};
 use crate::{
@@ -54,8 +53,8 @@ impl Core {
         self.cluster() == Some(cluster)
     }
 
-    /// Switches to the cluster that rejected a join, if that has a live server and the current one has none. Returns whether this
-    /// member is in that cluster afterwards.
+    /// Switches to the cluster that rejected a join, if that cluster has a live server and the current cluster does not. Returns whether
+    /// this member is in the rejecting cluster afterwards.
     pub fn follow(&mut self, now: Duration, refusal: &Refusal) -> bool {
         refusal.has_servers
             && refusal.datacenter == self.meta.datacenter()
@@ -67,8 +66,8 @@ impl Core {
             return;
         }
         if self.claim.replace(claim).is_some_and(|old| old.cluster != claim.cluster) {
-            // Reap the old cluster's dead members, so that they are not contacted again. A new identity then removes this member
-            // from the old cluster and lifts its exclusion from the new one.
+            // Reap the old cluster's dead members, so that they are not contacted again. Taking a new identity then removes this member
+            // from the old cluster, and escapes the new cluster's exclusion of the old identity.
             self.roster.reap(now, Duration::ZERO, Duration::ZERO);
             self.rumoured_bump = self.rumoured_bump.max(self.id().bump() + 1);
             self.supersede_reported_identity(now);
@@ -80,7 +79,7 @@ impl Core {
         self.flush_notifications();
     }
 
-    /// After a switch, excludes the members of a cluster that still has a live server, since they will not switch too.
+    /// After a cluster switch, excludes the old cluster's members if that cluster still has a live server, since they will not switch.
     fn exclude_old_cluster(&mut self, now: Duration) {
         let live =
             self.roster.nodes().filter(|n| n.active).filter_map(|n| n.meta.as_ref().filter(|m| m.id == n.id));
@@ -180,7 +179,7 @@ impl Core {
         self.forget_run(id);
         let was_alive = self.roster.exclude(id, now);
         if was_alive {
-            // Send our record, so that the other member excludes us too.
+            // Send our record, which contains our cluster ID, so that the other member also detects the mismatch and excludes us.
             let own = self.meta.clone();
             self.send(id.addr(), &Packet::Tell { records: vec![own.encoded()] });
         }
@@ -209,7 +208,7 @@ impl Core {
         if theirs == self.cluster() {
             return Ok(());
         }
-        // Earlier releases send no cluster ID, but the servers in their state may have one.
+        // Earlier releases send no cluster ID of their own, but the server records in their state may contain a cluster ID.
         let servers = self.servers_in(entries);
         let claims = theirs.filter(|_| is_local).map(|cluster| (&datacenter, cluster));
         let conflict = claims.into_iter().chain(servers.iter().map(|s| (&s.datacenter, s.cluster))).find_map(

@@ -109,7 +109,7 @@ impl Core {
         if !ours || src.addr() == own.addr() || self.roster.run(&src).is_some_and(|n| n.excluded) {
             return;
         }
-        // This member may have moved to another cluster since the sender knew it. A state exchange checks that.
+        // We may have switched clusters since the sender last knew us, so use a state exchange, which compares cluster IDs.
         if announces && !self.roster.knows(&src) {
             if self.leave == Leave::No {
                 self.output(super::Output::Sync { to: src.addr() });

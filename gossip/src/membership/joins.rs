@@ -1,9 +1,9 @@
 //! Dissemination of joins in a large pool.
 //!
-//! Gossiping each join separately would keep every member sending for as long as members arrive. So the member that was joined, the
-//! *contact*, releases joins in batches. Every other member fetches a batch's records and then relays it once, to its successor and
-//! to random members. Probes repeat it to cover packet loss. A batch that is too large for datagrams is replaced by an *invitation*
-//! to exchange the full state, which spreads in the same way.
+//! Gossiping each join separately would keep every member sending for as long as members arrive. So the *contact*, the member that accepted
+//! the joins, announces them in batches. Every other member fetches a batch's records and then relays the batch once, to its ring successor
+//! and to random members. The batch is also piggybacked on probes, to cover packet loss. A batch that is too large for datagrams is
+//! replaced by an *invitation* to a push/pull, which spreads in the same way.
 //!
 //! Batches are ordinary gossip messages, and an invitation is an empty `Feed`, so earlier releases take part.
 
@@ -12,27 +12,27 @@ use crate::{NodeId, codec::WireCodec, queue::Queue, wire::Reader};
 use foca::{Codec as _, Member, Message, State};
 use std::{collections::BTreeSet, mem::take, time::Duration};
 
-/// Maximum joins per batch. The records of a larger one could overflow a socket's buffer.
+/// Maximum joins per batch. Fetching the member records of a larger batch could overflow a socket's buffer.
 const BATCH_MAX: usize = 256;
-/// A member relays an invitation if accepting it added at least this many members.
+/// A member relays a push/pull invitation if the resulting push/pull added at least this many members.
 const INVITATION_ADDED_MIN: usize = BATCH_MAX / 4;
-/// Gossip intervals for which a batch waits for its records.
+/// Gossip intervals to wait for a batch's member records before relaying the batch anyway.
 const RECORDS_WAIT: u32 = 5;
 /// Backoff multiplier between batch releases while joins keep arriving.
 const PAUSE_GROWTH: u32 = 5;
 
-/// How this member learned that another one is alive.
+/// How this member learned that another member is alive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Via {
     /// From a gossiped update.
     Gossip,
     /// From a state exchange started by a previously unknown member.
     Introduction,
-    /// Incidentally, from a packet header or a routine exchange. The join's contact is responsible for announcing it.
+    /// Incidentally, from a packet header or a routine push/pull. The member that accepted the join is responsible for announcing it.
     Incidental,
 }
 
-/// An invitation that was not accepted yet.
+/// A push/pull invitation that this member has not acted on yet.
 #[derive(Clone, Copy, Debug)]
 struct Invitation {
     from: NodeId,
@@ -43,16 +43,17 @@ struct Invitation {
 /// The joins that this member has yet to pass on.
 #[derive(Default)]
 pub(super) struct Joins {
-    /// Members that joined through this one, and are not yet released in a batch.
+    /// Members that joined through this member, and have not been announced in a batch yet.
     held: BTreeSet<NodeId>,
     /// More members joined than fit in a batch.
     overflow: bool,
     release_at: Option<Duration>,
-    /// The time of the last release, and the backoff after it.
+    /// When the last batch was announced, and the backoff before the next batch.
     released: Option<(Duration, Duration)>,
-    /// The members of the last released batch, which some members do not know yet.
+    /// The joiners in the last announced batch. Some of the pool does not know these members yet.
     newcomers: BTreeSet<NodeId>,
-    /// Members learned incidentally before their batch arrived. They are still relayed with it, or the successor would miss them.
+    /// Joiners learned incidentally before their batch arrived. They are still relayed with the batch, or the ring successor would miss
+    /// them.
     early: BTreeSet<NodeId>,
     /// Joins to relay once their records arrive, or at `batch_at` at the latest.
     batch: BTreeSet<NodeId>,
@@ -120,7 +121,7 @@ impl Core {
         }
     }
 
-    /// Announces a held join immediately if the member changes its record, because peers drop the records of unknown members.
+    /// If a member changes its record before its join was announced, announces the join now. Peers drop records of unknown members.
     pub(super) fn announce_early(&mut self, record: &[u8]) {
         let Ok(id) = Reader::new(record).node() else { return };
         let unannounced = self.joins.early.remove(&id) || self.joins.held.contains(&id);
@@ -194,7 +195,7 @@ impl Core {
             }
         }
         let mut peers = self.relay_peers(now, &batch);
-        // A new member knows only those that joined before it, and the others may not know it yet.
+        // Also send the batch to recent joiners. They know only the members that joined earlier, and other relays may not know them yet.
         let newcomers = take(&mut self.joins.newcomers);
         let lacks_some = |id: &&NodeId| batch.iter().any(|other| other != *id);
         peers.extend(newcomers.union(&self.joins.held).filter(lacks_some));
@@ -208,15 +209,15 @@ impl Core {
         }
     }
 
-    /// Picks relay targets: the successor, and as many random members as in a gossip round. Members in `batch` get it from their
-    /// contact.
+    /// Picks a batch's relay targets: the ring successor, and as many random members as in a gossip round. The joiners in `batch` are
+    /// skipped, because the member that they joined through sends them the batch.
     fn relay_peers(&mut self, now: Duration, batch: &BTreeSet<NodeId>) -> Vec<NodeId> {
         let own = self.id();
         let after = self.roster.ring().after(&own.key()).take(BATCH_MAX + super::spread::SUCCESSORS_MAX);
         let mut after =
             after.filter(|n| !batch.contains(&n.id) && !self.suspicions.contains_key(&n.id)).peekable();
         let successor = after.peek().map(|node| node.id);
-        // A successor that has just joined may know the batch from its contact, and then does not pass it on.
+        // Also pick the next long-standing member: a successor that just joined may already know the batch, and would not relay it.
         let started = self.roster.run(&own).map_or(now, |node| node.since.time());
         let settled = started.max(now.saturating_sub(self.timing.join_pause(self.members_alive()) * 2));
         let elder = after.find(|node| node.since.time() <= settled).map(|node| node.id);
@@ -232,7 +233,7 @@ impl Core {
         }
     }
 
-    /// Handles an invitation: `from`, whose view has `digest`, has too many new members to gossip.
+    /// Handles a push/pull invitation from `from`, which has too many new members to gossip. `digest` is the digest of its view.
     pub(super) fn invited(&mut self, now: Duration, from: NodeId, digest: u64) {
         if digest != self.roster.digest() && self.is_active(&from) {
             let due = match self.joins.invitation {

@@ -22,7 +22,7 @@ pub(super) struct Probe {
     answered_directly: bool,
     /// The target's host refused the TCP fallback.
     refused: bool,
-    /// The number of acks on all paths, and whether one came over TCP.
+    /// The number of acks received directly, indirectly or over TCP, and whether any came over TCP.
     acks: u8,
     answered_by_tcp: bool,
     ping_reqs: u32,
@@ -39,7 +39,7 @@ pub(super) struct Schedule {
     token: Option<TimerToken>,
     armed: bool,
     next_round: Duration,
-    /// An extra probe of the successor is due. Failures are often correlated, and this detects them sooner.
+    /// Whether an extra probe of the ring successor is due. Failures are often correlated, so the extra probe detects them sooner.
     sweep: bool,
     next_sweep: Duration,
 }
@@ -66,7 +66,7 @@ impl Core {
         });
     }
 
-    /// Keeps foca's view nonempty exactly while there are peers, because foca probes only then.
+    /// Keeps foca's view nonempty if and only if there are peers, because foca probes only while its view is nonempty.
     pub(super) fn start_or_stop_probing(&mut self, now: Duration) {
         if (self.members_alive() > 1) != (self.foca.num_members() > 0) {
             let peer = self.random_peers(1, None);
@@ -74,7 +74,6 @@ impl Core {
         }
     }
 
-    /// Schedules a timer that foca requested.
     pub(super) fn schedule(&mut self, now: Duration, timer: Timer<NodeId>, after: Duration) {
         let at = now + after * self.awareness.factor() + self.lag.slack();
         match timer {

@@ -8,12 +8,12 @@ use std::time::Duration;
 /// With more suspects than this, views are about to change and are not compared.
 const SETTLED_SUSPECTS_MAX: usize = 16;
 
-/// The comparisons since our view last changed.
+/// The state of membership digest comparisons since our view last changed.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Repair {
     digest: u64,
     since: Duration,
-    /// When another view last differed.
+    /// When another member's digest last differed from ours.
     differed: Option<Duration>,
     next: Duration,
     tries: u32,
@@ -33,7 +33,7 @@ impl Core {
         let members = self.members_alive();
         let moment =
             self.timing.exchange_pause(members).max(self.timing.join_pause(members) * 2) + self.lag.slack();
-        // Require a persistent difference, because a join's contact and its new members are ahead of the rest until the next batch.
+        // Require a persistent difference: joiners and the member that accepted them are ahead of the pool until the next join batch.
         if self.is_large(0) && self.repair.differed.replace(now).is_none_or(|at| now > at + moment * 2) {
             self.repair.since = now;
         }

@@ -15,7 +15,7 @@ const BROADCASTS_MAX: usize = 8_192;
 pub(super) const SWIM_BYTES_MAX: usize = CONTENT_BYTES_MAX - 9;
 /// Size of a gossip message's header between IPv6 members, including the update count.
 const HEADER_BYTES_MAX: usize = 63;
-/// With more suspects than this, a large pool sends confirmations less often.
+/// With more suspects than this, a large pool retransmits suspicion confirmations less often.
 const FEW_SUSPECTS: usize = 8;
 /// Size of an update about an IPv4 member.
 const UPDATE_BYTES: usize = 20;
@@ -43,8 +43,8 @@ impl Core {
             return;
         }
         let bytes = item.encode();
-        // Confirmations dominate the traffic of a mass failure. They need not reach every member, because the resulting down update
-        // does.
+        // Suspicion confirmations dominate the traffic of a mass failure. They need not reach every member, because the resulting down
+        // update reaches everyone.
         let is_one_of_many = matches!(item, Item::Suspect { .. }) && self.suspicions.len() > FEW_SUSPECTS;
         let sends_max =
             if is_one_of_many && self.is_large(0) { self.timing.few_transmissions() } else { u8::MAX };
@@ -65,7 +65,7 @@ impl Core {
     pub(super) fn gossip(&mut self, now: Duration) {
         self.next_gossip = now + self.timing.gossip_interval;
         let mut peers = self.random_peers(self.timing.gossip_nodes.max(1), None);
-        // Random fanout occasionally misses a member. Also sending new updates to the ring successor reaches all.
+        // Random fanout occasionally misses a member, so also send new updates to the ring successor, so that they reach everyone.
         if std::mem::take(&mut self.fresh)
             && let Some(successor) = self.successor(None).filter(|id| !peers.contains(id))
         {
@@ -152,7 +152,7 @@ impl Core {
         }
     }
 
-    /// Sends one message with `updates`, which fit into it, and nothing from the queues.
+    /// Sends one message that contains only `updates`, with nothing piggybacked from the queues. `updates` must fit in one packet.
     pub(super) fn send_packed(&mut self, dst: NodeId, message: Message<NodeId>, updates: &[Vec<u8>]) {
         let header = Header { src: self.id(), src_incarnation: self.sink.incarnation, dst, message };
         let mut bytes = Vec::with_capacity(SWIM_BYTES_MAX);

@@ -96,7 +96,7 @@ impl Core {
         self.entries_beyond(now, &[])
     }
 
-    /// The entries for a push/pull response: this member, the servers, and all that are missing from `theirs` or differ.
+    /// The entries for a push/pull response: this member, the servers, and every member that is missing or different in `theirs`.
     fn entries_beyond(&self, now: Duration, theirs: &[SyncEntry<'_>]) -> Vec<SyncEntry<'_>> {
         // After the sender's own entry, `theirs` is sorted like our table. Unsorted input only makes the response larger.
         let mut theirs = theirs.iter().skip(1).peekable();
@@ -270,7 +270,7 @@ impl Core {
             StreamMessage::Sync { clock, events, entries, .. } => {
                 let first = entries.first().ok_or(StreamError::Unexpected)?.id;
                 self.check_cluster(now, &entries, false).map_err(StreamError::OtherCluster)?;
-                // A member that joins alone need not gossip what it learns, because the pool already knows it.
+                // A member that knew no peers before joining need not gossip what it learns, because the pool already has that state.
                 let before = self.members_alive();
                 let meets = || entries.iter().all(|e| e.id == self.id() || !self.is_active(&e.id));
                 let via = (before > 1).then(|| if meets() { Via::Introduction } else { Via::Incidental });
@@ -334,7 +334,7 @@ impl Core {
             let same = known == Some(e.id);
             match e.state {
                 SyncState::Alive if same && active && e.incarnation <= here => {}
-                // We consider it dead and the peer does not. Notify the member, because only a new identity resolves that.
+                // We consider the member dead, but the peer does not. Notify the member, because it can only return with a new identity.
                 SyncState::Alive | SyncState::Suspect if same && !active => dead.push(e.id),
                 SyncState::Alive => updates.push(Member::new(e.id, e.incarnation, State::Alive)),
                 SyncState::Suspect => updates.push(Member::new(e.id, e.incarnation, State::Suspect)),
@@ -349,7 +349,7 @@ impl Core {
                 }
                 SyncState::Failed | SyncState::Left => match known {
                     None if !self.pruned.contains_key(&e.id) => unknown.push(e),
-                    // The other side has missed the prune.
+                    // We pruned this member, but the peer has missed the prune.
                     None => {
                         if let Some(version) = version {
                             self.broadcast(&Item::ForceLeave { target: e.id, version, prune: true });

@@ -14,7 +14,7 @@ use std::{collections::BTreeMap, time::Duration};
 const REAP_EVERY: Duration = Duration::from_secs(1);
 /// Maximum requests for a missing record. After that, it is left to the next push/pull.
 const TRIES_MAX: u32 = 12;
-/// If more records than this are missing, the first attempts request them all from one member instead of each from its owner.
+/// If more member records than this are missing, first request them in bulk from one peer, instead of asking each member for its own.
 const SINGLE_REQUESTS_MAX: usize = 4;
 const BULK_TRIES: u32 = 4;
 
@@ -126,7 +126,7 @@ impl Core {
         }
     }
 
-    /// Requests missing records, alternating between the member that mentioned each one and its owner.
+    /// Requests missing member records. Attempts alternate between the peer that mentioned a member and that member itself.
     pub(super) fn request_records(&mut self, now: Duration) {
         let own = self.id();
         let mut requests: BTreeMap<NodeId, Vec<NodeId>> = BTreeMap::new();

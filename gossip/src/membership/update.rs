@@ -6,7 +6,7 @@ use foca::{Identity as _, Incarnation, Member, State};
 use rand::Rng as _;
 use std::time::Duration;
 
-/// With more suspects than this, confirmations are not gossiped: they would arrive too late to matter, and double the traffic.
+/// With more suspects than this, suspicion confirmations are not gossiped: they would arrive too late, and double the traffic.
 const CONFIRMED_SUSPECTS_MAX: usize = 256;
 /// About this many members send final pings ("last calls") to a suspect before declaring it failed.
 const LAST_CALLERS: usize = 64;
@@ -84,14 +84,14 @@ impl Core {
     fn start_suspicion(&mut self, now: Duration, id: NodeId, incarnation: Incarnation) {
         let members = self.members_alive();
         let mut suspicion = Suspicion::new(incarnation, now, &self.timing, members);
-        // About three times as many members as are needed to confirm ping the suspect. The ping notifies it, and a timeout confirms
-        // the suspicion.
+        // Ping the suspect with a probability that yields about three pingers per required confirmation. The ping notifies the suspect,
+        // and a timeout confirms the suspicion.
         if self.rng.random_range(0..members.max(1)) < 3 * (Suspicion::wanted(&self.timing, members) + 1) {
             suspicion.ping_deadline =
                 Some(now + self.timing.probe_timeout * self.awareness.factor() + self.lag.slack());
             self.poke(id, incarnation);
         }
-        // On a lossy link, the suspect may not have heard of the suspicion, or we may have missed its refutation.
+        // Schedule final pings: on a lossy link, the suspect may have missed the suspicion, or we may have missed its refutation.
         if self.rng.random_range(0..members.max(1)) < LAST_CALLERS {
             suspicion.last_call = Some(self.timing.probe_timeout * LAST_CALLS);
         }
@@ -116,7 +116,7 @@ impl Core {
         self.send(dst.addr(), &Packet::Poke { src: self.id(), dst, incarnation });
     }
 
-    /// Records an independent confirmation by `from`, and gossips it if it shortens the suspicion timeout.
+    /// Records that `from` independently confirmed a suspicion. Gossips the confirmation if it shortens the suspicion timeout.
     pub(super) fn confirm(&mut self, target: NodeId, incarnation: Incarnation, from: NodeId) {
         let members = self.members_alive();
         let current = self.suspicions.get_mut(&target).filter(|s| s.incarnation == incarnation);
@@ -138,7 +138,7 @@ impl Core {
         let mut due: Vec<_> = due.map(|(id, s)| (*id, s.incarnation, s.deadline() <= now)).collect();
         // Sort, because hash map order would make simulations nondeterministic.
         due.sort_unstable();
-        // After a stall of this process, the refutation may be waiting in the socket. It gets one tick to be read.
+        // After a stall of this process, a refutation may be waiting in the socket, so defer declaring failures by one tick.
         self.judgment_deferred = late && !due.is_empty() && !self.judgment_deferred;
         if self.judgment_deferred {
             return;
@@ -181,7 +181,7 @@ impl Core {
             })
     }
 
-    /// Handles a suspicion of this member. foca refutes it unless its incarnation is stale.
+    /// Handles a suspicion of this member. foca refutes the suspicion unless it names an outdated incarnation.
     pub(super) fn suspected(&mut self, now: Duration, incarnation: Incarnation) {
         let (own, before) = (self.id(), self.sink.incarnation);
         self.apply_self_update(now, Member::new(own, incarnation, State::Suspect));
@@ -205,7 +205,7 @@ impl Core {
         }
     }
 
-    /// Moves to a higher generation if the pool knows a later one at our address, as after a clock rollback or data loss.
+    /// Raises our generation if the pool knows a higher generation at our address, as after a clock rollback or data loss.
     pub(super) fn supersede_reported_identity(&mut self, now: Duration) {
         let own = self.id();
         if self.rumoured_bump > own.bump()

@@ -78,7 +78,6 @@ impl Server {
         Ok(Self { files: files.clone(), log, machine, published, snapshots, accepted: None })
     }
 
-    /// Reads back all persisted state.
     async fn disk_state(&mut self) -> Result<DiskState, String> {
         let state = self.log.get_log_state().await.map_err(|e| e.to_string())?;
         let entries = self.log.try_get_log_entries(..).await.map_err(|e| e.to_string())?;
@@ -195,7 +194,7 @@ impl Run {
         self.model.check_state(applied.as_ref(), &self.server.published.store.load())
     }
 
-    /// Continues on a copy until all existing segments are purged, to check that state stored only in them is carried forward.
+    /// Continues on a copy until all existing segments are purged, to check that state stored only in those segments is preserved.
     async fn check_after_purge(&self) -> Result<(), String> {
         let files = self.server.files.copy();
         let server = Server::open(&files, self.cache_bytes).await?;
@@ -249,7 +248,7 @@ async fn run(seed: u64, at: u64, loss: Loss) -> Result<(BTreeMap<Kind, usize>, b
             }
         }
     }
-    // The cut may have hit a background operation, which fails no action.
+    // The power cut may have hit a background operation, in which case no script action failed.
     uninterrupted &= !run.server.files.is_dead();
     let rolled = run.server.files.paths();
     let last = rolled.iter().filter(|p| p.extension().is_some_and(|e| e == "wal")).max();

@@ -38,7 +38,7 @@ impl DiskState {
     pub fn snapshot_id(&self) -> Option<LogId> {
         self.snapshot.as_ref().and_then(|(meta, _)| meta.last_log_id)
     }
-    /// The state after startup, which drops entries that conflict with the snapshot, and a log that ends before it.
+    /// The state after startup. Startup drops entries that conflict with the snapshot, and the whole log if it ends before the snapshot.
     fn started(mut self) -> Self {
         let Some(snapshot_end) = self.snapshot_id() else { return self };
         if self.log.get(&snapshot_end.index).is_some_and(|e| e.log_id != snapshot_end) {

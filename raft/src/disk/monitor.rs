@@ -129,7 +129,8 @@ async fn compact(shared: &Shared) {
         at = Instant::now();
         if let Ok(index) = shared.trigger_snapshot().await {
             compacted = index;
-            // Keep the last timestamped entry, or a restart with a wrong wall clock would shift every deadline.
+            // Keep the last timestamped entry, from which the log clock resumes. Otherwise a restart with a wrong wall clock would shift
+            // every TTL and lock delay.
             let purged =
                 last_time(&shared.log, index).map_or(index, |(kept, _)| kept.index.saturating_sub(1));
             if makes_room && shared.raft.trigger().purge_log(purged).await.is_err() {

@@ -1,4 +1,4 @@
-//! Replaces files that were deleted or damaged while this server runs, from its state in memory. A restart would fail without them.
+//! Rewrites Raft files that were deleted or damaged at run time, from the in-memory state. Otherwise the next restart would fail.
 
 use crate::shared::Shared;
 use faults::Fault;

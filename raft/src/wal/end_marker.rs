@@ -1,14 +1,14 @@
-//! Records the newest segment outside the log, so that a start notices when the end of the log was deleted.
+//! Records the newest segment outside the log, so that startup can detect that the end of the log was deleted.
 //!
-//! The record is the name of an empty file, which needs no block of a full disk. It is written after the segment is on disk, so it
-//! may lag but is never ahead. Earlier releases ignore it.
+//! The record is stored in the name of an empty file, so it needs no data block and can be written on a full disk. It is written after the
+//! segment is on disk, so it may lag but is never ahead. Earlier releases ignore it.
 
 use crate::storage::Files;
 use std::{io, path::PathBuf, sync::Arc};
 
 const PREFIX: &str = "log-end-";
 
-/// The newest segment of a log. Both fields are 0 for a log without one.
+/// The newest segment of a log. Both fields are 0 for a log without segments.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct LogEnd {
     /// The segment's number.

@@ -75,7 +75,7 @@ impl Gauge {
         let (mut reading, now) = (self.reading.lock(), Instant::now());
         if let Some(since) = reading.busy_since.take() {
             let mean = reading.sync.map_or(Duration::ZERO, |(mean, _)| mean);
-            // One long stall must not count as a slow disk for dozens of syncs.
+            // Cap the sample, so that one long stall does not make the disk look slow for dozens of syncs.
             let took = (now - since).min(mean * 2 + Duration::from_secs(1));
             reading.sync = Some(((mean * 3 + took) / 4, now));
         }

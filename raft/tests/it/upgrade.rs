@@ -175,7 +175,7 @@ async fn a_newer_format_stops_applying_but_not_voting() {
     until("nobody leads", || servers.iter().any(|s| s.status_now().is_leader())).await;
     assert!(!servers[2].status_now().is_leader(), "it must never lead");
 
-    // With one of the other servers down, the remaining one needs the outdated server's vote.
+    // With one of the two upgraded servers down, the other needs the outdated server's vote.
     let down = leader(&servers).await;
     net.0.lock().remove(&down.id());
     down.shutdown().await;

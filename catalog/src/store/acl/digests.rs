@@ -1,6 +1,6 @@
-//! Digests of the replicated rows, by which a secondary datacenter finds what changed.
+//! Digests of the replicated ACL rows, which a secondary datacenter uses to find changed rows.
 //!
-//! They are derived from the rows and not stored. Datacenters compare them, so the choice of bucket and digest is part of format 3.
+//! Digests are derived from the rows and not stored. Datacenters compare them, so the bucketing and the hash are part of format 3.
 
 use imbl::OrdMap;
 use serde::Serialize;

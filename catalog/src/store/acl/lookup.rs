@@ -5,8 +5,8 @@ use smallvec::SmallVec;
 use std::borrow::Borrow;
 use types::Str;
 
-/// Keys are unique in the primary datacenter, but two rows can share one while replication replaces or renames them. Storing all IDs
-/// per key makes the index independent of the order of changes.
+/// Maps a name or secret to row IDs. Keys are unique in the primary datacenter, but two rows can share a key while replication replaces or
+/// renames rows. Storing all IDs per key makes the index independent of the order of changes.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(super) struct Lookup<K: Ord + Clone>(OrdMap<K, SmallVec<[Str; 1]>>);
 

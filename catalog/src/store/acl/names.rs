@@ -14,7 +14,7 @@ fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
 }
 
 impl AclTable {
-    /// The policy with this name, or else the one that differs only in letter case.
+    /// The policy with exactly this name, or else the only case-insensitive match.
     pub fn find_policy(&self, tenancy: &Tenancy, name: &str) -> Option<Arc<AclPolicy>> {
         self.policy_named(tenancy, name).or_else(|| {
             let mut found: Vec<_> = self.policies_spelled(tenancy, name).collect();
@@ -24,7 +24,7 @@ impl AclTable {
         })
     }
 
-    /// The role with this name, or else the one that differs only in letter case.
+    /// The role with exactly this name, or else the only case-insensitive match.
     pub fn find_role(&self, tenancy: &Tenancy, name: &str) -> Option<&Arc<AclRole>> {
         self.role_named(tenancy, name).or_else(|| only(self.roles_spelled(tenancy, name)))
     }

@@ -22,7 +22,7 @@ use types::{
 
 type Checked = Result<(), String>;
 
-/// Maximum number of `control-plane-request-limit` entries. Every request is counted against each.
+/// Maximum number of `control-plane-request-limit` entries, since every request is checked against every entry.
 const REQUEST_LIMITS_MAX: usize = 4;
 
 /// A service's tenancy and case-folded name.
@@ -79,8 +79,8 @@ pub(crate) fn check_growth(before: &Scoped<EntryTable>, entry: &ConfigEntry) -> 
     Ok(())
 }
 
-/// Rejects deleting a JWT provider that another namespace uses. Runs before proposing, because apply ignores other namespaces for a
-/// deletion in the default one.
+/// Rejects deleting a JWT provider that another namespace uses. Runs before proposing, because apply does not check other namespaces when
+/// it deletes from the default namespace.
 pub(crate) fn check_provider_deletion(all: &Scoped<EntryTable>, owner: &Tenancy, key: &EntryKey) -> Checked {
     if key.kind != EntryKind::JwtProvider {
         return Ok(());
@@ -90,8 +90,8 @@ pub(crate) fn check_provider_deletion(all: &Scoped<EntryTable>, owner: &Tenancy,
     all.read(owner, |table| checker.unused_provider(table, owner, key))
 }
 
-/// Refuses a write (`Some`) or deletion after which a service is exported to a peer with a chain that a gateway cannot serve. Runs
-/// before proposing; a service that is already in that state does not block other writes.
+/// Rejects a write (`Some`) or deletion that would leave a peer-exported service with a discovery chain that a gateway cannot serve. Runs
+/// before proposing. A service that already has such a chain does not block other writes.
 pub(crate) fn check_exports(
     before: &Scoped<EntryTable>,
     owner: &Tenancy,
@@ -165,7 +165,7 @@ fn providers(b: &ServiceIntentions) -> BTreeSet<&Str> {
 const CHAIN_KINDS: [EntryKind; 3] =
     [EntryKind::ServiceRouter, EntryKind::ServiceSplitter, EntryKind::ServiceResolver];
 
-/// All services whose entries or ingress listeners in `table` a change could invalidate.
+/// All services that have entries or ingress listeners in `table` and so could be invalidated by a change.
 fn all_services(view: &View<'_>, owner: &Tenancy, table: &EntryTable) -> BTreeSet<ServiceKey> {
     let named = CHAIN_KINDS.into_iter().chain([EntryKind::ServiceDefaults, EntryKind::ServiceIntentions]);
     let named = named.flat_map(|k| table.list(Some(k)));

@@ -12,8 +12,8 @@ use types::{
 };
 
 impl Scoped<EntryTable> {
-    /// Returns the intentions for `owner`'s services, including `*/*`, filtered to the requested sources. Except in a listing,
-    /// sameness groups are expanded, so that no proxy or older agent mistakes a group source for a local one.
+    /// Returns the intentions for `owner`'s services, including `*/*`, filtered to the requested sources. Except in a listing, sameness
+    /// groups are expanded, so that no proxy or older agent mistakes a group source for a local source.
     pub fn read_intentions(
         &self,
         owner: &Tenancy,
@@ -59,7 +59,7 @@ impl Scoped<EntryTable> {
         (QueryResult::ConfigEntries(found), index)
     }
 
-    /// An entry with its groups expanded and only the sources to `keep`; `None` if none is left.
+    /// Expands an entry's sameness groups and filters its sources with `keep`. Returns `None` if no source remains.
     fn expanded(
         &self,
         entry: &Arc<ConfigEntry>,
@@ -69,7 +69,7 @@ impl Scoped<EntryTable> {
         let all = || body.sources.iter().chain(&body.dry_run_sources);
         let (mut sources, mut dry_run_sources) = if all().any(|s| !s.sameness_group.is_empty()) {
             let view = View::new(self, &entry.tenancy);
-            // Expand both lists together, because an enforced source takes precedence over a dry-run group's member.
+            // Expand enforced and dry-run sources together, because an enforced source overrides a member of a dry-run sameness group.
             let dry_run = match body.dry_run_sources.is_empty() {
                 true => Vec::new(),
                 false => expand_sources(&view, &with_dry_run(body, &entry.tenancy)),

@@ -44,7 +44,7 @@ fn links(entry: &ConfigEntry) -> Vec<(Str, Option<Link>)> {
     let from = entry.key();
     let indexed = |to: ServiceLink<'_>| {
         let name = match to.field {
-            // The routes of API gateways are not checked against the entries of their services.
+            // API gateway routes are not validated against their target services' config entries, so they need no links.
             LinkField::RuleService { .. } | LinkField::RuleMirror { .. } | LinkField::TcpService { .. } => {
                 return None;
             }

@@ -137,7 +137,7 @@ impl Scoped<EntryTable> {
         recorder.keys.into_inner()
     }
 
-    /// Entries that the chain of a service is compiled from, and the index of the last change to one of them.
+    /// The entries that a service's discovery chain is compiled from, and the highest index at which any of these entries changed.
     pub fn of_chain(&self, owner: &Tenancy, service: &str) -> (Vec<Arc<ConfigEntry>>, u64) {
         let keys = self.chain_keys(owner, service);
         let tables = || keys.iter().filter_map(|(owner, key)| Some((self.of(owner)?, key)));

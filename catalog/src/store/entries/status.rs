@@ -18,7 +18,7 @@ use types::{
 
 const ROUTE_KINDS: [EntryKind; 2] = [EntryKind::HttpRoute, EntryKind::TcpRoute];
 
-/// Looks entries up and records the highest index among them, including deletions.
+/// Looks up entries and tracks the highest index seen. A missing entry contributes its deletion index.
 pub(super) struct IndexTracker<'a> {
     tables: &'a Scoped<EntryTable>,
     highest: Cell<u64>,
@@ -114,7 +114,7 @@ impl<'a> StatusReader<'a> {
 }
 
 impl Scoped<EntryTable> {
-    /// Returns the stored index of a gateway or route, if `visible` is the index that readers now get.
+    /// Returns the stored index of a gateway or route, if `visible` is the `ModifyIndex` that readers currently see.
     pub fn stored_index(&self, owner: &Tenancy, key: &EntryKey, visible: u64) -> Option<u64> {
         if !WITH_STATUS.contains(&key.kind) || self.with_status(owner, key)?.index.modify != visible {
             return None;

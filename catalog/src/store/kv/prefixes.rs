@@ -1,8 +1,8 @@
-//! Reads of a prefix that do not visit every key under it.
+//! Prefix reads that avoid visiting every key under the prefix.
 //!
-//! The index of a prefix is the newest one among its entries and tombstones. Keys chosen by their hash divide the key space into blocks,
-//! and each block records its newest index. A read scans only the two partial blocks at the ends of the prefix.
-//! A change query also scans the blocks that are newer than its index.
+//! A prefix's index is the highest index among its entries and tombstones. The key space is divided into blocks at boundary keys, which are
+//! chosen by hash, and each block records its highest index. A read scans only the two partial blocks at the ends of the prefix. A change
+//! query also scans the blocks that changed after the query's index.
 
 use super::{FixedHash, KvTable};
 use imbl::OrdMap;
@@ -104,7 +104,7 @@ impl KvTable {
         Some(changes)
     }
 
-    /// The entries and the tombstones from a key to the end of its block or of the prefix.
+    /// The entries and tombstones from a key to the end of its block or the end of the prefix, whichever comes first.
     fn block<'a>(
         &'a self,
         from: &str,
@@ -123,7 +123,7 @@ impl KvTable {
         written.map(|entry| entry.index.modify).chain(deleted.map(|(_, index)| *index)).max()
     }
 
-    /// Records an entry or tombstone that was just stored.
+    /// Updates the block index for an entry or tombstone that was just stored.
     pub(super) fn record_in_block(&mut self, key: &Str, index: u64) {
         if !FixedHash.hash_one(key.as_str()).is_multiple_of(BLOCK_KEYS) || self.blocks.contains_key(key) {
             return self.raise_block(key, index);
@@ -135,8 +135,8 @@ impl KvTable {
         }
     }
 
-    /// Merges the block that begins with a reaped key into the previous one. Reaped indexes may stay in a block, because no prefix
-    /// reports less than `reaped`.
+    /// Merges a block into its predecessor when the block's first key is reaped. A block may keep a reaped tombstone's index, because every
+    /// prefix index is at least `reaped` anyway.
     pub(super) fn merge_block(&mut self, key: &Str) {
         if let Some(index) = self.blocks.remove(key) {
             self.raise_block(key, index);

@@ -1,6 +1,6 @@
 //! The earlier versions of recently changed instances, for change queries.
 //!
-//! The journal is not replicated state. Snapshots omit it, so it begins where this server loaded one.
+//! The journal is not replicated state. Snapshots omit it, so it starts at the index of the last snapshot that this server loaded.
 
 use super::{Instance, InstanceKey};
 use crate::scope::Scope;
@@ -14,7 +14,7 @@ const BYTES_MAX: usize = 16 << 20;
 const CHANGE_BYTES: usize = 2048;
 const CHECK_BYTES: usize = 256;
 
-/// Identifies the instances that one lookup finds.
+/// Identifies a group: the set of instances that one service lookup returns.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct GroupId {
     /// The case-folded service name.
@@ -94,7 +94,7 @@ impl Journal {
         }
     }
 
-    /// Discards a purged peer's changes. This leaves no gap, because dropping its tables forces clients to relist.
+    /// Discards a purged peer's changes. Clients miss nothing, because dropping the peer's tables forces them to relist.
     pub fn forget(&mut self, nodes: &Scope) {
         self.changes =
             self.changes.iter().filter(|change| change.group.scope.of_nodes() != *nodes).cloned().collect();
@@ -116,7 +116,8 @@ impl Journal {
         since: u64,
     ) -> Option<BTreeMap<&InstanceKey, Option<&Arc<Instance>>>> {
         let mut found = BTreeMap::new();
-        // The group is unchanged from `since` to this index, so eviction caused by busy services does not affect a quiet one.
+        // The group is known to be unchanged from `since` to this index, so evicting busy services' changes does not affect an idle
+        // service.
         let mut quiet_until = since;
         for change in self.changes.iter().rev() {
             if change.index <= quiet_until {

@@ -33,7 +33,6 @@ impl PartialEq for Expression {
 }
 
 impl Expression {
-    /// The expression of a template, if it has one.
     pub(super) fn of(query: &PreparedQuery) -> Option<Self> {
         let text = &query.template.regexp;
         (query.is_template() && !text.is_empty())
@@ -83,7 +82,6 @@ fn check_with<'q>(
     substitute(query, groups.unwrap_or_default(), &query.name, "").map(drop)
 }
 
-/// Renders a template for `name`.
 pub(super) fn render(
     template: &PreparedQuery,
     expression: Option<&Expression>,
@@ -173,7 +171,6 @@ impl TemplateError {
     }
 }
 
-/// `text` with every `${…}` replaced.
 fn interpolate(text: &str, values: &Values<'_>) -> Result<String, TemplateError> {
     let mut out = String::with_capacity(text.len());
     let mut at = 0;

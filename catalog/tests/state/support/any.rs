@@ -411,8 +411,8 @@ pub fn universe() -> Store {
     store
 }
 
-/// Commands excluded from generic generation: those with a dedicated strategy, restores, which depend on earlier commands, and config
-/// entry writes, which are validated before proposing.
+/// Commands excluded from generic generation: commands with a dedicated strategy, restores (they depend on earlier commands), and config
+/// entry writes (they are validated before proposing).
 const NOT_GENERIC: [&str; 31] = [
     "Noop",
     "Register",

@@ -14,7 +14,7 @@ use types::{
 /// Queries that never block, and so have no topics.
 const NON_BLOCKING: [&str; 5] = ["Txn", "Execute", "KvHistory", "KvReplicas", "External"];
 
-/// Every query over the universe of names.
+/// Every query over the names that the generated commands use.
 pub fn queries() -> Vec<Query> {
     let mut out = vec![
         Query::Autopilot,
@@ -146,7 +146,7 @@ fn across_namespaces(listed: &[Query]) -> Vec<Query> {
     sample.flat_map(spanning).collect()
 }
 
-/// A few of each kind of query that is not listed above.
+/// A few sample queries of each kind that is missing from `listed`.
 fn others(listed: &[Query]) -> Vec<Query> {
     let listed: BTreeSet<_> = listed.iter().map(variant).collect();
     let others =

@@ -58,7 +58,7 @@ pub fn bundle(id: &str, domain: &str, root: &str) -> PeeringCommand {
     PeeringCommand::SetTrustBundle { id: id.into(), bundle: Box::new(bundle) }
 }
 
-/// An instance whose ID is its name, with one check. A name that ends in `-sidecar-proxy` makes a sidecar.
+/// An instance whose ID equals its name, with one check. It is a sidecar if the name ends in `-sidecar-proxy`.
 pub fn instance(node: &str, name: &str, status: &str) -> CheckServiceNode {
     let mut row =
         name.strip_suffix("-sidecar-proxy").map_or_else(|| service(name), |target| proxy(name, target));

@@ -1,4 +1,4 @@
-//! Encodes one block of a gzip stream, independently of the others. Data that would not shrink is stored.
+//! Encodes one block of a gzip stream, independently of other blocks. Data that would not shrink is stored uncompressed.
 
 use flate2::{Compress, Compression, FlushCompress};
 use std::io;
@@ -8,7 +8,7 @@ const SAMPLED_BYTES_MIN: usize = 16 << 10;
 const SAMPLE_BYTES: usize = 128;
 /// Distance between samples. This and [`INDEX_STRIDE`] are prime, so they do not align with records of a fixed size.
 const SAMPLE_STRIDE: usize = 4093;
-/// Distance between the positions at which a sample can find an earlier copy.
+/// Distance between the positions that are indexed as match candidates for the samples.
 const INDEX_STRIDE: usize = 31;
 const INDEX_BITS: u32 = 12;
 /// How far back deflate can refer.
@@ -17,7 +17,7 @@ const WINDOW_BYTES: usize = 32 << 10;
 const MATCH_BYTES: usize = 3;
 /// The end of the empty stored block that a sync flush writes.
 const SYNC_MARKER: [u8; 4] = [0, 0, 0xff, 0xff];
-/// Smallest share of a block that Huffman codes or matches must save.
+/// A block is compressed only if Huffman coding or back-references are estimated to save at least this fraction.
 const GAIN_MIN: f64 = 1.0 / 16.0;
 
 /// Raw deflate data that ends on a byte boundary and has no final block, so results can be concatenated.
@@ -36,7 +36,7 @@ pub(crate) fn compress(block: &[u8]) -> io::Result<Vec<u8>> {
     Ok(out)
 }
 
-/// Stored blocks (RFC 1951, 3.2.4). The encoder's own level 0 still visits each byte.
+/// Writes uncompressed blocks (RFC 1951, 3.2.4). This is faster than the encoder's level 0, which still visits each byte.
 fn store(block: &[u8]) -> Vec<u8> {
     let parts = block.chunks(u16::MAX.into());
     let mut out = Vec::with_capacity(block.len() + 5 * parts.len());

@@ -1,7 +1,7 @@
-//! Gzip streams. They are written as one member, because earlier releases read no further than the first.
+//! Gzip streams. The writer emits a single gzip member, because earlier releases read only the first member.
 //!
-//! zlib-rs decompresses faster than flate2's default backend. It does not compress here: its level 1 makes JSON a third larger,
-//! and its level 2 is slower.
+//! zlib-rs decompresses faster than flate2's default backend. It is not used for compression: its level 1 makes JSON a third larger, and
+//! its level 2 is slower.
 
 use crate::deflate;
 use std::{

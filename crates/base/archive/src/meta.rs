@@ -19,7 +19,7 @@ pub struct Meta {
     pub index: u64,
     /// Term of the entry at `index`.
     pub term: u64,
-    /// Always empty here; Consul keeps an old list of servers in it.
+    /// Consul's legacy server list. Praetor leaves it empty.
     pub peers: Option<String>,
     /// The Raft configuration at the time of the snapshot. Informational only.
     pub configuration: Configuration,

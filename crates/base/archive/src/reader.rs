@@ -10,7 +10,6 @@ const META_BYTES_MAX: u64 = 1 << 20;
 const SUMS_BYTES_MAX: u64 = 64 << 10;
 /// Maximum padding after the last file; `tar` pads to 10 KiB by default.
 const PADDING_BYTES_MAX: u64 = 4 << 20;
-/// Size of the copy buffer.
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// Size limits for reading an archive.
@@ -40,10 +39,10 @@ pub fn read(input: impl Read, limits: Limits, mut state: impl Write) -> Result<M
     Ok(meta)
 }
 
-/// Like [`read`], but `state` pulls the data from a reader. Bytes that it leaves unread are also verified.
+/// Like [`read`], but the callback `state` pulls the data from a reader. Bytes that the callback leaves unread are also verified.
 ///
 /// # Errors
-/// As [`read`]. An error of `state` is [`ArchiveError::Io`], unless the archive's damage caused it.
+/// As [`read`]. An error from `state` becomes [`ArchiveError::Io`], unless it was caused by a corrupt archive.
 pub fn read_with<T>(
     input: impl Read,
     limits: Limits,
@@ -122,7 +121,6 @@ fn known(name: &str) -> Result<(&'static str, u64), ArchiveError> {
     }
 }
 
-/// Reads a small file into memory.
 fn whole(file: &mut impl Read) -> Result<Vec<u8>, ArchiveError> {
     let mut out = Vec::new();
     file.read_to_end(&mut out).map_err(|e| ArchiveError::of_read(e, "within a file"))?;

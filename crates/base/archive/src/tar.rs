@@ -102,7 +102,7 @@ fn header(name: &str, size: u64, mtime: u64) -> Header {
     header.set_size(size);
     header.set_mtime(mtime);
     header.set_cksum();
-    // The released format has six digits, NUL and a space; the crate writes seven digits and NUL.
+    // Our released archives have a checksum of six digits, NUL and a space; the `tar` crate writes seven digits and NUL.
     let checksum = &mut header.as_old_mut().cksum;
     checksum[0] = b' ';
     checksum.rotate_left(1);
@@ -185,7 +185,6 @@ impl<R: Read> TarReader<R> {
 }
 
 impl<R: Read> Read for TarReader<R> {
-    /// Reads from the current file.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let want = usize::try_from(self.remaining).unwrap_or(usize::MAX).min(buffer.len());
         if want == 0 {

@@ -117,7 +117,6 @@ fn long_name_and_pax_records_are_rejected_unread() {
     }
 }
 
-/// Pseudo-random bytes.
 fn noise(len: usize) -> Vec<u8> {
     let next = |x: &u64| Some(x.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1));
     std::iter::successors(Some(1), next).map(|x| (x >> 56) as u8).take(len).collect()

@@ -7,10 +7,9 @@ use std::{
     num::NonZeroUsize,
 };
 
-/// Size of the copy buffer.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// Streams a snapshot into an archive. The size of the state must be known in advance, because it precedes the state.
+/// Streams a snapshot into an archive. The state's size must be known in advance, because the size is written first.
 pub struct SnapshotWriter<W: Write> {
     tar: TarWriter<GzipWriter<W>>,
     announced: u64,
@@ -34,7 +33,7 @@ impl<W: Write> SnapshotWriter<W> {
         Self::begin_parallel(out, meta, seconds, NonZeroUsize::MIN)
     }
 
-    /// As [`SnapshotWriter::begin`], compressing on `threads` threads. Each needs 3 MiB of buffers; the archive is the same.
+    /// As [`SnapshotWriter::begin`], but compresses on `threads` threads, each with 3 MiB of buffers. The output is identical.
     ///
     /// # Errors
     /// The output fails.

@@ -1,6 +1,6 @@
-//! Writes of an agent's small files on a disk that may be full, read-only or hung.
+//! Writes an agent's small files to a disk that may be full, read-only or hung.
 //!
-//! A [`Transaction`] changes all of its files or none. A [`Queue`] runs such work on a thread, and bounds the wait for it.
+//! A [`Transaction`] changes all of its files or none. A [`Queue`] runs file operations on a thread, with a timeout for the caller.
 
 mod queue;
 mod transaction;

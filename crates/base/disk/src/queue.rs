@@ -19,7 +19,7 @@ fn timed_out() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, format!("the disk has not responded for {TIMEOUT:?}"))
 }
 
-/// The queue of one set of files. Clones share it.
+/// Serializes the operations on one set of files. Clones share the queue.
 #[derive(Clone, Default, Debug)]
 pub struct Queue {
     lock: Arc<tokio::sync::Mutex<()>>,
@@ -27,7 +27,7 @@ pub struct Queue {
     busy_since: Arc<Mutex<Option<Instant>>>,
 }
 
-/// Exclusive access to the files. It lasts until it is dropped and its job has ended.
+/// A guard for exclusive access to the files. Access is released once the guard is dropped and its job has ended.
 #[derive(Debug)]
 pub struct Turn {
     guard: Arc<OwnedMutexGuard<()>>,

@@ -10,7 +10,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// Concurrent connections of one listener. Others wait in the backlog.
+/// Maximum concurrent connections per listener. Further connections wait in the backlog.
 const CONNECTIONS_MAX: usize = 16;
 const HEAD_BYTES_MAX: usize = 64 << 10;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -33,7 +33,7 @@ pub fn response(status: StatusCode, content_type: &'static str, body: impl Into<
     response
 }
 
-/// Serves connections until `is_done`, which is evaluated whenever one closes.
+/// Serves connections until `is_done` returns true. It is called whenever a connection closes.
 pub async fn serve_until(
     listener: &TcpListener,
     handler: impl Fn(Request) -> Response,
@@ -70,7 +70,7 @@ async fn serve<F: Future<Output = Response>>(
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
     builder.keep_alive(false).half_close(half_close).max_buf_size(HEAD_BYTES_MAX);
-    // A malformed or abandoned request concerns only its client.
+    // Ignore errors: a malformed or abandoned request affects only its own client.
     let _ = builder.serve_connection(TokioIo::new(stream), service).await;
 }
 

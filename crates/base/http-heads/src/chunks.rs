@@ -1,6 +1,6 @@
-//! Finds the extensions and the end of a chunked body. hyper decodes and validates it.
+//! Finds the chunk extensions and the end of a chunked body. Decoding and validation are left to hyper.
 
-/// Bytes of each chunk's extensions that are skipped. Any excess counts towards hyper's limit of 16 KiB per body.
+/// Maximum extension bytes stripped from each chunk. Any excess counts towards hyper's limit of 16 KiB of extensions per body.
 const EXTENSION_BYTES_MAX: usize = 1 << 10;
 
 /// A position in a chunked body.

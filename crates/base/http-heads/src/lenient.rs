@@ -8,13 +8,13 @@ use std::borrow::Cow;
 const TARGET_MAX: usize = u16::MAX as usize - 1;
 /// Number of headers that hyper parses without allocating.
 const HEADERS_PLAIN: usize = 100;
-/// Number of headers left in a reduced head, in addition to the framing headers.
+/// Number of headers that hyper still sees in a rewritten head, in addition to the framing headers.
 const HEADERS_KEPT: usize = 50;
 /// Maximum number of headers in a request.
 pub const HEADERS_MAX: usize = 10_000;
-/// Largest head that is passed to hyper without being reduced.
+/// Largest request head that is passed to hyper without being rewritten.
 const BYTES_PLAIN: usize = 256 << 10;
-/// Longest header left in a reduced head, in bytes.
+/// Longest header that hyper still sees in a rewritten head, in bytes.
 const KEPT_HEADER_BYTES_MAX: usize = 4096;
 
 /// Classification of the input where a request head is expected.
@@ -88,7 +88,6 @@ fn lines(bytes: &[u8]) -> (usize, bool) {
     (lines, folded)
 }
 
-/// Whether a whole head has more than [`HEADERS_MAX`] headers.
 pub(super) fn has_too_many_headers(head: &[u8]) -> bool {
     let head = head.trim_ascii();
     let line_starts = memchr_iter(b'\n', head).filter_map(|end| head.get(end + 1));
@@ -138,7 +137,7 @@ pub(super) fn reduce(head: &[u8]) -> (Vec<u8>, Odd) {
     let mut lines = head[start..].split(|b| *b == b'\n').map(|l| l.strip_suffix(b"\r").unwrap_or(l));
     let first = lines.next().unwrap_or_default();
     let mut out = Vec::with_capacity(head.len().min(16 << 10));
-    // Hyper may already have the CR of an empty line whose LF is here.
+    // Keep the leading empty lines: hyper may already have read a CR whose LF is in this buffer.
     out.extend_from_slice(&head[..start]);
     match words(first) {
         Some((method, target, version)) if target.len() > TARGET_MAX || target.iter().any(|b| is_odd(*b)) => {

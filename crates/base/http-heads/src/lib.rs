@@ -97,7 +97,7 @@ impl State {
                 Scanned::End { length } => (Next::Head, length),
                 Scanned::Unknown => (Next::Anything, bytes.len()),
             },
-            // If hyper keeps reading without yielding a request, it disagrees about where the head ends.
+            // If hyper keeps reading without yielding a request, it disagrees with us about where the head ends, so stop inspecting.
             Next::Request | Next::Anything => (Next::Anything, bytes.len()),
         };
         self.next = next;
@@ -119,7 +119,7 @@ impl Line {
         state.odd.take()
     }
 
-    /// Reports an oversized head as a final request with [`Odd::is_oversized`] set, because hyper's own error response has no body.
+    /// Makes an oversized head surface as a final request with [`Odd::is_oversized`] set. hyper's own error response has no body.
     pub fn report_oversized(&self) {
         self.0.lock().reports_oversized = true;
     }
@@ -129,7 +129,7 @@ impl Line {
         self.0.lock().next = Next::Anything;
     }
 
-    /// Whether hyper has all of the last request, and nothing of the next.
+    /// Whether hyper has read the whole previous request and no byte of the next request.
     pub fn is_between_requests(&self) -> bool {
         self.0.lock().next == Next::Head
     }
@@ -197,7 +197,6 @@ impl<I> Heads<I> {
         }
     }
 
-    /// Processes the buffered input.
     fn inspect(&mut self) {
         let mut state = self.line.0.lock();
         match state.step(&self.held, std::mem::take(&mut self.searched)) {

@@ -27,7 +27,7 @@ const CATEGORIES: &str =
 /// The scripts of Unicode 15.0.
 const SCRIPTS: &str = include_str!("scripts.txt");
 
-/// The size of a class once it is compiled: anything beyond ASCII takes several states to decode.
+/// The compiled size of a class. A non-ASCII range counts extra, because decoding it takes several automaton states.
 pub(crate) fn size(class: &ClassUnicode) -> u64 {
     class.ranges().len().max(1) as u64 + if class.is_ascii() { 0 } else { 10 }
 }
@@ -76,7 +76,6 @@ fn unicode(name: &str) -> Option<ClassUnicode> {
     }
 }
 
-/// Adds the other letter cases.
 pub(crate) fn fold_case(class: &mut ClassUnicode, budget: &mut Budget) -> Result<(), Error> {
     static CASED: LazyLock<ClassUnicode> =
         LazyLock::new(|| lookup(r"\p{Changes_When_Casemapped}").unwrap_or_else(ClassUnicode::empty));
@@ -84,7 +83,7 @@ pub(crate) fn fold_case(class: &mut ClassUnicode, budget: &mut Budget) -> Result
         class.case_fold_simple();
         return Ok(());
     }
-    // Folding visits each code point, a million for a wide range. Fewer than 3,000 have another case.
+    // Fold only the code points that have another case (under 3,000). Folding a wide range directly would visit a million.
     let mut cased = class.clone();
     cased.intersect(&CASED);
     budget.spend(cased.iter().map(|r| r.len() as u64).sum::<u64>() / 4)?;
@@ -108,7 +107,7 @@ fn finish(
     Ok(class)
 }
 
-/// `\d`, `\s`, `\w`, `\p…` or their negations, if one comes next.
+/// Parses `\d`, `\s`, `\w`, `\p…` or a negated form, if the input starts with such a class.
 pub(crate) fn named(rest: &mut &str, fold: bool, budget: &mut Budget) -> Result<Option<ClassUnicode>, Error> {
     let start = *rest;
     let [b'\\', letter @ (b'd' | b'D' | b's' | b'S' | b'w' | b'W' | b'p' | b'P'), ..] = start.as_bytes()
@@ -133,7 +132,7 @@ pub(crate) fn named(rest: &mut &str, fold: bool, budget: &mut Budget) -> Result<
     finish(class, fold, negate, budget).map(Some)
 }
 
-/// One code point, literal or escaped. The text may end here only inside a class.
+/// Parses one literal or escaped code point. `rest` can be empty here only inside an unterminated class.
 pub(crate) fn code_point(rest: &mut &str) -> Result<u32, Error> {
     let start = *rest;
     let mut chars = start.chars();
@@ -174,7 +173,7 @@ fn escape(text: &str) -> Option<(u32, &str)> {
 fn posix(rest: &mut &str, fold: bool, budget: &mut Budget) -> Result<Option<ClassUnicode>, Error> {
     let Some(inner) = rest.strip_prefix("[:") else { return Ok(None) };
     let Some((name, after)) = inner.split_once(":]") else {
-        // The search scanned to the end of the input. Charge for it, because repeating it would be quadratic.
+        // The search scanned the whole remaining input. Charge the budget for the scan, because repeated scans would be quadratic.
         budget.spend(inner.len() as u64 / 64)?;
         return Ok(None);
     };
@@ -184,7 +183,7 @@ fn posix(rest: &mut &str, fold: bool, budget: &mut Budget) -> Result<Option<Clas
     finish(ascii(pairs), fold, name.starts_with('^'), budget).map(Some)
 }
 
-/// A class in brackets, from after its `[`.
+/// Parses a bracketed class whose `[` has been consumed.
 pub(crate) fn bracketed(rest: &mut &str, fold: bool, budget: &mut Budget) -> Result<ClassUnicode, Error> {
     let negate = eat(rest, "^");
     let mut ranges = Vec::new();

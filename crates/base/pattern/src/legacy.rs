@@ -1,6 +1,6 @@
-//! The dialect of Rust's `regex` crate, in which releases of formats 1 and 2 read filters and query templates.
+//! The dialect of Rust's `regex` crate, which releases with formats 1 and 2 used for filters and query templates.
 //!
-//! Expressions that they stored keep working, and their log entries must be accepted or refused exactly as they were then.
+//! Expressions stored by those releases must keep working, and their log entries must be accepted or rejected exactly as before.
 
 use crate::{Budget, Error, Regex, class, with_stack_for};
 use regex_automata::meta;
@@ -56,7 +56,7 @@ fn size(hir: &Hir) -> u64 {
     }
 }
 
-/// Charges for the classes that translation will build and case-fold.
+/// Charges the budget for the character classes that the AST-to-HIR translation will build and case-fold.
 struct Classes<'a> {
     budget: &'a mut Budget,
     /// Whether `(?i)` has appeared so far.

@@ -13,7 +13,8 @@ mod parse;
 use regex_automata::{meta, nfa::thompson::WhichCaptures};
 use regex_syntax::hir::{Hir, Look};
 
-/// Largest size of a regular expression, or of all those in one filter. A byte counts 1, a class 1 for each range, and `{n}` multiplies.
+/// Maximum size of a regular expression, or of all expressions in one filter. Each byte and each class range counts as 1, and `{n}`
+/// multiplies the size by n.
 pub const SIZE_MAX: u64 = 100_000;
 /// Largest repetition count in a regular expression; nested counts multiply.
 pub const REPEAT_MAX: u32 = 1000;
@@ -72,7 +73,7 @@ impl Budget {
 pub enum Dialect {
     /// RE2 only: for validating new input.
     Re2,
-    /// RE2, or failing that the [`legacy`] syntax: for evaluating what an earlier release may have stored.
+    /// RE2, with a fallback to the [`legacy`] syntax: for evaluating expressions that an earlier release may have stored.
     Stored,
 }
 
@@ -141,7 +142,7 @@ impl Regex {
     }
 
     fn build(hir: &Hir, size: u64, captures: WhichCaptures) -> Result<Self, Error> {
-        // The lazy DFA grows while it matches. Tying its cache to the size makes the budget bound that, too.
+        // The lazy DFA's cache grows during matching. Scaling the cache with the expression's size makes the budget bound this memory too.
         let cache = (size * 256).clamp(32 << 10, 4 << 20) as usize;
         let config = meta::Config::new().which_captures(captures).hybrid_cache_capacity(cache);
         with_stack_for(depth(hir), || {
@@ -191,8 +192,8 @@ fn depth(hir: &Hir) -> usize {
     1 + hir.kind().subs().iter().map(depth).max().unwrap_or(0)
 }
 
-/// Runs the compiler, on a temporary stack if the thread's own is too small. It recurses for each level of nesting, which takes up to
-/// 14 KiB in an unoptimised build. A lower limit on nesting would break what earlier releases stored.
+/// Runs the regex compiler, on a temporary stack if the thread's stack is too small. Each nesting level takes up to 14 KiB of stack in an
+/// unoptimised build. A lower nesting limit would break expressions that earlier releases stored.
 fn with_stack_for<T>(depth: usize, compile: impl FnOnce() -> T) -> T {
     let bytes = (512 + 32 * depth) << 10;
     stacker::maybe_grow(bytes, bytes, compile)

@@ -74,7 +74,6 @@ impl Feature {
         self.require_on(Os::CURRENT)
     }
 
-    /// Builds the error for a system that lacks this feature.
     pub(crate) fn missing(self) -> io::Error {
         Unsupported { feature: self, os: Os::CURRENT }.into()
     }

@@ -63,7 +63,7 @@ pub struct Space {
     pub inodes: Option<(u64, u64)>,
 }
 
-/// Reserves the first `len` bytes of a file. Returns whether the file system can do that.
+/// Preallocates the first `len` bytes of a file. Returns whether the file system supports preallocation.
 ///
 /// # Errors
 /// The disk is full or has failed.
@@ -91,8 +91,8 @@ pub fn evict(file: &File) {
     };
 }
 
-/// Locks a file on a file system without locks, against the processes of this network namespace. The lock is an abstract socket
-/// address made of the file's identity. `None` if the system has no such addresses.
+/// A fallback lock for file systems without file locks. It binds an abstract socket address derived from the file's identity, so it
+/// excludes only processes in this network namespace. Returns `None` if the system has no abstract sockets.
 ///
 /// # Errors
 /// `AddrInUse` if another process has the lock.

@@ -19,8 +19,8 @@ use tokio::process::Command;
 /// How a [`Group`] relates to this process.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Options {
-    /// The child may read from our terminal. With a terminal, Unix requires it to share our process group, so signals reach only the
-    /// child and not its descendants.
+    /// The child may read from our terminal. On Unix, a child with a terminal must share our process group, so we can signal only the child
+    /// and not its descendants.
     pub reads_terminal: bool,
     /// The child must not outlive this process, even if this process is killed.
     pub is_guarded: bool,
@@ -57,7 +57,7 @@ pub fn command(program: &str) -> Command {
     Command::new(program)
 }
 
-/// An environment variable. On Windows, `HOME` and `TMPDIR` default to their counterparts.
+/// Reads an environment variable. On Windows, `HOME` and `TMPDIR` fall back to the equivalent Windows variables.
 pub fn variable(name: &str) -> Option<String> {
     let default = match (Os::CURRENT, name) {
         (Os::Windows, "HOME") => std::env::home_dir(),
@@ -67,7 +67,7 @@ pub fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().or(default.map(|path| path.display().to_string()))
 }
 
-/// All variables. Windows ignores the case of their names, which are in upper case here.
+/// All environment variables. On Windows, names are case-insensitive and are returned in upper case.
 pub fn variables() -> BTreeMap<String, String> {
     let all = std::env::vars_os().map(|(name, value)| {
         let name = if cfg!(windows) { name.to_ascii_uppercase() } else { name };
@@ -101,7 +101,7 @@ pub fn disable_huge_pages() {
     let _unsupported = rustix::thread::disable_transparent_huge_pages(true);
 }
 
-/// Sets the nice value of the calling thread. Only Linux has one for each thread.
+/// Sets the nice value of the calling thread. Only Linux has per-thread nice values.
 pub fn set_thread_nice(nice: i32) -> io::Result<()> {
     cfg_select! {
         target_os = "linux" => { Ok(rustix::process::setpriority_process(None, nice)?) }

@@ -49,7 +49,7 @@ pub fn read_spare(socket: &impl AsSocket, buffer: &mut Vec<u8>) -> io::Result<us
     Ok(rustix::io::read(socket, rustix::buffer::spare_capacity(buffer))?)
 }
 
-/// Limits how long sent data may stay unacknowledged. Linux would wait for 15 minutes; the others keep their defaults.
+/// Limits how long sent data may stay unacknowledged on Linux, where the default is 15 minutes. Does nothing on other systems.
 pub fn limit_retransmission(socket: &Socket, limit: Duration) -> io::Result<()> {
     cfg_select! {
         target_os = "linux" => { socket.set_tcp_user_timeout(Some(limit)) }
@@ -60,7 +60,7 @@ pub fn limit_retransmission(socket: &Socket, limit: Duration) -> io::Result<()> 
     }
 }
 
-/// Limits the unsent bytes that the kernel holds, where it can. Without that, a slow reader only costs more memory.
+/// Limits the unsent bytes that the kernel buffers, where supported. Elsewhere, a slow reader merely costs more memory.
 pub fn limit_unsent(socket: &Socket, bytes: u32) {
     let _ = cfg_select! {
         target_os = "linux" => { socket.set_tcp_notsent_lowat(bytes) }

@@ -1,7 +1,7 @@
 //! Name lookups with the system's resolver.
 //!
-//! A lookup cannot be cancelled, so it outlives a caller that times out. Each has its own thread, because a silent name server would
-//! otherwise fill the runtime's blocking pool, which also does file I/O.
+//! A lookup cannot be cancelled, so it outlives a caller that times out. Each lookup has its own thread, because an unresponsive name
+//! server would otherwise fill the runtime's blocking pool, which also does file I/O.
 
 use parking_lot::Mutex;
 use std::{
@@ -16,9 +16,9 @@ use tokio::{
     time::Instant,
 };
 
-/// Concurrent lookups in each pool of a resolver, including abandoned ones.
+/// Maximum concurrent lookups per thread pool, including lookups whose caller has timed out.
 const LOOKUPS_MAX: usize = 512;
-/// Names remembered as slow or silent.
+/// Maximum number of names remembered as slow or unresponsive.
 const SLOW_NAMES_MAX: usize = 65_536;
 /// A failure after this long counts as a timeout: `getaddrinfo` has no timeout error, and its shortest timeout is one second.
 const TIMEOUT_MIN: Duration = Duration::from_millis(900);
@@ -29,11 +29,11 @@ pub static DEFAULT: Resolver = Resolver::system();
 type Addresses = io::Result<Vec<SocketAddr>>;
 type Pending = watch::Receiver<Option<Addresses>>;
 
-/// Names are assigned to thread pools by their recent lookups, so that a slow or silent zone does not starve other names.
+/// A name's recent lookup times select its thread pool, so that a slow or unresponsive DNS zone does not starve other names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Pool {
     Fast,
-    /// The last lookup succeeded slowly, or was the first to time out.
+    /// The name's last lookup succeeded slowly, or timed out for the first time.
     Slow,
     Silent,
 }
@@ -82,7 +82,7 @@ impl Resolver {
         if let Ok(ip) = host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(ip, port)]);
         }
-        // Boxed to keep the callers' futures small: most pass an address.
+        // Boxed to keep the callers' futures small: most callers pass an IP address and never get here.
         let mut addresses = Box::pin(self.lookup_name(host)).await?;
         for address in &mut addresses {
             address.set_port(port);
@@ -113,7 +113,7 @@ impl Resolver {
     }
 
     fn start(&'static self, host: &str, permit: SemaphorePermit<'static>) -> io::Result<Pending> {
-        // Hold the lock until the entry is inserted, because the lookup thread removes it.
+        // Hold the lock until the entry is inserted, so that the lookup thread cannot try to remove the entry first.
         let mut running = self.running.lock();
         if let Some(pending) = running.get(host) {
             return Ok(pending.clone());
@@ -148,7 +148,7 @@ impl Resolver {
     }
 }
 
-/// Whether a lookup failed in the resolver or on this host, so that the name may still exist.
+/// Whether the error comes from the resolver or this host, in which case the name may still exist.
 pub fn is_resolver_failure(error: &io::Error) -> bool {
     // The standard library exposes `EAI_AGAIN` only as a message. The second text is musl's.
     let message = error.to_string().to_lowercase();

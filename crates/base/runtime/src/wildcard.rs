@@ -130,7 +130,7 @@ impl Listener for Both<tokio::net::TcpListener> {
     fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Stream>, SocketAddr)>> {
         Box::pin(async move {
             let Some(second) = &self.1 else { return Listener::accept(&self.0).await };
-            // Both are cancel safe.
+            // Both branches are cancel safe.
             tokio::select! {
                 accepted = Listener::accept(&self.0) => accepted,
                 accepted = Listener::accept(second) => accepted,

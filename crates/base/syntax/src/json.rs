@@ -97,7 +97,7 @@ impl<'a> Reader<'a> {
             Some(b'n') => Data::Null,
             _ => match raw.parse::<i64>() {
                 Ok(n) => Data::Int(n),
-                // Too large or with a fraction; the syntax was checked before.
+                // The number overflows an integer or has a fraction. Its syntax has already been validated.
                 Err(_not_whole) => Data::Float(raw.parse().unwrap_or(f64::MAX)),
             },
         };

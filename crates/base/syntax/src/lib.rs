@@ -137,7 +137,7 @@ fn wrap_objects(node: Node) -> Node {
     Node { line: node.line, data }
 }
 
-/// Quotes of other languages, and those that word processors substitute.
+/// Whether `ch` is a quote character from another language, or a typographic quote from a word processor.
 pub(crate) fn is_wrong_quote(ch: char) -> bool {
     matches!(ch, '\'' | '`' | '‘' | '’' | '“' | '”' | '„')
 }

@@ -1,9 +1,9 @@
 //! Suggestions for misspelt keys, values and commands.
 
-/// A longer text is not a misspelt word, and comparing it would take long.
+/// Longer input gets no suggestion: it is not a misspelt word, and computing its edit distance would be slow.
 const WORD_BYTES_MAX: usize = 64;
 
-/// The known word that is nearest to `written`, if any is near enough. Swapping two adjacent letters is one mistake.
+/// The known word with the smallest edit distance to `written`, if any is close enough. A transposition counts as one edit.
 pub fn nearest<'a>(written: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     if written.len() > WORD_BYTES_MAX {
         return None;

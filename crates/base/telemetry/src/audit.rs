@@ -1,6 +1,7 @@
 //! The audit log: requests and their callers, written as JSON lines to dedicated files.
 //!
-//! One thread writes. On a slow or full disk, records are dropped so that requests are unaffected, and the agent logs their number.
+//! A single thread writes the records. On a slow or full disk, records are dropped so that requests are unaffected, and the agent logs the
+//! number of dropped records.
 
 use crate::rotated::{RotatedFile, Rotation};
 use runtime::WallClock;

@@ -8,7 +8,6 @@ use std::{
     time::Duration,
 };
 
-/// Rotation and retention settings.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rotation {
     /// Age at which a file is rotated; zero means no limit.
@@ -68,7 +67,7 @@ impl RotatedFile {
                 Err(e) => e,
             };
             if written > 0 {
-                // Remove a partial line, which would corrupt the next one.
+                // Remove a partially written line, which would corrupt the next line.
                 let _ = self
                     .file
                     .metadata()
@@ -95,7 +94,7 @@ impl RotatedFile {
             self.file = open(&target, self.rotation.mode)?;
             self.live = target;
         } else {
-            // Another program may have moved or removed it.
+            // Another program may have moved or removed the file.
             if let Err(e) = fs::rename(&self.path, target)
                 && e.kind() != ErrorKind::NotFound
             {

@@ -110,9 +110,9 @@ extensible! {
         pub created_at_ms: u64,
         /// Expiration time, in Unix milliseconds.
         pub expires_at_ms: Option<u64>,
-        /// Owner.
+        /// Partition and namespace.
         pub tenancy: Tenancy,
-        /// Indexes.
+        /// Raft create and modify indexes.
         pub index: RaftIndex,
     }
     named by accessor
@@ -141,9 +141,9 @@ extensible! {
     /// A policy.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct AclPolicy {
-        /// UUID text.
+        /// The ID, a UUID.
         pub id: Str,
-        /// Unique in its namespace.
+        /// The name, unique within its namespace.
         pub name: Str,
         /// Human-readable description.
         pub description: Str,
@@ -151,9 +151,9 @@ extensible! {
         pub rules: Str,
         /// Datacenters where this applies; empty means all.
         pub datacenters: Vec<Str>,
-        /// Owner.
+        /// Partition and namespace.
         pub tenancy: Tenancy,
-        /// Indexes.
+        /// Raft create and modify indexes.
         pub index: RaftIndex,
     }
     named by name
@@ -163,17 +163,17 @@ extensible! {
     /// A named set of policies and identities.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct AclRole {
-        /// UUID text.
+        /// The ID, a UUID.
         pub id: Str,
-        /// Unique in its namespace.
+        /// The name, unique within its namespace.
         pub name: Str,
         /// Human-readable description.
         pub description: Str,
         /// The role's permissions.
         pub grants: AclGrants,
-        /// Owner.
+        /// Partition and namespace.
         pub tenancy: Tenancy,
-        /// Indexes.
+        /// Raft create and modify indexes.
         pub index: RaftIndex,
     }
     named by name
@@ -183,7 +183,7 @@ extensible! {
     /// A trusted external identity provider.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct AuthMethod {
-        /// Unique in its namespace.
+        /// The name, unique within its namespace.
         pub name: Str,
         /// `jwt`, `oidc`, `kubernetes`, `aws-iam`.
         pub kind: Str,
@@ -199,9 +199,9 @@ extensible! {
         pub config: Option<Opaque>,
         /// `(selector, namespace)` pairs that choose the namespace of new tokens. The first match wins.
         pub namespace_rules: Vec<(Str, Str)>,
-        /// Owner.
+        /// Partition and namespace.
         pub tenancy: Tenancy,
-        /// Indexes.
+        /// Raft create and modify indexes.
         pub index: RaftIndex,
     }
     named by name
@@ -211,7 +211,7 @@ extensible! {
     /// Maps identities verified by an auth method to permissions.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct BindingRule {
-        /// UUID text.
+        /// The ID, a UUID.
         pub id: Str,
         /// Human-readable description.
         pub description: Str,
@@ -225,9 +225,9 @@ extensible! {
         pub bind_name: Str,
         /// Value of a templated policy's `name` variable, with `${…}` interpolation.
         pub bind_var: Str,
-        /// Owner.
+        /// Partition and namespace.
         pub tenancy: Tenancy,
-        /// Indexes.
+        /// Raft create and modify indexes.
         pub index: RaftIndex,
     }
     named by id
@@ -236,7 +236,7 @@ extensible! {
 /// An ACL write.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum AclCommand {
-    /// Creates the first management token. After that it is rejected, unless `reset` equals the reset index given in the error.
+    /// Creates the first management token. Later bootstraps are rejected, unless `reset` equals the reset index given in the error.
     Bootstrap {
         /// Accessor of the token.
         accessor: Str,
@@ -251,7 +251,7 @@ pub enum AclCommand {
         accessor: Str,
         /// Secret ID of the token.
         secret: SecretToken,
-        /// Agent tokens. They are created only with the first management token, so that a deleted one is not recreated.
+        /// Agent tokens. They are created only with the first management token, so that a deleted agent token is not recreated.
         nodes: Vec<NodeToken>,
     },
     /// Sets the secret that authenticates requests between this datacenter's servers. Each new leader rotates it.
@@ -304,7 +304,7 @@ pub enum AclCommand {
     },
     /// Removes an auth method with its rules and tokens.
     AuthMethodDelete {
-        /// Owner.
+        /// Partition and namespace.
         tenancy: Tenancy,
         /// Name of the auth method.
         name: Str,
@@ -446,7 +446,7 @@ impl AclReplica {
     }
 }
 
-/// Identifies a replicated row. A row sorts after those that it can link to.
+/// Identifies a replicated row. Link targets sort first: policies, then roles, then tokens.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub enum ReplicaKey {
     /// A policy, by id.
@@ -462,7 +462,7 @@ pub enum ReplicaKey {
 pub struct ReplicaSummary {
     /// Digest of every bucket; 0 for an empty one.
     pub buckets: BTreeMap<u8, u128>,
-    /// Digests of all rows of the first buckets that differ, as many buckets as fit in a page.
+    /// Per-row digests of the buckets that differ from the caller's, in bucket order, up to the page size.
     pub listed: BTreeMap<u8, Vec<(ReplicaKey, u128)>>,
 }
 
@@ -489,7 +489,7 @@ pub enum AclQuery {
     },
     /// One policy by id, or by name.
     Policy {
-        /// Owner.
+        /// Partition and namespace.
         tenancy: Tenancy,
         /// Id, `""` to look by name.
         id: Str,
@@ -498,12 +498,12 @@ pub enum AclQuery {
     },
     /// Policies.
     Policies {
-        /// Owner.
+        /// Partition and namespace.
         tenancy: Tenancy,
     },
     /// One role by id, or by name.
     Role {
-        /// Owner.
+        /// Partition and namespace.
         tenancy: Tenancy,
         /// Id, `""` to look by name.
         id: Str,
@@ -512,21 +512,21 @@ pub enum AclQuery {
     },
     /// All roles, or the roles linked to a policy.
     Roles {
-        /// Owner.
+        /// Partition and namespace.
         tenancy: Tenancy,
         /// Id of the policy, `""` for all roles.
         policy: Str,
     },
     /// One auth method.
     AuthMethod {
-        /// Owner.
+        /// Partition and namespace.
         tenancy: Tenancy,
         /// Name of the auth method.
         name: Str,
     },
     /// Auth methods.
     AuthMethods {
-        /// Owner.
+        /// Partition and namespace.
         tenancy: Tenancy,
     },
     /// One binding rule.
@@ -536,7 +536,7 @@ pub enum AclQuery {
     },
     /// All binding rules, or the rules of one auth method.
     BindingRules {
-        /// Owner.
+        /// Partition and namespace.
         tenancy: Tenancy,
         /// Name of the method, `""` for all.
         auth_method: Str,
@@ -559,7 +559,7 @@ pub enum AclQuery {
         /// The caller's bucket digests. The response lists the rows of buckets that differ.
         known: BTreeMap<u8, u128>,
     },
-    /// Replicated rows, as [`AclAnswer::Replica`]: the first of `keys`, as many as fit in a page. Needs format 3.
+    /// Fetches replicated rows as [`AclAnswer::Replica`], in the order of `keys`, up to the page size. Needs format 3.
     ReplicaRows {
         /// The rows to fetch. Missing rows are reported as removed.
         keys: Vec<ReplicaKey>,

@@ -15,16 +15,16 @@ pub struct ChangesQuery {
     /// A query for which [`Query::has_changes`] holds.
     #[serde(deserialize_with = "crate::codec::nested")]
     pub listing: Query,
-    /// The index up to which the client has the listing. 0 asks for all rows.
+    /// The index at which the client's copy of the listing is current. 0 requests all rows.
     pub since: u64,
-    /// [`Changes::epoch`] of the client's rows, if it knows that.
+    /// The [`Changes::epoch`] of the client's copy, if known.
     pub epoch: Option<u64>,
     /// Return all rows instead of [`Rows::ListAgain`].
     pub relist: bool,
 }
 
 impl ChangesQuery {
-    /// The first query of a client that accepts all rows whenever the changes are unknown.
+    /// Builds a client's first query. It accepts a full listing whenever the server cannot compute a delta.
     pub fn new(listing: Query) -> Self {
         Self { listing, since: 0, epoch: None, relist: true }
     }
@@ -60,7 +60,7 @@ impl Query {
 pub struct Changes {
     /// A hash of the inputs that can change without changing the index: the cluster, the token and the default ACL policy.
     pub epoch: u64,
-    /// The index that the listing itself would report. In a delta, 0 unless that is after [`ChangesQuery::since`].
+    /// The index that the plain listing query would report. In a delta, it is 0 unless it exceeds [`ChangesQuery::since`].
     pub modified: u64,
     /// The rows.
     pub rows: Rows,
@@ -99,10 +99,10 @@ pub enum Rows {
 /// Why the changes after an index are unknown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
 pub enum Gap {
-    /// Tombstones were reaped, or the journal of instances begins later.
+    /// Tombstones after the index were reaped, or the instance journal does not reach back to the index.
     #[error("the changes after this index are no longer kept")]
     Compacted,
-    /// The state was replaced.
+    /// The state was replaced by a snapshot restore.
     #[error("a snapshot was restored after this index")]
     Restored,
     /// Permissions changed, so the client may lack readable rows or hold unreadable ones.
@@ -146,7 +146,7 @@ pub enum RowId {
     Instance {
         /// The name of its node.
         node: Str,
-        /// Its service ID.
+        /// The instance's service ID.
         id: Str,
     },
 }
@@ -226,7 +226,7 @@ impl QueryResult {
 
 fn merge<R: Row>(rows: &mut Vec<R>, changed: Vec<R>, deleted: Vec<RowId>) {
     let replaced: BTreeSet<RowId> = changed.iter().map(Row::id).chain(deleted).collect();
-    // Do not sort after an empty delta: a listing with terminating gateways has a different order, and gets only empty deltas.
+    // Do not sort after an empty delta. A listing with terminating gateways gets only empty deltas, and must keep its own order.
     if replaced.is_empty() {
         return;
     }

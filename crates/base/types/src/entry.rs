@@ -88,7 +88,7 @@ macro_rules! kinds {
         #[derive(Debug, Serialize, Deserialize)]
         pub enum EntryBody { $($(#[$doc])* $kind(Box<$body>)),* }
 
-        // Implemented manually because derived impls are compiled again in each crate that uses them, and these are large.
+        // Implemented manually, because a derived impl would be large and would be compiled again in each crate that uses it.
         impl Clone for EntryBody {
             fn clone(&self) -> Self {
                 match self { $(Self::$kind(b) => Self::$kind(b.clone())),* }
@@ -184,7 +184,7 @@ extensible! {
     pub struct ConfigEntry {
         /// Name, unique per kind and tenancy, ignoring case.
         pub name: Str,
-        /// Owner.
+        /// Partition and namespace.
         pub tenancy: Tenancy,
         /// User-defined metadata.
         pub meta: Map,
@@ -192,7 +192,7 @@ extensible! {
         pub body: EntryBody,
         /// Content hash, computed before the write is proposed; 0 if unset.
         pub hash: u64,
-        /// Indexes.
+        /// Raft create and modify indexes.
         pub index: RaftIndex,
     }
     named by name
@@ -254,7 +254,7 @@ impl ConfigEntry {
         };
         self.kind().format().max(if with_owner { 2 } else { FIRST })
     }
-    /// Names of the sameness groups that it refers to, which belong to its partition.
+    /// Names of the sameness groups that this entry references. The groups are in the entry's partition.
     #[expect(clippy::wildcard_enum_match_arm, reason = "only these kinds have a SamenessGroup field")]
     pub fn sameness_groups(&self) -> impl Iterator<Item = &Str> {
         let names: Vec<&Str> = match &self.body {
@@ -329,7 +329,7 @@ impl ConfigEntry {
         };
         found.into_iter()
     }
-    /// Whether the entry must be validated against other tenancies: entries that it references, or partition-wide ones.
+    /// Whether validation needs entries of other tenancies: either entries that this entry references, or partition-wide entries.
     pub fn looks_elsewhere(&self) -> bool {
         let named = |namespace: &Str, partition: &Str| !(namespace.is_empty() && partition.is_empty());
         let names = match &self.body {

@@ -4,7 +4,7 @@ use crate::names::Str;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Version of the events that this build fires; later ones are not understood.
+/// The event version that this build sends, and the highest that it understands.
 pub const VERSION: u32 = 1;
 /// Maximum size of an event: name, payload, filters and encoding overhead.
 pub const BYTES_MAX: usize = 512;

@@ -1,7 +1,7 @@
 //! The export resources of the `multicluster.v2` API.
 //!
-//! A resource adds its services to the partition's `exported-services` entry, which is what takes effect. It exists as long as one of
-//! its exports is in that entry.
+//! A resource adds its services to the partition's `exported-services` entry, and only that entry takes effect. The resource exists as long
+//! as the entry contains at least one of the resource's exports.
 
 use crate::{
     codec::{self, extensible},
@@ -36,7 +36,7 @@ impl ResourceKind {
             .find(|kind| kind.as_str().eq_ignore_ascii_case(segment))
     }
 
-    /// Its name in the API.
+    /// Returns the kind's name in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Services => "ExportedServices",
@@ -126,7 +126,7 @@ pub struct ExportCommand {
     pub partition: Str,
     /// The change.
     pub change: ExportChange,
-    /// The version that the stored resource must have, as the client wrote it. Empty for any.
+    /// The version that the client expects the stored resource to have (check-and-set). Empty matches any version.
     pub version: Str,
 }
 
@@ -140,7 +140,7 @@ impl ExportCommand {
 /// The change of an [`ExportCommand`].
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum ExportChange {
-    /// Stores a resource. It gets a new version, and keeps the UID of the one that it replaces.
+    /// Stores a resource with a new version. When it replaces a resource, the UID is preserved.
     Set(ExportResource),
     /// Removes a resource, if it exists.
     Delete(ResourceId),
@@ -174,7 +174,7 @@ pub struct StoredExports {
     pub rows: Vec<Arc<ExportResource>>,
 }
 
-/// The resources of a partition, with the entry that has their exports.
+/// A partition's export resources, together with its `exported-services` entry.
 #[derive(Clone, Debug)]
 pub struct ExportSet {
     resources: BTreeMap<ResourceId, Arc<ExportResource>>,
@@ -198,10 +198,10 @@ impl ExportSet {
         Ok(Self::of(entry, if stored.rows.is_empty() { packed? } else { stored.rows.clone() }))
     }
 
-    /// Reconciles the resources `rows` with an `entry` that a client has written.
+    /// Reconciles the stored resources `rows` with an `entry` that a client has written.
     ///
-    /// An agent of format 3 embeds resources in the entry. With check-and-set, its list is current and replaces `rows`. Otherwise it
-    /// may be stale, and only adds newer versions.
+    /// A format 3 agent embeds the resources in the entry. With check-and-set, the embedded list is current and replaces `rows`. Otherwise
+    /// the list may be stale, so only newer resource versions are taken from it.
     ///
     /// # Errors
     /// The resources inside the entry are damaged.
@@ -258,7 +258,7 @@ impl ExportSet {
         ConfigEntry { body: EntryBody::ExportedServices(Box::new(self.body)), ..self.head }
     }
 
-    /// Whether `written` has exactly the exports that remain when the only resource is deleted.
+    /// Whether `written` has exactly the exports that would remain after deleting this set's only resource.
     pub fn is_emptied_by(mut self, written: &ConfigEntry) -> bool {
         let ([only], EntryBody::ExportedServices(body)) = (&self.rows()[..], &written.body) else {
             return false;
@@ -278,7 +278,7 @@ impl ExportSet {
         legacy::insert(&mut Map::new(), &self.rows())
     }
 
-    /// Changes a resource and its exports. A stored resource gets `version`.
+    /// Applies a change to a resource and its exports. A resource that the command writes is assigned `version`.
     pub fn apply(&mut self, command: &ExportCommand, version: u64) -> ExportOutcome {
         let (id, new) = match &command.change {
             ExportChange::Set(resource) => (&resource.id, Some(resource)),

@@ -1,10 +1,10 @@
-//! Health checks of external nodes, which have no agent. Agents that opt in, the *checkers*, share them within a partition.
+//! Health checks of external nodes, which have no agent. A partition's checks are divided among *checkers*: agents that opt in.
 
 use crate::{CheckId, NodeName, Str, record::HealthCheck};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The format of everything in this module.
+/// The format version that this module's types require.
 pub const FORMAT: u8 = 5;
 /// Maximum number of results in one [`ExternalOp::Report`].
 pub const RESULTS_MAX: usize = 256;
@@ -32,12 +32,12 @@ pub enum ExternalOp {
     Expire {
         /// The checker's node name.
         checker: Str,
-        /// [`Checker::heartbeat`].
+        /// The [`Checker::heartbeat`] that the leader saw when it decided to expire the checker.
         heartbeat: u64,
     },
     /// If the partition has lost all its checkers, turns a batch of its external checks critical.
     FailUnchecked,
-    /// Forgets that the partition had checkers, so that its external checks are left alone.
+    /// Clears the record that the partition had checkers, so that its external checks are not marked critical for lack of a checker.
     Release,
 }
 

@@ -15,11 +15,11 @@ pub const REVISED: u8 = 5;
 /// The gossip tag in which agents advertise their format. The first release does not set it.
 pub const TAG: &str = "fmt";
 
-/// First bytes of every snapshot of the state; its format comes next, two bytes, little-endian.
+/// The first bytes of every state snapshot. The format version follows as a little-endian `u16`.
 pub const SNAPSHOT_MAGIC: &[u8; 8] = b"PRAETOR\0";
 
-/// The rules by which a command is applied. A log replays to the same state in every release, so a corrected rule applies only to
-/// the commands that ask for it.
+/// The rule set used to apply a command. A log must replay to the same state in every release, so corrected rules apply only to commands
+/// that opt in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rules {
     /// The rules of formats 1 to 4.

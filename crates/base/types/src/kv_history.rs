@@ -7,7 +7,7 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The format of everything in this module.
+/// The format version that this module's types require.
 pub const FORMAT: u8 = 5;
 
 const VERSIONS_MAX: u64 = 10_000;
@@ -134,7 +134,7 @@ pub enum HistoryRows {
     Entry(Option<Arc<KvEntry>>),
     /// No history is kept for these keys.
     Disabled,
-    /// The history does not reach back to that index.
+    /// The history does not reach back to the requested index.
     Forgotten,
 }
 
@@ -162,7 +162,7 @@ pub struct Version {
     pub key: Str,
     /// The index of the write.
     pub index: u64,
-    /// Its time and writer.
+    /// When this version was written, and by whom.
     pub stamp: Stamp,
     /// The length of the value; `None` for a deletion.
     pub size: Option<u64>,

@@ -4,7 +4,7 @@ use crate::{Str, Tenancy};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The format of everything in this module.
+/// The format version that this module's types require.
 pub const FORMAT: u8 = 5;
 
 /// A replicated prefix.
@@ -58,16 +58,16 @@ pub enum ReplicaOp {
         revision: u64,
         /// The changes.
         writes: Vec<ReplicaWrite>,
-        /// Set in the last command of a set of changes.
+        /// The new replication position. If the changes span several commands, only the last command sets it.
         position: Option<Position>,
     },
 }
 
-/// The new state of one key. Locks and TTLs stay in the primary.
+/// The new state of one key. Locks and TTLs are not replicated.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ReplicaWrite {
     /// The key.
     pub key: Str,
-    /// Its value and flags; `None` deletes it.
+    /// The value and flags; `None` deletes the key.
     pub content: Option<(Bytes, u64)>,
 }

@@ -1,8 +1,8 @@
 //! The packed forms of formats 1 to 3.
 //!
-//! Those formats encode records by position, so their releases packed each new field into an existing one. This module is the only
-//! code that knows how. It runs when such a message is encoded or decoded, and where a packed form was visible to clients or peers.
-//! The forms are frozen: a new field gets a tag instead.
+//! These formats encode records by position, so each new field had to be packed into an existing field. All packing code is in this module.
+//! It runs when a message in these formats is encoded or decoded, and wherever a packed form was visible to clients or peers. The packed
+//! forms are frozen: a new field gets a tag instead.
 
 pub(crate) mod ca;
 mod entry;

@@ -113,12 +113,12 @@ impl Peering {
     }
 }
 
-/// The secrets of a peering. An empty one matches nothing. No query returns them.
+/// The secrets of a peering, which no query returns. An empty secret never matches.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PeeringSecrets {
     /// The single-use secret in the latest peering token. Acceptor only.
     pub establishment: SecretToken,
-    /// A stream secret that was issued for the establishment secret and is not yet used. Acceptor only.
+    /// A stream secret that was issued in exchange for the establishment secret and is not yet used. Acceptor only.
     pub pending: SecretToken,
     /// Authenticates the stream.
     pub active: SecretToken,
@@ -161,7 +161,7 @@ extensible! {
     packed in legacy
 }
 
-/// A peering write by the leader. A command with an `id` is rejected unless that peering exists and, except for `Purge`, is live.
+/// A peering write by the leader. A command with an `id` requires that peering to exist. Except for `Purge`, it must also be live.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum PeeringCommand {
     /// Stores an acceptor's record and a new establishment secret. An existing record keeps its ID, stream secrets and imports.
@@ -198,8 +198,8 @@ pub enum PeeringCommand {
         /// The secret.
         secret: SecretToken,
     },
-    /// Stores the peer's roots, also as `peer_ca_pems`. Refused if the trust domain is the local one, or if another peering of the
-    /// partition has it with different roots.
+    /// Stores the peer's trust bundle, and copies its roots to `peer_ca_pems`. Rejected if the trust domain is this cluster's own, or if
+    /// another peering in the partition has the same trust domain with different roots.
     SetTrustBundle {
         /// The peering.
         id: Str,
@@ -307,13 +307,13 @@ pub struct Export {
 /// A service of a peer or of another partition.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ImportedService {
-    /// The tenancy to query it with: the importing partition for a peer's service, otherwise the exporting one.
+    /// The tenancy in which to query the service: the importing partition for a peer's service, otherwise the exporting partition.
     pub tenancy: Tenancy,
     /// The exporting peer, if any.
     pub peer: PeerName,
     /// Service name.
     pub service: ServiceName,
-    /// Whether the mesh can reach it.
+    /// Whether the service is reachable through the mesh.
     pub in_mesh: bool,
 }
 
@@ -390,7 +390,7 @@ pub struct StreamStatus {
     pub last_receive_ms: Option<u64>,
     /// Last resource sent.
     pub last_send_ms: Option<u64>,
-    /// The most recent error, until it no longer applies.
+    /// The most recent error. Cleared once it no longer applies.
     pub last_error: Option<StreamError>,
 }
 

@@ -22,13 +22,13 @@ extensible! {
     /// A prepared query.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct PreparedQuery {
-        /// UUID text.
+        /// The ID, a UUID.
         pub id: Str,
         /// The query's name, or the name prefix for a template.
         pub name: Str,
         /// Session whose invalidation deletes the query, or `""`.
         pub session: Str,
-        /// Token used instead of the caller's.
+        /// The ACL token that executes the query, instead of the caller's token.
         pub token: SecretToken,
         /// Template settings.
         pub template: QueryTemplate,
@@ -38,7 +38,7 @@ extensible! {
         pub dns_ttl: Str,
         /// `dns_ttl` in nanoseconds.
         pub dns_ttl_ns: i64,
-        /// Indexes.
+        /// Raft create and modify indexes.
         pub index: RaftIndex,
     }
     named by name
@@ -93,7 +93,7 @@ extensible! {
     packed in legacy
 }
 
-/// Where instances are looked up. Empty fields are inherited from the query's service, or else are the defaults.
+/// Where instances are looked up. An empty field is inherited from the query's service, and failing that takes its default.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Location {
     /// The partition.
@@ -196,12 +196,12 @@ impl QueryFailover {
 }
 
 impl PreparedQuery {
-    /// Whether it is a template.
+    /// Whether this query is a template.
     pub fn is_template(&self) -> bool {
         !self.template.kind.is_empty()
     }
 
-    /// Lowest format that can store it.
+    /// The lowest format version that can store this query.
     pub fn format(&self) -> u8 {
         let located = self.locations().any(|at| !(at.partition.is_empty() && at.namespace.is_empty()));
         if located { 3 } else { crate::format::FIRST }
@@ -296,7 +296,7 @@ pub enum ExecuteTarget {
     Exported {
         /// The encoded query.
         query: Vec<u8>,
-        /// The partition that fails over.
+        /// The partition from which the query is failing over.
         consumer: Str,
     },
 }

@@ -18,7 +18,8 @@ pub type Tagged = BTreeMap<Str, ServiceAddress>;
 
 /// Validates the `given` ports, and sets `port` to the default port's number.
 ///
-/// Earlier releases show named ports as tagged addresses. These are removed from `tagged`, and used if `given` is empty.
+/// Earlier releases expose named ports as tagged addresses. Such addresses are removed from `tagged`, and become the ports if `given` is
+/// empty.
 ///
 /// # Errors
 /// The first broken rule.

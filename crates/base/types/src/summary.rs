@@ -1,4 +1,4 @@
-//! Counts over the catalog, for operators. They need `operator:read` and are not filtered by other permissions.
+//! Catalog counts for operators. Reading the counts needs `operator:read`, and no other ACL filtering applies.
 
 use crate::{
     Str,
@@ -74,7 +74,7 @@ pub struct HealthOverview {
 }
 
 impl HealthOverview {
-    /// Counts these rows.
+    /// Builds the overview from a namespace's nodes, instances and checks.
     pub fn of(nodes: &[Arc<Node>], instances: &[CheckServiceNode], checks: &[Arc<HealthCheck>]) -> Self {
         let (mut overview, mut by_node) = (Self::default(), BTreeMap::<&str, Vec<_>>::new());
         for check in checks {

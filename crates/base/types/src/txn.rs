@@ -163,7 +163,7 @@ impl TxnOp {
 /// The result of one operation.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum TxnResult {
-    /// An entry, and whether its value is shown.
+    /// A KV entry, and whether the response includes its value.
     Kv(Arc<KvEntry>, bool),
     /// A node.
     Node(Arc<Node>),

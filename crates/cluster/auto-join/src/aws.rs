@@ -151,7 +151,7 @@ async fn call(ecs: &AwsService<'_>, action: &str, request: &Value) -> Result<Val
         ("X-Amz-Target".to_owned(), format!("AmazonEC2ContainerServiceV20141113.{action}")),
     ];
     let answer = ecs.post(headers, &request.to_string()).await.map_err(|e| e.to_string())?;
-    // The letter case depends on the kind of error.
+    // The key is `Message` or `message`, depending on the kind of error.
     let message = if answer.body.contains("\"Message\"") { "/Message" } else { "/message" };
     decode(action, answer.status, answer.body.as_bytes(), message)
 }

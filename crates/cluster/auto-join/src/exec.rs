@@ -1,4 +1,4 @@
-//! `exec=`: the addresses that a command prints. Its output may repeat credentials, so errors never quote it.
+//! `exec=`: discovers addresses from a command's output. The output may contain credentials, so errors never quote it.
 
 use crate::found::Found;
 use config::auto_join::Exec;

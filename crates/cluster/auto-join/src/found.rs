@@ -6,7 +6,7 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
-/// Most addresses that one lookup returns. It stops there, because a few are enough to join.
+/// A lookup stops after this many addresses, because a few are enough to join.
 pub(crate) const ADDRESSES_MAX: usize = 256;
 /// Most pages that one lookup reads.
 pub(crate) const PAGES_MAX: usize = 500;
@@ -29,7 +29,6 @@ impl fmt::Display for Address {
     }
 }
 
-/// The progress of a lookup.
 #[derive(Default)]
 pub(crate) struct Found {
     pub(crate) addresses: BTreeSet<Address>,
@@ -37,7 +36,7 @@ pub(crate) struct Found {
 }
 
 impl Found {
-    /// Adds an address. Text that is not one, such as the empty address of a starting instance, is skipped.
+    /// Adds an address. Invalid input, such as the empty address of a starting instance, is skipped.
     pub(crate) fn add(&mut self, ip: &str, port: Option<u16>) {
         if let Ok(ip) = ip.parse()
             && !self.is_full()
@@ -50,7 +49,7 @@ impl Found {
         self.addresses.len() >= ADDRESSES_MAX
     }
 
-    /// Counts a page that was read. Returns the token of the next one, unless it is empty or no more addresses are needed.
+    /// Counts a page against the page limit. Returns the next page's token, or `None` if it is empty or enough addresses were found.
     pub(crate) fn next_page(&mut self, token: Option<&str>) -> Result<Option<String>, String> {
         self.pages += 1;
         let next = token.filter(|token| !token.is_empty() && !self.is_full());

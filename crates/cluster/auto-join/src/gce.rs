@@ -12,7 +12,7 @@ use std::{
 
 const API: &str = "https://compute.googleapis.com/compute/v1";
 const METADATA_HOST: &str = "metadata.google.internal";
-/// Leaves out disks and metadata, which make up most of an instance.
+/// The response field mask. It omits disks and metadata, which make up most of an instance's record.
 const FIELDS: &str = "nextPageToken,items/*/instances(status,tags/items,labels,networkInterfaces/networkIP)";
 
 #[derive(Default, Deserialize)]
@@ -71,7 +71,7 @@ pub(crate) async fn list(
         query.zone_pattern.as_deref().map(pattern::Regex::anchored).transpose().map_err(|e| e.to_string())?;
     let path = ["projects", &project, "aggregated", "instances"];
     let mut first = host.url("CLOUDSDK_API_ENDPOINT_OVERRIDES_COMPUTE", API, &path)?;
-    // A zone that is down must not hide the others.
+    // An unavailable zone must not fail the listing of the other zones.
     first.query_pairs_mut().append_pair("returnPartialSuccess", "true").append_pair("fields", FIELDS);
     let mut url = first.clone();
     loop {
@@ -111,7 +111,6 @@ async fn own_project(host: &Host) -> Result<String, String> {
     }
 }
 
-/// The headers that authenticate a request.
 async fn authenticate(host: &Host, query: &Gce) -> Result<Vec<(String, String)>, GoogleError> {
     let named = query.credentials_file.clone().or_else(|| host.variable(&["GOOGLE_APPLICATION_CREDENTIALS"]));
     let of_gcloud = host

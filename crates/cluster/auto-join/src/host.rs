@@ -10,7 +10,7 @@ use url::Url;
 
 /// Largest page of a provider's response, in bytes.
 pub(crate) const PAGE_BYTES_MAX: usize = 16 << 20;
-/// Timeout of one lookup, with its credentials and all pages.
+/// Timeout of a whole lookup, including fetching credentials and all pages.
 pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Variables = dyn Fn(&str) -> Option<String> + Send + Sync;
@@ -79,7 +79,7 @@ impl Host {
     }
 }
 
-/// Decodes the JSON response to `operation`. If it is an error, `message` points to the provider's explanation.
+/// Decodes the JSON response to `operation`. `message` is the JSON pointer to the provider's explanation in an error response.
 pub(crate) fn decode<T: DeserializeOwned>(
     operation: &str,
     status: u16,

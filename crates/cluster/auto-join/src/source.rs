@@ -105,7 +105,7 @@ impl Source {
     }
 }
 
-/// Providers may echo credentials. AWS quotes the whole request, with its session token, below the first line of an error.
+/// Removes credentials that a provider may echo. AWS quotes the whole request, including the session token, after the first line.
 fn sanitize(query: &Query, mut error: String) -> String {
     let secrets = match query {
         Query::Aws(aws) => vec![&aws.secret_access_key, &aws.session_token, &aws.access_key_id],

@@ -16,7 +16,7 @@ use std::{collections::VecDeque, sync::Arc};
 const STATIC_AWS: &str =
     "provider=aws region=eu-west-1 access_key_id=AKID secret_access_key=xyzzy tag_key=role tag_value=server";
 
-/// Records requests and returns the next response. When there is none left, it hangs.
+/// Records requests and returns the scripted responses in order. Hangs once the responses run out.
 #[derive(Default)]
 struct Script {
     responses: Mutex<VecDeque<(u16, String)>>,
@@ -54,7 +54,7 @@ impl Script {
     }
 }
 
-/// A host with these variables, and the scripts of its proxied and its metadata client.
+/// Returns a host with these environment variables, and the scripted responders for its web client and its metadata client.
 fn host(variables: Value) -> (Host, Arc<Script>, Arc<Script>) {
     let (web, metadata) = (Arc::<Script>::default(), Arc::<Script>::default());
     let host = Host {

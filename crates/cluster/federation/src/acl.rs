@@ -1,7 +1,8 @@
 //! Replication of policies, roles and global tokens.
 //!
-//! The secondary compares digests of buckets, then of the rows in the buckets that differ, and fetches the rows that differ in pages.
-//! It keeps no position, so elections and restores on either side need no special handling. A primary before format 3 sends all rows.
+//! The secondary first compares per-bucket digests, then the per-row digests of mismatched buckets, and finally fetches the mismatched rows
+//! in pages. It stores no replication index, so elections and restores on either side need no special handling. A primary older than format
+//! 3 sends all rows.
 
 use crate::replicate::{ENTRY_BYTES, batches, encoded_size};
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ use types::{
 
 /// Maximum number of rows per request.
 const FETCH_KEYS_MAX: usize = 4096;
-/// Maximum restarts of a round whose rows change concurrently in the primary.
+/// How often a replication round may restart because rows changed in the primary meanwhile.
 const RESTARTS_MAX: usize = 2;
 
 pub(crate) struct AclReplicator<'a> {
@@ -61,7 +62,7 @@ impl AclReplicator<'_> {
         let (found, mut page) = loop {
             let found = self.compare(local.buckets.clone()).await?;
             let page = self.fetch(&found.changed).await?;
-            // A row that is newer than the comparison may link to a policy that the comparison did not see.
+            // Restart if a fetched row changed after the digest comparison, because it may link to a policy that the comparison missed.
             if restarts == RESTARTS_MAX
                 || (page.removals() == 0 && page.indexes().all(|at| at <= found.index))
             {
@@ -83,7 +84,7 @@ impl AclReplicator<'_> {
         }
     }
 
-    /// Compares the rows of all buckets whose digest in the primary is not the `known` one.
+    /// Compares the rows of every bucket whose digest in the primary differs from the digest in `known`.
     async fn compare(&self, mut known: BTreeMap<u8, u128>) -> Result<Differences, RequestError> {
         let mut found = Differences::default();
         while !known.is_empty() {
@@ -199,9 +200,10 @@ impl AclReplicator<'_> {
     }
 }
 
-/// Log entries for these changes; a single one if they fit, so that a replaced token never stops working.
+/// Builds the commands for these changes. A single command is used if the changes fit, so that replacing a token is atomic.
 ///
-/// Removals come first: on servers of format 2 they would otherwise unlink a name or secret that a new row has taken over.
+/// Removals come first. Otherwise, on format 2 servers, a removal would drop the lookup entry for a name or secret that a new row has taken
+/// over.
 fn commands(changes: AclReplica) -> Vec<Command> {
     fn part<R: serde::Serialize>(rows: Vec<R>, field: fn(&mut AclReplica) -> &mut Vec<R>) -> Vec<Command> {
         batches(rows, Vec::<()>::new(), |rows, _| {

@@ -53,7 +53,7 @@ pub struct Opened {
     pub stream: Box<dyn Stream>,
     /// The gateway that the tunnel uses.
     pub through: Candidate,
-    /// When to retry a preferred gateway; `None` if the tunnel already uses one.
+    /// When to retry a preferred gateway; `None` if the tunnel already uses a preferred gateway.
     pub until: Option<Instant>,
     /// A guard to keep while the tunnel is in use.
     pub held: Held,

@@ -152,13 +152,11 @@ impl Duties {
         self.deps.query.query(query, self.options(None)).await
     }
 
-    /// Creates a blocking query loop with the wait time `wait`.
     fn follower(&self, query: Query, datacenter: Option<&DatacenterName>, wait: Duration) -> Follower {
         let seed = self.deps.seed.fork(&format!("federation {query:?}")).random();
         Follower::new(query, self.options(datacenter), Pace { wait, ..PACE }, seed)
     }
 
-    /// Replicates one kind of data from the primary.
     async fn replicate(&self, kind: Kind, tenancies: &TenancyReplicator) {
         let mut primary = self.follower(kind.query(), Some(&self.settings.primary), REPLICATION_WAIT);
         let (status, mut compared) = (&self.deps.status, Instant::now());

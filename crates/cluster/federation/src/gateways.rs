@@ -17,7 +17,7 @@ use types::{
 
 /// Service metadata that marks a gateway for WAN federation.
 const FEDERATES: (&str, &str) = ("consul-wan-federation", "1");
-/// Initial and maximum time for which a failed gateway is tried last.
+/// Backoff for a failed gateway. During this time the gateway is tried only after all others.
 const PENALTY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(30));
 /// Maximum number of (gateway, datacenter) pairs whose failures are tracked.
 const REMEMBERED_MAX: usize = 1024;

@@ -32,7 +32,6 @@ pub fn address_of(name: &str) -> Ipv6Addr {
     octets.into()
 }
 
-/// Whether an address is synthetic.
 pub(crate) fn is_synthetic(addr: SocketAddr) -> bool {
     matches!(addr.ip(), IpAddr::V6(ip) if ip.octets().starts_with(&PREFIX))
 }
@@ -69,8 +68,8 @@ pub enum Route {
 pub struct Routes(ArcSwap<HashMap<Ipv6Addr, Route>>);
 
 impl Routes {
-    /// Rebuilds the routes. `local` has the WAN addresses of the servers of datacenter `own` by node name, and `wan_members` the
-    /// names in the WAN pool. Each datacenter in `always` also gets a route to any of its servers.
+    /// Rebuilds the routes. `local` maps the node names of datacenter `own`'s servers to their WAN addresses. `wan_members` lists the
+    /// member names in the WAN pool. Each datacenter in `always` also gets a wildcard route, which reaches any of its servers.
     pub fn set<'a>(
         &self,
         own: &str,

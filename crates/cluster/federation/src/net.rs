@@ -34,7 +34,7 @@ impl WanNet {
     async fn exchange(&self, target: &Target, limit: Duration) -> io::Result<Box<dyn Stream>> {
         let opened = timeout(limit, self.dialer.open(target, Lane::Exchange)).await;
         match opened.map_err(io::Error::from)? {
-            // A state exchange is short-lived, so its tunnel is not tracked.
+            // A push/pull state exchange is short-lived, so its tunnel is not listed among the open tunnels.
             Ok(opened) => Ok(opened.stream),
             Err(e) => Err(io::Error::other(e.to_string())),
         }
@@ -86,7 +86,7 @@ struct Streams {
 impl Listener for Streams {
     fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Stream>, SocketAddr)>> {
         Box::pin(async move {
-            // Both are cancel safe.
+            // Both branches are cancel safe.
             tokio::select! {
                 accepted = self.inner.accept() => accepted,
                 stream = self.inbound.stream() => Ok(stream),
@@ -123,12 +123,12 @@ impl Datagram for Packets {
 
     fn recv_from<'a>(&'a self, buf: &'a mut [u8]) -> BoxFuture<'a, io::Result<(usize, SocketAddr)>> {
         Box::pin(async move {
-            // Both are cancel safe.
+            // Both branches are cancel safe.
             let (packet, from) = tokio::select! {
                 received = self.inner.recv_from(buf) => return received,
                 packet = self.inbound.packet() => packet,
             };
-            // Truncate like a UDP socket. Gossip never sends packets that long.
+            // Truncate to the buffer, as a UDP socket would. Real gossip packets always fit.
             let n = packet.len().min(buf.len());
             buf[..n].copy_from_slice(&packet[..n]);
             Ok((n, from))

@@ -3,7 +3,7 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
-/// Largest packet, bytes. Gossip makes none above 1,400.
+/// Maximum packet size in bytes. Real gossip packets are at most 1,400 bytes.
 pub const PACKET_BYTES_MAX: usize = 64 << 10;
 /// The ping frame, which is also its response.
 pub const PING: [u8; 4] = [0; 4];

@@ -1,4 +1,4 @@
-//! Keeps the replicated KV prefixes of a secondary datacenter equal to those of the primary, with one change query each.
+//! Replicates KV prefixes from the primary datacenter to a secondary, with one change query per prefix.
 
 mod plan;
 
@@ -127,8 +127,8 @@ fn unexpected() -> RequestError {
 }
 
 impl Replicator {
-    /// Replicates one prefix. After any error it compares all keys again, because a write may be partly applied or the primary
-    /// recovered.
+    /// Replicates one prefix. After any error, all keys are compared again, because a write may have been partly applied or the primary may
+    /// have gone through a recovery.
     async fn run(mut self, mut poller: Poller, status: &Status) {
         let (tenancy, prefix) = (self.row.tenancy.clone(), self.row.prefix.clone());
         loop {
@@ -171,7 +171,7 @@ impl Replicator {
         };
         let QueryResponse { meta, result } =
             self.reader.query(Query::Changes(Box::new(self.query.clone())), options).await?;
-        // A key that the token cannot read would look deleted.
+        // Reject a filtered listing, because keys that the token cannot read would look deleted.
         if meta.filtered_by_acls {
             return Err(RequestError::Refused(
                 "the replication token lacks key:read on some of its keys".into(),

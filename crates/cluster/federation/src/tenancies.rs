@@ -1,7 +1,7 @@
 //! Replication of partitions and namespaces.
 //!
-//! The secondary stores every row of the primary and marks it as replicated. It removes only marked rows, so those that it created
-//! under an earlier release stay.
+//! The secondary stores each of the primary's rows and marks the row as replicated. Only marked rows are ever removed, so rows that the
+//! secondary created itself under an earlier release are preserved.
 
 use crate::replicate::batches;
 use rpc::{Reader, Writer};
@@ -86,7 +86,8 @@ fn plan(local: &QueryResult, remote: &QueryResult) -> Option<Vec<Command>> {
     }))
 }
 
-/// Replicates partitions and namespaces. As a [`Writer`] for other replicated rows, it first fetches the namespaces that they are in.
+/// Replicates partitions and namespaces. It is also the [`Writer`] for other replicated rows, so that it can fetch a row's namespace before
+/// the row is written.
 pub(crate) struct TenancyReplicator {
     query: Arc<dyn Reader>,
     submit: Arc<dyn Writer>,
@@ -134,8 +135,8 @@ impl TenancyReplicator {
         local.is_none_or(|local| !tenancies.iter().all(|tenancy| local.has(tenancy)))
     }
 
-    /// Syncs and ignores errors, so that they do not delay other replication, such as a token revocation. The regular round reports
-    /// them.
+    /// Syncs, ignoring errors so that other replication, such as a token revocation, is not delayed. The regular replication round reports
+    /// the errors.
     async fn try_sync(&self) {
         if let Err(error) = self.sync().await {
             tracing::debug!(%error, "failed to replicate partitions and namespaces along with their contents");
@@ -165,7 +166,7 @@ impl Writer for TenancyReplicator {
     }
 }
 
-/// The tenancies, other than the default one, of the rows that a replication command stores.
+/// The non-default tenancies into which a replication command writes rows.
 fn tenancies(command: &Command) -> BTreeSet<&Tenancy> {
     let mut all = BTreeSet::new();
     if let Command::ReplicateConfigEntries { set, .. } = command {
@@ -181,7 +182,6 @@ fn tenancies(command: &Command) -> BTreeSet<&Tenancy> {
     all
 }
 
-/// Whether a replication command removes rows.
 fn removes(command: &Command) -> bool {
     match command {
         Command::ReplicateTenancies(changes) => {

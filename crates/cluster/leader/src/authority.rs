@@ -14,7 +14,6 @@ pub(crate) struct RootPlan {
 }
 
 impl RootPlan {
-    /// Whether key generation is slow.
     pub(crate) fn has_slow_keygen(&self) -> bool {
         self.settings.key.rsa && self.settings.private_key.is_empty()
     }
@@ -29,7 +28,6 @@ impl RootPlan {
     }
 }
 
-/// Plans the initial root.
 pub(crate) fn first_root(
     provider: &str,
     cluster_id: Option<&Str>,

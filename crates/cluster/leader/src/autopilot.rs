@@ -19,8 +19,8 @@ use types::{
     member::{Member, MemberStatus},
 };
 
-/// Time after which a failed server counts as dead. It may only be restarting, and once removed it must stabilize again before
-/// voting.
+/// Time after which a failed server counts as dead. This allows for a restart, since a removed server must wait out the stabilization time
+/// before it votes again.
 const FAILED_GRACE: Duration = Duration::from_secs(20);
 /// A server that gossip does not list at all counts as dead after this long; right after a restart the list is incomplete.
 const ABSENT_GRACE: Duration = Duration::from_secs(60);
@@ -121,7 +121,6 @@ fn version_of(view: &MembershipView<'_>, member: &Member) -> Option<Version> {
     }
 }
 
-/// A server's state according to gossip.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct GossipServer {
     pub status: MemberStatus,
@@ -190,7 +189,7 @@ pub fn plan_membership(view: &MembershipView<'_>, stability: &mut Stability, now
 /// The planned voter changes and the upgrade status.
 pub(crate) struct Votes {
     plan: zones::Plan,
-    /// Stable nonvoters that the plan does not promote, although every voter is alive.
+    /// Stable non-voters that the plan leaves unpromoted while every voter is alive.
     held_back: Vec<ServerId>,
     pub status: UpgradeStatus,
     pub target: Version,
@@ -270,8 +269,8 @@ fn demotion(
     enough.then_some(Action::Demote(id))
 }
 
-/// Returns the names of server `id` and another server, if both are in bootstrap mode. Each has then formed its own cluster, and
-/// adding one would overwrite its data.
+/// Returns the names of server `id` and another server, if both are in bootstrap mode. Each has then formed its own cluster, so adding
+/// server `id` would overwrite its data.
 fn bootstrap_rival(view: &MembershipView<'_>, id: ServerId) -> Option<(Str, Str)> {
     let alone = || {
         let servers = view.members.iter().filter_map(Member::server);
@@ -299,7 +298,7 @@ pub fn mistakes(view: &MembershipView<'_>) -> BTreeSet<String> {
         .collect()
 }
 
-/// Reports a version tag that no server has.
+/// Reports an `upgrade_version_tag` that no server has in its node metadata.
 pub(crate) fn unused_version_tag(
     view: &MembershipView<'_>,
     stability: &Stability,
@@ -342,7 +341,7 @@ fn removal(
     // Count recently failed voters too, because the live voters must form a quorum to commit the removal.
     let lost = others().filter(|s| s.voter && !status(s).is_some_and(is_alive)).count();
     let decidable = lost <= voters.saturating_sub(1) / 2;
-    // A server whose address another live server has taken cannot return, so remove it even if dead server cleanup is off.
+    // A server cannot return once another live server has its address, so remove it even if dead server cleanup is off.
     let replaced = |s: &RaftServer| {
         let at_its_place = |(id, seen): (&ServerId, &GossipServer)| {
             *id != s.id && is_alive(seen.status) && seen.addr == s.addr

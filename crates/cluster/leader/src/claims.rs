@@ -45,8 +45,8 @@ impl<'a> Claims<'a> {
         Self { names, ids }
     }
 
-    /// Returns the member that owns the node `name`. Among live members it prefers the one already in the catalog, so that a new
-    /// leader, which may list them in another order, does not reassign the node.
+    /// Returns the member that owns the node `name`. Among live members, the member already in the catalog wins. Otherwise a new leader,
+    /// whose member list may be in a different order, could reassign the node.
     fn holder(&self, name: &str, rows: &NodeState) -> Option<&'a Member> {
         let node_id = row_id(rows);
         // `max_by_key` returns the last maximum, so reverse to break ties in favor of the first member.
@@ -65,7 +65,7 @@ impl<'a> Claims<'a> {
         named.filter(move |m| *fold(&m.name) != *name)
     }
 
-    /// Returns the new, case-folded names of renamed `nodes`: live members with the node ID of a dead or reaped one.
+    /// Returns the new, case-folded names of renamed `nodes`. A rename shows as a live member with a dead or reaped member's node ID.
     pub(crate) fn new_names(&self, nodes: &BTreeMap<Str, Gone>) -> Vec<Str> {
         let mut new_names = Vec::new();
         for (name, gone) in nodes {
@@ -108,8 +108,8 @@ impl<'a> Claims<'a> {
             let moves = self.is_renamed(name, rows);
             return if moves { None } else { plan_member(member, rows, datacenter, own_node) };
         }
-        // Several live members share an ID if an agent was cloned, or was renamed and its old name has not failed yet. The catalog
-        // has one node per ID: its current owner keeps it, and otherwise the lowest name gets it.
+        // Several live members share an ID if an agent was cloned, or was renamed and its old name has not failed yet. The catalog allows
+        // one node per ID. The current owner keeps the ID; without an owner, the member with the lowest name gets it.
         let id = member.tag("id");
         let has = |rows: &NodeState| row_id(rows).eq_ignore_ascii_case(id);
         let first = || self.others(id, name).all(|m| *fold(&m.name) > *name);
@@ -127,13 +127,12 @@ fn row_id(rows: &NodeState) -> &str {
     rows.node.as_ref().map_or("", |n| n.id.as_str())
 }
 
-/// Whether gossip considers the member alive.
 pub(crate) fn is_live(member: &Member) -> bool {
     matches!(member.status, MemberStatus::Alive | MemberStatus::Leaving)
 }
 
-/// Filters cloned servers out of the pool for autopilot, or returns `None` if there are none. Of live servers with the same node ID,
-/// it keeps the one in the Raft configuration, because a clone would vote with a different log.
+/// Filters cloned servers out of the pool for autopilot, or returns `None` if there are no clones. If live servers share a node ID, only
+/// the server in the Raft configuration is kept, because a clone would vote with a different log.
 pub(crate) fn without_clones(pool: &[Member], servers: &[RaftServer]) -> Option<Vec<Member>> {
     let mut chosen: BTreeMap<u128, &Member> = BTreeMap::new();
     let mut cloned = false;

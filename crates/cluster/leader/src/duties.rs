@@ -60,9 +60,9 @@ pub(crate) struct Duties<'a, R> {
     pub readiness: &'a Readiness,
     /// Misconfigurations that were already logged.
     pub mistakes: BTreeSet<String>,
-    /// Why the last pass could not add a server, which is logged once.
+    /// Why the last autopilot pass could not add each server. Kept so that each reason is logged only once.
     pub not_added: BTreeMap<ServerId, String>,
-    /// Nodes with a gossip check but without a member.
+    /// Catalog nodes that have a `serfHealth` check but no gossip member.
     pub orphans: Orphans,
     pub index_ages: &'a tombstones::IndexAges,
     pub started: Instant,

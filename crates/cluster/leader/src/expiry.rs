@@ -18,7 +18,7 @@ use types::{
 const KEYS_MAX: u32 = 4096;
 /// A session expires after this multiple of its TTL without a renewal.
 const TTL_MULTIPLIER: u32 = 2;
-/// Interval for writing the log clock to the log while any key has a TTL. After a restart, the clock resumes from the last write.
+/// Interval for persisting the log clock while any key has a TTL. After a restart, the clock resumes from the persisted value.
 const CHECKPOINT: Duration = Duration::from_secs(30);
 /// Delay before retrying a failed write.
 const RETRY: Duration = Duration::from_secs(1);
@@ -78,7 +78,6 @@ impl Timers {
     }
 }
 
-/// Dependencies of the expiry loop.
 pub(crate) struct Expiry<'a> {
     pub submit: &'a dyn Writer,
     pub query: &'a dyn Reader,
@@ -126,8 +125,8 @@ impl Expiry<'_> {
         }
     }
 
-    /// Waits for the deadlines to change, expiring whatever becomes due. Returns `None` after an expiry, so that the caller reloads
-    /// them.
+    /// Waits for the deadlines to change, expiring sessions and keys as they become due. Returns `None` after an expiry, so that the caller
+    /// reloads the deadlines.
     async fn changed(
         &self,
         list: &mut Follower,

@@ -9,13 +9,13 @@ use types::{Str, Tenancy};
 /// A partition and a case-folded node name.
 type Name = (Tenancy, Str);
 
-/// The nodes without a member: when each was first seen. A new leader starts afresh.
+/// When each catalog node was first seen without a gossip member. A new leader starts with an empty map.
 #[derive(Default, Debug)]
 pub(crate) struct Orphans(BTreeMap<Name, Duration>);
 
 impl Orphans {
-    /// Records the nodes that a full pass found at `now`, and returns those to deregister: none while the member list may be
-    /// incomplete, however many passes run meanwhile.
+    /// Records the memberless nodes that a full pass found at `now`, and returns the nodes to deregister. No node is returned while the
+    /// member list may still be incomplete, regardless of the number of passes.
     pub(crate) fn expired(
         &mut self,
         found: BTreeSet<Name>,

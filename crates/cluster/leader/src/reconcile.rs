@@ -33,7 +33,7 @@ pub fn plan_member(
         MemberStatus::Left if rows.node.as_ref().is_some_and(|n| is_node_of(n, member)) => {
             return deregister(rows, own_node);
         }
-        // `Left` reaches this arm if the node belongs to another machine, which gossip does not list as alive.
+        // `Left` reaches this arm if the catalog node belongs to a different machine, and gossip does not list that machine as alive.
         MemberStatus::Failed | MemberStatus::Left => failed(member, rows),
         MemberStatus::None => Vec::new(),
     };
@@ -104,7 +104,7 @@ fn alive(member: &Member, rows: &NodeState, datacenter: &DatacenterName) -> Vec<
         ops.push(TxnOp::Node { verb: RowVerb::Set, node: Box::new(node) });
     }
     if member.server().is_none() {
-        // Remove a former server's `consul` service. The metadata distinguishes it from one that the client agent registered.
+        // Remove a former server's `consul` service. Its metadata distinguishes it from a `consul` service registered by the client agent.
         let is_server_service = |s: &NodeService| {
             s.id.as_str() == SERVER_SERVICE
                 && s.meta.as_ref().is_some_and(|meta| meta.contains_key("raft_version"))
@@ -129,7 +129,7 @@ fn alive(member: &Member, rows: &NodeState, datacenter: &DatacenterName) -> Vec<
     if !passes {
         ops.push(write_check(node, status::PASSING, ALIVE));
     }
-    // Unless the node moved, the first operation is only a check-and-set guard, so alone it needs no write.
+    // Unless the node moved, the first operation is only a check-and-set guard. If there is no other operation, skip the write.
     if ops.len() == 1 && !moved { Vec::new() } else { ops }
 }
 
@@ -185,7 +185,7 @@ fn new_node(member: &Member) -> Node {
     }
 }
 
-/// Returns the node at a new address, without its stale tagged addresses. The agent's next sync supplies the rest.
+/// Returns the node at a new address, without its stale tagged addresses. The agent's next sync fills in the missing addresses.
 fn at_address(node: &Node, ip: IpAddr) -> Node {
     let mut tagged = node.tagged_addresses.clone().unwrap_or_default();
     tagged.retain(|tag, address| !tag.starts_with("lan") && *address != node.address);

@@ -13,7 +13,7 @@ use std::{
 use tokio::time::Instant;
 use types::member::MemberStatus;
 
-/// How long a running server stays out after an operator has removed it, so that the operator's next read shows the removal.
+/// Delay before re-adding a running server that an operator removed, so that the operator's next read shows the removal.
 const READMIT_AFTER_MS: u64 = 1000;
 
 #[derive(Clone, Copy, Debug)]
@@ -58,7 +58,7 @@ impl Stability {
         now_ms: u64,
     ) {
         let configured: BTreeSet<ServerId> = view.servers.iter().map(|s| s.id).collect();
-        // Autopilot never removes a healthy server, so an operator must have.
+        // Autopilot never removes a healthy server, so a healthy server that left the configuration was removed by an operator.
         let removed = self.health_records.extract_if(.., |id, _| !configured.contains(id));
         self.removed_at.extend(removed.filter(|(_, last)| last.healthy).map(|(id, _)| (id, now_ms)));
         self.removed_at.retain(|_, at| now_ms < *at + READMIT_AFTER_MS);
@@ -92,7 +92,8 @@ impl Stability {
             voters.len() > TOLERANT && voters.len().is_multiple_of(2) && waiting.count() == 1;
         for (&id, seen) in gossip {
             match (seen.status, view.servers.iter().find(|server| server.id == id)) {
-                // A new leader does not know whether this server was a voter. Assume that it was, which causes no demotion.
+                // A new leader does not know whether this server was a voter. Assume that it was, so that its return demotes no other
+                // voter.
                 (MemberStatus::Left, _) | (MemberStatus::Failed, None) => {
                     self.fills_vacancy.entry(id).or_insert(true);
                 }

@@ -1,6 +1,6 @@
 //! Automated upgrades: a complete set of servers with a newer version replaces the voters.
 //!
-//! The plan stores nothing, so any leader continues it. It also reverses if the new servers fail.
+//! Planning is stateless, so any leader can continue an upgrade. The upgrade is reversed if the new servers fail.
 
 use crate::{
     membership::ServerId,
@@ -48,7 +48,7 @@ pub(crate) fn target(candidates: &[Candidate]) -> Version {
     candidates.iter().filter(|c| c.alive).filter_map(|c| c.version).max().unwrap_or_default()
 }
 
-/// After a restart gossip may not list a voter yet, which is no reason to demote it.
+/// A voter with an unknown version counts as new, so that it is not demoted merely because gossip is incomplete after a restart.
 fn is_new(server: &Candidate, target: Version) -> bool {
     server.version.is_none_or(|version| version >= target)
 }
@@ -66,17 +66,17 @@ pub(crate) fn plan(
     has_vacancy: bool,
 ) -> (UpgradeStatus, Plan) {
     let target = target(candidates);
-    // A failed server stays in gossip for days after its removal.
+    // Ignore failed non-voters, because a failed server stays in gossip for days after its removal.
     let present = candidates.iter().filter(|c| c.alive || c.voter).cloned();
     let (new, old): (Vec<_>, Vec<_>) = present.partition(|c| is_new(c, target));
     if old.is_empty() {
         return (UpgradeStatus::Idle, zones::plan(candidates, leader));
     }
     let available = votes_of(new.iter().filter(|c| c.alive && (c.voter || c.ready)));
-    // Demoted servers count, so that the requirement does not fall during the upgrade.
+    // Include already demoted servers, so that the required number of new voters does not fall during the upgrade.
     let replaced = votes_of(old.iter());
-    // In an in-place upgrade, three upgraded servers of five must not demote the other two. A new leader has seen no promotions, so
-    // it detects a replacement by an even total: an old and a new set, each of odd size.
+    // In an in-place upgrade of five servers, the first three must not demote the other two. A new leader has seen no promotions, so it
+    // recognizes a replacement by an even server count: an old set and a new set, each of odd size.
     let has_two_sets =
         (votes_of(new.iter()) + replaced).is_multiple_of(2) && !(has_vacancy && new.iter().all(|c| c.voter));
     let is_in_place = old.iter().all(|c| c.voter) && !new.iter().any(|c| c.was_nonvoter) && !has_two_sets;
@@ -104,8 +104,8 @@ pub(crate) fn plan(
     (status, plan)
 }
 
-/// Withholds promotion from servers whose version differs from that of most voters, unless a voter is missing. The exception keeps a
-/// rolling restart from shrinking the quorum.
+/// Does not promote servers whose version differs from the majority of voters, unless a voter is missing. That exception keeps a rolling
+/// restart from shrinking the quorum.
 fn hold_back(candidates: &[Candidate], leader: ServerId, size: usize) -> Plan {
     let mut plan = zones::plan(candidates, leader);
     // A zone gets a voter only if it lacks one.

@@ -1,6 +1,6 @@
 //! Redundancy zones: each zone has one voter, and its other servers are standbys.
 //!
-//! If a whole zone fails, another zone gets an extra voter until it recovers. A server without a zone counts as its own zone.
+//! While a whole zone is down, another zone gets an extra voter. A server without a zone counts as its own zone.
 
 use crate::{membership::ServerId, upgrade::Version};
 use std::collections::{BTreeMap, BTreeSet};
@@ -87,7 +87,7 @@ pub(crate) fn plan(candidates: &[Candidate], leader: ServerId) -> Plan {
             None => break,
         }
     }
-    // Keep an extra voter until the zone that it replaces has a voter again.
+    // Keep each extra voter until the failed zone that it stands in for has its own voter again.
     let surplus = extras.iter().skip(lost + waiting).rev().map(|c| c.id).collect();
     Plan { promote, surplus, successor: None }
 }

@@ -35,7 +35,7 @@ struct ServerState {
 }
 
 impl ServerState {
-    /// Whether this server blocks writes in `format`. One that has already stopped applying the log does not.
+    /// Whether this server is too old for writes in `format`, and so blocks them. A server that has stopped applying the log never blocks.
     fn holds_back(&self, format: u8) -> bool {
         self.format < format && !self.stopped
     }
@@ -46,7 +46,6 @@ impl ServerState {
 pub struct Formats(Mutex<HashMap<u128, ServerState>>, watch::Sender<bool>);
 
 impl Formats {
-    /// Updates the tags from the gossip members.
     fn update(&self, members: &[Member], datacenter: &str) {
         let mut seen = self.0.lock();
         if seen.len() > SEEN_MAX {

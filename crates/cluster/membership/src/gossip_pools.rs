@@ -25,7 +25,7 @@ use types::Tenancy;
 pub struct PoolSettings {
     /// The default LAN pool. The pools of partitions derive their settings from it.
     pub lan: DriverConfig,
-    /// The WAN pool, on a server that has one.
+    /// The WAN pool's settings, if this is a server with WAN gossip.
     pub wan: Option<DriverConfig>,
     /// Where a server keeps the files of the partitions' pools.
     pub partitions_dir: Option<PathBuf>,
@@ -132,7 +132,7 @@ impl GossipPools {
         Ok((Self { members, wan: Some(wan), client: None }, events))
     }
 
-    /// Joins the LAN pool that this agent belongs in; returns how many targets worked.
+    /// Joins the LAN pool of this agent's partition. Returns the number of targets joined successfully.
     pub async fn join_lan(&self, targets: &[String]) -> Result<usize, JoinError> {
         match &self.client {
             Some(client) => client.join(targets).await,
@@ -154,11 +154,11 @@ impl GossipPools {
         futures_util::future::join_all(pools.iter().map(GossipHandle::leave)).await;
     }
 
-    /// Returns the LAN pools that contain the member `node` of `partition`. Without a partition, the agent's own pool is searched
-    /// first, then the others.
+    /// Returns the LAN pools that contain the member `node` of `partition`. Without a partition, the agent's own pool is searched first,
+    /// then the other pools.
     ///
     /// # Errors
-    /// No partition is given and several have the name.
+    /// No partition is given, and several partitions have a node of that name.
     pub fn pools_with(
         &self,
         node: &str,

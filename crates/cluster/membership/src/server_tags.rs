@@ -17,7 +17,8 @@ fn identity(member: &Member) -> Option<Identity> {
     Identity::from_tag(member.tag(IDENTITY_TAG))
 }
 
-/// Returns the servers in `members`, except those left out of a recovery. A recovered server supersedes them even while it is down.
+/// Returns the servers in `members`, except servers excluded by a quorum recovery. The exclusion holds even while the recovered server is
+/// down.
 pub(crate) fn usable(members: &[Member]) -> Vec<ServerInfo> {
     let identities: Vec<_> = members.iter().filter_map(identity).collect();
     let is_left_out =

@@ -6,15 +6,15 @@ use types::{DatacenterName, NodeName, Str, Tenancy};
 /// The identity and role of this agent.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Its node name.
+    /// The agent's node name.
     pub node_name: NodeName,
-    /// Its node ID.
+    /// The agent's node ID.
     pub node_id: Str,
-    /// Its datacenter.
+    /// The agent's datacenter.
     pub datacenter: DatacenterName,
     /// The primary datacenter.
     pub primary_datacenter: DatacenterName,
-    /// Its admin partition.
+    /// The agent's admin partition.
     pub tenancy: Tenancy,
     /// Whether ACLs are enabled.
     pub acls_enabled: bool,
@@ -25,13 +25,13 @@ pub struct Settings {
 /// Additional settings that a server advertises.
 #[derive(Clone, Debug)]
 pub struct ServerSettings {
-    /// Whether it forms a cluster alone.
+    /// Whether the server bootstraps a cluster by itself.
     pub bootstrap: bool,
-    /// The number of servers that form the cluster; 0 if it only joins one.
+    /// The number of servers that bootstrap the cluster; 0 if this server only joins an existing cluster.
     pub bootstrap_expect: u32,
-    /// Whether it never votes.
+    /// Whether the server is a permanent non-voter.
     pub read_replica: bool,
-    /// Whether it denies connections that match no intention.
+    /// Whether the server denies connections that match no intention.
     pub denies_by_default: bool,
     /// The advertised server port.
     pub rpc_port: u16,

@@ -77,7 +77,7 @@ pub fn wan(settings: &Settings) -> BTreeMap<Str, Str> {
     tags
 }
 
-/// Version text of the members list: the API level, with our own version after it.
+/// The `build` tag: the Consul API version that we implement, followed by Praetor's own version.
 fn build() -> String {
     format!("{API_LEVEL}:praetor{}", env!("CARGO_PKG_VERSION").replace('.', ""))
 }

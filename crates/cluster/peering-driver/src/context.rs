@@ -21,7 +21,7 @@ use types::{
     record::Locality,
 };
 
-/// How often the state is polled when the hub has no room for another watcher.
+/// Interval for polling the state, as a fallback when the `ViewHub` has reached its watcher limit.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The server's settings.
@@ -140,7 +140,6 @@ pub(crate) fn new_id() -> Str {
     Str::from(uuid::Uuid::new_v4().to_string())
 }
 
-/// Converts a write error into a stream failure.
 pub(crate) fn write_failure(error: RequestError) -> Failure {
     match error {
         RequestError::NoLeader

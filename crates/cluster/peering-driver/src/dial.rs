@@ -18,12 +18,12 @@ use tokio::time::{Instant, sleep, timeout};
 use types::{SecretToken, Str, peering::Peering};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout per address, from its lookup to the first response.
+/// Timeout per address, from the DNS lookup to the first response.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Consul's listener drops a client that pings more often than every 15 s.
 const KEEPALIVE: Keepalive =
     Keepalive { interval: Duration::from_secs(30), timeout: Duration::from_secs(10) };
-/// How long a secret exchange is retried: first through the local gateways, then for as long again at all addresses.
+/// Retry window of a secret exchange. One window is spent on the local gateways, then a second window on all addresses.
 const EXCHANGE_WINDOW: Duration = Duration::from_secs(3);
 const EXCHANGE_PAUSE: Duration = Duration::from_millis(150);
 /// Timeout of a secret exchange. Two exchanges fit within the timeout of a request to the leader.
@@ -86,7 +86,7 @@ where
 
 /// A stream that the peer has accepted.
 pub(crate) struct Opened {
-    /// The connection.
+    /// The gRPC client that owns the connection.
     pub client: Client,
     pub stream: Stream,
     /// The acceptor's first message. `Open` has no acknowledgement, but an acceptor subscribes immediately.
@@ -124,7 +124,8 @@ pub(crate) async fn open_stream(
     Ok(Opened { client, stream, first_message, position })
 }
 
-/// Exchanges a token's secret for a stream secret. Local gateways are tried first, and get time to learn the route.
+/// Exchanges a peering token's secret for a stream secret. Local gateways are tried first, with retries while they learn the route to the
+/// peer.
 pub(crate) async fn exchange(
     context: &Context,
     peering: &Peering,

@@ -18,11 +18,11 @@ use types::{
     peering::{Peering, PeeringState},
 };
 
-/// An open stream, after `Open`.
+/// A peering stream whose `Open` message has been exchanged.
 pub(crate) struct Stream {
     pub sender: grpc::Sender<Message>,
     pub receiver: grpc::Receiver,
-    /// The secret that opened it.
+    /// The stream secret that authenticated this stream.
     pub secret: SecretToken,
     /// The largest message that the peer accepts.
     pub message_bytes_max: usize,
@@ -91,7 +91,7 @@ impl Link {
         }
     }
 
-    /// Records the outcome for a resource.
+    /// Records whether a resource was accepted or rejected.
     pub fn settle(&self, direction: Direction, id: &str, refusal: Option<&Refusal>, now_ms: u64) {
         if direction == Direction::Import && refusal.is_some() {
             self.resources_refused.incr();

@@ -24,7 +24,7 @@ pub(crate) async fn run(context: Arc<Context>) {
             changed = leadership.changed() => changed.is_err(),
             () = lead(&context, &mut workers), if leads => false,
         };
-        // Aborting is harmless: every stream starts with a full comparison.
+        // Aborting the workers is safe, because every new stream starts with a full resync.
         std::mem::take(&mut *context.links.lock()).values().for_each(|link| link.retire());
         workers.shutdown().await;
         if stopped {

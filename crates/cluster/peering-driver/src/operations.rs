@@ -33,7 +33,8 @@ pub(crate) async fn handle(
         }
         PeeringOp::Establish { name, token, meta } => {
             let local = local_part(context, partition, name, meta)?;
-            // Run in a separate task, so that cancelling the request cannot lose the stream secret or skip restoring the record.
+            // Run in a separate task, so that cancelling the request cannot lose the stream secret or skip rolling back the peering
+            // record.
             let (shared, (done, result)) = (context.clone(), oneshot::channel());
             context.deps.tasks.spawn("establish peering", async move {
                 tokio::select! {
@@ -60,7 +61,7 @@ pub(crate) fn wrong_secret() -> RequestError {
     refused(Failure::EstablishmentSecret)
 }
 
-/// A validated record with the fields that the operator chooses. An existing peering keeps its ID.
+/// Builds and validates a peering record from the operator-supplied fields. An existing peering keeps its ID.
 fn local_part(context: &Context, partition: Str, name: Str, meta: Map) -> Result<Peering, RequestError> {
     check_peer_name(&name).map_err(RequestError::Refused)?;
     validate::metadata(&meta, false).map_err(|why| refused(format!("meta tags failed validation: {why}")))?;
@@ -97,7 +98,7 @@ async fn exchange(
     id: Str,
     establishment: SecretToken,
 ) -> Result<SecretToken, RequestError> {
-    // Checked here too, so that a caller without the secret causes no write.
+    // Check the secret before proposing as well as on apply, so that a caller without the secret causes no Raft write.
     if !context
         .store()
         .peering_secrets(&id)
@@ -113,7 +114,7 @@ async fn exchange(
     }
 }
 
-/// Marks a peering as being established until it is dropped.
+/// A guard that marks a peering as being established.
 struct Establishing<'a>(&'a Context, (Str, Str));
 
 impl Drop for Establishing<'_> {
@@ -150,8 +151,8 @@ async fn establish(context: &Context, local: Peering, token: &SecretToken) -> Re
         stored.filter(|stored| stored.is_live() && stored.is_dialer() && has_secret(&stored.id)).cloned()
     };
     let result = match &working {
-        // Store the record first, because local gateways learn the route to the peer from it. As in Consul, it stays after a
-        // failure.
+        // Store the peering first, because local gateways derive their route to the peer from the record. As in Consul, the record is kept
+        // if the exchange fails.
         None => {
             context.submit(dial(&peering)).await?;
             exchange().await

@@ -44,7 +44,7 @@ pub(crate) const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub(crate) struct PeerStream {
     context: Arc<Context>,
-    /// Dropping an entry ends its call. Oldest first.
+    /// The unauthenticated calls, oldest first. Dropping an entry cancels its call.
     waiting: Arc<Mutex<VecDeque<oneshot::Sender<()>>>>,
     refused: Counter,
 }
@@ -174,8 +174,8 @@ impl PeerStream {
     }
 }
 
-/// Returns the largest message that a dialer accepts. The protocol does not state it, so it is inferred from the user agent, which
-/// gRPC libraries send and Praetor does not.
+/// Returns the largest message that a dialer accepts. The protocol does not announce this limit, so it is inferred from the `User-Agent`
+/// header: Consul's gRPC library sends that header, and Praetor does not.
 pub(crate) fn dialer_limit(headers: &http::HeaderMap) -> usize {
     if headers.contains_key(http::header::USER_AGENT) { CONSUL_DIALER_BYTES_MAX } else { MESSAGE_BYTES_MAX }
 }
@@ -187,7 +187,7 @@ async fn first_message(receiver: &mut grpc::Receiver) -> Result<Bytes, Failure> 
     }
 }
 
-/// A response with the messages that `handler` sends, and its result as the status.
+/// Builds a streaming gRPC response from the messages that `handler` sends. The handler's result becomes the gRPC status.
 fn respond<T, F>(handler: impl FnOnce(grpc::Sender<T>) -> F) -> Response<Body>
 where
     F: Future<Output = Result<(), Failure>> + Send + 'static,

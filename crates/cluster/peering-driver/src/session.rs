@@ -1,6 +1,6 @@
-//! One open stream, the same in both roles: reading, importing, exporting and heartbeats, as concurrent futures.
+//! Runs one open stream, on both the dialer and the acceptor. Reading, importing, exporting and heartbeats are concurrent futures.
 //!
-//! Reading never waits for sending. Otherwise two clusters that both export a lot would wait for each other.
+//! Reading never waits for sending. Otherwise two clusters that both export a lot could deadlock.
 
 use crate::{
     context::{Context, receive_failure, write_failure},
@@ -26,7 +26,7 @@ use types::{
     peering::{Peering, PeeringCommand, PeeringState},
 };
 
-/// Maximum bytes of received resources queued for the importer. A larger resource is queued on its own.
+/// Maximum bytes of received resources queued for the importer. A larger resource is admitted only into an empty queue.
 const QUEUE_BYTES: usize = 8 << 20;
 /// Timeout for exporting the changes of one state version, which stays in memory meanwhile.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -62,7 +62,7 @@ pub(crate) async fn run(
     first: Option<Bytes>,
 ) -> Result<(), Failure> {
     let Stream { sender, mut receiver, secret, message_bytes_max } = stream;
-    // A new leader may not have applied everything yet, and a write of the previous stream may still be in flight.
+    // Commit a barrier: a new leader may not have applied the whole log, and the previous stream may still have a write in flight.
     context.submit(Command::Noop).await.map_err(write_failure)?;
     let peering = context.store().peering(&link.id).cloned().ok_or(Failure::Ended)?;
     let (answers, queued_answers) = mpsc::channel(UNANSWERED_MAX);
@@ -99,7 +99,7 @@ pub(crate) async fn run(
         result = session.watch_record(&secret) => result,
         result = transfer => result,
     };
-    // Check the record first, because deleting the peering makes a concurrent import fail.
+    // Check the peering record before the stream's error, because deleting the peering makes a concurrent import fail.
     match session.check_record(&secret).unwrap_or(result)? {
         Deleted::Here => {
             let Session { sender, .. } = session;
@@ -108,7 +108,7 @@ pub(crate) async fn run(
                 drop(sender);
                 while let Ok(Some(_)) = receiver.next(MESSAGE_BYTES_MAX).await {}
             };
-            // Consul may never close its end.
+            // Use a timeout, because Consul may never close its end of the stream.
             let _ = timeout(CLOSE_TIMEOUT, farewell).await;
         }
         Deleted::ByPeer => {
@@ -310,7 +310,7 @@ impl Session<'_> {
                 (batch, exporter) = beside(true, move || (exporter.next_batch(&version), exporter)).await;
             }
             drop(version);
-            // Under constant change, this leaves half of the time to other work and merges the changes.
+            // Pause for as long as the export took. Under constant change, this leaves half the time for other work and coalesces changes.
             if busy >= EXPORT_PAUSE_MIN {
                 sleep(busy).await;
             }

@@ -123,7 +123,6 @@ async fn settle() {
     sleep(Duration::from_millis(1)).await;
 }
 
-/// Reads to the end of the stream.
 async fn drain(receiver: &mut grpc::Receiver) -> Vec<Payload> {
     let mut payloads = Vec::new();
     while let Some(bytes) = receiver.next(usize::MAX).await.unwrap() {

@@ -29,14 +29,14 @@ use types::{
 const PURGE_BATCH: u32 = 1000;
 /// Pause after a failed purge.
 const PURGE_RETRY: Duration = Duration::from_secs(1);
-/// A new stream may replace one that has had no heartbeat for this long.
+/// A new stream may replace the current stream once that has had no heartbeat for this long.
 const TAKEOVER_AFTER: Duration = HEARTBEAT_INTERVAL.saturating_add(Duration::from_secs(5));
 /// A stream that lasted this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
 /// Delay before redialing, so that the acceptor can notice that the previous stream is closed.
 const REDIAL_PAUSE: Duration = Duration::from_millis(100);
 
-/// Runs until the record is gone.
+/// Runs until the peering's record is deleted.
 pub(crate) async fn run(context: &Context, link: &Link, mut accepted: mpsc::Receiver<Accepted>) {
     // Use a closure, because a temporary in the loop condition would keep the store version alive for the whole body.
     let stored = || context.store().peering(&link.id).cloned();
@@ -127,7 +127,8 @@ async fn keep_accepting(context: &Context, link: &Link, accepted: &mut mpsc::Rec
                 biased;
                 result = &mut session => break result,
                 Some(newer) = accepted.recv() => {
-                    // A copy of the dialer, restored from its snapshot, must not displace a working stream.
+                    // A clone of the dialing cluster, restored from a snapshot, has the same secret but must not displace a working
+                    // stream.
                     if newer.stream.secret == secret && link.alive_at.lock().elapsed() < TAKEOVER_AFTER {
                         let _ = newer.done.send(Err(Failure::Duplicate));
                     } else {

@@ -25,7 +25,7 @@ const CHECK_PEER: &str = "Check the logs of the peer's leader.";
 const CHECK_SERVERS: &str = "Check that this cluster has a leader and that its servers are healthy.";
 const EXPORT_LESS: &str = "Export fewer or smaller service instances.";
 
-/// A peer's text, shortened and without control characters, for logs and errors.
+/// Truncates text from a peer and blanks out control characters, for use in logs and errors.
 pub fn excerpt(text: &str) -> String {
     let mut chars = text.chars().map(|c| if c.is_control() { ' ' } else { c });
     let mut short: String = chars.by_ref().take(EXCERPT_CHARS).collect();

@@ -80,7 +80,7 @@ pub struct Exporter {
     sent: BTreeMap<Kind, u64>,
     jobs: VecDeque<Job>,
     subscriptions: Subscriptions,
-    /// The topics other than those of `services`.
+    /// The watched topics that are not specific to one exported service.
     shared_topics: Vec<Topic>,
 }
 
@@ -133,7 +133,7 @@ impl Exporter {
         self.subscriptions.clone_from(subscriptions);
         let mut topics = self.roots.topics.clone();
 
-        // The bundle goes first, because the peer checks sidecars against it.
+        // Send the trust bundle first, because the peer validates sidecars against it.
         if (self.roots.changed(store) | subscribed)
             && let Some(ca) = read::roots(store)
         {
@@ -169,7 +169,7 @@ impl Exporter {
                 if service.instances.changed(store) {
                     self.jobs.push_back(Job::Service(name.clone()));
                 }
-                // Even an empty sidecar is sent once: the peer may have instances from an earlier stream.
+                // Send the sidecar once even if it has no instances, to clear any instances that the peer kept from an earlier stream.
                 if service.sent[1].is_none() || (mesh_changed && service.export.in_mesh) {
                     self.jobs.push_back(Job::Sidecar(name.clone()));
                 }
@@ -180,7 +180,7 @@ impl Exporter {
         topics_changed || exports_changed
     }
 
-    /// Queues a resource other than a service, if the peer wants it and does not have it.
+    /// Queues a non-service resource, if the peer has subscribed to its type and lacks this version.
     fn offer(&mut self, kind: Kind, value: Bytes) {
         let digest = digest(&value);
         if self.subscriptions.contains(&kind) && self.sent.insert(kind, digest) != Some(digest) {
@@ -217,7 +217,7 @@ impl Exporter {
             };
             self.services.insert(name, service);
         }
-        // The peer removes services that leave the list. Consul also empties their sidecars.
+        // The peer removes services that are dropped from the exported list. Like Consul, also send an empty sidecar for each.
         for (name, _) in
             previous.iter().filter(|(_, service)| service.export.in_mesh && service.sent[1].is_some())
         {
@@ -244,8 +244,8 @@ impl Exporter {
         self.jobs.is_empty()
     }
 
-    /// Encodes a batch of queued resources. `store` must be the version of the last refresh, so that resources agree about shared
-    /// nodes.
+    /// Encodes a batch of queued resources. `store` must be the state version of the last refresh, so that services on the same node
+    /// describe that node identically.
     pub fn next_batch(&mut self, store: &Store) -> Vec<Outgoing> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         while bytes < BATCH_BYTES
@@ -303,7 +303,7 @@ impl Exporter {
         let gateway =
             Identity::MeshGateway { partition: tenancy.partition().into(), datacenter: datacenter.into() };
         let mut ids = vec![own.clone(), SpiffeId { who: gateway, ..own }];
-        // The gateway terminates HTTP but passes TCP through, so with TCP the peer may see the identity of a redirect's target.
+        // The mesh gateway terminates HTTP but passes TCP through, so with TCP the peer may see the SPIFFE ID of a redirect's target.
         if !service_config::is_http(&chain.protocol) {
             let targets = chain.nodes.values().filter_map(|node| match node {
                 chain::Node::Resolver(resolver) => chain.targets.get(&resolver.target),

@@ -103,7 +103,7 @@ impl Health {
         (!was_refused).then_some(message)
     }
 
-    /// Forgets the refusals of services that are no longer in the list `names` of that direction.
+    /// Discards the recorded rejections of services that are not in `names`. `imported` selects the import or export direction.
     pub fn retain_services(&mut self, imported: bool, names: &[Str]) {
         self.refusals.retain(|(direction, id), _| {
             let service = id.strip_suffix(SIDECAR_SUFFIX).unwrap_or(id);

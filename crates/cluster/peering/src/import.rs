@@ -33,7 +33,7 @@ use types::{
     record::CheckServiceNode,
 };
 
-/// From this size in bytes, the digests of a service's instances are kept, so that unchanged ones need not be decoded.
+/// For services of at least this many bytes, per-instance digests are cached, so that unchanged instances need not be decoded.
 const LARGE_SERVICE_BYTES: usize = 64 << 10;
 /// Most resources in a step.
 const STEP_UPDATES_MAX: usize = 1024;
@@ -88,12 +88,12 @@ pub struct Importer {
     has_bundle: bool,
     /// The trust domain of the stream's first valid bundle.
     trust_domain: Option<Str>,
-    /// Usage of the stored imports, by namespace and case-folded name.
+    /// Quota usage of the stored imports, by namespace and case-folded service name.
     usage: BTreeMap<Str, BTreeMap<Str, Usage>>,
     total: Usage,
     /// Bytes written since `usage` was counted.
     written: usize,
-    /// Digests of large services, with the index of the rows that they describe. The index is `None` until the write is visible.
+    /// Instance digests of large services, each with the Raft index of the matching stored rows (`None` until the write is visible).
     digests: HashMap<ServiceKey, (Digests, Option<u64>)>,
 }
 
@@ -146,12 +146,12 @@ impl Importer {
         !self.has_bundle && self.queue.front().is_some_and(is_sidecar)
     }
 
-    /// Plans the next resources. `store` must contain the writes of all earlier steps; call it until it returns `None`.
+    /// Plans the writes for the next queued resources. Call until it returns `None`. `store` must include all earlier steps' writes.
     pub fn step(&mut self, store: &Store) -> Option<Step> {
         for (key, (_, index)) in self.digests.iter_mut().filter(|(_, (_, index))| index.is_none()) {
             *index = Some(rows_index(store, &self.peering, key));
         }
-        // Recount the usage periodically: services share nodes, so a write to one can make others larger.
+        // Recount the quota usage periodically: services share nodes, so a write to one service can increase another's size.
         if self.written > IMPORTED_BYTES_MAX / 4 {
             self.recount(store);
         }
@@ -181,7 +181,7 @@ impl Importer {
 
     fn services(&mut self, store: &Store, batch: &mut Batch, answers: &mut Vec<Ack>) {
         while let Some(next) = self.queue.front().map(|next| &next.update) {
-            // A large service gets a step of its own: its digests must describe exactly the rows after that step.
+            // Import a large service in its own step, because its cached digests must exactly match the stored rows after the step.
             let is_large = next.value.len() >= LARGE_SERVICE_BYTES;
             let is_full =
                 batch.is_full() || answers.len() == STEP_UPDATES_MAX || (is_large && !answers.is_empty());
@@ -289,7 +289,7 @@ impl Importer {
             return Err(Refusal::Invalid(format!("the peer's trust domain is {expected}, not {claimed}")));
         }
         match store.trust_bundle(&self.peering.id) {
-            // Another cluster took over the peering. The stored sidecars name identities of the previous one.
+            // Another cluster took over the peering, so the stored sidecars still have the previous cluster's SPIFFE IDs.
             Some(stored) if stored.trust_domain != bundle.trust_domain => {
                 self.remove_services(store, batch, |key| key.destination().is_some());
             }
@@ -369,7 +369,7 @@ fn rows_index(store: &Store, peering: &Peering, key: &ServiceKey) -> u64 {
 }
 
 fn answer(update: Update, result: Result<(), Refusal>) -> Ack {
-    // The ID of a refused resource may be of any length.
+    // Truncate the ID of a rejected resource, because it may be arbitrarily long.
     let id = if result.is_ok() { update.id } else { crate::error::excerpt(&update.id).into() };
     Ack { kind: update.kind, id, nonce: update.nonce, refusal: result.err() }
 }

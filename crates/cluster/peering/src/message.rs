@@ -32,7 +32,7 @@ pub enum Kind {
 impl Kind {
     pub const ALL: [Self; 4] = [Self::Service, Self::List, Self::TrustBundle, Self::Addresses];
 
-    /// Its `ResourceURL`.
+    /// Returns the `ResourceURL` of this resource type.
     pub fn url(self) -> &'static str {
         match self {
             Self::Service => "type.googleapis.com/hashicorp.consul.internal.peerstream.ExportedService",

@@ -53,7 +53,7 @@ fn split_qualified(text: &str) -> Option<(&str, &str)> {
     (owner_name("", partition).is_ok() && owner_name("", namespace).is_ok()).then_some((namespace, name))
 }
 
-/// The name of a local service on the wire. It is bare in the default namespace, unless it would be read as a qualified one.
+/// A local service's name on the wire. In the default namespace the name is unqualified, unless it would parse as a qualified name.
 pub(crate) fn wire_name(tenancy: &Tenancy, name: &str) -> Str {
     if tenancy.namespace() == DEFAULT && split_qualified(name).is_none() {
         return Str::new(name);
@@ -73,7 +73,7 @@ pub(crate) struct ServiceKey {
 }
 
 impl ServiceKey {
-    /// Parses a [`wire_name`]. The partition is ignored, because a peering has only one.
+    /// Parses a [`wire_name`]. The partition is ignored, because a peering has only one remote partition.
     pub fn parse(text: &str) -> Result<Self, Refusal> {
         let (namespace, name) = split_qualified(text).unwrap_or((DEFAULT, text));
         if matches!(name, "" | "*" | SIDECAR_SUFFIX) || limits::name("", name).is_err() {

@@ -27,7 +27,7 @@ impl Retry {
         backoff.nth(doublings).mul_f64(1.0 - jitter / 4.0)
     }
 
-    /// Whether reaching only followers is still the normal search for the leader, and not a failure to report.
+    /// Whether the dialer is still searching for the peer's leader, so that reaching only followers is not yet a failure.
     pub fn is_searching(&self) -> bool {
         self.follower_rounds <= 2 * FAST_ROUNDS
     }
@@ -68,7 +68,7 @@ pub struct Rates {
     pub streams: Rate,
     /// Bytes received.
     pub received_bytes: Rate,
-    /// Raft writes. Resources that arrive meanwhile are batched.
+    /// Raft writes. Resources that arrive while a write is delayed are batched.
     pub writes: Rate,
     /// Estimated bytes of rows written.
     pub written_bytes: Rate,

@@ -22,7 +22,7 @@ use types::{
 
 pub use encode::service as encode_service;
 
-/// Name of the one check of an exported instance, and the suffix of its ID.
+/// The name of an exported instance's single aggregated check. Also the suffix of that check's ID.
 const OVERALL_CHECK: &str = "overall-check";
 /// Prefix of the tagged addresses with virtual IPs, which mean nothing in another cluster.
 pub(crate) const VIRTUAL_TAG: &str = "consul-virtual";
@@ -40,7 +40,8 @@ fn worse(so_far: Option<&'static str>, next: &str) -> Option<&'static str> {
 
 /// The worst status of an instance's checks, if it has any.
 ///
-/// Maintenance is `critical`. Consul exports it as `maintenance`, but keeps imported instances with that status in DNS answers.
+/// Maintenance is exported as `critical`. Consul exports the status `maintenance`, but an importing Consul keeps instances with that status
+/// in DNS answers.
 pub(crate) fn worst_status(row: &CheckServiceNode) -> Option<&'static str> {
     row.checks.iter().fold(None, |so_far, check| worse(so_far, &check.status))
 }

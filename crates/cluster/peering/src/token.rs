@@ -154,7 +154,7 @@ impl Token {
         }
         check_addresses(&self.addresses)?;
         check_addresses(&self.manual_addresses)?;
-        // Without roots Consul dials in plain text, which would expose the secrets.
+        // Require CA roots. Consul dials in plaintext if a token has none, but that would expose the secrets.
         check_roots(&self.roots).map_err(|why| format!("peering token CA value is invalid: {why}"))?;
         let problem = if self.server_name.is_empty() {
             "server name value is empty"
@@ -171,7 +171,7 @@ impl Token {
         Err(format!("peering token {problem}").into())
     }
 
-    /// Whether the servers of this datacenter issued it.
+    /// Whether the servers of this datacenter issued this token.
     pub fn is_own(&self, store: &Store, datacenter: &str) -> bool {
         read::roots(store).is_some_and(|ca| {
             server_name(datacenter, &ca.trust_domain).eq_ignore_ascii_case(&self.server_name)
@@ -202,7 +202,7 @@ fn check_addresses(list: &[Str]) -> Result<(), Str> {
     }
 }
 
-/// Compares secrets in a time that depends only on their lengths. An empty one matches nothing.
+/// Compares secrets in a time that depends only on their lengths. An empty secret never matches.
 pub fn matches(stored: &SecretToken, presented: &SecretToken) -> bool {
     let (stored, presented) = (stored.expose().as_bytes(), presented.expose().as_bytes());
     let difference = stored.iter().zip(presented).fold(0, |bits, (a, b)| black_box(bits | (a ^ b)));
@@ -218,7 +218,7 @@ pub enum Credential {
     Pending,
 }
 
-/// Authenticates the `Open` message for the peering `id`, which may be one that is being deleted.
+/// Authenticates the `Open` message for the peering `id`, even if that peering is being deleted.
 ///
 /// # Errors
 /// The reason to refuse the stream.

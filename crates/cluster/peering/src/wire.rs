@@ -91,7 +91,7 @@ impl Writer {
     /// Writes a nested message.
     pub fn message(&mut self, field: u64, write: impl FnOnce(&mut Self)) {
         encode_varint(field << 3 | DELIMITED, &mut self.0);
-        // Most lengths take one byte; the content is moved for those that take more.
+        // Reserve one byte for the length varint, which usually suffices. If it needs more, the content is shifted.
         let at = self.0.len();
         self.0.push(0);
         write(self);

@@ -67,7 +67,7 @@ struct Grants {
     own: AclGrants,
     roles: Vec<AclLink>,
     tenancy: Tenancy,
-    /// Namespace defaults do not apply to the anonymous token.
+    /// Whether this is the anonymous token. It is part of the key because namespace defaults do not apply to that token.
     anonymous: bool,
     changed: [u64; 3],
 }
@@ -85,9 +85,9 @@ pub struct AccessMeter {
 
 struct CachedToken {
     token: Arc<AclToken>,
-    /// Whether the token has an expiration time. Most do not, which saves reading `token`.
+    /// Whether the token has an expiration time. Most tokens have none, so this flag usually avoids dereferencing `token`.
     expires: bool,
-    /// Indexes of the token, policy, role and namespace tables when this was cached. It is valid while they are unchanged.
+    /// Indexes of the token, policy, role and namespace tables at caching time. The cache entry is valid until any index changes.
     changed: [u64; 4],
     caller: Caller,
 }
@@ -113,7 +113,7 @@ pub struct Access {
     own: SecretToken,
     everything: Arc<Authorizer>,
     cached: [Mutex<LruCache<Str, CachedToken>>; SHARDS],
-    /// Compiled permissions, which live as long as a cached token or a request has them.
+    /// Compiled authorizers. Each lives as long as a cached token or a request references it.
     rules: Mutex<AHashMap<Grants, Weak<Authorizer>>>,
     meter: Option<AccessMeter>,
 }
@@ -253,7 +253,7 @@ impl Access {
         let mut rules = self.rules.lock();
         if rules.len() == rules.capacity() {
             rules.retain(|_, rights| rights.strong_count() > 0);
-            // Reserve as much again, so that sweeping dead entries takes amortized constant time.
+            // Reserve room for twice the live entries, so that sweeping dead entries takes amortized constant time.
             let used = rules.len();
             rules.reserve(used);
         }

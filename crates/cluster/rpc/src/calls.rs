@@ -13,8 +13,8 @@ use types::RequestError;
 /// Assumed transfer rate in bytes per second to a server of an earlier release, which sends no acknowledgements.
 const ASSUMED_RATE: f64 = 64_000.0;
 
-/// The longest time that a call may go without progress. It makes progress while its request or response is being delivered,
-/// on this connection or on one over which the server has forwarded it.
+/// The longest time that a call may go without progress. Progress is any delivery of request or response bytes, either on this connection
+/// or on the next hop if the server forwarded the call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct IdleTimeout {
     pub since: Instant,
@@ -108,7 +108,7 @@ impl Calls {
         }
     }
 
-    /// Records progress for all calls, because any of them may be queued behind the large frame that has advanced.
+    /// Records progress for all calls when a large frame advances, because any call may be queued behind that frame.
     pub(crate) fn advance_all(&mut self, now: Instant) {
         if self.all_advanced_at.is_none_or(|at| now - at >= PROGRESS_INTERVAL) {
             self.all_advanced_at = Some(now);

@@ -117,7 +117,7 @@ impl Datacenters {
         Self { own, seed, remotes: RwLock::default(), asked: AtomicU64::new(0) }
     }
 
-    /// Replaces the live servers of each datacenter from gossip. A datacenter with none stays known but unreachable.
+    /// Replaces each datacenter's live servers from gossip. A datacenter without live servers stays known but unreachable.
     pub fn set(&self, known: &BTreeMap<DatacenterName, Vec<SocketAddr>>) {
         let mut remotes = self.remotes.write();
         remotes.retain(|name, _| known.contains_key(name));
@@ -155,7 +155,7 @@ impl Datacenters {
         self.remotes.read().values().cloned().collect()
     }
 
-    /// Returns all datacenter names: the local one first, then by round-trip time, and last those that never responded.
+    /// Returns all datacenter names, sorted by round-trip time. The local datacenter is first; datacenters that never responded are last.
     pub fn by_distance(&self) -> Vec<DatacenterName> {
         let mut others: Vec<_> = self
             .remotes()

@@ -32,14 +32,14 @@ pub enum Body {
     Submit {
         command: Command,
         hops: u8,
-        /// The format of the agent that sent it.
+        /// The sending agent's format version.
         format: u8,
     },
     /// A read. The envelope holds the datacenter and token, not `options`.
     Query {
         query: Query,
         options: QueryOptions,
-        /// The highest format that its sender is known to decode.
+        /// The highest format version that the query's sender is known to decode.
         format: u8,
     },
     ReadPoint,
@@ -120,7 +120,7 @@ impl Envelope {
     }
 }
 
-/// Whether the result can have entries of a kind that the query does not name.
+/// Whether the result can include config entries of kinds that the query does not name.
 pub(crate) fn lists_all_kinds(query: &Query) -> bool {
     let query = if let Query::AllNamespaces { query, .. } = query { &**query } else { query };
     matches!(query, Query::AllConfigEntries | Query::ConfigEntries { kind: None, .. })

@@ -164,7 +164,6 @@ impl Facts {
 }
 
 impl Body {
-    /// Returns the properties of this request.
     pub(crate) fn facts(&self) -> Facts {
         use Responder::{Any, Leader, This};
         let of = |sender, responder, needs| Facts {
@@ -221,7 +220,7 @@ impl Body {
                 CaRequest::SignServer { .. } => of(Sender::Server, Leader, Needs::Server),
             },
             Self::Enroll { .. } => of(Sender::Newcomer, This, Needs::Content),
-            // The intro token authorizes it.
+            // The intro token in the request authorizes it, so no ACL permission is needed.
             Self::AutoConfig(_) => of(Sender::Newcomer, This, Needs::Open),
             Self::RenewCertificate { .. } => of(Sender::Agent, This, Needs::Content),
             Self::RenewSession { .. } => counted(Load::Write, of(Sender::Agent, Leader, Needs::Content)),
@@ -256,7 +255,7 @@ impl Body {
                     PeeringOp::GenerateToken { .. }
                     | PeeringOp::Establish { .. }
                     | PeeringOp::Delete { .. } => write(Sender::Agent, Needs::Content),
-                    // The establishment secret authenticates it.
+                    // The establishment secret authenticates the request, so no ACL permission is needed.
                     PeeringOp::Exchange { .. } => write(Sender::Server, Needs::Open),
                 }
             }

@@ -8,8 +8,8 @@ use types::{
     query::{Query, QueryOptions, QueryResponse},
 };
 
-/// Watches the result of one query. It sends requests only within [`Follower::next`], and otherwise holds just the query and its
-/// [`Replica`], so thousands can share a task or each have their own.
+/// Watches the result of one query. A follower sends requests only within [`Follower::next`], and otherwise holds just the query and its
+/// [`Replica`]. Thousands of followers can therefore run in one task or in separate tasks.
 #[derive(Debug)]
 pub struct Follower {
     query: Query,

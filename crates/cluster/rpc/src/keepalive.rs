@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 
 /// A connection in use is pinged after a whole interval in which it received nothing.
 const INTERVAL: Duration = Duration::from_secs(3);
-/// Intervals after which an unused connection is pinged.
+/// Number of silent intervals after which even an unused connection is pinged.
 const IDLE_INTERVALS: u32 = 10;
 /// Seconds that a ping may go unanswered.
 const TIMEOUT_SECONDS: u32 = 5;
@@ -25,7 +25,7 @@ pub(crate) async fn watch(conn: Weak<Conn>) -> bool {
             continue;
         }
         silent += 1;
-        // Also check the request count, because Raft cancels its requests early and so rarely has one pending.
+        // Also check the request count: Raft cancels its requests early, so a connection in use by Raft rarely has a pending request.
         if conn.is_waiting() || conn.requests() != requests || silent >= IDLE_INTERVALS {
             if !ping(&conn).await && conn.last_heard() == received {
                 conn.close();

@@ -25,7 +25,7 @@ use types::{
 /// What happens to requests beyond a limit (`limits.request_limits.mode`).
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub enum Mode {
-    /// Nothing is counted.
+    /// Requests are not counted against the limits.
     #[default]
     Disabled,
     /// Excess requests are logged.
@@ -59,7 +59,7 @@ pub(crate) struct Bucket {
 
 impl Bucket {
     pub(crate) fn new(rate: f64, burst: f64) -> Self {
-        // Any rate above zero must be able to admit a request; zero without a burst admits none.
+        // With a positive rate, the bucket must hold at least one token. With a zero rate and no burst, no request is admitted.
         let most = if rate > 0.0 { burst.max(1.0) } else { burst };
         Self { rate, most, left: most, filled: None }
     }
@@ -77,7 +77,7 @@ impl Bucket {
     }
     pub(crate) fn take(&mut self, now: Instant) -> bool {
         self.left = self.level(now);
-        // Threads read the clock before they get the lock, so `now` may go back.
+        // Threads read the clock before taking the lock, so `now` may be earlier than the last refill.
         self.filled = self.filled.max(Some(now));
         if self.left < 1.0 {
             return false;
@@ -116,7 +116,7 @@ impl RateLimits {
         }
     }
 
-    /// Counts a request that this agent sends to the servers.
+    /// Counts a request that this agent sends to the servers against `limits.rpc_rate`.
     ///
     /// # Errors
     /// The rate limit is exceeded.
@@ -127,7 +127,7 @@ impl RateLimits {
         }
     }
 
-    /// Counts a client request that this server receives.
+    /// Counts a client request that this server receives against the read or write rate limit.
     ///
     /// # Errors
     /// The rate limit is exceeded.

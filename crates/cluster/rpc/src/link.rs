@@ -158,7 +158,7 @@ impl Link {
         })
     }
 
-    /// On the server: tells the callers of these responses that they are queued.
+    /// On the server: reports to the client that these responses are still queued, so that the calls do not time out.
     pub(crate) fn report_queued(&self, ids: Vec<u64>) {
         if !ids.is_empty() {
             self.change(|state| state.queued = ids);

@@ -2,7 +2,7 @@
 
 use tokio::sync::watch;
 
-/// Progress of a server's start, and of the initialization that its leader duties run after each election and each restore.
+/// Tracks a server's startup, and the leader initialization that follows each election and each restore.
 #[derive(Default, Debug)]
 pub struct Readiness {
     /// Log index at which the last completed initialization began.

@@ -8,17 +8,17 @@ use types::{
     query::{Query, QueryMeta, QueryOptions, QueryResponse, QueryResult},
 };
 
-/// A shorter listing costs less to send again than to track, because the server evaluates it once for all watchers.
+/// Minimum rows for using change queries. Resending a shorter listing is cheaper, since the server evaluates it once for all watchers.
 const ROWS_MIN: usize = 32;
 
-/// The last result of one query, if keeping it saves traffic.
+/// The last result of one query, kept only if it is large enough for change queries to save traffic.
 #[derive(Default, Debug)]
 pub struct Replica(Option<Box<Listing>>);
 
 #[derive(Debug)]
 struct Listing {
     rows: QueryResult,
-    /// The index of the listing itself.
+    /// The index that the plain listing query would report.
     index: u64,
     filtered_by_acls: bool,
     since: u64,

@@ -14,14 +14,14 @@ pub enum ServerRole {
     ReadReplica,
     /// The voter of a redundancy zone.
     ZoneVoter,
-    /// An additional voter in a zone that already has one.
+    /// An additional voter in a zone that already has a voter.
     ZoneExtraVoter,
     /// A non-voting standby in a zone.
     ZoneStandby,
 }
 
 impl ServerRole {
-    /// Its name in the API.
+    /// Returns the role's name in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Voter => "voter",
@@ -44,7 +44,7 @@ pub struct ServerReport {
     pub address: SocketAddr,
     /// State in gossip, [`MemberStatus::None`] if gossip does not know it.
     pub status: MemberStatus,
-    /// API level.
+    /// The Consul API version that the server implements.
     pub version: Str,
     /// Whether the server is the leader.
     pub leader: bool,
@@ -52,7 +52,7 @@ pub struct ServerReport {
     pub voter: bool,
     /// The server's role.
     pub role: ServerRole,
-    /// Its redundancy zone, empty without one.
+    /// The server's redundancy zone, or empty.
     pub zone: Str,
     /// Time since the server last responded; [`Duration::MAX`] if it never has.
     pub last_contact: Duration,
@@ -77,7 +77,7 @@ pub struct ZoneReport {
     pub servers: Vec<Str>,
     /// IDs of the zone's voters.
     pub voters: Vec<Str>,
-    /// Number of servers that may fail while leaving the zone a healthy one.
+    /// Number of servers that may fail while the zone still has a healthy server.
     pub failure_tolerance: u64,
 }
 
@@ -127,7 +127,7 @@ pub enum UpgradeStatus {
     Demoting,
     /// The leader is the last old voter.
     LeaderTransfer,
-    /// Only new servers vote, but there are fewer of them than old ones.
+    /// Only new servers vote, but old servers still outnumber them.
     AwaitNewServers,
     /// The old servers can be removed.
     AwaitServerRemoval,

@@ -29,7 +29,7 @@ struct QueryKey<'a> {
     node_meta: Cow<'a, [(Str, Str)]>,
     near: Cow<'a, Str>,
     rights: u64,
-    /// The caller's token, for ACL and change queries: they can depend on that token, whatever its permissions are.
+    /// The caller's accessor ID, set for ACL and change queries. Their results can differ between tokens with identical permissions.
     accessor: Option<Str>,
 }
 
@@ -47,7 +47,7 @@ impl QueryKey<'_> {
 }
 
 struct CachedRun {
-    /// The state version that was queried. The weak reference prevents reuse of its address without keeping its rows alive.
+    /// The queried state version, compared by address. `Weak` prevents reuse of the address without keeping the rows alive.
     store: Weak<Store>,
     found: Arc<OnceLock<Shared>>,
 }

@@ -35,7 +35,7 @@ pub trait TunnelSink: Send + Sync + 'static {
     fn serve(&self, lane: Lane, stream: Box<dyn Stream>, from: SocketAddr) -> BoxFuture<'_, ()>;
 }
 
-/// The sinks of the server port, by lane. A connection on a lane without one is refused.
+/// The server port's sinks, by lane. A connection is refused if its lane has no sink.
 #[derive(Clone, Default)]
 pub struct Sinks(BTreeMap<Lane, Arc<dyn TunnelSink>>);
 

@@ -1,10 +1,11 @@
 //! Merges a token's rules and makes access decisions.
 //!
-//! Precedence for a name: the exact label, the longest prefix, the next wider zone, then the default policy. Rules with the same
-//! label are merged first: `deny` wins, then the highest level ([`Level::merged`]), so the order of policies is irrelevant.
+//! Precedence for a name: the exact label, the longest prefix, the next wider zone (a set of partitions and namespaces), then the default
+//! policy. Rules with the same label are merged first: `deny` wins, then the highest level ([`Level::merged`]), so the order of policies is
+//! irrelevant.
 //!
-//! Labels are case-sensitive, but service names in the catalog are not. A rule that withholds `write` therefore also applies to names
-//! that differ only in case.
+//! Labels are case-sensitive, but service names in the catalog are not. A rule that grants less than `write` therefore also applies to
+//! names that differ only in case.
 
 use crate::{
     permission::{Level, Permission, Resource},
@@ -29,7 +30,7 @@ pub struct Authorizer {
     id: u64,
     zones: Vec<(Zone, Table)>,
     defaults: Defaults,
-    /// The partition of the token, if it is a stored one.
+    /// The token's partition; `None` for an internal token that is not stored.
     partition: Option<Str>,
     links: Vec<Str>,
     /// Whether every request is allowed.
@@ -57,12 +58,13 @@ pub struct Defaults {
     pub lists_keys: bool,
 }
 
-/// Rules of one zone.
+/// The rules that apply to one zone, which is a set of partitions and namespaces.
 #[derive(Default, Debug)]
 struct Table {
     single: BTreeMap<Resource, Level>,
     labelled: Labelled,
-    /// Lower-cased copies of the service and intention rules that withhold `write` and have upper-case letters in their labels.
+    /// Stops a token from bypassing a restrictive rule by changing the case of a service name. Holds lower-cased copies of the service and
+    /// intention rules that grant less than `write` and have upper-case letters in their labels.
     folded: Option<Box<Labelled>>,
 }
 
@@ -201,12 +203,12 @@ impl Authorizer {
         &self.links
     }
 
-    /// The partition of the token, if it is a stored one.
+    /// The token's partition; `None` for an internal token that is not stored.
     pub fn partition(&self) -> Option<&str> {
         self.partition.as_deref()
     }
 
-    /// Whether no rule can grant anything in `tenancy`.
+    /// Whether `tenancy` is beyond the token's partition boundary, so that no rule can grant access there.
     pub(crate) fn is_outside(&self, tenancy: &Tenancy) -> bool {
         self.partition().is_some_and(|own| own != DEFAULT && own != tenancy.partition())
     }
@@ -256,7 +258,8 @@ impl Authorizer {
         })
     }
 
-    /// Whether a rule for a case variant of `name` withholds `write` and is more specific than any rule that matches `name` itself.
+    /// Whether a rule for a different capitalization of `name` forbids writing `name`. That rule must grant less than `write`, and be more
+    /// specific than every rule that matches `name` case-sensitively.
     pub(crate) fn guards_other_spelling(&self, resource: Resource, tenancy: &Tenancy, name: &str) -> bool {
         if !ignores_case(resource) {
             return false;
@@ -326,7 +329,7 @@ impl Authorizer {
                 && self.decisions(resource, level, tenancy, prefix).all(|allowed| allowed))
     }
 
-    /// One decision for each group of names that begin with `prefix` and match the same labels.
+    /// Splits the names under `prefix` into classes that match the same rule labels, and yields the access decision for each class.
     fn decisions<'a>(
         &'a self,
         resource: Resource,
@@ -359,9 +362,9 @@ impl Authorizer {
         self.all || self.defaults.allow || (!self.is_outside(tenancy) && self.tables(tenancy).any(seen))
     }
 
-    /// Whether `test` holds for some namespace of a partition, or with `None` of any partition.
+    /// Whether `test` holds for at least one namespace of `partition`. `None` searches all partitions.
     fn anywhere(&self, partition: Option<&str>, test: impl Fn(&Tenancy) -> bool) -> bool {
-        // Represent a prefix by a name containing `*`. No real name has one, so no more specific rule shadows it.
+        // Probe a prefix rule with a name that contains `*`. No real name contains `*`, so no more specific rule can shadow the prefix.
         let sample = |label: &Label| match label {
             Label::Exact(name) => name.clone(),
             Label::Prefix(prefix) => Str::from(format!("{prefix}*")),
@@ -378,7 +381,7 @@ impl Authorizer {
     /// Whether `level` is granted on every name in every namespace of a partition, including future namespaces.
     pub(crate) fn allows_in_all_namespaces(&self, resource: Resource, level: Level, partition: &str) -> bool {
         let allows = |tenancy: &Tenancy| self.allows_prefix(resource, level, tenancy, "");
-        // Only the empty prefix matches this name.
+        // The namespace `"\0"` stands for future namespaces, because only the empty prefix matches it.
         allows(&Tenancy::new(partition, "\0")) && !self.anywhere(Some(partition), |tenancy| !allows(tenancy))
     }
 
@@ -392,8 +395,8 @@ impl Authorizer {
         self.anywhere(Some(partition), |tenancy| self.allows_any(Resource::Service, Level::Write, tenancy))
     }
 
-    /// Whether the token may read the services or nodes that a partition imports: it writes some service there, or reads all of
-    /// that resource in one of its namespaces.
+    /// Whether the token may read the services or nodes that a partition imports. This needs `service:write` on any service in the
+    /// partition, or read access to every name of `resource` in one of the partition's namespaces.
     pub fn reads_imports(&self, resource: Resource, partition: &str) -> bool {
         let matches = |known: &&ImportDecision| known.resource == resource && known.partition == partition;
         if let Some(known) = self.imports.lock().iter().find(matches) {

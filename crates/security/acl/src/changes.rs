@@ -78,7 +78,7 @@ enum Difference<'a> {
 struct Visible {
     rows: Rows,
     modified: u64,
-    /// ACLs removed rows.
+    /// Whether ACL filtering removed any row.
     filtered: bool,
 }
 
@@ -133,7 +133,7 @@ impl Read<'_> {
         Visible { rows: Rows::Delta { changed, deleted }, modified, filtered }
     }
 
-    /// An instance counts as deleted if it was in the caller's listing and has left it, for whatever reason.
+    /// An instance counts as deleted if it was in the caller's listing before and is not now, for whatever reason.
     fn instances(&self, changes: InstanceChanges) -> Result<Visible, RequestError> {
         let InstanceChanges { mut before, mut after, modified } = changes;
         let mut filtered = false;

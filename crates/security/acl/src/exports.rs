@@ -57,8 +57,8 @@ fn reads_elsewhere(query: &Query, home: &str) -> bool {
     }
 }
 
-/// Trims a chain's `exported-services` entries that the caller may not read. Only exports to partitions where the caller has
-/// `service:write` remain, because its proxies need them.
+/// Redacts the `exported-services` entries of a discovery chain, if the caller may not read them. Exports to partitions where the caller
+/// has `service:write` are kept, because the caller's proxies need those exports.
 pub(crate) fn reduce_for_chain(caller: &Caller, entries: &mut Vec<Arc<ConfigEntry>>) {
     let reduced = |entry: &Arc<ConfigEntry>| {
         if let EntryBody::ExportedServices(exports) = &entry.body
@@ -77,7 +77,7 @@ pub(crate) fn reduce_for_chain(caller: &Caller, entries: &mut Vec<Arc<ConfigEntr
     *entries = entries.iter().map(reduced).collect();
 }
 
-/// A sameness group counts only if it is one of `entries`, because the chain does not depend on any other.
+/// Only sameness groups in `entries` are expanded, because the discovery chain depends on no other group.
 fn exports_to_proxies(
     caller: &Caller,
     owner: &Tenancy,
@@ -116,7 +116,7 @@ pub(crate) struct Exports<'a> {
 }
 
 impl<'a> Exports<'a> {
-    /// `None` if exports add nothing to this read.
+    /// Returns `None` if exports cannot make more rows of this query visible.
     pub(crate) fn for_read(store: &'a Store, caller: &'a Caller, query: &Query) -> Option<Self> {
         importer(caller, query).map(|to| Self { store, caller, to })
     }
@@ -126,7 +126,7 @@ impl<'a> Exports<'a> {
         caller.rights.partition().filter(|home| imports(caller, home)).map(|to| Self { store, caller, to })
     }
 
-    /// Whether another partition exports anything to the caller's.
+    /// Whether the partition `from` exports anything to the caller's partition.
     pub(crate) fn partition(self, from: &str) -> bool {
         from != self.to && self.store.exports_to_partition(from, self.to)
     }

@@ -44,7 +44,7 @@ pub(crate) fn sees_prefix(caller: &Caller, tenancy: &Tenancy, prefix: &str) -> b
         || caller.may(Resource::Key, Level::Read, tenancy, prefix)
 }
 
-/// Authorizes a history command. It takes operator access to consume server memory or to erase the record of who wrote a key.
+/// Authorizes a KV history command. Operator access is required for commands that consume server memory or erase the audit trail.
 pub(crate) fn change_history(caller: &Caller, command: &HistoryCommand) -> Checked {
     caller.require(&Permission::of(Resource::Operator, Level::Write))?;
     match command {

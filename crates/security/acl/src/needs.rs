@@ -34,17 +34,18 @@ use types::{
 pub enum Need {
     /// No up-front permission; the result rows are filtered instead.
     Rows,
-    /// A permission, which the denial names.
+    /// One permission. The error message names the missing permission.
     Named(Permission),
-    /// A permission, which the denial does not name.
+    /// One permission. The error message is generic and does not name the permission.
     Silent(Permission),
-    /// Several permissions; the denial names the first that is missing.
+    /// All of several permissions. The error message names the first missing permission.
     All(Vec<Permission>),
-    /// One of two permissions; the denial names the first.
+    /// Either of two permissions. The error message names the first permission.
     Either(Permission, Permission),
-    /// This level of an unlabelled resource in any namespace; the denial names the permission.
+    /// A permission on an unlabelled resource, held in at least one namespace. The error message names the permission.
     Anywhere(Permission),
-    /// A permission, or `service:write` on any service of its partition, which every proxy has; the denial names the permission.
+    /// The given permission, or else `service:write` on any service in the same partition, which every proxy has. The error message names
+    /// the given permission.
     OrProxy(Permission),
     /// Read access to the services that this partition imports.
     Imports(Str),
@@ -550,8 +551,8 @@ fn batch(store: &Store, caller: &Caller, commands: &[Command]) -> Result<(), Ref
         if at + 1 == commands.len() {
             break;
         }
-        // A transaction's outcome depends on keys and time, so the resulting catalog cannot be predicted. No agent sends such a
-        // batch.
+        // No command may follow a transaction: its outcome depends on keys and time, so the resulting catalog is unpredictable. No agent
+        // sends such a batch.
         if matches!(command, Command::Txn { .. }) {
             return Err(denied().into());
         }

@@ -117,7 +117,7 @@ fn token(write: &mut TokenWrite, now_ms: u64) -> Result<(), RequestError> {
     write.ttl_ns = 0;
     let mut checked = token.grants.clone();
     if write.purpose == TokenPurpose::Login {
-        // `auto_config` issues tokens for real node names, which may have capitals and dots.
+        // Validate a normalized copy, because `auto_config` issues tokens for real node names, which may have capitals and dots.
         for identity in &mut checked.nodes {
             identity.node = identity.node.to_ascii_lowercase().replace('.', "-").into();
         }
@@ -127,7 +127,7 @@ fn token(write: &mut TokenWrite, now_ms: u64) -> Result<(), RequestError> {
     Ok(())
 }
 
-/// Deduplicates identities and templated policies, keeping the first position of each. The permissions stay the same.
+/// Deduplicates identities and templated policies, keeping each first occurrence. The permissions stay the same.
 fn merge_duplicates(grants: &mut AclGrants) {
     fn keep_first<T: Clone + Ord>(items: &mut Vec<T>) {
         let mut seen = BTreeSet::new();

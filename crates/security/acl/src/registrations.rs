@@ -18,8 +18,8 @@ use types::{
 
 const LOCAL: &PeerName = &PeerName(None);
 
-/// Sets `skip_node_update` if the caller may not write the node and the registration only repeats its stored values. Otherwise
-/// applying it would erase omitted fields or undo a concurrent node update.
+/// Sets `skip_node_update` if the caller may not write the node and the registration only repeats the node's stored values. Otherwise
+/// applying the registration would erase omitted fields or undo a concurrent node update.
 pub fn preserve_nodes(store: &Store, caller: &Caller, command: &mut Command) {
     if let Command::Batch(commands) = command {
         commands.iter_mut().for_each(|command| preserve_nodes(store, caller, command));
@@ -59,7 +59,7 @@ fn write_imports(caller: &Caller, tenancy: &Tenancy, peer: &PeerName) -> Checked
     caller.require(&Permission { tenancy, ..Permission::of(Resource::Peering, Level::Write) })
 }
 
-/// Authorizes writing a node row. If its ID belongs to another node, the write renames or removes that node, which is returned.
+/// Authorizes writing a node row. If the node ID belongs to another node, the write renames or removes that node. Returns that node.
 fn replace_node<'s>(
     store: &'s Store,
     caller: &Caller,
@@ -136,7 +136,8 @@ fn deletes(verb: &RowVerb) -> bool {
     matches!(verb, RowVerb::Delete | RowVerb::DeleteCas)
 }
 
-/// Authorizes writing an instance: its service name, the service that currently has its ID, and a proxy's destination service.
+/// Authorizes writing an instance. This needs `service:write` on the new service name, on the service currently stored under the same ID,
+/// and on a proxy's destination service.
 fn write_instance(
     store: &Store,
     caller: &Caller,

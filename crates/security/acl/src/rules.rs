@@ -11,7 +11,7 @@ use syntax::{
 };
 use types::{Str, Tenancy, acl::RULES_BYTES_MAX};
 
-/// Maximum number of warnings that get a spelling suggestion. Rules are also parsed to resolve tokens, and the search is slow.
+/// Maximum warnings that get a spelling suggestion. Finding a suggestion is slow, and rules are also parsed during token resolution.
 const SUGGESTIONS_MAX: usize = 20;
 
 /// The names that a rule matches.
@@ -99,7 +99,7 @@ pub struct Rule {
 pub struct Rules {
     /// The parsed rules.
     pub rules: Vec<Rule>,
-    /// Warnings about parts that have no effect or a surprising one.
+    /// Warnings about parts of the policy that are ignored or have a surprising effect.
     pub warnings: Vec<String>,
     /// Errors for rules outside the policy's partition or namespace. Writes reject such policies, but earlier releases stored them.
     pub outside: Vec<String>,

@@ -18,7 +18,7 @@ pub(crate) fn permission(level: Level, tenancy: &Tenancy) -> Permission {
     Permission { tenancy: tenancy.clone(), ..Permission::of(Resource::Acl, level) }
 }
 
-/// Returns the permissions that a query needs up front. Lookups by ID span namespaces, so [`keep`] authorizes those.
+/// Returns the permissions that a query needs up front. A lookup by ID may hit any namespace, so [`keep`] authorizes its result.
 pub(crate) fn need(query: &AclQuery) -> Need {
     let default = Tenancy::default();
     match query {
@@ -45,11 +45,11 @@ pub(crate) fn need(query: &AclQuery) -> Need {
     }
 }
 
-/// Drops the rows of namespaces that the caller may not read, and hides secrets where it lacks `acl:write`. Returns whether any row
-/// was dropped.
+/// Drops the rows of namespaces that the caller may not read, and redacts secrets where the caller lacks `acl:write`. Returns whether any
+/// row was dropped.
 ///
 /// # Errors
-/// [`RequestError::PermissionDenied`] if such a row was requested by its ID.
+/// [`RequestError::PermissionDenied`] if an unreadable row was requested by its ID.
 pub(crate) fn keep(
     store: &Store,
     caller: &Caller,
@@ -80,7 +80,7 @@ pub(crate) fn keep(
         AclAnswer::Roles(rows) => retain(rows, |row| readable(&row.tenancy)),
         AclAnswer::AuthMethods(rows) => retain(rows, |row| readable(&row.tenancy)),
         AclAnswer::BindingRules(rows) => retain(rows, |row| readable(&row.tenancy)),
-        // Never filter a replica, because the secondary datacenter would delete the omitted rows.
+        // Never filter a replication response, because the secondary datacenter would delete the omitted rows.
         AclAnswer::Replica(replica) => {
             if !may(Level::Write, &Tenancy::default()) {
                 replica.tokens.iter_mut().for_each(|row| row.secret = SecretToken::new(HIDDEN));

@@ -69,8 +69,8 @@ pub(crate) fn acl(store: &Store, caller: &Caller, command: &AclCommand) -> Check
             let found = token(&set.token.accessor);
             let missing = found.is_none();
             stored(found)?;
-            // Reject here, because clients can choose accessor IDs: the token could be created in another namespace before this is
-            // applied.
+            // Reject an update of a missing token now. Clients can choose accessor IDs, so the token could be created in another namespace
+            // before the update is applied.
             if missing && set.purpose == TokenPurpose::Update {
                 let text = format!("Cannot find token {:?}", set.token.accessor.as_str());
                 return Err(RequestError::Refused(Str::from(text)));
@@ -145,7 +145,6 @@ pub(crate) fn write_tree(caller: &Caller, tenancy: &Tenancy, prefix: &str) -> Ch
     Err(caller.denied(&Permission::named(Resource::Key, Level::Write, tenancy, prefix)))
 }
 
-/// Returns the permission needed to write a config entry.
 pub(crate) fn entry_write(
     kind: EntryKind,
     tenancy: &Tenancy,
@@ -179,7 +178,7 @@ pub(crate) fn entry_write(
     })
 }
 
-/// Returns the partitions of the services that a gateway links or exposes, excluding the gateway's own.
+/// Returns the partitions of the services that a gateway links or exposes, excluding the gateway's own partition.
 fn other_partitions(entry: &ConfigEntry) -> BTreeSet<Tenancy> {
     let own = entry.tenancy.node_scope();
     let mut out: BTreeSet<Tenancy> = (entry.service_links().into_iter())
@@ -247,7 +246,7 @@ pub(crate) fn txn(store: &Store, caller: &Caller, ops: &[TxnOp]) -> Result<(), T
     Err(TxnAnswer { results: Vec::new(), errors })
 }
 
-/// Returns an operation's catalog write without its CAS condition, because the condition may hold by the time it is applied.
+/// Returns an operation's catalog write without its CAS condition, because a condition that fails now may hold at apply time.
 fn unconditional(op: &TxnOp) -> Option<Command> {
     if matches!(op, TxnOp::Kv { .. }) {
         return None;

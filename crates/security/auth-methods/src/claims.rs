@@ -5,7 +5,6 @@ use serde_json::{Map as Object, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use types::Str;
 
-/// The claim mappings of an auth method.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Mappings {
     /// Maps scalar claims to names, which are exposed as `value.NAME`.
@@ -47,7 +46,7 @@ impl Mappings {
             map.retain(|claim, _| find(claims, claim).is_some());
         }
         let mut attributes = present.identity(claims)?;
-        // Also drop the `value` and `list` lists of present claim names, which would be incomplete.
+        // Also drop the `value` and `list` attributes. They list the names of the claims that are present, and would be incomplete.
         attributes.lists.retain(|name, _| name.starts_with("list."));
         Ok(attributes)
     }

@@ -20,7 +20,7 @@ const AGE_MAX: Duration = Duration::from_secs(300);
 const AGE_MIN: Duration = Duration::from_secs(10);
 /// How long a cached document stays in use while its provider is unavailable.
 const STALE_MAX: Duration = Duration::from_secs(24 * 3600);
-/// Timeout of a refresh while a cached document exists. Discovery and keys must both fit into the timeout of a login.
+/// Timeout of a refresh while a cached document exists. Refreshing the discovery document and the JWKS must fit in a login's timeout.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a failed refresh.
 const REFRESH_BACKOFF: Duration = Duration::from_secs(30);
@@ -52,8 +52,8 @@ impl Documents {
         &*self.fetch
     }
 
-    /// Returns a document no older than `age`, or the cached one while the provider is unavailable. An age of zero bypasses the
-    /// cache.
+    /// Returns a document no older than `age`. While the provider is unavailable, returns the stale cached document instead. An age of zero
+    /// bypasses the cache.
     pub(crate) async fn get(&self, endpoint: &ProviderUrl, age: Duration) -> Result<Arc<Value>, String> {
         let key = (endpoint.url.clone(), endpoint.authorities.clone());
         let entry = self.cache.lock().get_or_insert(key, Entry::default).clone();
@@ -124,13 +124,11 @@ impl Documents {
         Ok(document)
     }
 
-    /// Returns a provider's issuer.
     pub(crate) async fn issuer(&self, endpoint: &ProviderUrl) -> Result<String, String> {
         let provider = self.provider(endpoint, AGE_MAX).await?;
         Ok(provider["issuer"].as_str().unwrap_or_default().to_owned())
     }
 
-    /// Returns the verification keys of `source`.
     pub(crate) async fn keys(&self, source: &KeySource, age: Duration) -> Result<Vec<Key>, String> {
         let endpoint = match source {
             KeySource::Static(keys) => return Ok(keys.clone()),
@@ -169,7 +167,7 @@ impl Documents {
     }
 }
 
-/// Returns the redirect target if it is safe to follow: any HTTPS URL, or the same host as a plain HTTP `from`.
+/// Returns the redirect target if it is safe to follow. HTTPS is always safe; HTTP is safe only from HTTP on the same host.
 fn redirect_target(from: &str, location: &str) -> Option<String> {
     let from = Url::parse(from).ok()?;
     let to = from.join(location).ok()?;

@@ -61,7 +61,7 @@ fn parse_error(reason: &str) -> String {
     format!("error parsing token: {reason}")
 }
 
-/// The parts of a token with any algorithm.
+/// The decoded parts of a JWT, whether or not its algorithm is supported.
 pub(crate) struct Parts<'a> {
     message: &'a str,
     head: Object<String, Value>,
@@ -70,7 +70,6 @@ pub(crate) struct Parts<'a> {
 }
 
 impl<'a> Parts<'a> {
-    /// Splits and decodes a token.
     pub(crate) fn read(text: &'a str) -> Result<Self, String> {
         if text.is_empty() {
             return Err("missing jwt".to_owned());

@@ -414,7 +414,7 @@ async fn token_tenancy(
         }
     };
     let tenancy = Tenancy::new(method.tenancy.partition(), &namespace);
-    // Writes reject such methods, but earlier releases stored them.
+    // Only a method in the default namespace may create tokens in other namespaces. Earlier releases did not enforce this on write.
     if tenancy != method.tenancy && method.tenancy.namespace() != "default" {
         return Err(refused(format!(
             "auth method {:?} of namespace {:?} cannot create tokens in namespace {namespace:?}",

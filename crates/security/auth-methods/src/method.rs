@@ -26,7 +26,6 @@ pub(crate) enum Method {
     Aws(Box<aws::Settings>),
 }
 
-/// Settings of a `jwt` auth method.
 pub(crate) struct Jwt {
     pub(crate) source: KeySource,
     pub(crate) expected: Expected,
@@ -65,7 +64,6 @@ pub(crate) struct Oidc {
     pub(crate) mappings: Mappings,
 }
 
-/// Settings of a `kubernetes` auth method.
 #[derive(Default)]
 pub(crate) struct Kubernetes {
     pub(crate) host: String,

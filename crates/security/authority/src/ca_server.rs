@@ -253,7 +253,7 @@ impl CertificateAuthority {
                     refused(format!("cannot sign the certificate: {reason}"))
                 },
             )?;
-            // Vault chose the serial number, but blocking queries need a new index.
+            // Vault chose the serial number, but allocate a local serial anyway: blocking queries need the new Raft index.
             (leaf, self.serial().await?.0)
         } else {
             let (index, serial) = self.serial().await?;

@@ -131,7 +131,6 @@ impl CertificateAuthority {
         runtime::beside(makes_rsa, move || new_root(&params, &settings)).await.map_err(refused)
     }
 
-    /// Cross-signs `new` with the `active` root.
     async fn cross_sign(
         &self,
         stored: &Stored,
@@ -164,7 +163,7 @@ impl CertificateAuthority {
         Ok(checked.map_err(refused)?.pem())
     }
 
-    /// Creates an intermediate in Vault, and makes it the one that signs under `root`.
+    /// Creates an intermediate in Vault, and makes it the signing certificate of `root`.
     async fn add_intermediate(
         &self,
         vault: &VaultCa<'_>,
@@ -232,8 +231,8 @@ impl CertificateAuthority {
     }
 }
 
-/// Returns `stored` with the `wanted` configuration if its intermediate can be reused: still valid, with the wanted mount and key
-/// type.
+/// Returns `stored` with the `wanted` configuration, if the stored intermediate can be reused. The intermediate must still be valid, and
+/// have the wanted mount and key type.
 async fn keep_intermediate(
     vault: &VaultCa<'_>,
     stored: &Stored,
@@ -259,7 +258,7 @@ fn cross_signed(root: &CaRoot, now: i64) -> Vec<Str> {
 }
 
 fn with_active(stored: Option<&Stored>, root: CaRoot, now: i64) -> Vec<CaRoot> {
-    // A rotated-out root may be reactivated, so drop its old record.
+    // The new root may be a previously rotated-out root, so drop any old record of that root.
     let others = stored.iter().flat_map(|stored| &stored.roots).filter(|old| old.id != root.id);
     let mut roots: Vec<_> = others.cloned().collect();
     for old in roots.iter_mut().filter(|old| old.active) {

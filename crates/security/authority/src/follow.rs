@@ -7,7 +7,6 @@ use types::{
     ca::{CaRoot, CaRoots},
 };
 
-/// The next reconciliation step.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
     /// The local CA is up to date.
@@ -58,7 +57,7 @@ pub(crate) fn next_step(stored: Option<&Stored>, primary: &CaRoots, settings: &S
     }
 }
 
-/// Returns the primary's roots, with the local intermediate attached to the active one.
+/// Returns the primary's roots, with the local intermediate attached to the active root.
 pub(crate) fn local_roots(primary: &CaRoots, intermediate_pem: &str, key_id: &str) -> Vec<CaRoot> {
     let mut roots = primary.roots.clone();
     for root in roots.iter_mut().filter(|r| r.active) {

@@ -27,7 +27,7 @@ use types::{
     query::{Query, QueryOptions, QueryResult},
 };
 
-/// Maximum number of cached leaves per agent: one for each gRPC connection that it accepts.
+/// Maximum number of cached leaves. It allows one leaf for each gRPC connection that the agent can accept.
 const LEAVES_MAX: usize = 16_384;
 /// How long an unused leaf stays cached.
 const UNUSED_MAX: Duration = Duration::from_secs(72 * 3600);
@@ -70,7 +70,7 @@ pub struct Leaves {
     entries: Mutex<HashMap<CacheKey, Arc<Entry>>>,
     /// Key ID of the active signing certificate.
     signing: watch::Sender<Str>,
-    /// Queue of entries for the renewal task; unset until the first leaf. Each is sent once, so [`LEAVES_MAX`] bounds the queue.
+    /// Passes cache entries to the renewal task; unset until the first leaf. Each entry is sent once, so [`LEAVES_MAX`] bounds the queue.
     renewal_queue: OnceLock<mpsc::UnboundedSender<Arc<Entry>>>,
 }
 
@@ -202,7 +202,7 @@ impl Leaves {
         Ok(entry)
     }
 
-    /// Removes an entry, unless another one has taken its name. `condition` is evaluated under the lock.
+    /// Removes a cache entry if `condition` holds, unless a newer entry has replaced it. `condition` is evaluated under the lock.
     fn evict_if(&self, entry: &Arc<Entry>, condition: impl FnOnce() -> bool) {
         let mut entries = self.entries.lock();
         if entries.get(&entry.name).is_some_and(|cached| Arc::ptr_eq(cached, entry)) && condition() {
@@ -218,7 +218,7 @@ impl Leaves {
         }
     }
 
-    /// Returns a leaf from the active CA, or falls back to an unexpired cached leaf if none can be obtained.
+    /// Returns a leaf from the active CA. If that fails, falls back to an unexpired cached leaf.
     async fn ensure(
         &self,
         entry: &Entry,
@@ -230,7 +230,7 @@ impl Leaves {
         let fresh = async {
             let roots = self.roots(token).await?;
             let Some(active) = roots.roots.iter().find(|r| r.active) else {
-                // Send a CSR anyway, because the leader's error gives the cause, such as a sealed Vault.
+                // The CA has no root. Send a CSR anyway, because the leader's error gives the cause, such as a sealed Vault.
                 let reason = match self.issue(entry, "uninitialized.consul", token).await {
                     Err(RequestError::Refused(reason)) => reason,
                     _ => "the certificate authority is not initialized yet, try again later".into(),

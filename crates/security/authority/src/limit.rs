@@ -18,7 +18,7 @@ struct Bucket {
 }
 
 impl Bucket {
-    /// Reserves the next slot and returns the delay until it. Returns `None` without reserving if the delay is too long.
+    /// Reserves the next time slot and returns the delay until that slot. If the delay is too long, reserves nothing and returns `None`.
     fn take(&mut self, now: Instant, rate: f64) -> Option<Duration> {
         let at = self.free_at.unwrap_or(now).max(now);
         let wait = at - now;

@@ -1,7 +1,8 @@
 //! The certificate that a server presents to peered clusters.
 //!
-//! With the built-in provider every server holds the CA's key, so each signs its own certificate when a peer connects. That needs no
-//! leader and no write, and a rotation takes effect at the next handshake. With Vault, each asks the leader in advance.
+//! With the built-in provider, every server holds the CA's key and signs its own certificate when a peer connects. That needs no leader and
+//! no write, and a rotation takes effect at the next handshake. With Vault, each server requests its certificate from the leader in
+//! advance.
 
 use crate::{ca_server::Stored, schedule, unix_s};
 use connect_ca::{Csr, Identity, KeyPair, Settings, Signing, SpiffeId, key_pem, leaf_csr, trust_domain};

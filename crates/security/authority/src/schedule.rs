@@ -14,8 +14,8 @@ pub fn renew_at(valid_after: i64, valid_before: i64, jitter: f64) -> i64 {
     valid_after.saturating_add(from).saturating_add(((to - from) as f64 * jitter.clamp(0.0, 1.0)) as i64)
 }
 
-/// Returns the delay before renewing a certificate issued `age` ago. It is clamped, so that a wall clock that is behind cannot
-/// postpone the renewal, and one that is ahead cannot cause back-to-back renewals.
+/// Returns the delay before renewing a certificate issued `age` ago. The delay is clamped, so that a slow wall clock cannot postpone the
+/// renewal, and a fast wall clock cannot cause back-to-back renewals.
 pub fn renewal_wait(valid_after: i64, renew_at: i64, now: i64, age: Duration) -> Duration {
     let seconds_after = |from: i64| Duration::from_secs(renew_at.saturating_sub(from).max(0).unsigned_abs());
     let planned = seconds_after(valid_after);

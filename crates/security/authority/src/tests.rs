@@ -304,7 +304,7 @@ async fn invalid_csrs_are_rejected() {
         panic!("no leaf")
     };
     assert_eq!(agent.uri, format!("spiffe://{ID}.consul/agent/client/dc/dc1/id/n1"));
-    // A server gets its peering name and no other.
+    // A server's certificate may have its peering DNS name, and no other name.
     let as_server = |uri: &str, name: String| {
         let csr = leaf_csr(&key, &SpiffeId::parse(uri).unwrap(), &[name], &[]).unwrap();
         dc.request(CaRequest::SignServer { csr: csr.into() })
@@ -450,7 +450,7 @@ async fn an_agent_keeps_its_leaves_current() {
     let (same, _) = get(first.cert.index, 60).await;
     assert_eq!(same, first, "nothing newer in time");
 
-    // After a root rotation, a new request gets a new leaf immediately, and a blocked one within the jitter window.
+    // After a root rotation, a new request gets a new leaf immediately. A blocked request gets its leaf within the jitter window.
     dc.configure(r#"{"PrivateKeyBits":384}"#, false).await.unwrap();
     let begun = Instant::now();
     let (second, _) = get(first.cert.index, 600).await;

@@ -15,7 +15,7 @@ use types::{RequestError, ca::VAULT};
 const PERIOD: Duration = Duration::from_secs(60);
 /// Minimum interval between checks, and the initial backoff.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Maximum backoff while signing is blocked until a check succeeds.
+/// Maximum backoff between Vault checks while the CA cannot sign. Signing resumes only after a successful check.
 const URGENT_PAUSE: Duration = Duration::from_secs(4);
 
 struct Checked {
@@ -92,7 +92,7 @@ async fn check(authority: &CertificateAuthority, stored: &Stored) -> Checked {
     Checked { result: intermediate.and(token.map(drop).map_err(refused)), next }
 }
 
-/// Replaces the intermediate if it is due, gone or revoked. Returns the time until the next check.
+/// Replaces the intermediate if it is due for renewal, missing from Vault or revoked. Returns the time until the next check.
 async fn keep_intermediate(
     authority: &CertificateAuthority,
     vault: &VaultCa<'_>,

@@ -19,7 +19,8 @@ const MOUNT_TTL: Duration = Duration::from_secs(8760 * 3600);
 /// How far Vault's clock may be ahead, in seconds, without a certificate outliving its issuer.
 pub(crate) const SKEW_S: i64 = 60;
 
-/// An LRU cache of Vault connections. A secret ID may be single-use, so a new configuration reuses the login that validated it.
+/// An LRU cache of Vault connections. An AppRole secret ID may be single-use, so the login made to validate a new configuration must be
+/// reused once that configuration is stored.
 pub(crate) struct Connections {
     host_cas: HostAuthorities,
     recent: Mutex<VecDeque<Arc<Connection>>>,
@@ -27,7 +28,7 @@ pub(crate) struct Connections {
 
 struct Connection {
     client: Client,
-    /// The issuer that was last looked up. Held during a lookup, so that concurrent requests share it.
+    /// The most recently looked-up issuer. The lock is held during a lookup, so that concurrent requests share one lookup.
     issuer: tokio::sync::Mutex<Option<KnownIssuer>>,
     /// Set after a timeout. Requests then fail immediately, until [`VaultCa::has_issuer`] gets a response.
     outage: Mutex<Option<Error>>,
@@ -58,7 +59,7 @@ impl Connections {
     }
 }
 
-/// The mounts of one configuration.
+/// The Vault PKI mounts of one CA configuration.
 pub(crate) struct VaultCa<'a> {
     connection: Arc<Connection>,
     pub(crate) settings: &'a VaultSettings,
@@ -78,7 +79,7 @@ impl VaultCa<'_> {
         self.connection.client.renew_token().await
     }
 
-    /// Whether requests fail without being sent.
+    /// Whether Vault is considered down, so that requests fail without being sent.
     pub(crate) fn is_down(&self) -> bool {
         self.connection.outage.lock().is_some()
     }
@@ -160,7 +161,8 @@ impl VaultCa<'_> {
         found
     }
 
-    /// Finds the issuer if it can sign, and writes the role for leaves, which a mount that Consul set up lacks.
+    /// Returns the intermediate's Vault issuer ID, if it can sign. Also writes the leaf role, which is missing from mounts set up by
+    /// Consul.
     async fn issuer_id(&self, intermediate: &CaCert) -> Result<Option<String>, Error> {
         let (pki, pem) = (self.intermediate(), intermediate.pem());
         let mut known = self.connection.issuer.lock().await;
@@ -178,7 +180,7 @@ impl VaultCa<'_> {
         Ok(None)
     }
 
-    /// Signs a leaf for `id`, and checks that Vault added nothing. `csr` is the text and its parsed form.
+    /// Signs a leaf for `id`, and checks that Vault added no names. `csr` holds the PEM text and the parsed CSR.
     pub(crate) async fn sign_leaf(
         &self,
         intermediate: &CaCert,
@@ -211,8 +213,8 @@ impl VaultCa<'_> {
         signed
     }
 
-    /// Returns the certificate and the SANs that it must have. Vault accepts an invalid host name, such as one with an underscore,
-    /// only from the CSR. If that fails too, the invalid names are omitted.
+    /// Requests a leaf from Vault, and returns it with the SANs that it must have. Vault accepts an invalid host name (such as a name with
+    /// an underscore) only when copying SANs from the CSR. If that is also rejected, the invalid names are omitted.
     async fn request_leaf(
         &self,
         issuer: &str,
@@ -225,7 +227,7 @@ impl VaultCa<'_> {
         if !omitted.is_empty() {
             if csr.has_only_names_of(id) {
                 match pki.sign_leaf_as_requested(issuer, text, ttl).await {
-                    // A server's certificate is useless without its one name.
+                    // Never omit a server certificate's only DNS name, because the certificate would be useless.
                     Err(error @ Error::Status { status: 400 | 403, .. })
                         if !matches!(id.who, Identity::Server { .. }) =>
                     {
@@ -239,7 +241,8 @@ impl VaultCa<'_> {
         Ok((pki.sign_leaf(issuer, (text, &signed), id, ttl).await?, signed))
     }
 
-    /// Deletes the expired intermediates of `trust_domain`. Older ones that are still valid stay, because a restored snapshot may name one.
+    /// Deletes the expired intermediates of `trust_domain`. Superseded but unexpired intermediates stay, because a restored snapshot may
+    /// reference them.
     pub(crate) async fn delete_expired(
         &self,
         active: &CaCert,

@@ -25,7 +25,7 @@ pub struct FetchResponse {
     pub status: u16,
     /// `Content-Type`.
     pub content_type: String,
-    /// `Location`, empty without one.
+    /// The `Location` header, or empty.
     pub location: String,
     /// The response body.
     pub body: String,

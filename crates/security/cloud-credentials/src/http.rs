@@ -31,7 +31,7 @@ impl HttpFetch {
         }
     }
 
-    /// A client for metadata services. It uses no proxy, which would see the credentials that they return.
+    /// A client for metadata services. It bypasses proxies, because a proxy would see the returned credentials.
     pub fn for_metadata() -> Self {
         Self { timeout: METADATA_TIMEOUT, ..Self::new(&Environment::default()) }
     }

@@ -72,7 +72,7 @@ impl CaCert {
         self.kind
     }
 
-    /// Whether it is a CA of this trust domain.
+    /// Whether this CA belongs to the given trust domain.
     pub fn is_of(&self, trust_domain: &str) -> bool {
         let id = self.facts.uris.iter().find_map(|uri| SpiffeId::parse(uri).ok());
         id == Some(SpiffeId::signing(trust_domain))
@@ -91,7 +91,7 @@ impl CaCert {
         }
     }
 
-    /// Checks that this CA can cross-sign a root that, with its intermediates, adds `levels` of CAs to the chain.
+    /// Checks that this CA can cross-sign a new root. `levels` is the number of CAs that the root and its intermediates add to the chain.
     ///
     /// # Errors
     /// [`CaError::Config`] when this CA has expired or its path length forbids it.
@@ -104,10 +104,10 @@ impl CaCert {
         self.check_path_length(levels)
     }
 
-    /// A short-lived, self-issued certificate with the name and key of `root_pem`, for this CA's provider to cross-sign.
+    /// Builds the certificate that Vault cross-signs: a short-lived, self-issued copy with the name and key of `root_pem`.
     ///
-    /// Vault cross-signs only self-issued certificates and keeps their validity. The root itself would be valid for years, and is not
-    /// self-issued if a company's CA signed it.
+    /// Vault cross-signs only self-issued certificates, and preserves their validity period. The root itself is unsuitable: it is valid for
+    /// years, and is not self-issued if an external CA signed it.
     ///
     /// # Errors
     /// [`CaError`] when `root_pem` is not a certificate with a supported key.
@@ -116,7 +116,7 @@ impl CaCert {
         cross_sign(&Authority::throwaway(subject)?, self.not_after(), root_pem, serial, now)
     }
 
-    /// Checks that this CA signed `cert_pem` as a CA with the key that has `key_id`.
+    /// Checks that `cert_pem` is a CA certificate for the key `key_id`, and was signed by this CA.
     ///
     /// # Errors
     /// [`CaError::Config`] says what differs.

@@ -147,7 +147,7 @@ impl KeyKind {
     }
 }
 
-/// Validated settings that all providers have, and those of the built-in one.
+/// The validated settings common to all providers, plus the built-in provider's settings.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// Lifetime of a leaf certificate.

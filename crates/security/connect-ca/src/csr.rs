@@ -99,7 +99,6 @@ impl PublicKeyData for PublicKey {
     }
 }
 
-/// Computes the key ID of a DER public key.
 pub(crate) fn key_id(info: &[u8]) -> Vec<u8> {
     Sha256::digest(info).to_vec()
 }

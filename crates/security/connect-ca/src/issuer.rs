@@ -48,12 +48,13 @@ impl Authority {
         X509Certificate::from_der(der).is_ok_and(|(_, cert)| cert.issuer().as_raw() == self.subject)
     }
 
-    /// Signs the version 3 certificate `der` again, with this CA's name as its issuer and the name and key of `subject` if given, all byte for byte.
-    /// `rcgen` keeps one value for each attribute type, which loses part of a name such as `DC=example,DC=com`.
+    /// Re-signs the X.509 v3 certificate `der`, copying this CA's name into the issuer field byte for byte. If `subject` is given, its name
+    /// and key are copied too. This works around `rcgen`, which keeps only one value per attribute type and so truncates names such as
+    /// `DC=example,DC=com`.
     pub(crate) fn reissue(&self, der: &[u8], subject: Option<&X509Certificate<'_>>) -> Option<Vec<u8>> {
         let [body, algorithm, _signature] = elements(der)?[..] else { return None };
         let mut fields = elements(body)?;
-        // RFC 5280, section 4.1.
+        // The fields of `TBSCertificate` (RFC 5280, section 4.1).
         let [_version, _serial, _algorithm, issuer, _validity, name, key, ..] = &mut fields[..] else {
             return None;
         };

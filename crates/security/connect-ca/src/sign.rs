@@ -162,7 +162,7 @@ pub(crate) fn cross_sign(
     }
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = CA_USAGES.to_vec();
-    // `rcgen` cannot encode a P-521 key, so the issuer's key stands in until the certificate is signed again.
+    // `rcgen` cannot encode a P-521 key, so use the issuer's key as a placeholder. `reissue` substitutes the real key.
     let issued = params.signed_by(by.issuer.key(), &by.issuer)?;
     with_exact_names(by, issued.der(), Some(&cert))
 }

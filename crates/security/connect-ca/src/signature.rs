@@ -1,4 +1,4 @@
-//! Verifies certificate signatures, also those of P-521 keys, which `x509-parser` lacks.
+//! Verifies certificate signatures, including P-521 signatures, which `x509-parser` does not support.
 
 use p521::ecdsa::{Signature, VerifyingKey, signature::hazmat::PrehashVerifier as _};
 use sha2::{Digest as _, Sha256, Sha384, Sha512};
@@ -11,7 +11,6 @@ use x509_parser::{
     x509::SubjectPublicKeyInfo,
 };
 
-/// The named curve of an EC key.
 pub(crate) fn curve<'a>(key: &'a SubjectPublicKeyInfo<'_>) -> Option<Oid<'a>> {
     key.algorithm.parameters.as_ref()?.as_oid().ok()
 }

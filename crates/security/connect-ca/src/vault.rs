@@ -76,7 +76,7 @@ pub enum VaultLogin {
         role_id: Credential,
         secret_id: Option<Credential>,
     },
-    /// The `jwt` and `kubernetes` methods, whose logins are alike.
+    /// The `jwt` and `kubernetes` methods, which use the same login request.
     Jwt {
         mount: String,
         role: String,
@@ -134,7 +134,7 @@ impl VaultSettings {
         }
     }
 
-    /// Parses the settings. Without a `secret`, reuses the one in `stored` if the server and the other login settings are unchanged.
+    /// Parses the settings. Without a `secret`, reuses the stored secret if the Vault server and the other login settings are unchanged.
     pub(crate) fn read(
         public: &Map<String, Value>,
         secret: SecretToken,
@@ -172,8 +172,8 @@ impl VaultSettings {
     }
 }
 
-/// The stored form of a Vault CA in a Consul snapshot, whose `config` includes the credential. Settings that cannot be used here are
-/// kept, so that the roots survive until an operator replaces them; [`VaultSettings::of`] reports them.
+/// Converts a Vault CA from a Consul snapshot, where `config` includes the credential, to the stored form. Unsupported settings are kept,
+/// so that the roots survive until an operator fixes the configuration. [`VaultSettings::of`] reports such settings as errors.
 pub fn import_vault(cluster_id: &str, config: &Opaque, roots: &[CaRoot]) -> (CaConfig, CaProviderState) {
     let Split { public, secret, .. } = Split::of(canonical(object(config.to_json()).unwrap_or_default()));
     let signing = roots.iter().find(|root| root.active).and_then(|root| {
@@ -192,7 +192,7 @@ pub fn import_vault(cluster_id: &str, config: &Opaque, roots: &[CaRoot]) -> (CaC
 
 /// A configuration split into its public and secret parts.
 pub(crate) struct Split {
-    /// Only known keys, in the API's spelling: an unknown one may be a misspelled secret.
+    /// The known non-secret keys, in the API's spelling. Unknown keys are dropped, because they may be misspelled secrets.
     pub(crate) public: Map<String, Value>,
     pub(crate) secret: Result<SecretToken, CaError>,
     /// Names of the keys that were dropped.
@@ -380,7 +380,7 @@ fn login(public: &Map<String, Value>, secret: SecretToken) -> Result<VaultLogin,
         }),
         "jwt" => Ok(VaultLogin::Jwt {
             mount,
-            // Vault's auth method may have a default role.
+            // The role may be empty, because Vault's auth method may have a default role.
             role: text(&params, "role")?,
             jwt: either(secret, "jwt", "path")?.ok_or_else(|| needs("jwt or path"))?,
         }),

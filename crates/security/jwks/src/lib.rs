@@ -1,10 +1,10 @@
 //! Public keys from PEM and JWKS (RFC 7517), and signature verification with `jsonwebtoken`.
 //!
-//! What the crate does not cover is done here:
-//! - ES512, which it lacks, uses `p521`. For the same reason a key's `alg` is read here.
-//! - Key sizes are checked first: it accepts 1024-bit RSA keys and panics on a short Ed25519 key.
+//! This crate fills the following gaps in `jsonwebtoken`:
+//! - It lacks ES512, so that algorithm uses `p521`, and a key's `alg` is parsed here.
+//! - It accepts 1024-bit RSA keys and panics on a short Ed25519 key, so key sizes are checked first.
 //! - JWK numbers may have base64 padding or lack leading zeros.
-//! - PEM is read with `x509-parser`: the crate takes a certificate's signature algorithm for its key type if that is Ed25519.
+//! - It mistakes any certificate signed with Ed25519 for an Ed25519 key, so PEM is parsed with `x509-parser`.
 
 use base64::{
     Engine as _, alphabet,
@@ -252,7 +252,7 @@ impl Key {
             return false;
         }
         match (&self.material, algorithm) {
-            // A public key must never serve as an HMAC secret. The crate rejects a key on another curve.
+            // Match the key family, so that a public key never serves as an HMAC secret. `jsonwebtoken` itself rejects a wrong curve.
             (Material::Common(key), Algorithm::Common(algorithm)) if key.family() == algorithm.family() => {
                 jsonwebtoken::crypto::verify(&BASE64.encode(signature), message, key, algorithm)
                     .unwrap_or(false)

@@ -17,7 +17,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, TlsConnector};
 /// First byte of a TLS hello.
 pub(crate) const TLS_HELLO: u8 = 0x16;
 
-/// The preamble that a client without a certificate sends before its TLS hello, to request one.
+/// The preamble with which a client asks for its first certificate. It precedes the TLS hello.
 pub(crate) const ENROLL: [u8; 8] = *b"praetor\x02";
 
 /// The error for TLS settings that do not support tunnels through mesh gateways.
@@ -234,7 +234,7 @@ impl Tls {
         self.material().tunnel_clients.as_ref().map(|_both_sides| ()).ok_or(NO_TUNNELS)
     }
 
-    /// Returns a warning with a remedy if this server's certificate is not valid for `name`, which remote servers dial through a
+    /// Returns a warning with a remedy if this server's certificate is not valid for `name`, the SNI that remote servers use through a mesh
     /// gateway.
     pub fn missing_tunnel_name(&self, name: &str) -> Option<String> {
         let wildcard = name.split_once('.').map(|(_, parent)| format!("*.{parent}")).unwrap_or_default();

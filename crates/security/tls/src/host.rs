@@ -46,7 +46,6 @@ struct Locations {
 }
 
 impl Default for HostAuthorities {
-    /// Uses the default locations.
     fn default() -> Self {
         Self::at(None, None)
     }

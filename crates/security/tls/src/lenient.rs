@@ -16,7 +16,7 @@ pub(crate) enum Role {
     Client,
 }
 
-/// Verifies a v1 or CA certificate. Returns `None` for any other, which webpki verifies.
+/// Verifies an X.509 v1 or CA certificate. Returns `None` for any other certificate, which is left to webpki.
 pub(crate) fn verify(
     der: &CertificateDer<'_>,
     roots: &RootCertStore,
@@ -63,7 +63,7 @@ fn check_constraints(cert: &X509Certificate<'_>, role: Role, now: UnixTime) -> R
             ParsedExtension::BasicConstraints(_)
             | ParsedExtension::KeyUsage(_)
             | ParsedExtension::SubjectAlternativeName(_)
-            // Name constraints apply only to certificates that this one issues.
+            // Ignore name constraints, because they apply only to certificates that this certificate issues.
             | ParsedExtension::NameConstraints(_) => {}
             _ if extension.critical => return Err(CertificateError::UnhandledCriticalExtension),
             _ => {}

@@ -152,10 +152,10 @@ pub(crate) fn own(part: &Part, provider: &CryptoProvider) -> Result<Option<Local
     Ok(Some(LocalIdentity { key, facts, file: cert_file.clone() }))
 }
 
-/// Like `CertifiedKey::from_der`, and also for X.509 version 1 and P-521.
+/// Like `CertifiedKey::from_der`, but also supports X.509 v1 certificates and P-521 keys.
 ///
 /// # Errors
-/// The key is not supported, or is not that of the first certificate.
+/// The key is not supported, or does not match the first certificate.
 pub fn key_pair(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,

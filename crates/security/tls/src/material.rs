@@ -174,7 +174,7 @@ impl Material {
         for (part, loaded) in
             [(&settings.internal_rpc, &rpc), (&settings.https, &https), (&settings.grpc, &grpc)]
         {
-            // The `auto_encrypt` certificate is listed once.
+            // Several sections may share the `auto_encrypt` certificate, so list it only under `internal_rpc`.
             let listed = part.name == settings.internal_rpc.name || part.cert_file.is_some();
             own.extend(loaded.own.as_ref().filter(|_| listed).map(|o| OwnCertificate {
                 part: part.name,

@@ -23,7 +23,7 @@ pub enum PeeringCertificateError {
     /// There is no CA yet.
     #[error("the mesh CA is not initialized")]
     NoCa,
-    /// Vault is the CA, and signs in the background.
+    /// Vault is the CA provider, and the background request for the certificate has not completed yet.
     #[error("Vault has not signed this server's certificate yet")]
     AwaitingVault,
     /// Signing failed for this reason.
@@ -77,7 +77,7 @@ pub async fn connect_peer(
         .map_err(|_unreadable| Refused::Tls("a CA certificate of the peer cannot be read".to_owned()))?
         .ok_or_else(|| Refused::Tls("there is no CA certificate to verify the peer with".to_owned()))?;
     let mut config = plain_client(Some(Arc::new(roots)), None).map_err(|e| Refused::Tls(e.to_string()))?;
-    // Consul's listener selects no protocol and speaks HTTP/2 regardless.
+    // Offer `h2` but do not require it: Consul's listener selects no ALPN protocol and speaks HTTP/2 regardless.
     config.alpn_protocols = vec![b"h2".to_vec()];
     config.resumption = Resumption::disabled();
     let name = ServerName::try_from(server_name.to_owned())

@@ -14,7 +14,7 @@ fn rustls_error(e: &io::Error) -> Option<&Error> {
     inner.downcast_ref::<Error>().or_else(|| inner.source()?.downcast_ref())
 }
 
-/// Describes a mesh gateway's routing failure, which is recognised by alerts that servers do not send.
+/// Describes a mesh gateway's routing failure. Such a failure is recognised by TLS alerts that only gateways send.
 pub(crate) fn gateway_failure(e: &io::Error) -> Option<&'static str> {
     match rustls_error(e) {
         Some(Error::AlertReceived(AlertDescription::UnrecognisedName)) => {

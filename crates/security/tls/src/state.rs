@@ -90,7 +90,7 @@ impl Tls {
         self.material().enrollment.clone()
     }
 
-    /// Handshakes that begin from now on use `material`.
+    /// Activates `material` for all new handshakes.
     pub fn install(&self, material: Material) {
         self.current.store(Arc::new(material));
     }

@@ -20,7 +20,7 @@ pub(crate) fn all() -> CryptoProvider {
     }
 }
 
-/// Makes ring the process-wide provider, unless there is one. The client libraries of Kubernetes and cloud providers panic without it.
+/// Installs `ring` as the process-wide crypto provider, if none is set. The Kubernetes and cloud clients panic without a provider.
 pub fn install_default_provider() {
     // Installing fails only if a provider is already installed.
     let _ = ring::default_provider().install_default();
@@ -47,7 +47,6 @@ pub(crate) fn provider(part: &Part) -> Result<CryptoProvider, LoadError> {
 static NEW: &[&SupportedProtocolVersion] = &[&TLS13];
 static ALL: &[&SupportedProtocolVersion] = &[&TLS13, &TLS12];
 
-/// The TLS versions that the section allows.
 pub(crate) fn versions(part: &Part) -> &'static [&'static SupportedProtocolVersion] {
     if part.min_version == "TLSv1_3" { NEW } else { ALL }
 }

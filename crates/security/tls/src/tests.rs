@@ -464,7 +464,7 @@ async fn a_client_enrolls_and_then_presents_its_certificate() {
         .learn(Learned { own: Some(("x".into(), types::SecretToken::new("SECRET"))), ..Learned::default() });
     assert!(!bad.unwrap_err().to_string().contains("SECRET"));
 
-    // The client rejects a server from another CA, and a server with enrollment disabled reports that.
+    // The client rejects a server from another CA. A server with enrollment disabled says so in its error.
     let (_, asked) = enroll(&tls(Settings { enrolls: true, ..files.strict("b", "b-server") }), &client).await;
     assert!(asked.is_err());
     let (refused, _) = enroll(&tls(files.strict("a", "a-server")), &client).await;

@@ -19,8 +19,8 @@ use rustls::{
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use std::sync::Arc;
 
-/// The methods of a rustls certificate verifier that check handshake signatures, for a type with a field
-/// `algorithms: WebPkiSupportedAlgorithms`. They prove that the peer holds the key, and say nothing about its certificate.
+/// Implements a rustls verifier's handshake signature methods, for a type with a field `algorithms: WebPkiSupportedAlgorithms`. These
+/// methods prove only that the peer holds the certificate's key; they do not validate the certificate.
 #[macro_export]
 macro_rules! signature_methods {
     () => {
@@ -135,7 +135,7 @@ impl ClientCertVerifier for ClientVerifier {
     crate::signature_methods!();
 }
 
-/// Verifies a TLS 1.2 handshake signature, also with the key of a version 1 certificate.
+/// Verifies a TLS 1.2 handshake signature. Unlike rustls, it also supports X.509 v1 certificates.
 pub fn signed_tls12(
     message: &[u8],
     cert: &CertificateDer<'_>,
@@ -150,7 +150,7 @@ pub fn signed_tls12(
     Ok(HandshakeSignatureValid::assertion())
 }
 
-/// Verifies a TLS 1.3 handshake signature, also with the key of a version 1 certificate.
+/// Verifies a TLS 1.3 handshake signature. Unlike rustls, it also supports X.509 v1 certificates.
 pub fn signed_tls13(
     message: &[u8],
     cert: &CertificateDer<'_>,

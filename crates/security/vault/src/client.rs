@@ -27,7 +27,7 @@ const RENEWAL_PERIOD_MAX: Duration = Duration::from_secs(24 * 3600);
 pub struct Client {
     transport: Transport,
     login: VaultLogin,
-    /// Held during a login, so that concurrent calls share it.
+    /// The lock is held during a login, so that concurrent calls share one login.
     session: Mutex<Session>,
 }
 
@@ -116,7 +116,7 @@ impl Client {
         parse(&self.transport.send(&request, token.expose(), &[]).await?)
     }
 
-    /// Sends `request` with the token, and once more after a new login if the token was revoked or has expired.
+    /// Sends `request` with the token. If the token was revoked or has expired, logs in again and retries once.
     pub(crate) async fn call(&self, request: &Request<'_>, timeout: Duration) -> Result<String, Error> {
         within(timeout, async {
             let token = self.token().await?.secret;

@@ -9,13 +9,13 @@ use tls::HostAuthorities;
 use types::SecretToken;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
-/// Vault generates IDs of 36 bytes, but operators may choose their own.
+/// Maximum size of an AppRole ID. Vault generates IDs of 36 bytes, but operators may choose longer IDs.
 const ID_BYTES_MAX: usize = 1024;
 
 /// The required format of a credential file.
 ///
-/// Its content is sent to Vault, and both its path and Vault's address can be set through the API. Checking its form keeps
-/// configuration files and private keys from being read that way.
+/// The file's content is sent to Vault, and both the path and Vault's address can be set through the API. Checking the format stops an API
+/// caller from exfiltrating configuration files or private keys.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Form {
     Id,
@@ -73,7 +73,7 @@ fn read_directory(path: &str) -> Result<String, String> {
 
 fn read(path: &Path) -> Result<String, String> {
     let failed = |e: std::io::Error| format!("cannot read {}: {e}", path.display());
-    // Opening a pipe would block.
+    // Check the file type first, because opening a FIFO would block.
     let metadata = fs::metadata(path).map_err(failed)?;
     if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
         return Err(format!("{} is not a regular file of at most {FILE_BYTES_MAX} bytes", path.display()));

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// The PKI role for leaves. Consul's `leaf-cert` role copies names from the CSR, so it is neither used nor modified.
 const ROLE: &str = "praetor-leaf";
-/// The role for leaves with a name that Vault accepts only from a CSR.
+/// The PKI role that copies SANs from the CSR, for names that Vault rejects in `alt_names`.
 const CSR_ROLE: &str = "praetor-leaf-csr";
 /// Timeout of a call that generates a key; RSA keys take seconds.
 const KEY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -80,12 +80,12 @@ impl Pki<'_> {
         Ok(Some(if chain.trim_start().starts_with(own.trim()) { chain } else { own }))
     }
 
-    /// Generates a self-signed root, in a new mount if there is none.
+    /// Generates a self-signed root. Creates the mount if it does not exist.
     pub async fn generate_root(&self, ca: &NewCa, key: KeyKind) -> Result<(), Error> {
         self.generate("root/generate/internal", ca.params_with_key(key), ca.ttl).await.map(drop)
     }
 
-    /// Generates a key, in a new mount with `max_ttl` if there is none. Returns its ID and a CSR.
+    /// Generates an intermediate's key, and returns the key ID and a CSR. Creates the mount with `max_ttl` if it does not exist.
     pub async fn generate_intermediate(
         &self,
         ca: &NewCa,
@@ -114,7 +114,7 @@ impl Pki<'_> {
         generate().await
     }
 
-    /// Signs the key of `csr` as a CA that may sign only leaves. Its names are those of `ca`, not of the CSR.
+    /// Signs the key of `csr` as a CA that may sign only leaves. The names are taken from `ca`, not from the CSR.
     pub async fn sign_intermediate(&self, csr: &str, ca: &NewCa) -> Result<String, Error> {
         let mut params = ca.params();
         params["csr"] = csr.into();
@@ -127,7 +127,7 @@ impl Pki<'_> {
         text(&self.post("root/sign-self-issued", json!({ "certificate": certificate })).await?, "certificate")
     }
 
-    /// Adds the issuer for a key of [`Self::generate_intermediate`]. It becomes the default only if it is the first.
+    /// Imports the certificate for a key from [`Self::generate_intermediate`]. Only a mount's first issuer becomes its default.
     pub async fn import_issuer(&self, certificate: &str) -> Result<(), Error> {
         self.post("intermediate/set-signed", json!({ "certificate": certificate })).await.map(drop)
     }
@@ -197,7 +197,7 @@ impl Pki<'_> {
         text(&self.post(&format!("issuer/{issuer_id}/sign/{ROLE}"), params).await?, "certificate")
     }
 
-    /// Signs a leaf with the SANs of `csr`, which need not be host names. The caller has checked them.
+    /// Signs a leaf with the SANs of `csr`, which need not be host names. The caller must have validated the SANs.
     pub async fn sign_leaf_as_requested(
         &self,
         issuer_id: &str,

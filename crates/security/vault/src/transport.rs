@@ -20,7 +20,7 @@ use tokio::{
 /// Maximum number of concurrent requests, which also bounds connections.
 const REQUESTS_MAX: usize = 32;
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
-/// The connect timeout is divided among a host's addresses, so that an unreachable one leaves time for the next.
+/// The connect timeout is divided among a host's addresses, so that an unreachable address leaves time to try the next.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// How long to retry after status 412. It is shorter than the call timeout, because a timeout counts as an outage.

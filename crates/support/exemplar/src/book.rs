@@ -95,7 +95,7 @@ impl Book {
         self
     }
 
-    /// Also records a hash of each example in the tagged layout, which fixes the set of extensible records.
+    /// Also records a hash of each example in the tagged layout, so that a change in which records are extensible fails the test.
     #[must_use]
     pub fn with_tagged_layout(mut self) -> Self {
         self.tagged = true;
@@ -115,7 +115,7 @@ impl Book {
     /// decode.
     pub fn check<T: Serialize + DeserializeOwned>(&mut self, name: &str) {
         let first = make::<T>(&[]);
-        // Process recorded lines first, so that a new example never displaces one.
+        // Process the golden file's existing lines first, so that a new example never displaces a recorded example.
         let mut waiting: VecDeque<Vec<Step>> =
             self.order.iter().filter(|k| label(k) == name).map(|k| steps(k)).collect();
         let whole = match first.as_ref().ok().and_then(|m| m.choices.first()).filter(|c| c.outermost) {

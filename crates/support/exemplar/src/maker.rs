@@ -18,7 +18,7 @@ pub struct Step {
     pub variant: String,
 }
 
-/// An enum encountered after all steps were applied, which therefore got its first variant.
+/// An enum that no step selected a variant for. The generator used its first variant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Choice {
     /// The enum's name.
@@ -34,7 +34,7 @@ pub struct Choice {
 pub struct Made<T> {
     /// The value.
     pub value: T,
-    /// Enums whose other variants further steps could select.
+    /// The enums that defaulted to their first variant. Further steps can select their other variants.
     pub choices: Vec<Choice>,
     /// `Name: fields` of each struct.
     pub shapes: BTreeSet<String>,
@@ -143,8 +143,8 @@ macro_rules! numbers {
             if self.equal_ids && <$t>::BITS == 128 {
                 return v.$visit(<$t>::MAX - 1);
             }
-            // Stay near the type's maximum, so that changing its width changes the bytes. The margin is for the carry in a
-            // `Duration`.
+            // Stay near the type's maximum, so that changing its width changes the bytes. The margin keeps a `Duration` from overflowing
+            // when its nanoseconds carry into its seconds.
             v.$visit(<$t>::MAX - 8 - <$t>::from(self.next()))
         }
     )*};

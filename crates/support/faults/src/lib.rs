@@ -41,9 +41,9 @@ pub enum Fault {
     FixedRaftTimeouts,
     /// Key TTLs and lock delays follow the leader's wall clock.
     WallClockDeadlines,
-    /// A server that has lost the end of its log votes.
+    /// A server still votes after losing the tail of its log.
     LostLogUnnoticed,
-    /// Servers that a recovery left out keep serving.
+    /// Servers that were excluded by a quorum recovery keep serving requests.
     LeftOutServerServes,
     /// Empty servers bootstrap without asking the others for data.
     BootstrapBesideData,
@@ -89,7 +89,7 @@ impl Fault {
         Self::NoRepair,
     ];
 
-    /// Its name, as in `PRAETOR_FAULT`.
+    /// The fault's name in `PRAETOR_FAULT`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::AckBeforeFsync => "ack-before-fsync",

@@ -46,7 +46,7 @@ impl Net {
         self.start_as(port, name, "dc1", "4", log);
     }
 
-    /// Blue has the ports 1 to 3 and green 11 to 13; the first of each is a server.
+    /// Two clusters: blue on ports 1 to 3, and green on ports 11 to 13. The first member of each cluster is a server.
     fn blue_and_green() -> Self {
         let mut net = Self::default();
         for (first, name, cluster) in [(1, "blue", BLUE), (11, "green", GREEN)] {

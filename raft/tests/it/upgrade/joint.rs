@@ -1,4 +1,4 @@
-//! A joint configuration that its leader did not finish. Releases up to 0.2.0 change every voter through one.
+//! Tests of a joint configuration that its leader did not finish. Releases up to 0.2.0 use joint consensus for every voter change.
 
 use super::{Net, cluster, leader, peer, set, start, until, write};
 use raft::{

@@ -59,7 +59,7 @@ struct Allocated(*mut c_void);
 
 impl Drop for Allocated {
     fn drop(&mut self) {
-        // SAFETY: it is null or from `LocalAlloc`, and has no other owner.
+        // SAFETY: the pointer is null or from `LocalAlloc`, and has no other owner.
         unsafe { LocalFree(self.0) };
     }
 }
@@ -68,7 +68,7 @@ impl Drop for Allocated {
 /// `sid` points to a security identifier.
 unsafe fn sid_text(sid: PSID) -> io::Result<String> {
     let mut text = Allocated(null_mut());
-    // SAFETY: the identifier is valid, and the text ends with a zero.
+    // SAFETY: the SID is valid, and the returned string is NUL-terminated.
     unsafe {
         check(ConvertSidToStringSidW(sid, (&raw mut text.0).cast()))?;
         Ok(U16CStr::from_ptr_str(text.0.cast()).to_string_lossy())
@@ -86,7 +86,7 @@ fn own_user() -> io::Result<String> {
     // The SID, at most 68 bytes, is stored after the first element.
     let mut user = [TOKEN_USER::default(); 8];
     let mut size = size_of_val(&user) as u32;
-    // SAFETY: the buffer has that size, and outlives the use of the identifier in it.
+    // SAFETY: the size passed is the buffer's size, and the buffer outlives every use of the SID that it holds.
     unsafe {
         check(GetTokenInformation(
             token.as_raw_handle(),
@@ -106,7 +106,7 @@ fn private() -> io::Result<Allocated> {
         own_user()?
     ));
     let mut descriptor = Allocated(null_mut());
-    // SAFETY: the text ends with a zero, and the size is optional.
+    // SAFETY: the string is NUL-terminated, and the size out-parameter may be null.
     check(unsafe {
         ConvertStringSecurityDescriptorToSecurityDescriptorW(
             sddl.as_ptr(),
@@ -148,14 +148,14 @@ pub(super) fn create_file(path: &Path) -> io::Result<File> {
 
 pub(super) fn create_dir(path: &Path) -> io::Result<()> {
     let (path, descriptor) = (wide(path)?, private()?);
-    // SAFETY: both outlive the call.
+    // SAFETY: the path and the security attributes outlive the call.
     check(unsafe { CreateDirectoryW(path.as_ptr(), &attributes(&descriptor)) })
 }
 
 /// The security descriptor of a file, with its owner and ACL.
 fn descriptor_of(path: &U16CStr) -> io::Result<Allocated> {
     let mut found = Allocated(null_mut());
-    // SAFETY: the path ends with a zero, and the pointers to the parts of the descriptor are optional.
+    // SAFETY: the path is NUL-terminated, and the out-pointers for the parts of the descriptor may be null.
     check_code(unsafe {
         GetNamedSecurityInfoW(
             path.as_ptr(),
@@ -177,7 +177,7 @@ pub(super) fn untrusted_owner(path: &Path) -> io::Result<Option<String>> {
     const ADMINISTRATORS: &str = "S-1-5-32-544";
     let descriptor = descriptor_of(&wide(path)?)?;
     let mut sid = null_mut();
-    // SAFETY: the identifier is null or points into the descriptor, which outlives both calls.
+    // SAFETY: the SID is null or points into the descriptor, which outlives both calls.
     let owner = unsafe {
         check(GetSecurityDescriptorOwner(descriptor.0, &raw mut sid, &mut 0))?;
         if sid.is_null() { "nobody".to_owned() } else { sid_text(sid)? }
@@ -218,7 +218,7 @@ pub(super) fn is_private(path: &Path) -> bool {
     use windows_sys::Win32::Security::Authorization::ConvertSecurityDescriptorToStringSecurityDescriptorW as to_text;
     let descriptor = descriptor_of(&wide(path).unwrap()).unwrap();
     let mut text = Allocated(null_mut());
-    // SAFETY: the descriptor is valid, and the text ends with a zero.
+    // SAFETY: the descriptor is valid, and the returned string is NUL-terminated.
     let sddl = unsafe {
         check(to_text(
             descriptor.0,

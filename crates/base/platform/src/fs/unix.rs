@@ -87,8 +87,8 @@ pub fn space(path: &Path) -> io::Result<Space> {
 
 /// Syncs a directory, to make its entries durable.
 ///
-/// Some file systems, such as the shared folders of virtual machines, cannot sync a directory. Then Linux syncs the whole file system,
-/// and one warning says that this may not be enough.
+/// Some file systems, such as the shared folders of virtual machines, cannot sync a directory. The fallback on Linux is to sync the whole
+/// file system. A warning that this may not be durable is logged once.
 ///
 /// # Errors
 /// The directory cannot be opened, or the disk has failed.

@@ -44,7 +44,7 @@ pub fn create(path: impl AsRef<Path>, existing: Existing, mode: u32) -> io::Resu
     }
 }
 
-/// Shortens a file, even one that is open for appending, whose handle lacks that right.
+/// Truncates a file. This works even for an append-only handle, which lacks the right to truncate.
 #[expect(unsafe_code, reason = "one call of the Windows API")]
 pub fn truncate(file: &File, len: u64) -> io::Result<()> {
     // SAFETY: the old handle is open, and nothing else owns the new one.
@@ -54,7 +54,7 @@ pub fn truncate(file: &File, len: u64) -> io::Result<()> {
     File::from(OwnedHandle::try_from(writable).map_err(|_invalid| io::Error::last_os_error())?).set_len(len)
 }
 
-/// Creates the missing directories of a path. Only the last one gets the mode.
+/// Creates the missing directories of a path. `mode` applies only to the last directory.
 pub fn create_dirs(path: &Path, mode: u32) -> io::Result<()> {
     if !is_private(mode) || path.as_os_str().is_empty() {
         return fs::create_dir_all(path);
@@ -66,7 +66,7 @@ pub fn create_dirs(path: &Path, mode: u32) -> io::Result<()> {
 /// Creates a private directory, or protects an existing one: by default, every user can add files below `C:\` and `ProgramData`.
 pub fn create_data_dir(path: &Path) -> io::Result<()> {
     if !path.is_dir() {
-        // Another user may have created it meanwhile.
+        // Check the owner, because another user may have created the directory in the meantime.
         return create_dirs(path, 0o700).and_then(|()| check_owner(path));
     }
     check_owner(path)?;
@@ -119,7 +119,7 @@ pub fn create_fifo(_path: &Path) -> io::Result<()> {
     Err(ErrorKind::Unsupported.into())
 }
 
-/// Retries these errors for a second, because virus scanners and indexers open new files and directories for a moment.
+/// Retries on the error `codes` for up to a second, because virus scanners and indexers briefly open new files and directories.
 fn retry<T>(codes: &[u32], mut operation: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     for attempt in 0..10 {
         match operation() {
@@ -166,7 +166,7 @@ pub fn is_executable(file: &Metadata) -> bool {
     file.is_file()
 }
 
-/// Whether it is a Unix socket that this program could use.
+/// Whether the file is a Unix socket that this program could use.
 pub fn is_socket(_file: &Metadata) -> bool {
     false
 }
@@ -181,14 +181,14 @@ pub fn version(file: &Metadata) -> [u64; 4] {
 pub fn space(path: &Path) -> io::Result<Space> {
     let path = acl::wide(path)?;
     let (mut available, mut total, mut free) = (0, 0, 0);
-    // SAFETY: the path ends with a zero, and each other pointer is to a `u64`.
+    // SAFETY: the path is NUL-terminated, and each other pointer is to a `u64`.
     acl::check(unsafe {
         GetDiskFreeSpaceExW(path.as_ptr(), &raw mut available, &raw mut total, &raw mut free)
     })?;
     Ok(Space { total, used: total.saturating_sub(free), available, inodes: None })
 }
 
-/// Reads and writes at an offset. Unlike on Unix, that moves the file's cursor.
+/// Reads and writes at an offset. Unlike on Unix, these calls move the file's cursor.
 pub trait FileExt {
     /// Reads once.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;

@@ -7,14 +7,14 @@ use windows_sys::{
     Win32::System::WindowsProgramming::SYSTEM_PROCESSOR_PERFORMANCE_INFORMATION as Times,
 };
 
-/// The call reports one processor group.
+/// The system call reports a single processor group, which has at most this many processors.
 const GROUP_MAX: usize = 64;
 
 #[expect(unsafe_code, reason = "one call of the Windows API")]
 pub(super) fn cpu_ticks() -> io::Result<BTreeMap<String, Ticks>> {
     let mut group = [Times::default(); GROUP_MAX];
     let mut size = size_of_val(&group) as u32;
-    // SAFETY: the buffer has that size.
+    // SAFETY: the size passed is the buffer's size.
     let status = unsafe {
         NtQuerySystemInformation(
             SystemProcessorPerformanceInformation,

@@ -32,7 +32,7 @@ pub fn in_shell(shell: Option<&OsStr>, line: &OsStr) -> Command {
     command
 }
 
-/// Runs an executable script. The shell interprets one without a `#!` line.
+/// Runs an executable script. A script without a `#!` line is interpreted by the shell.
 pub fn script(shell: Option<&OsStr>, path: &Path) -> io::Result<Command> {
     let quoted = shlex::bytes::try_quote(path.as_os_str().as_bytes()).map_err(io::Error::other)?;
     Ok(in_shell(shell, OsStr::from_bytes(&quoted)))
@@ -146,7 +146,7 @@ impl Group {
 
     /// Sends SIGTERM, and SIGKILL after `grace`. It waits for the whole group, because a shell exits before the programs that it started.
     pub async fn terminate(&mut self, grace: Duration) {
-        // Adopts orphans, whose zombies would otherwise stay in the group. If that fails, the wait is merely longer.
+        // Become a subreaper, or orphaned zombies would stay in the process group. A failure here only prolongs the wait.
         #[cfg(target_os = "linux")]
         let _ = sys::set_child_subreaper(Some(sys::getpid()));
         self.stop(Signal::Terminate);

@@ -83,7 +83,7 @@ pub fn raise_open_files(_wanted: u64) -> Option<u64> {
     None
 }
 
-/// An anonymous pipe would occupy a thread for as long as any process keeps it open.
+/// Uses a named pipe: reading an anonymous pipe would block a thread for as long as any process keeps it open.
 pub(super) async fn pipe() -> io::Result<(Output, File)> {
     let name = format!(r"\\.\pipe\praetor-{:032x}", rand::random::<u128>());
     let reader = ServerOptions::new()
@@ -105,7 +105,7 @@ impl Group {
     pub fn spawn(command: Command, options: Options) -> io::Result<Self> {
         let mut command = CommandWrap::from(command);
         if options.is_guarded {
-            // Windows then ends the job when its handle closes.
+            // Make Windows terminate the job object when its handle closes.
             command.wrap(KillOnDrop);
         }
         command.wrap(CreationFlags(CREATE_NEW_PROCESS_GROUP)).wrap(JobObject).spawn().map(Self)

@@ -8,7 +8,7 @@ pub fn run(_may_be_service: bool, main: fn() -> i32) -> i32 {
     main()
 }
 
-/// Does nothing: only Windows waits for this.
+/// Does nothing: only the Windows service manager waits for this report.
 pub fn report_started() {}
 
 /// Does nothing: the service manager reads stdout and stderr.
@@ -19,7 +19,8 @@ pub fn state(_name: &str) -> io::Result<State> {
     Err(crate::Feature::OsServiceChecks.missing())
 }
 
-/// Whether `stream` leads to journald. Processes whose output is redirected inherit `JOURNAL_STREAM`, so its device and inode must match.
+/// Whether `stream` is connected to journald. `JOURNAL_STREAM` is inherited even when output is redirected, so the variable must match the
+/// stream's device and inode.
 pub fn is_journal(stream: impl AsFd) -> bool {
     let Ok(journal) = std::env::var("JOURNAL_STREAM") else { return false };
     rustix::fs::fstat(stream).is_ok_and(|stat| journal == format!("{}:{}", stat.st_dev, stat.st_ino))

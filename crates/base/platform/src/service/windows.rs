@@ -51,7 +51,7 @@ pub(crate) fn is_service() -> bool {
 /// Runs the program, as a service if Windows has started it as one. Returns its exit status.
 pub fn run(may_be_service: bool, main: fn() -> i32) -> i32 {
     MAIN.get_or_init(|| main);
-    // This fails in any process that the service control manager has not started, but that can take ten seconds.
+    // Check first: outside a service, starting the dispatcher fails, but it can take ten seconds to do so.
     if may_be_service && looks_like_service() && service_dispatcher::start(NAME, service_main).is_ok() {
         return 0;
     }
@@ -84,7 +84,7 @@ extern "system" fn service_main(_count: u32, _arguments: *mut *mut u16) {
     STATUS.get_or_init(|| status);
     report(ServiceState::StartPending, ServiceExitCode::NO_ERROR);
     std::panic::set_hook(Box::new(|panic| log_event(Severity::Error, &panic.to_string())));
-    // Relative paths would otherwise lead into System32.
+    // Change the working directory, or relative paths would resolve under System32.
     let code = match std::env::current_exe().and_then(|own| std::env::set_current_dir(own.with_file_name("")))
     {
         Ok(()) => on_large_stack(*main),
@@ -143,13 +143,13 @@ fn report(current_state: ServiceState, exit_code: ServiceExitCode) {
     }
 }
 
-/// Reports the service as running. Until then it cannot be stopped, so call this before any wait without a timeout.
+/// Reports the service as running. The service cannot be stopped before this call, so make it before any unbounded wait.
 pub fn report_started() {
     static REPORTED: Once = Once::new();
     REPORTED.call_once(|| report(ServiceState::Running, ServiceExitCode::NO_ERROR));
 }
 
-/// Writes to the event log if this is a service, which has no stdout or stderr. A failure has nowhere to be reported.
+/// Writes to the event log when running as a service, since a service has no stdout or stderr. Errors are ignored.
 #[expect(unsafe_code, reason = "the crates for the event log are backends of `log` or `tracing`")]
 pub fn log_event(severity: Severity, text: &str) {
     if !is_service() {
@@ -157,7 +157,7 @@ pub fn log_event(severity: Severity, text: &str) {
     }
     let kind = if severity == Severity::Error { EVENTLOG_ERROR_TYPE } else { EVENTLOG_WARNING_TYPE };
     let text = U16CString::from_str_truncate(text[..text.floor_char_boundary(EVENT_BYTES_MAX)].trim());
-    // SAFETY: both texts end with a zero and outlive the calls, and the handle is used only while it is open.
+    // SAFETY: both strings are NUL-terminated and outlive the calls, and the handle is used only while it is open.
     unsafe {
         let source = RegisterEventSourceW(null(), u16cstr!("Praetor").as_ptr());
         if !source.is_null() {

@@ -21,7 +21,7 @@ impl Signal {
 
 #[expect(unsafe_code, reason = "neither rustix nor nix reads an action without setting one")]
 pub(super) fn is_ignored(signal: Signal) -> bool {
-    // SAFETY: zeros are a valid `sigaction`, and without a new action the call only writes the current one.
+    // SAFETY: all zeros is a valid `sigaction`, and with a null new action the call only reports the current action.
     unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();
         libc::sigaction(signal.raw().as_raw(), std::ptr::null(), &raw mut action) == 0

@@ -34,7 +34,7 @@ pub fn set_keepalive(socket: &impl AsSocket, times: &TcpKeepalive, probes: Optio
     }
 }
 
-/// Keepalive with the system's default times. Windows needs them spelt out, because it sets both in one call.
+/// Keepalive with the system's default idle time and interval. Windows sets both in one call, so it needs explicit values.
 pub const SYSTEM_KEEPALIVE: TcpKeepalive = if cfg!(windows) {
     TcpKeepalive::new().with_time(Duration::from_hours(2)).with_interval(Duration::from_secs(1))
 } else {

@@ -1,4 +1,4 @@
-//! The options that make Windows sockets behave as those of Unix.
+//! Socket options that make Windows sockets behave like Unix sockets.
 #![expect(unsafe_code, reason = "socket2 has neither option")]
 
 use socket2::Socket;

@@ -45,7 +45,6 @@ impl<'a> Cursor<'a> {
         self.line = self.line.saturating_add(part.bytes().filter(|b| *b == b'\n').count() as u32);
         self.at += n;
     }
-    /// Consumes and returns characters while `keep` is true.
     pub(super) fn take_while(&mut self, keep: impl Fn(char) -> bool) -> &'a str {
         let rest = self.rest();
         let n = rest.find(|ch| !keep(ch)).unwrap_or(rest.len());

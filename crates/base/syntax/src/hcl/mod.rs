@@ -127,7 +127,7 @@ fn item(c: &mut Cursor<'_>, top: bool, depth: usize) -> Result<Option<Member>, S
                 return Err(c.unexpected(&format!("\"=\" or \"{{\" after the key {last:?}")));
             }
         }
-        // Each further key is a level of nesting.
+        // Each block label adds a level of nesting.
         if keys.len() > DEPTH_MAX {
             return Err(c.error("nested too deeply"));
         }

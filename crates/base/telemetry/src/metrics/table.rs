@@ -40,7 +40,7 @@ pub struct Described {
 }
 
 impl Described {
-    /// Whether this is the metric `name`, and may have these labels.
+    /// Whether this entry describes the metric `name` of this kind, and allows the given labels.
     pub(super) fn is(&self, name: &str, kind: Kind, labels: &[(&str, &str)]) -> bool {
         self.name == name && self.kind == kind && labels.iter().all(|(label, _)| self.labels.contains(label))
     }

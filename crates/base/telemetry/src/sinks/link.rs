@@ -10,7 +10,6 @@ use std::{
 };
 use tokio::{io::AsyncWriteExt as _, time::timeout};
 
-/// An open socket to a sink.
 pub(super) enum Link {
     Udp(Box<dyn Datagram>, SocketAddr),
     Tcp(Box<dyn Stream>),

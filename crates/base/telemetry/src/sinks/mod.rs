@@ -65,7 +65,7 @@ pub struct Sink {
 }
 
 impl SinkConfig {
-    /// Returns the configured sinks. An invalid address is skipped with a warning, because Consul also starts with one.
+    /// Returns the configured sinks. An invalid address is skipped with a warning, because it does not stop Consul from starting either.
     pub fn sinks(&self) -> Vec<Sink> {
         let all = [
             ("statsd_address", &self.statsd, Dialect::Statsd, host_port(&self.statsd).map(Target::Udp)),
@@ -185,7 +185,7 @@ impl Sink {
 }
 
 impl Target {
-    /// Returns the batch size: one that fits a 1500-byte MTU for UDP, or that amortizes a system call for a stream.
+    /// Returns the batch size in bytes. For UDP it fits a 1500-byte MTU; for a stream it is large enough to amortize a system call.
     fn packet_bytes(&self) -> usize {
         match self {
             Self::Udp(_) | Self::Unix(_) => 1400,

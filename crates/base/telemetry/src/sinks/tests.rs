@@ -23,7 +23,6 @@ fn metrics(sinks: usize) -> Metrics {
     m
 }
 
-/// Flushes a sink immediately.
 async fn flush(sink: &Sink, number: usize, metrics: &Metrics) {
     let end = Shutdown::new();
     end.trigger();

@@ -17,7 +17,7 @@ pub struct Template {
     pub name: &'static str,
     /// The ID exposed to clients.
     pub id: &'static str,
-    /// Whether it has the variable `name`.
+    /// Whether the template takes the variable `name`.
     pub has_name: bool,
     /// Human-readable description.
     pub description: &'static str,
@@ -87,7 +87,7 @@ pub const TEMPLATES: [Template; 6] = [
     },
 ];
 
-/// An invalid `name` variable. In the client's error message, it follows the template name.
+/// An invalid `name` variable. This error's text follows the template name in the message to the client.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{kind} identity {name:?} has an invalid name. {IDENTITY_NAMES}")]
 pub struct InvalidIdentityName {

@@ -50,7 +50,7 @@ impl NamespaceDefaults {
         self.policies.is_empty() && self.roles.is_empty()
     }
 
-    /// The field as it is stored.
+    /// Encodes the defaults as the namespace's stored `ACLs` field.
     pub fn to_opaque(&self) -> Opaque {
         let list = |links: &[AclLink]| -> Value {
             links.iter().map(|link| json!({ "ID": link.id.as_str(), "Name": link.name.as_str() })).collect()
@@ -58,7 +58,7 @@ impl NamespaceDefaults {
         Opaque::from_json(&json!({ POLICIES: list(&self.policies), ROLES: list(&self.roles) }))
     }
 
-    /// A copy of `token` that also has these links, whose IDs must be set.
+    /// Returns a copy of `token` with the default links added. The links' IDs must be set.
     pub fn added_to(&self, token: &AclToken) -> AclToken {
         let mut token = token.clone();
         for (own, more) in [(&mut token.grants.policies, &self.policies), (&mut token.roles, &self.roles)] {
@@ -71,8 +71,8 @@ impl NamespaceDefaults {
 }
 
 impl Resolved {
-    /// Whether namespace defaults apply to this token. They never grant anything to requests without a token, and they never
-    /// restrict a management token, whose rules a policy for a narrower scope would override.
+    /// Whether namespace defaults apply to this token. The anonymous token is excluded, so that requests without a token gain nothing.
+    /// Management tokens are excluded, because a default policy with a narrower scope would override their rules.
     pub fn takes_defaults(&self) -> bool {
         self.token.accessor != ANONYMOUS && self.policies.iter().all(|policy| policy.id != GLOBAL_MANAGEMENT)
     }

@@ -19,7 +19,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 /// named by name
 /// ```
 ///
-/// The classes are the constructors of [`Tag`](super::Tag). `named by` gives the field that identifies the record in errors. With
+/// Field classes are constructors of [`Tag`](super::Tag). `named by` gives the field that identifies the record in errors. With
 /// `packed in legacy`, that module implements [`Packed`]. The record also gets a field `unknown`, and a test that compares its tags
 /// with `codec/tags.txt`.
 macro_rules! extensible {
@@ -36,7 +36,7 @@ macro_rules! extensible {
         pub struct $record {
             $($(#[$doc])* pub $field: $ty,)*
             $($($(#[$added_doc])* pub $added: $added_ty,)*)?
-            /// Fields of later releases.
+            /// Tagged fields from later releases, preserved unchanged.
             pub unknown: $crate::codec::Unknown,
         }
 
@@ -143,7 +143,7 @@ pub(crate) trait Added {
     fn set_unknown(&mut self, unknown: Unknown);
 }
 
-/// How formats 1 to 3 hold added fields inside frozen ones.
+/// Packs added fields into frozen fields, for formats 1 to 3, which have no tags.
 pub(crate) trait Packed: Sized {
     /// Returns a copy with the added fields packed into the frozen ones, or `None` if nothing needs packing.
     #[inline]
@@ -157,7 +157,6 @@ pub(crate) trait Packed: Sized {
     }
 }
 
-/// Serializes only the frozen fields.
 struct FrozenPart<T>(T);
 
 impl<T: Frozen> Serialize for FrozenPart<&T> {

@@ -1,6 +1,7 @@
 //! The layout of the message that this thread encodes or decodes.
 //!
-//! serde passes no context to a value, so the codec sets one around each message. Outside the codec the layout is positional.
+//! serde passes no context to a value, so the codec sets a thread-local context for each message. Outside the codec, the layout is
+//! positional.
 
 use crate::format::{FIRST, TAGGED};
 use std::cell::{Cell, RefCell};
@@ -8,11 +9,11 @@ use std::cell::{Cell, RefCell};
 /// How extensible records are written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Layout {
-    /// Formats 1 to 3. A field that they cannot hold is an error.
+    /// The layout of formats 1 to 3. A field that these formats cannot represent is an error.
     Positional,
-    /// Like `Positional`, but omits fields that it cannot hold.
+    /// Like `Positional`, but silently omits fields that cannot be represented.
     Lossy,
-    /// Frozen fields, then the tagged fields of formats up to this one.
+    /// Frozen fields, followed by the tagged fields introduced in formats up to `up_to`.
     Tagged { up_to: u8 },
 }
 
@@ -24,7 +25,7 @@ impl Layout {
 /// A field that no reader may ignore.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Critical {
-    /// The format that introduced it.
+    /// The format version that introduced the field.
     pub format: u8,
     /// `Record.field`.
     pub field: &'static str,
@@ -33,7 +34,7 @@ pub struct Critical {
 /// What the tagged fields of a value require of a reader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Needs {
-    /// The format of the value's newest field. Fields that have a packed form do not count.
+    /// The format version that introduced the value's newest field, ignoring fields that can be packed into formats 1 to 3.
     pub format: u8,
     /// The value's newest critical field.
     pub critical: Option<Critical>,
@@ -78,7 +79,7 @@ pub(super) fn note(more: Needs) {
     });
 }
 
-/// Fails the current message, unless it has failed already.
+/// Records an error for the current message. Only the first error is kept.
 pub(super) fn fail(why: String) {
     FAULT.set(FAULT.take().or(Some(why)));
 }
@@ -105,7 +106,7 @@ pub(super) fn scoped<R>(layout: Layout, work: impl FnOnce() -> R) -> (R, Needs) 
     (result, NEEDS.get())
 }
 
-/// Runs a serializer in the lowest layout that holds its value, and returns the format of the result, which is at least `format`.
+/// Runs `serialize` in the oldest layout that can represent the value, and returns the resulting format, which is at least `format`.
 /// `serialize` runs a second time if the positional layout proves insufficient.
 pub fn lowest<R>(format: u8, mut serialize: impl FnMut() -> R) -> (R, u8) {
     let mut layout = if format < TAGGED { Layout::Positional } else { Layout::WHOLE };

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use std::{fmt, sync::Arc};
 
-/// Keys and values.
+/// A record's tagged fields, as keys and encoded values.
 pub(super) type Items = Vec<(u32, Bytes)>;
 
 pub(super) const fn tag_of(key: u32) -> u32 {
@@ -43,7 +43,7 @@ impl Tag {
         Self { key: tag << 1, format }
     }
 
-    /// A field that restricts access.
+    /// A field that restricts access, so no reader may ignore it.
     #[cfg_attr(not(test), allow(dead_code, reason = "only a declaration with this class calls it"))]
     pub(crate) const fn critical(tag: u32, format: u8) -> Self {
         Self { key: Self::optional(tag, format).key | 1, format }
@@ -55,7 +55,7 @@ impl Tag {
 pub struct Unknown(Option<Arc<Items>>);
 
 impl Unknown {
-    /// One field, as a later release would write it. Decoding never yields a critical one.
+    /// Builds a single unknown field, as a later release would write it. Decoding never yields an unknown critical field.
     pub fn field(tag: u16, critical: bool, value: &[u8]) -> Self {
         Self::of(vec![(u32::from(tag) << 1 | u32::from(critical), Bytes::copy_from_slice(value))])
     }
@@ -102,10 +102,10 @@ impl Tags {
         Ok(())
     }
 
-    /// All items, with the unknown fields of `record`.
+    /// Returns the collected fields, merged with the record's `unknown` fields.
     pub(super) fn finish(mut self, record: &'static str, unknown: &Unknown) -> Items {
         for (key, value) in unknown.items() {
-            // The format that introduced an unknown critical field is unknown, so require the highest.
+            // We cannot tell which format introduced an unknown critical field, so require the highest possible format.
             let format = if is_critical(*key) { u8::MAX } else { TAGGED };
             if include(Tag { key: *key, format }, record) {
                 layout::note(Needs { unknown: Some(record), ..Needs::NONE });

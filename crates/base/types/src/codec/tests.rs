@@ -5,7 +5,7 @@ use crate::{
 };
 use proptest::prelude::*;
 
-/// Compares the added fields of a record with its lines in `tags.txt`. Each is its name, type, class, tag and format.
+/// Compares a record's added fields with its lines in `tags.txt`. Each field is given as (name, type, class, tag, format).
 pub(crate) fn check_recorded(record: &str, declared: &[(&str, &str, &str, u32, &str)]) {
     let line = |(name, ty, class, tag, format): &(&str, &str, &str, u32, &str)| {
         let ty: String = ty.split_whitespace().collect();
@@ -161,7 +161,7 @@ fn round_trip_and_refusals() {
     }
 }
 
-/// A registration carries the fields of its node, and passes its unknown tags on to it.
+/// A registration includes its node's fields and passes unknown tags on to the node, so their tags must match.
 #[test]
 fn a_node_and_its_registration_have_the_same_tags() {
     let of = |record| include_str!("tags.txt").lines().filter_map(move |line| line.strip_prefix(record));

@@ -25,7 +25,7 @@ pub struct Facts {
     pub writer: Writer,
     /// Whether the command changes global data, and so is applied in the primary datacenter.
     pub global: bool,
-    /// Lowest format that has this command. [`Command::format`](super::Command::format) also counts tagged fields.
+    /// The format version that introduced this command. [`Command::format`](super::Command::format) also considers tagged fields.
     pub format: u8,
 }
 

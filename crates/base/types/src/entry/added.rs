@@ -36,7 +36,7 @@ impl EntryBody {
                         || policy.direct_response.is_some()
                         || policy.redirect.is_some()
                 };
-                // Drop all rules, because a broader rule would otherwise match the requests of a restricted one.
+                // Drop all rules. If only the restricted rule were dropped, a broader rule could match its requests.
                 if b.rules.iter().any(restricts) || !b.external_services.is_empty() {
                     b.rules.clear();
                 }

@@ -103,7 +103,7 @@ record!(
         overrides: Option<ApiGatewayPolicy> = "Override" omit,
         defaults: Option<ApiGatewayPolicy> = "Default" omit,
     } added {
-        /// Trusted proxies in front of the gateway that append to `X-Forwarded-For`.
+        /// Number of trusted proxies in front of the gateway that append to `X-Forwarded-For`.
         trusted_hops: Option<u32> = "TrustedHops" | "trusted_hops" praetor => packed(1),
         /// Access rules; the first match wins. If the list is not empty, unmatched clients are denied.
         access: Vec<IntentionPermission> = "Access" praetor => critical(2, format = 4),
@@ -183,7 +183,7 @@ record!(
         jwt: Option<JwtFilter> = "JWT" keep,
     } added {
         policy: Box<RoutePolicy> = "" flat => packed(1),
-        /// Access rules like a listener's. A request must pass both these and the listener's.
+        /// Access rules in the same form as a listener's. A request must pass both these rules and the listener's rules.
         access: Vec<IntentionPermission> = "Access" praetor => critical(2, format = 4),
     }
 );
@@ -310,7 +310,7 @@ record!(
         services: Vec<TcpService> = "Services" keep,
         status: EntryStatus = "Status" keep,
     } added {
-        /// SNI values on a passthrough listener. One may start with `*.`.
+        /// SNI values to match on a passthrough listener. A value may start with `*.`.
         server_names: Vec<Str> = "ServerNames" | "server_names" praetor => packed(1),
         external_services: Vec<ExternalService> = "ExternalServices" | "external_services" praetor
             => critical(2, format = 4),

@@ -112,7 +112,7 @@ record!(
         filter: Str = "Filter" omit,
         only_passing: bool = "OnlyPassing" | "only_passing" omit,
     } added {
-        /// Each block that is set overrides the same block of the resolver's policy.
+        /// Traffic policy for this subset. Each block that is set overrides the same block of the resolver's policy.
         policy: Option<Box<DestinationPolicy>> = "Policy" praetor => packed(1),
     }
 );

@@ -6,7 +6,6 @@
 macro_rules! fields {
     ($record:ty { $($field:ident: $name:literal $(| $alias:literal)* $style:ident,)* }) => {
         impl $record {
-            /// Writes the fields to `out`.
             #[allow(unused_variables, reason = "a record may have no fields")]
             pub(in crate::entry) fn show_fields(&self, out: &mut dyn $crate::entry::Sink) {
                 $($crate::entry::fields::fields!(@show $style out, $name, &self.$field);)*

@@ -14,7 +14,7 @@ record!(
         path: Vec<Str> = "Path" keep,
         value: Str = "Value" keep,
     } added {
-        /// An element of a list claim, instead of `Value`.
+        /// A value that a list claim must contain. An alternative to `Value`.
         contains: Str = "Contains" praetor => packed(1),
     }
 );
@@ -56,7 +56,7 @@ record!(
     }
 );
 record!(
-    /// Conditions that Consul lacks. Each one that is set must hold, and a list holds if any of its items does.
+    /// Match conditions that Consul lacks. All conditions that are set must match. A list matches if any item matches.
     IntentionConditions {} added {
         /// Addresses or CIDR blocks of the connection's peer.
         ips: Vec<Str> = "IPs" praetor => packed(1),
@@ -64,7 +64,7 @@ record!(
         remote_ips: Vec<Str> = "RemoteIPs" | "remote_ips" praetor => packed(2),
         /// Ports of the application.
         ports: Vec<u32> = "Ports" praetor => packed(3),
-        /// Host names, ignoring case. One may start or end with `*`.
+        /// Host names, matched case-insensitively. A name may start or end with `*`.
         hosts: Vec<Str> = "Hosts" praetor => packed(4),
         /// Whether the caller presents a mesh certificate.
         mutual_tls: Option<bool> = "MutualTLS" | "mutual_tls" praetor => packed(5),
@@ -86,7 +86,7 @@ record!(
         jwt: Option<IntentionJwt> = "JWT" omit,
     } added {
         conditions: IntentionConditions = "" flat => packed(1),
-        /// The permission matches only if none of these does.
+        /// Exclusions. The permission does not match a request that matches any exclusion.
         not: Vec<IntentionExclusion> = "Not" praetor => packed(2),
     }
 );
@@ -108,9 +108,9 @@ extensible! {
         pub sameness_group: Str,
     }
     added {
-        /// The source's namespace; `""` means the destination's.
+        /// The source's namespace; `""` means the destination's namespace.
         pub namespace: Str => packed(1),
-        /// The source's partition; `""` means the destination's.
+        /// The source's partition; `""` means the destination's partition.
         pub partition: Str => packed(2),
     }
     packed in legacy
@@ -150,10 +150,10 @@ record!(
         sources: Vec<IntentionSource> = "Sources" keep,
         jwt: Option<IntentionJwt> = "JWT" omit,
     } added {
-        /// The client wrote `dry_run_sources` as `Sources`.
+        /// Whether the client submitted the entry as a dry run, in which case its `Sources` are stored in `dry_run_sources`.
         dry_run: bool = "DryRun" | "dry_run" praetor => packed(1),
-        /// Sources whose decisions are counted but not enforced. They are evaluated with `sources`, overriding those of the same
-        /// name.
+        /// Sources whose decisions are reported in metrics but not enforced. The dry run evaluates them together with `sources`, and a
+        /// dry-run source overrides an enforced source of the same name.
         dry_run_sources: Vec<IntentionSource> = "DryRunSources" | "dry_run_sources" praetor => packed(2),
     }
 );

@@ -1,25 +1,25 @@
-//! control-plane-request-limit: how many requests a server accepts from one source address and with one token.
+//! control-plane-request-limit: a server's request rate limits per source address and per token.
 #![allow(missing_docs, reason = "fields are those of the public API, whose reference explains them")]
 
 use super::{Decimal, fields::record};
 use crate::names::Str;
 
 record!(
-    /// Requests per second. Zero is unset, as Consul's clients send it, and -1 is unlimited.
+    /// Rate limits in requests per second. 0 means unset (Consul's clients send 0 for an unset field), and -1 means unlimited.
     RequestRates {
         read_rate: Decimal = "ReadRate" | "read_rate" keep,
         write_rate: Decimal = "WriteRate" | "write_rate" keep,
     }
 );
 record!(
-    /// The rates of one token.
+    /// Rate limit overrides for a specific token.
     TokenOverride {
         accessor: Str = "AccessorID" | "accessor_id" keep,
         rates: RequestRates = "" flat,
     }
 );
 record!(
-    /// The rates of each token.
+    /// Per-token rate limits.
     TokenLimits {
         rates: RequestRates = "" flat,
         overrides: Vec<TokenOverride> = "Overrides" omit,
@@ -29,7 +29,7 @@ record!(
 macro_rules! areas {
     ($($area:ident $field:ident = $name:literal $(| $alias:literal)*,)*) => {
         record!(
-            /// The rates of each source address, overall and by area, and of each token.
+            /// Rate limits per source address (overall and per API area) and per token.
             RequestLimit {
                 mode: Str = "Mode" keep,
                 rates: RequestRates = "" flat,
@@ -53,7 +53,7 @@ macro_rules! areas {
         }
 
         impl RequestLimit {
-            /// The block of an area, if it is set.
+            /// The rate limits configured for an API area, if any.
             pub fn block(&self, area: RequestArea) -> Option<&RequestRates> {
                 match area { $(RequestArea::$area => self.$field.as_ref()),* }
             }

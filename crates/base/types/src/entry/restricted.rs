@@ -13,18 +13,18 @@ const RESTRICTED_KEY: &str = "praetor: this entry is shown without the fields of
     request to an upgraded one, to read or change the whole entry";
 
 impl ConfigEntry {
-    /// Whether it is the restricted form of an entry, which a secondary datacenter stores until it is upgraded.
+    /// Whether this is the restricted form of an entry. An older secondary datacenter stores that form until it is upgraded.
     pub fn is_restricted(&self) -> bool {
         self.meta.contains_key(RESTRICTED_KEY)
     }
 
-    /// Marks the entry as the restricted form of one that needs `format`.
+    /// Marks this entry as a restricted form. `format` is the format version that the full entry needs.
     pub(super) fn mark_restricted(&mut self, format: u8) {
         self.meta.insert(Str::new_static(RESTRICTED_KEY), format!("format {format}").into());
     }
 
-    /// Returns the first format that enforces this entry, if older agents can decode it but would allow more callers. Such agents
-    /// serve a port with one listener's settings, so they could skip another listener's `ClientCA`.
+    /// Returns the first format that fully enforces this entry, if older agents can decode the entry but would admit more callers. Older
+    /// agents apply one listener's settings to a whole port, so they could skip another listener's `ClientCA`.
     pub fn enforcing_format(&self) -> Option<u8> {
         let EntryBody::ApiGateway(body) = &self.body else { return None };
         let mut ports = BTreeMap::new();
@@ -35,7 +35,7 @@ impl ConfigEntry {
         is_mixed.then_some(5)
     }
 
-    /// Returns the entry without the fields that format `reader` lacks. If one of them is critical, the result denies all callers.
+    /// Returns the entry without the fields that format `reader` lacks. If a removed field is critical, the result denies all callers.
     /// Returns `None` if no restriction is needed, or if the kind has no restricted form.
     pub fn restricted_for(&self, reader: u8) -> Option<Self> {
         let needs = codec::needs(self);
@@ -61,7 +61,7 @@ impl ConfigEntry {
                 let deny =
                     |source| IntentionSource { action: "deny".into(), permissions: Vec::new(), ..source };
                 let mut sources: Vec<_> = body.sources.drain(..).map(deny).collect();
-                // A wildcard covers one partition, peer or sameness group.
+                // A wildcard source covers only one partition, peer or sameness group, so each origin needs its own deny.
                 let origin = |s: &IntentionSource| [&s.partition, &s.peer, &s.sameness_group].map(Str::clone);
                 let mut open: BTreeSet<_> = sources.iter().map(origin).chain([Default::default()]).collect();
                 for source in sources.iter().filter(|s| s.name == ANY && s.namespace == ANY) {
@@ -84,7 +84,7 @@ impl ConfigEntry {
             EntryBody::IngressGateway(body) => body.listeners.clear(),
             EntryBody::TerminatingGateway(body) => body.services.clear(),
             EntryBody::ApiGateway(body) => body.listeners.clear(),
-            // Keep the matches, so that their requests do not fall through to other routes.
+            // Keep the rules' match conditions, so that matching requests do not fall through to other routes.
             EntryBody::HttpRoute(body) => {
                 for rule in &mut body.rules {
                     *rule = HttpRule { matches: std::mem::take(&mut rule.matches), ..HttpRule::default() };
@@ -189,7 +189,7 @@ mod tests {
         assert_eq!(origins, ["all", "", "west", "shop"]);
     }
 
-    /// After an error, a proxy keeps its last configuration. So a kind that gains a critical field needs an arm in `close`.
+    /// A kind that gains a critical field needs an arm in `close`. An error is not safe: the proxy would keep its last configuration.
     #[test]
     fn every_declared_field_has_a_form_for_every_older_agent() {
         for kind in EntryKind::ALL {

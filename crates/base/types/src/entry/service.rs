@@ -118,7 +118,7 @@ record!(
         requests_max_burst: i64 = "RequestsMaxBurst" | "requests_max_burst" omit,
         routes: Vec<RateLimitRoute> = "Routes" omit,
     } added {
-        /// Each calling service has its own bucket.
+        /// Whether each calling service has its own token bucket.
         per_caller: bool = "PerCaller" | "per_caller" praetor => packed(1),
     }
 );
@@ -149,11 +149,11 @@ record!(
         envoy_extensions: Vec<EnvoyExtension> = "EnvoyExtensions" | "envoy_extensions" omit,
     } added {
         ports: Vec<PortSettings> = "Ports" praetor => packed(1),
-        /// Intentions also apply to the plaintext callers that `MutualTLSMode` admits. They always do on a port in `Ports`.
+        /// Whether intentions apply to the plaintext callers that `MutualTLSMode` admits. Always true for a port listed in `Ports`.
         plaintext_intentions: bool = "PlaintextIntentions" | "plaintext_intentions" praetor => packed(2),
         /// Overrides the `mesh` entry for this service's transparent proxies.
         mesh_destinations_only: Option<bool> = "MeshDestinationsOnly" | "mesh_destinations_only" praetor => packed(3),
-        /// Trusted proxies that append to `X-Forwarded-For`, for the `RemoteIPs` of intentions.
+        /// Number of trusted proxies that append to `X-Forwarded-For`. Determines the client address for intentions' `RemoteIPs`.
         trusted_hops: u32 = "TrustedHops" | "trusted_hops" praetor => packed(4),
     }
 );

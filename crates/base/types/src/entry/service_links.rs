@@ -7,7 +7,7 @@ use super::{
 use crate::names::fold;
 use std::{collections::BTreeSet, fmt};
 
-/// A reference from an entry to a service, as it was written. Empty parts default to those of the entry.
+/// A reference from an entry to a service, as written. Empty fields are inherited from the referring entry.
 #[derive(Clone, Copy, Debug)]
 pub struct ServiceLink<'a> {
     /// The field that contains the reference.
@@ -26,7 +26,7 @@ pub struct ServiceLink<'a> {
 #[derive(Clone, Copy, Debug)]
 #[allow(missing_docs, reason = "fields are the indexes and keys on the path, and the record at its end")]
 pub enum LinkField<'a> {
-    /// The destination of a route. A route without one leads to the router's own service.
+    /// The destination of a route. A route without a destination leads to the router's own service.
     Route { route: usize, destination: Option<&'a RouteDestination> },
     /// A split of a route.
     RouteSplit { route: usize, index: usize, split: &'a Split },
@@ -94,8 +94,8 @@ macro_rules! link {
 }
 
 impl ConfigEntry {
-    /// The references to mesh services that the entry sends traffic to, including those in other datacenters and at peers, and those
-    /// that receive no traffic, such as a split of weight 0.
+    /// Returns all references to mesh services as traffic targets. This includes services in other datacenters and peers, and targets that
+    /// receive no traffic, such as a split of weight 0.
     pub fn service_links(&self) -> Vec<ServiceLink<'_>> {
         let mut out = Vec::new();
         match &self.body {

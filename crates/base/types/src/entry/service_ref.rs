@@ -9,9 +9,9 @@ use std::{fmt, ops::Deref};
 pub struct ServiceRef {
     /// The name.
     pub name: Str,
-    /// Namespace; `""` means the referring entry's.
+    /// Namespace; `""` means the referring entry's namespace.
     pub namespace: Str,
-    /// Partition; `""` means the referring entry's.
+    /// Partition; `""` means the referring entry's partition.
     pub partition: Str,
 }
 

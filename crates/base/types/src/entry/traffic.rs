@@ -28,7 +28,7 @@ record!(
     Fault {
         delay: Option<FaultDelay> = "Delay" omit,
         abort: Option<FaultAbort> = "Abort" omit,
-        /// The proxy that injects it: `caller` (the default) or `callee`.
+        /// The proxy that injects the fault: `caller` (the default) or `callee`.
         at: Str = "At" omit,
     }
 );
@@ -95,7 +95,7 @@ record!(
         expose_headers: Vec<Str> = "ExposeHeaders" | "expose_headers" omit,
         max_age: Span = "MaxAge" | "max_age" omit,
         allow_credentials: bool = "AllowCredentials" | "allow_credentials" omit,
-        /// The proxy answers preflights from other origins instead of forwarding them.
+        /// The proxy answers preflight requests from disallowed origins itself, instead of forwarding them.
         ignore_unmatched_preflights: bool = "IgnoreUnmatchedPreflights" | "ignore_unmatched_preflights" omit,
     }
 );
@@ -126,7 +126,7 @@ record!(
     RouteCaller {
         name: Str = "Name" omit,
         namespace: Str = "Namespace" omit,
-        /// A subset of the caller's own resolver.
+        /// A subset that the caller must belong to, as defined by the calling service's resolver.
         subset: Str = "Subset" omit,
         /// Service metadata that the caller's instance must have.
         meta: Map = "Meta" omit,
@@ -155,7 +155,7 @@ record!(
         max_concurrent_streams: u32 = "MaxConcurrentStreams" | "max_concurrent_streams" omit,
         idle_timeout: Span = "IdleTimeout" | "idle_timeout" omit,
         max_connection_duration: Span = "MaxConnectionDuration" | "max_connection_duration" omit,
-        /// Removes Envoy's defaults for the first four limits where they are unset.
+        /// Makes the first four limits above unlimited when unset, instead of using Envoy's defaults.
         unlimited: bool = "Unlimited" omit,
     }
 );
@@ -219,7 +219,7 @@ record!(
     }
 );
 record!(
-    /// The region that callers prefer when their own has no healthy instance.
+    /// The region that callers prefer when their own region has no healthy instance.
     RegionFailover {
         from: Str = "From" omit,
         to: Str = "To" omit,
@@ -236,9 +236,9 @@ record!(
 record!(
     /// OpenTelemetry tracing.
     Tracing {
-        /// `HOST:PORT` of an OTLP/gRPC collector, or the URL of an OTLP/HTTP one.
+        /// `HOST:PORT` of an OTLP/gRPC collector, or the URL of an OTLP/HTTP collector.
         address: Str = "Address" omit,
-        /// Percent of requests.
+        /// Percentage of requests to trace.
         sampling: Option<Decimal> = "Sampling" omit,
         /// Attributes of every span.
         tags: Map = "Tags" omit,

@@ -61,7 +61,7 @@ pub trait Sink {
     fn bool(&mut self, v: bool);
     fn i64(&mut self, v: i64);
     fn u64(&mut self, v: u64);
-    /// A number whose last `digits` digits are decimals.
+    /// Writes the fixed-point number `v`, which has `digits` decimal places.
     fn decimal(&mut self, v: i64, digits: u32);
     fn str(&mut self, v: &str);
     /// A duration of signed nanoseconds as text.
@@ -112,7 +112,7 @@ impl<'a> Reading<'a> {
         out
     }
 
-    /// Reads a field, unless it is `null`. It is compiled once for each type, not for each field.
+    /// Reads a field, unless it is `null`. As a function, this is compiled once per field type instead of once per field.
     #[inline(never)]
     pub(super) fn field(&mut self, name: &str, field: &mut impl Value, from: &Json) {
         if !from.is_null() {
@@ -120,7 +120,7 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Reports a key that does not exist here, unless its value is unset.
+    /// Reports an unknown key, unless its value is unset.
     pub fn unknown_key(&mut self, key: &str, value: &Json) {
         if crate::unknown_fields::is_ignored(value) {
             return;
@@ -597,7 +597,6 @@ pub(super) fn read_record(
     }
 }
 
-/// Whether `key` matches a field's name or one of its aliases.
 #[inline(never)]
 pub(super) fn is_field(key: &str, name: &str, aliases: &[&str]) -> bool {
     key.eq_ignore_ascii_case(name) || aliases.iter().any(|a| key.eq_ignore_ascii_case(a))

@@ -65,13 +65,13 @@ pub(super) fn is_read_only_replica(message: &str) -> bool {
 
 const RETRY_IN: &str = ", retry in ";
 
-/// The message for a client above its own rate; `limit` is "token" or "address". Older agents answer 429 to it because it
-/// contains [`OVERLOADED`].
+/// The message for a client that exceeded its rate limit; `limit` is "token" or "address". The message contains [`OVERLOADED`], so that
+/// older agents also map it to HTTP 429.
 pub fn client_limited(limit: &str, retry_seconds: u64) -> String {
     format!("{OVERLOADED} (limit per {limit}{RETRY_IN}{retry_seconds}s)")
 }
 
-/// The seconds in a message from [`client_limited`].
+/// Extracts the retry delay, in seconds, from a [`client_limited`] message.
 pub fn retry_seconds(message: &str) -> Option<u64> {
     message.rsplit_once(RETRY_IN)?.1.strip_suffix("s)")?.parse().ok()
 }

@@ -1,4 +1,4 @@
-//! The Vault credential is packed into the CA's private key field. The configured provider determines which of the two it holds.
+//! The Vault credential is packed into the CA's private key field. The configured provider determines what that field holds.
 
 use crate::{
     SecretToken, Str,

@@ -8,8 +8,8 @@ use crate::{
 };
 use serde_json::Value as Json;
 
-/// The `Meta` key of the full body, which only older agents show. It exceeds the key length limit, so no client has ever stored it,
-/// and older agents reject writing the fallback back.
+/// The `Meta` key that holds the full body. Only older agents expose it. The key exceeds the length limit, so it cannot collide with a
+/// user's key, and older agents reject a client's attempt to write the fallback entry back.
 const FULL_BODY_KEY: &str = "praetor: this entry has fields that this agent does not understand. Upgrade the agent, or \
     send the request to an upgraded one, to read or change the entry";
 
@@ -28,7 +28,7 @@ impl Packed for ConfigEntry {
     }
 }
 
-/// The fallback of an entry, with the full body in its `Meta`.
+/// Returns the fallback entry for older agents, with the full body in its `Meta`.
 pub(super) fn with_full_body(entry: &ConfigEntry) -> ConfigEntry {
     let mut out = entry.clone();
     out.meta.insert(Str::new_static(FULL_BODY_KEY), to_json(&entry.body).to_string().into());

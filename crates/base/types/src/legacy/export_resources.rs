@@ -80,7 +80,7 @@ pub(crate) fn take(entry: &mut ConfigEntry) -> Result<Vec<Arc<ExportResource>>, 
     Ok(recorded.into_iter().map(resource).collect())
 }
 
-/// Adds the keys for `resources`, and returns whether they fit.
+/// Adds the `Meta` keys that encode `resources`. Returns whether the resources fit.
 pub(crate) fn insert(meta: &mut Map, resources: &[Arc<ExportResource>]) -> bool {
     if resources.is_empty() {
         return true;
@@ -109,7 +109,7 @@ pub fn insert_empty(entry: &mut ConfigEntry) {
     entry.meta.insert(format!("{KEY_PREFIX}0").into(), Str::new_static("[]"));
 }
 
-/// The entry with its resources inside, for agents of format 3. `None` if they do not fit.
+/// Returns the entry with the resources packed into its `Meta`, for format 3 agents. `None` if the resources do not fit.
 pub fn packed(set: ExportSet) -> Option<ConfigEntry> {
     let resources = set.rows();
     let mut entry = set.into_entry();

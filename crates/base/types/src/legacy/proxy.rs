@@ -74,7 +74,7 @@ impl Packed for ServiceProxy {
     }
 
     fn unpack(&mut self) -> Result<(), CodecError> {
-        // Formats 1 and 2 store any `Config`, and format 3 only valid ports, so an invalid value is user data and is kept.
+        // Format 3 packs only valid ports, so an invalid value is user data stored by format 1 or 2, and must be kept.
         if let Ok(ports) = take_ports(&mut self.config) {
             self.local_ports = ports.into();
         }

@@ -1,5 +1,5 @@
-//! A reference with a partition or namespace has both in its name, separated by NUL. No object has such a name, so an agent that
-//! does not unpack it matches nothing.
+//! A reference's partition and namespace are packed into its name, separated by NUL. No object has such a name, so on an agent that does
+//! not unpack the name, the reference matches nothing.
 
 use crate::{
     Str,

@@ -16,7 +16,7 @@ use std::{
 pub struct Guarded(BTreeMap<(Tenancy, Str), BTreeSet<Str>>);
 
 impl Guarded {
-    /// Collects the guarded listeners of the routes in `entries`.
+    /// Collects the listeners on which any route in `entries` denies requests.
     pub fn by<'a>(entries: impl Iterator<Item = &'a Arc<ConfigEntry>>) -> Self {
         let mut out = Self::default();
         for entry in entries {
@@ -28,7 +28,7 @@ impl Guarded {
         out
     }
 
-    /// Clears the rules of routes that share a guarded listener, for agents of formats 1 and 2.
+    /// For agents of formats 1 and 2, clears the rules of every route that shares a listener with a denying route.
     pub fn close(&self, entries: &mut [Arc<ConfigEntry>]) {
         for entry in entries.iter_mut().filter(|entry| self.covers(entry)) {
             let mut closed = with_full_body(entry);
@@ -39,7 +39,7 @@ impl Guarded {
         }
     }
 
-    /// Whether the entry is a route that an older agent would serve on a guarded listener.
+    /// Whether the entry is a route that an older agent would serve on the same listener as a denying route.
     fn covers(&self, entry: &ConfigEntry) -> bool {
         let is_guarded = |parent: &ResourceReference| {
             let section = &parent.section_name;

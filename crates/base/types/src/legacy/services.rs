@@ -10,7 +10,7 @@ use crate::{
 };
 use std::{borrow::Cow, sync::Arc};
 
-/// The instance as format 3 held it in memory, for hashes that must keep their values.
+/// Returns the instance in its format 3 in-memory form, so that content hashes stay the same across releases.
 pub fn as_released(service: &NodeService) -> Cow<'_, NodeService> {
     service.packed().map_or(Cow::Borrowed(service), Cow::Owned)
 }

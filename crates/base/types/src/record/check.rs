@@ -15,7 +15,7 @@ pub mod status {
     pub const WARNING: &str = "warning";
     /// Down.
     pub const CRITICAL: &str = "critical";
-    /// Aggregated status only.
+    /// Maintenance mode. Appears only as an aggregated status, never as a single check's status.
     pub const MAINTENANCE: &str = "maintenance";
 }
 
@@ -78,9 +78,9 @@ extensible! {
         pub output: Str,
         /// Instance it belongs to; `""` for a node check.
         pub service_id: ServiceId,
-        /// Name of that service (filled by the catalog).
+        /// Name of the check's service, filled in by the catalog.
         pub service_name: ServiceName,
-        /// Tags of that service (filled by the catalog).
+        /// Tags of the check's service, filled in by the catalog.
         pub service_tags: Vec<Str>,
         /// `http`, `tcp`, `ttl`, …
         pub kind: Str,

@@ -30,7 +30,7 @@ pub struct CheckServiceNode {
 pub struct FederationState {
     /// The datacenter.
     pub datacenter: DatacenterName,
-    /// Its mesh gateways with their checks.
+    /// The datacenter's mesh gateways, with their checks.
     pub mesh_gateways: Vec<CheckServiceNode>,
     /// When the datacenter's leader wrote this state, in Unix milliseconds.
     pub updated_at_ms: u64,

@@ -15,7 +15,7 @@ pub struct ServicePort {
     pub default: bool,
 }
 
-/// Named ports in the order of registration. Most instances have none, so the list takes one word.
+/// Named ports in registration order. Most instances have none, so the list is kept behind a single pointer.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(from = "Vec<ServicePort>", into = "Vec<ServicePort>")]
 pub struct Ports(Option<Arc<Vec<ServicePort>>>);

@@ -237,7 +237,7 @@ extensible! {
         pub access_logs: Option<Box<AccessLogs>>,
     }
     added {
-        /// Named ports of the application. The default one is `local_service_port`.
+        /// Named ports of the application. The default port equals `local_service_port`.
         pub local_ports: Ports => packed(1),
     }
     packed in legacy
@@ -262,7 +262,7 @@ extensible! {
         pub service: ServiceName,
         /// Tags; `None` is the API's `null`.
         pub tags: Option<Vec<Str>>,
-        /// Address; `""` means the node's.
+        /// Address; `""` means the node's address.
         pub address: Str,
         /// `lan_ipv4`, `wan`, `consul-virtual`, …; `None` when never given.
         pub tagged_addresses: Option<BTreeMap<Str, ServiceAddress>>,
@@ -278,7 +278,7 @@ extensible! {
         pub enable_tag_override: bool,
         /// Region and zone.
         pub locality: Option<Locality>,
-        /// Proxy settings; boxed, most services have none (`None` = all zero).
+        /// Proxy settings; `None` when all fields are zero. Boxed because most services have none.
         pub proxy: Option<Box<ServiceProxy>>,
         /// Connect settings.
         pub connect: ServiceConnect,
@@ -290,7 +290,7 @@ extensible! {
         pub index: RaftIndex,
     }
     added {
-        /// Named ports. The default one is `port`.
+        /// Named ports. The default port equals `port`.
         pub ports: Ports => packed(1),
         /// How to reach an imported sidecar.
         pub peer_meta: Option<Arc<PeerMeta>> => packed(2),

@@ -40,7 +40,7 @@ impl SessionBehavior {
 pub struct SessionServiceCheck {
     /// Check id.
     pub id: Str,
-    /// Namespace as submitted; `""` is the session's.
+    /// Namespace as submitted; `""` means the session's namespace.
     pub namespace: Str,
 }
 
@@ -48,7 +48,7 @@ extensible! {
     /// A lock holder. It is invalidated when its node or a check fails, or its TTL expires.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct Session {
-        /// UUID text.
+        /// The ID, a UUID.
         pub id: Str,
         /// Display name. Checks of type `session` track sessions by this name.
         pub name: Str,

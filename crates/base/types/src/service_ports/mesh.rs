@@ -11,7 +11,7 @@ use std::{
     net::Ipv4Addr,
 };
 
-/// The first virtual address of services.
+/// The base of the services' virtual IP range, 240.0.0.0.
 const SERVICES_BASE: u32 = 0xF000_0000;
 /// Ports have virtual addresses in 248.0.0.0/5: 16 bits identify the service, and the remaining bits the port.
 const PORTS_BASE: u32 = 0xF800_0000;
@@ -19,7 +19,7 @@ const SLOT_BITS: u32 = 11;
 /// Most services whose ports can have virtual addresses.
 pub const PORT_ADDRESS_SERVICES_MAX: u32 = 65_534;
 
-/// Whether mesh callers can select a port of this name, which becomes a label of a TLS server name.
+/// Whether mesh callers can select a port with this name. The name must be usable as a label of a TLS server name.
 pub fn is_selectable(name: &str) -> bool {
     (1..=PORT_NAME_LEN_MAX).contains(&name.len())
         && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'))
@@ -47,8 +47,8 @@ impl ServiceProxy {
         Ok(())
     }
 
-    /// Like [`Self::set_local_ports`], for user input. Earlier releases show the ports in `Config`; they are removed from it, and
-    /// used if `given` is empty.
+    /// Like [`Self::set_local_ports`], for user input. Earlier releases expose the ports in `Config`. Ports found there are removed from
+    /// `Config`, and used if `given` is empty.
     ///
     /// # Errors
     /// The first broken rule.
@@ -59,8 +59,8 @@ impl ServiceProxy {
 }
 
 impl Upstream {
-    /// Sets `destination_port` from user input. Earlier releases show the port in `Config`; it is removed from it, and used if
-    /// `given` is empty.
+    /// Sets `destination_port` from user input. Earlier releases expose the port in `Config`. A port found there is removed from `Config`,
+    /// and used if `given` is empty.
     pub fn accept_destination_port(&mut self, given: &str) {
         let written_back = legacy::proxy::take_destination_port(&mut self.config);
         self.destination_port = if given.is_empty() { written_back } else { Str::new(given) };
@@ -74,9 +74,10 @@ pub fn selectable_names(instances: &[CheckServiceNode]) -> BTreeSet<Str> {
     ports.filter(|port| is_selectable(&port.name)).map(|port| fold(&port.name)).collect()
 }
 
-/// The virtual address of each of [`selectable_names`], given the service's virtual address.
+/// Derives a virtual IP for each of the [`selectable_names`] from the service's virtual IP.
 ///
-/// DNS and proxies derive them independently, so nothing is stored. The slot of a port is the hash of its name, or else the next free one.
+/// DNS and proxies derive the addresses independently, so nothing is stored. A port's slot in the service's address block is the hash of
+/// the port name, with linear probing on collisions.
 pub fn virtual_addresses(service: Ipv4Addr, names: BTreeSet<Str>) -> BTreeMap<Str, Ipv4Addr> {
     const SLOTS: u32 = 1 << SLOT_BITS;
     let number = u32::from(service).wrapping_sub(SERVICES_BASE);
@@ -85,7 +86,7 @@ pub fn virtual_addresses(service: Ipv4Addr, names: BTreeSet<Str>) -> BTreeMap<St
     }
     let mut taken = BTreeSet::new();
     let place = |name: Str| {
-        // FNV-1a. Agents of different releases must agree on it.
+        // FNV-1a. This hash must not change, because agents of different releases must derive the same addresses.
         let hash = name.bytes().fold(0x811c_9dc5_u32, |h, b| (h ^ u32::from(b)).wrapping_mul(0x0100_0193));
         let slot = (0..SLOTS).map(|step| (hash % SLOTS + step) % SLOTS).find(|slot| taken.insert(*slot))?;
         Some((name, Ipv4Addr::from(PORTS_BASE | (number << SLOT_BITS) | slot)))

@@ -1,6 +1,6 @@
-//! Rules for new writes only.
+//! Validation rules for new writes only.
 //!
-//! Stored data may break them, so they never run while the log is applied, a snapshot is loaded or an agent syncs.
+//! Stored data may violate these rules, so they are not checked during log apply, snapshot loading or anti-entropy sync.
 
 use super::Violation;
 use crate::{
@@ -11,7 +11,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 /// Longest service ID, and longest name of a service, node, prepared query or session, in bytes.
 pub const NAME_LEN_MAX: usize = 1024;
-/// Longest check ID or name, in bytes. Their defaults contain the ID or name of the service.
+/// Longest check ID or name, in bytes. Higher than the limit for services, because the defaults embed the service's ID or name.
 pub const CHECK_NAME_LEN_MAX: usize = 2048;
 /// Most tags of a service instance.
 pub const TAGS_MAX: usize = 10_000;

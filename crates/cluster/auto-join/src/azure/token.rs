@@ -18,7 +18,7 @@ use config::auto_join::Azure;
 use runtime::BoxFuture;
 use std::{fmt, sync::Arc};
 
-/// The instance metadata service, whose address the library does not let us set.
+/// The address of the instance metadata service, which is hard-coded in `azure_identity`.
 const METADATA: &str = "http://169.254.169.254";
 
 /// A token for `scope`, from a client secret, else workload identity, else a managed identity.
@@ -103,7 +103,7 @@ impl HttpClient for Client {
             ..cloud_credentials::Request::default()
         };
         Box::pin(async move {
-            // The library would retry an I/O error beyond the lookup's timeout, which would hide the cause.
+            // `azure_identity` would retry an I/O error until the lookup timed out, and the timeout would hide the cause.
             let answer = self
                 .fetch
                 .fetch(request)

@@ -21,7 +21,7 @@ pub(super) async fn connect(
         || host.variable(&["HOME"]).is_some_and(|home| Path::new(&home).join(".kube/config").exists());
     let permit = blocking.clone().try_acquire_owned();
     let permit = permit.map_err(|_busy| "the exec plugin of the previous lookup is still running")?;
-    // The library runs an exec plugin synchronously.
+    // Use a blocking thread, because `kube` runs exec credential plugins synchronously.
     let built = tokio::task::spawn_blocking(move || {
         let _permit = permit;
         let from_file =
@@ -31,7 +31,7 @@ pub(super) async fn connect(
             None if has_default => from_file(Kubeconfig::read())?,
             None => Config::incluster().map_err(|e| format!("no kubeconfig found, and not in a pod: {e}"))?,
         };
-        // The next join attempt is the retry.
+        // Disable the client's retries, because the next join attempt repeats the lookup anyway.
         config.default_retry = false;
         if let Some(exec) = &mut config.auth_info.exec {
             exec.interactive_mode = Some(ExecInteractiveMode::Never);

@@ -89,7 +89,7 @@ fn read(store: &Mutex<Store>, query: &Query) -> AclAnswer {
     answer
 }
 
-/// A policy, a role and a token for each pair of an id and a name, which is also the secret.
+/// Builds a policy, a role and a token for each (ID, name) pair. The name is also the token's secret.
 fn rows(pairs: &[(&str, &str)]) -> AclReplica {
     let mut rows = AclReplica::default();
     for &(id, name) in pairs {

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use types::{changes::RowId, kv_replica::ReplicaWrite, record::KvEntry};
 
-/// Changes up to this size are applied atomically. A log entry ends with the key that takes it past this size.
+/// Soft size limit of a log entry; the last key may exceed it. Changes up to this size are applied atomically.
 const BATCH_BYTES: usize = 1 << 20;
-/// Overhead counted per key, which bounds the time to apply a batch of small keys.
+/// Per-key overhead counted towards `BATCH_BYTES`. It bounds the time to apply a batch of small keys.
 const KEY_BYTES: usize = 128;
 
 fn put(entry: &Arc<KvEntry>) -> ReplicaWrite {
@@ -33,7 +33,7 @@ pub(super) fn from_listings(local: &[Arc<KvEntry>], primary: &[Arc<KvEntry>]) ->
         .collect()
 }
 
-/// Splits writes into batches. Always returns at least one, to carry the position.
+/// Splits writes into batches. Always returns at least one batch, so that the replication position is stored.
 pub(super) fn batches(writes: Vec<ReplicaWrite>) -> Vec<Vec<ReplicaWrite>> {
     let (mut all, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
     for write in writes {

@@ -13,7 +13,7 @@ use types::{
 };
 
 impl<R> Duties<'_, R> {
-    /// Runs one autopilot pass, stopping at the first failed change. A failure to add a server does not stop the pass.
+    /// Runs one autopilot pass. A failed change ends the pass, except for a failure to add a server.
     pub(crate) async fn autopilot(&mut self) -> Result<(), Halt> {
         let QueryResult::Autopilot(config, _) = self.read(Query::Autopilot).await? else { return Ok(()) };
         let (pool, servers) = (self.members.of_partition(&Tenancy::default()), self.membership.servers());
@@ -78,7 +78,7 @@ impl<R> Duties<'_, R> {
                     self.not_added.insert(action.server(), error);
                 }
                 Err(MembershipError::NotLeader) => return Err(Halt::Lost),
-                // The next pass plans again.
+                // Do not retry here: the next autopilot pass makes a new plan.
                 Err(error) => {
                     tracing::warn!(%error, name, %id, "failed to change the Raft configuration: {action}");
                     return Ok(());

@@ -11,12 +11,12 @@ use types::{
 };
 
 pub(crate) const CHECKERS_INTERVAL: Duration = Duration::from_secs(1);
-/// Four heartbeats.
+/// A checker is removed after this long without a report, which is four heartbeat intervals.
 const CHECKER_TIMEOUT: Duration = Duration::from_secs(12);
 /// Additional time before checks fail, so that a sole checker can restart.
 const UNCHECKED_TIMEOUT: Duration = Duration::from_secs(18);
 
-/// A partition, with a checker and its heartbeat or without any checker.
+/// A partition, and either a checker's name and heartbeat index, or `None` if the partition has no checker.
 type Observation = (Str, Option<(Str, u64)>);
 
 /// When this leader first observed each current heartbeat, and each partition without checkers.

@@ -22,7 +22,7 @@ impl<R: RngCore> Duties<'_, R> {
         {
             self.write(Command::AutopilotSet { config: self.config.autopilot.clone(), cas: Some(0) }).await?;
         }
-        // A CA in Vault is initialized by `authority`, where waiting for Vault holds up no other duty.
+        // A Vault CA is initialized by `authority` instead, so that waiting for Vault blocks no other leader duty.
         if self.config.makes_root
             && self.config.ca_provider != types::ca::VAULT
             && matches!(self.read(Query::CaConfig).await?, QueryResult::CaConfig(None))
@@ -44,7 +44,7 @@ impl<R: RngCore> Duties<'_, R> {
                     self.write(command).await?;
                     tracing::info!("initialized the certificate authority");
                 }
-                // This needs an operator; the other duties continue.
+                // Only an operator can fix this error, so log it and continue with the other duties.
                 Err(error) => tracing::error!(%error, "failed to initialize the certificate authority"),
             }
         }

@@ -51,7 +51,6 @@ impl<R> Duties<'_, R> {
         self.autopilot().await
     }
 
-    /// Reconciles the given nodes with the member list.
     pub(super) async fn reconcile(&self, nodes: Nodes) -> Result<(), Halt> {
         for (owner, nodes) in nodes {
             self.reconcile_partition(&owner, nodes).await?;
@@ -115,7 +114,7 @@ impl<R> Duties<'_, R> {
         Ok(claims.plan(name, gone, &rows, &twins, &self.config.datacenter, own_node))
     }
 
-    /// Submits the writes in batches. Returns the reason for each rejected one, by node.
+    /// Submits the writes in batches. Returns the reason for each rejected write, by node.
     async fn write_all(&self, writes: Vec<(Str, Command)>) -> Result<BTreeMap<Str, Str>, Halt> {
         let mut refused = BTreeMap::new();
         let mut writes = writes.into_iter().peekable();
@@ -152,7 +151,7 @@ impl<R> Duties<'_, R> {
             let checked = checks.iter().filter(|c| c.check_id.as_str() == SERF_HEALTH);
             gossip.extend(checked.map(|c| (tenancy.clone(), c.node.folded())));
         }
-        // Read the members last, to include those that joined meanwhile.
+        // Read the member list last, to include members that joined while the catalog was being read.
         let mut nodes = Nodes::new();
         for member in self.members.members().iter() {
             nodes.entry(member.tenancy()).or_default().insert(fold(&member.name), Gone::Unknown);

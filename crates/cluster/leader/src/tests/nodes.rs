@@ -131,7 +131,7 @@ fn a_member_of_a_partition_is_registered_there_alone() {
     let mut member = named("web", 2, Alive);
     member.tags.insert(PARTITION_TAG.into(), "team".into());
     assert_eq!(member.tenancy(), team);
-    // While the partition does not exist, nothing is written to another one.
+    // While the member's partition does not exist, nothing is written to any other partition.
     for write in c.plan(std::slice::from_ref(&member), &[("web", Gone::Unknown)]) {
         c.apply(&write);
     }
@@ -193,7 +193,7 @@ fn a_replaced_machine_is_found_at_its_new_address() {
         assert_eq!(c.node("web"), is(&new, status::PASSING, 0), "what ran on the old one runs there no more");
         assert!(c.agent(&new));
         assert_eq!(c.node("web"), is(&new, status::PASSING, 1));
-        // The old one returns, and gossip leaves the name with the new one.
+        // The old machine returns, but the new machine keeps the name in gossip.
         assert!(!c.agent(&old));
         assert_eq!(c.plan(std::slice::from_ref(&new), &[("web", Gone::Unknown)]), []);
     }
@@ -313,7 +313,7 @@ fn cloned_servers_are_hidden_from_autopilot() {
     let filtered = without_clones(&pool, &[raft(1, true), raft(2, true)]).expect("there is a copy");
     assert_eq!(filtered, pool[1..]);
     assert_eq!(without_clones(&pool[1..], &[]), None);
-    // Once the original has failed, this counts as a move, and the Raft configuration must get the new address.
+    // Once the original server has failed, the clone counts as an address change, which the Raft configuration must adopt.
     let pool = [copy, Member { status: Failed, ..first }];
     assert_eq!(without_clones(&pool, &[raft(2, true)]), None);
 }

@@ -116,7 +116,8 @@ fn servers_that_leave_and_rejoin_demote_no_other() {
     }
 }
 
-/// Each follower goes away, returns and waits for its vote, while the last one fails briefly. The leader changes in step `election_at`.
+/// Each follower in turn stops, returns upgraded and awaits promotion, while the last server fails briefly. The leader changes in step
+/// `election_at`.
 fn upgrade_one_by_one(size: u8, while_away: MemberStatus, election_at: u8) {
     let mut w = mixed(&"......."[..size.into()], &vec!["1"; size.into()], size);
     let step = |w: &mut World, number| {
@@ -158,7 +159,8 @@ fn new_servers_may_leave_and_rejoin() {
     }
 }
 
-/// Three new voters and an old one look like the replacement of a single server. Three voters tolerate as many failures as four.
+/// Three upgraded voters and one old voter look like the replacement of a single server, so the old voter is demoted. That is harmless:
+/// three voters tolerate as many failures as four.
 #[test]
 fn the_last_of_four_voters_has_no_vote_until_it_is_upgraded() {
     for size in [4, 5] {

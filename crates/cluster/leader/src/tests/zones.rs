@@ -86,7 +86,7 @@ fn one_server_of_each_zone_votes() {
     now = w.settle(now);
     now = w.settle(now + STABLE);
     assert_eq!(w.voters(), [1, 4, 5].into());
-    // When a whole zone fails, another zone gets an extra voter until it recovers.
+    // When a whole zone fails, another zone gets an extra voter until the failed zone recovers.
     w.set(5, Failed);
     w.set(6, Failed);
     now = w.settle(now);

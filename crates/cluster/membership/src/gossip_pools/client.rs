@@ -1,7 +1,8 @@
 //! The pools of a client agent outside the default partition.
 //!
-//! The client normally gossips only in its partition's pool. While the datacenter has an older server without partition pools, it
-//! also joins the default pool, and leaves that once every live server has accepted it in the partition's pool.
+//! The client normally gossips only in its partition's pool. While the datacenter has an older server without partition pools, the client
+//! also joins the default pool as a fallback. It leaves the default pool once every live server has accepted the client into the
+//! partition's pool.
 
 use super::lan::Lan;
 use crate::members::{
@@ -23,16 +24,16 @@ use types::{
 
 /// Backoff between attempts to reach the servers.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(8));
-/// Limits both concurrent join targets and the members from the previous run that are tried per attempt.
+/// Maximum concurrent join targets. Also the number of members remembered from the previous run that one attempt tries.
 const TARGETS_AT_ONCE: usize = 8;
 
 pub(super) struct PartitionClient {
     lan: Lan,
     members: Members,
     own: GossipHandle,
-    /// Asks the default pool for its servers without joining it.
+    /// Discovers the default pool's servers without joining that pool.
     observer: GossipHandle,
-    /// The tasks of the default pool while this client is in it. Held while it enters or leaves a pool.
+    /// The default pool's tasks, while this client is a member of that pool. The lock is held while joining or leaving a pool.
     fallback: tokio::sync::Mutex<Option<Tasks>>,
     /// The targets of the last successful join.
     targets: Mutex<Vec<String>>,
@@ -98,7 +99,7 @@ impl PartitionClient {
         self.own.local_member().status != MemberStatus::Alive
     }
 
-    /// Joins through servers, clients of this partition or clients of the default partition. Returns how many worked.
+    /// Joins through servers, or clients of this partition or the default partition. Returns the number of successful joins.
     pub(super) async fn join(&self, targets: &[String]) -> Result<usize, JoinError> {
         // Try this client's own cluster first.
         let mut joined = self.join_all(targets.to_vec(), false).await;
@@ -110,7 +111,7 @@ impl PartitionClient {
         Ok(joined)
     }
 
-    /// With `may_move`, this client joins another cluster if its own has no live server.
+    /// With `may_move`, this client may join a different cluster if its current cluster has no live server.
     async fn join_all(&self, targets: Vec<String>, may_move: bool) -> Result<usize, JoinError> {
         let attempts = stream::iter(targets).map(|target| self.join_one(target, may_move));
         let results: Vec<_> = attempts.buffer_unordered(TARGETS_AT_ONCE).collect().await;
@@ -180,7 +181,7 @@ impl PartitionClient {
         tracing::info!(partition = self.own.partition(), "moved to the gossip pool of the partition");
     }
 
-    /// Leaves both pools.
+    /// Leaves the partition's pool and the default pool.
     pub(super) async fn leave(&self) {
         let _no_change_of_pools = self.fallback.lock().await;
         let default = async {
@@ -191,7 +192,7 @@ impl PartitionClient {
         tokio::join!(self.own.leave(), default);
     }
 
-    /// Keeps this client connected to the servers, in the right pool.
+    /// Keeps this client connected to the servers, falling back to the default pool only while a server requires it.
     async fn run(&self) {
         let mut rng = self.lan.seed.fork("partition pool");
         let mut former = [self.observer.rejoin_targets(), self.own.rejoin_targets()].concat();

@@ -22,10 +22,10 @@ impl GossipPools {
         keyring_of(&self.members.pool(), datacenter, op, &[]).await
     }
 
-    /// Runs `op` in the pools of a server, with `wan` also in the WAN pool, which counts as part of the default partition.
+    /// Runs `op` in a server's LAN pools. With `wan`, it also runs in the WAN pool, which counts as part of the default partition.
     ///
-    /// With `only`, it runs in that partition alone. Otherwise a change skips the partitions that share no key with the default
-    /// pool: they were separated on purpose, and must not learn its new key.
+    /// `only` restricts the operation to one partition. Without `only`, a change skips partitions that share no key with the default pool:
+    /// they were separated on purpose, and must not learn the default pool's new key.
     pub async fn keyring(
         &self,
         datacenter: &str,
@@ -47,7 +47,7 @@ impl GossipPools {
             }
             out.push(self.local_keyring(datacenter, op).await);
         }
-        // In a pool without clients, the servers do not see each other as members.
+        // Take the servers from the default pool, because they do not join each other in a partition pool without clients.
         let local = self.members.local();
         let servers: Vec<Member> =
             local.iter().filter(|m| m.status == MemberStatus::Alive && has_pools(m)).cloned().collect();

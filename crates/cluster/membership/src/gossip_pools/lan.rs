@@ -12,7 +12,7 @@ pub(super) struct Lan {
     pub(super) config: DriverConfig,
     pub(super) clock: Arc<dyn WallClock>,
     pub(super) seed: RngSeed,
-    /// The agent's tasks. A pool that may stop earlier runs in a child of them.
+    /// The agent's task group. A pool that may stop before the agent runs in a child group.
     pub(super) tasks: Tasks,
 }
 

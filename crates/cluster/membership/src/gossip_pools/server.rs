@@ -21,7 +21,7 @@ use types::{
 const POOLS_MAX: usize = 1024;
 /// Delay before a pool that failed to start is tried again.
 const RETRY: Duration = Duration::from_secs(10);
-/// How often the default pool's keys are compared while a server without partition pools may change them.
+/// Interval for polling the default pool's keyring while the datacenter has a server without partition pools.
 const KEYS_INTERVAL: Duration = Duration::from_millis(500);
 const PACE: Pace = Pace {
     wait: Duration::from_secs(300),
@@ -30,7 +30,7 @@ const PACE: Pace = Pace {
     gap: Duration::ZERO,
 };
 
-/// For each partition, its creation index if it is to have a pool.
+/// Maps each partition to its creation index, or to `None` if the partition should have no pool.
 type Wanted = BTreeMap<Str, Option<u64>>;
 
 fn wanted(partitions: &[PartitionDetails]) -> Wanted {
@@ -122,7 +122,7 @@ impl Pools {
         }
     }
 
-    /// Stops and starts pools. Returns whether all of them run.
+    /// Stops and starts pools to match `target`. Returns whether all wanted pools are running.
     async fn apply(&mut self, target: &Wanted) -> bool {
         let outdated = |(name, pool): &(&Str, &Option<(u64, Tasks)>)| {
             target.get(*name) != Some(&pool.as_ref().map(|(index, _)| *index))
@@ -144,13 +144,13 @@ impl Pools {
                 Ok(tasks) => drop(self.current.insert(name.clone(), Some((index, tasks)))),
                 Err(error) => tracing::error!(partition = %name, %error, "failed to start the gossip pool"),
             }
-            // Yield between pools, because starting one writes files.
+            // Yield between pools, because starting a pool does blocking file writes.
             tokio::task::yield_now().await;
         }
         self.current.len() == target.len()
     }
 
-    /// The index keeps a partition from inheriting the keys of a deleted one, also while the log is replayed.
+    /// The path includes the creation index, so a recreated partition does not inherit its predecessor's keys, even during log replay.
     fn directory(&self, partition: &str, index: u64) -> Option<PathBuf> {
         Some(self.partitions_dir.as_ref()?.join(format!("{partition}.{index}")))
     }

@@ -28,7 +28,8 @@ use types::{
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 /// Timeout of a request to another server.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the default pool keeps a client that has moved. If it were removed sooner, gossip still in flight would revive it.
+/// How long the default pool keeps a client that has moved to its partition's pool. After an earlier removal, gossip still in flight would
+/// revive the member.
 const REMOVE_AFTER: Duration = Duration::from_secs(5);
 
 /// The part of the default pool that the partitions' pools depend on.
@@ -120,7 +121,7 @@ impl Upkeep {
         member.status == MemberStatus::Alive && admit(self.partition(), member)
     }
 
-    /// Learns the clients that the other servers know. Returns whether that succeeded.
+    /// Fetches this pool's clients from the other servers. Returns whether the sync succeeded.
     async fn sync(&self, peers: &[Member], overdue: bool) -> bool {
         let peek = |peer: &Member| {
             let target = peer.addr.to_string();
@@ -156,8 +157,8 @@ impl Upkeep {
         answered && clients.is_empty()
     }
 
-    /// Adopts a peer's keys for a pool whose keyring an operator has separated from the default pool's. A new server lacks those
-    /// keys.
+    /// Adopts another server's keys for this pool. A new server needs this if an operator has given the pool different keys from the
+    /// default pool.
     async fn adopt_keys(&self, peer: &Member) -> bool {
         let default = self.members.pool();
         let Some(shared) = default.keys().filter(|shared| shares_a_key(&self.pool, shared)) else {
@@ -195,8 +196,8 @@ impl Upkeep {
         }
     }
 
-    /// Removes servers that have left the default pool from this one, and clients that have moved here from the default one.
-    /// Returns whether nothing is left to do.
+    /// Removes stale members. Servers that left the default pool are removed from this pool, and clients that moved to this pool are
+    /// removed from the default pool. Returns whether nothing is left to do.
     async fn remove_stale(
         &self,
         default: &watch::Receiver<DefaultPool>,
@@ -227,8 +228,8 @@ impl Upkeep {
             .into_iter()
             .map(|name| (name.clone(), moved_at.remove(&name).unwrap_or_else(Instant::now)))
             .collect();
-        // Only the leader removes moved clients. If it saw the removal before it saw the client in this pool, it would deregister
-        // the node.
+        // Only the leader removes moved clients from the default pool. If another server did, the leader might see the removal before
+        // seeing the client in this pool, and would deregister the node.
         if self.raft.status_now().is_leader() {
             for (name, _) in moved_at.iter().filter(|(_, at)| at.elapsed() >= REMOVE_AFTER) {
                 let _ = self.members.pool().force_leave(name, true).await;

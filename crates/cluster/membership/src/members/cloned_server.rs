@@ -60,7 +60,7 @@ pub fn watch(
                     return;
                 }
             }
-            // Wake when the grace period ends, then periodically, because the catalog's owner may still change.
+            // Wake when the grace period ends, then periodically, because the node that owns the ID in the catalog may still change.
             let now = Instant::now();
             let due = since.map(|at| at + duplicate_node_id::REPORT_AFTER);
             let next = due.map(|due| if due > now { due } else { now + RECHECK_INTERVAL });

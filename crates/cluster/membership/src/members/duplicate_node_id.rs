@@ -26,7 +26,8 @@ pub fn twins<'a>(members: &'a [Member], own_name: &'a str, id: &'a str) -> impl 
     members.iter().filter(shares)
 }
 
-/// Returns the names of the members that share this agent's node ID. Includes `own_name` while this agent is a clone with that name.
+/// Returns the names of the members that share this agent's node ID. Includes `own_name` if this agent is a clone of a member with the same
+/// name.
 pub fn names(members: &[Member], own_name: &str, id: &str) -> Vec<NodeName> {
     let clone = members.iter().filter(|m| *m.name == *own_name && !m.tag(CLONE_TAG).is_empty());
     twins(members, own_name, id).chain(clone).map(|m| NodeName(m.name.clone())).collect()
@@ -40,7 +41,7 @@ pub struct Clones {
 }
 
 impl Clones {
-    /// Returns the pairs to report now, each once per conflict, and the time of the next scan.
+    /// Returns the duplicate pairs to report now, and the time of the next scan. Each conflict is reported only once.
     pub fn scan<'a>(
         &mut self,
         members: &'a [Member],

@@ -26,10 +26,10 @@ const FORGOTTEN_MAX: usize = 64;
 
 type List = Arc<Vec<Member>>;
 
-/// The members of this datacenter that this agent knows. Cloning shares them.
+/// The members of this datacenter that this agent knows. Clones share the same state.
 ///
-/// Every agent has its *own pool*: the default pool, or for a client in another partition that partition's. A server is also in
-/// the pool of each partition, but learns only that partition's clients from it.
+/// Every agent has its *own pool*. For a client outside the default partition, that is its partition's pool; for all other agents, it is
+/// the default pool. A server also joins each partition's pool, but uses that pool only to discover the partition's clients.
 #[derive(Clone)]
 pub struct Members(Arc<Shared>);
 
@@ -51,12 +51,12 @@ struct Shared {
 struct PartitionPool {
     /// `None` if the partition has no pool.
     handle: Option<GossipHandle>,
-    /// Whether the pool has learned the clients that the other servers know.
+    /// Whether this server has fetched the pool's clients from the other servers.
     synced: bool,
 }
 
 impl Members {
-    /// Also returns the events of all pools that are [attached](Self::attach).
+    /// The returned receiver yields the member events of all [attached](Self::attach) pools.
     pub(crate) fn new(own: GossipHandle) -> (Self, mpsc::Receiver<MemberEvent>) {
         let (member_events, events) = mpsc::channel(EVENTS_MAX);
         let (user_events, arriving) = mpsc::channel(EVENTS_MAX);
@@ -133,7 +133,7 @@ impl Members {
         self.0.changes.subscribe()
     }
 
-    /// The user events for this agent. Only the first caller gets them.
+    /// Takes the receiver of this agent's user events. Later calls return `None`.
     pub fn user_events(&self) -> Option<mpsc::Receiver<UserEvent>> {
         self.0.user_events.1.lock().take()
     }
@@ -220,7 +220,7 @@ impl Members {
         }
     }
 
-    /// Records the pool of a partition on a server, or that it has none.
+    /// Records a partition's pool on a server. `None` means that the partition has no pool.
     pub(crate) fn set_partition(&self, partition: Str, handle: Option<GossipHandle>) {
         self.0.partitions.lock().insert(partition, PartitionPool { synced: handle.is_none(), handle });
     }
@@ -229,7 +229,7 @@ impl Members {
         self.0.partitions.lock().remove(partition);
     }
 
-    /// Records that `pool` knows the clients that the other servers know, and repeats the events that the leader had to skip.
+    /// Marks `pool` as synced with the other servers, and replays the member events that the leader skipped before the sync.
     pub(crate) async fn set_synced(&self, pool: &GossipHandle) {
         let partition = pool.partition().unwrap_or_default();
         if let Some(entry) = self.0.partitions.lock().get_mut(partition) {
@@ -267,7 +267,7 @@ impl leader::Members for Members {
             return true;
         }
         let synced = self.0.partitions.lock().get(partition.partition()).map(|pool| pool.synced);
-        // Without another server that has pools, there is nothing to sync with.
+        // If no other server runs partition pools, there is nothing to sync with.
         let alone =
             || self.local().iter().filter(|m| m.status == MemberStatus::Alive && has_pools(m)).count() < 2;
         synced.is_some_and(|synced| synced || alone())

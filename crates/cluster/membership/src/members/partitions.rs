@@ -19,7 +19,7 @@ pub fn is_server(member: &Member) -> bool {
     member.tag("role") == "consul"
 }
 
-/// Whether it is a server that runs a pool for each partition.
+/// Whether the member is a server that runs a pool for each partition.
 pub(crate) fn has_pools(member: &Member) -> bool {
     is_server(member) && !member.tag(POOLS_TAG).is_empty()
 }
@@ -42,8 +42,8 @@ pub fn node_name(member: &Member) -> &str {
 
 /// Combines the default pool with the admitted members of the partitions' pools, sorted by name.
 ///
-/// A client that has changed pools is in both. Alive takes precedence over failed, and failed over left, so that
-/// leaving one pool never deregisters a node that the other still has. On a tie the partition's pool wins.
+/// A client that has changed pools appears in both pools. Its merged status prefers alive over failed, and failed over left, so that
+/// leaving one pool never deregisters a node that is still in the other pool. On a tie, the partition's pool wins.
 pub(crate) fn merge<'a>(
     default: impl Iterator<Item = &'a Member>,
     pooled: impl Iterator<Item = &'a Member>,

@@ -9,7 +9,7 @@ use types::{
     record::{CheckServiceNode, Node},
 };
 
-/// A write is closed at this estimated size of its rows, in bytes: about 1,000 small instances.
+/// A new Raft write starts once the current rows reach this estimated size in bytes: about 1,000 small instances.
 const WRITE_BYTES: usize = 4 << 20;
 /// Estimated size of a removal, in bytes.
 const REMOVAL_BYTES: usize = 1024;

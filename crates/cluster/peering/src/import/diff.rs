@@ -21,7 +21,7 @@ const INSTANCE_BYTES: usize = 2048;
 const MAP_BYTES: usize = 512;
 /// Estimated memory of a map entry without its strings.
 const ENTRY_BYTES: usize = 96;
-/// Estimated memory of a tag without its text. The service, its check and the index of tags each have it.
+/// Estimated memory of a tag, excluding its text. A tag is stored three times: in the service, its check and the tag index.
 const TAG_BYTES: usize = 128;
 /// After this many rejected instances, the rest of the resource is skipped.
 const REFUSED_MAX: usize = 10_000;
@@ -114,7 +114,7 @@ pub(super) fn service(input: Input<'_>, batch: &mut Batch) -> Outcome {
     Outcome { usage, digests, refusal: refusal.or(parsed.err()) }
 }
 
-/// Whether storing `new` would change nothing. The catalog adds owners, indexes and virtual IPs.
+/// Whether storing `new` would change nothing. Ignores the fields that the catalog fills in: tenancy, indexes and virtual IPs.
 fn is_same(stored: &CheckServiceNode, new: &CheckServiceNode) -> bool {
     let same_checks = stored.checks.len() == new.checks.len()
         && stored.checks.iter().zip(&new.checks).all(|(a, b)| a.status == b.status && a.output == b.output);
@@ -158,7 +158,7 @@ fn entries<T>(map: &Option<BTreeMap<Str, T>>) -> impl Iterator<Item = (&Str, &T)
     map.iter().flatten()
 }
 
-/// Estimated memory of an instance, in bytes. Its node counts for each instance on it.
+/// Estimated memory of an instance, in bytes. A node's size is charged again to every instance on that node.
 pub(super) fn size(row: &CheckServiceNode) -> usize {
     fn map<T>(map: &Option<BTreeMap<Str, T>>, len: impl Fn(&T) -> usize) -> usize {
         let entries: usize = entries(map).map(|(key, value)| ENTRY_BYTES + key.len() + len(value)).sum();

@@ -24,7 +24,8 @@ use types::{
 
 /// Decodes an instance of the service `key`. A sidecar needs the peer's `trust_domain`.
 ///
-/// Its checks become one check with their worst status, so a peer has no node checks that could affect other instances.
+/// The instance's checks are collapsed into one check with the worst status, so a peer cannot create node checks that would affect other
+/// instances.
 pub(crate) fn instance(
     bytes: &[u8],
     key: &ServiceKey,
@@ -142,7 +143,8 @@ fn read_service(
     }
 }
 
-/// Reads `Connect.PeerMeta`. Its names become Envoy cluster names and SAN matchers, so they must be the peer's own.
+/// Reads `Connect.PeerMeta`. Its SNIs and SPIFFE IDs become Envoy cluster names and SAN matchers, so they must be in the peer's trust
+/// domain.
 fn peer_meta(connect: &[u8], trust_domain: &str) -> Result<PeerMeta, Refusal> {
     let foreign = |what: &str, text: &str| {
         Refusal::Invalid(format!("{what} {:?} is not valid in trust domain {trust_domain}", excerpt(text)))
@@ -161,7 +163,7 @@ fn peer_meta(connect: &[u8], trust_domain: &str) -> Result<PeerMeta, Refusal> {
             2 if meta.spiffe_ids.len() == SPIFFE_IDS_MAX => {
                 return Err(Refusal::Limit("SPIFFE IDs", SPIFFE_IDS_MAX));
             }
-            // Consul sends such an ID for a TCP service that fails over to a peer. Skip it, because no certificate has it.
+            // Consul sends a SPIFFE ID with an empty datacenter for a TCP service that fails over to a peer. No certificate has that ID.
             2 if value.text()?.contains("/dc//svc/") => {}
             2 => {
                 let id = value.text()?;

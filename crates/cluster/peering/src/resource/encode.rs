@@ -89,7 +89,7 @@ fn endpoint(out: &mut Writer, service: &NodeService) {
         out.int(1, service.weights.passing);
         out.int(2, service.weights.warning);
     });
-    // The protocol has no field for named ports.
+    // The peering protocol has no field for named ports, so send them as tagged addresses.
     let service = types::legacy::services::as_released(service);
     for (tag, address) in
         service.tagged_addresses.iter().flatten().filter(|(tag, _)| !tag.starts_with(VIRTUAL_TAG))

@@ -1,4 +1,4 @@
-//! The area of the API that an RPC request counts in.
+//! Maps each RPC request to the API area whose rate limit applies.
 
 use crate::envelope::Body;
 use types::{
@@ -21,7 +21,7 @@ impl Body {
         })
     }
 
-    /// Whether it reads, writes or deletes `control-plane-request-limit` entries and nothing else.
+    /// Whether this request only reads, writes or deletes `control-plane-request-limit` entries.
     pub(crate) fn manages_limits(&self) -> bool {
         let kind = match self {
             Self::Query { query: Query::ConfigEntry { kind, .. }, .. } => Some(*kind),
@@ -41,7 +41,7 @@ fn of_kind(kind: Option<EntryKind>) -> RequestArea {
 fn of_query(query: &Query) -> Option<RequestArea> {
     Some(match query {
         Query::Merged(query) | Query::AllNamespaces { query, .. } => {
-            // A wrapper query is always counted, even if the inner query is exempt.
+            // A wrapper query is always rate-limited, even if the inner query is exempt.
             of_query(query).unwrap_or(RequestArea::Internal)
         }
         Query::Changes(query) => of_query(&query.listing).unwrap_or(RequestArea::Internal),
@@ -101,7 +101,7 @@ fn entry_kind(command: &Command) -> Option<EntryKind> {
 fn of_command(command: &Command) -> Option<RequestArea> {
     Some(match command {
         Command::AutopilotSet { .. } => return None,
-        // A restore is counted once, at its first chunk: a refusal of a later one would waste the whole upload.
+        // Only a restore's first chunk is rate-limited, because rejecting a later chunk would waste the whole upload.
         Command::RestoreChunk { at: 1.., .. } | Command::RestoreCommit { .. } => return None,
         Command::Batch(commands) => commands.first().and_then(of_command).unwrap_or(RequestArea::Internal),
         Command::Register(_) | Command::Deregister(_) => RequestArea::Catalog,

@@ -23,19 +23,19 @@ use types::{
     error::text::client_limited,
 };
 
-/// An entry that is not disabled.
+/// A `control-plane-request-limit` entry in enforcing or permissive mode.
 struct Entry {
     name: Str,
     limiter: Limiter,
     logged: Option<Instant>,
-    /// When a full table was last logged.
+    /// When a full bucket table was last reported in the log.
     logged_full: Option<Instant>,
 }
 
-/// `rpc.rate_limit.client_exceeded`, by type of limit, then for reads and writes, then permissive and enforcing.
+/// The `rpc.rate_limit.client_exceeded` counters, indexed by limit type, then read/write, then permissive/enforcing.
 type Counters = [[[Counter; 2]; 2]; 2];
 
-/// The limits of one server. Every interface counts its clients' requests here.
+/// One server's per-client rate limits, shared by all of the server's interfaces.
 pub struct ClientLimits {
     hub: Arc<ViewHub>,
     acls_enabled: bool,
@@ -83,7 +83,7 @@ impl ClientLimits {
         self.active.load(Ordering::Relaxed)
     }
 
-    /// An entry whose limits are unchanged keeps its counts.
+    /// Reloads the limit entries from the state. An entry whose limits are unchanged keeps its token buckets.
     fn reload(&self) {
         let mut entries = self.entries.lock();
         // Read under the lock, so that an older state never replaces a newer one.
@@ -102,13 +102,13 @@ impl ClientLimits {
                 entries.push(Entry { name: entry.name.clone(), limiter, logged: None, logged_full: None });
             }
         }
-        // Permissive entries come last, and so count only what is admitted.
+        // Put permissive entries last, so that they count only requests that the enforcing entries admitted.
         entries.sort_by_key(|entry| entry.limiter.limit().mode != RequestLimit::ENFORCING);
         self.active.store(!entries.is_empty(), Ordering::Relaxed);
         self.loaded.store(store.request_limits_index(), Ordering::Release);
     }
 
-    /// Counts a request. Without a `token`, only its address counts.
+    /// Counts a request against the address and token limits. Without a `token`, only the address limits apply.
     ///
     /// # Errors
     /// [`RequestError::RateLimited`], which the caller sends after [`Self::hold`].

@@ -8,14 +8,14 @@ use tokio::{sync::Semaphore, time::Instant};
 const HELD_MAX: usize = 4096;
 /// Longest delay of a refusal.
 const HOLD_MAX: Duration = Duration::from_secs(1);
-/// Time between two refusals, which spreads their retries evenly.
+/// Interval between delayed rejections, which spreads the clients' retries evenly.
 pub const REFUSAL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A queue that releases one rejection per [`REFUSAL_INTERVAL`], so the delay is significant only during a flood.
 pub(super) struct Holds {
     longest: Duration,
     slots: Semaphore,
-    /// When the newest refusal is released.
+    /// When the most recently queued rejection will be sent.
     last: Mutex<Option<Instant>>,
 }
 

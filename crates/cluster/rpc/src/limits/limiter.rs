@@ -13,7 +13,7 @@ use types::{
     entry::{Decimal, RequestArea, RequestLimit, RequestRates},
 };
 
-/// Buckets in each of an entry's three tables: tokens, addresses of connections, and addresses of datagrams.
+/// Maximum buckets per table. Each limit entry has three tables: for tokens, connection addresses and datagram addresses.
 const BUCKETS_MAX: usize = 32_768;
 /// Capacity of the overflow table, which takes new clients while the main table is full. It is cleared when it fills up.
 const OVERFLOW_MAX: usize = 4096;
@@ -27,7 +27,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 pub enum Source {
     /// The remote address of a connection.
     Connection(IpAddr),
-    /// The sender of a datagram. It can be forged, so it never uses up the rate of a connection.
+    /// The source address of a datagram. It can be spoofed, so it is limited separately from connections from the same address.
     Datagram(IpAddr),
     /// A Unix socket or the agent itself, which have no address.
     Local,
@@ -40,7 +40,7 @@ pub struct Call {
     pub source: Source,
     /// The part of the API.
     pub area: RequestArea,
-    /// Whether it counts as a write.
+    /// Whether the request counts against the write rate instead of the read rate.
     pub writes: bool,
 }
 
@@ -80,7 +80,7 @@ pub(super) struct Excess {
 /// The key of a bucket. Reads and writes have separate buckets.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 enum Key {
-    /// Requests from an address, in one area with its own rate or (`None`) in all other areas.
+    /// Requests from one address. `Some` is an API area with its own rate; `None` covers all other areas together.
     Address(IpAddr, Option<RequestArea>),
     Token(Str),
     /// Requests without a token. They are counted per address, so that one client cannot block all logins.
@@ -101,8 +101,9 @@ struct Table {
 }
 
 impl Table {
-    /// Returns the bucket for `key`. The main table evicts only refilled buckets, which loses no state. While it is full, new clients
-    /// use the overflow table, whose counts a flood can reset. One shared bucket would instead let the flood lock everyone else out.
+    /// Returns the bucket for `key`. The main table evicts only fully refilled buckets, so eviction loses no state. While the main table is
+    /// full, new clients use the overflow table, which a flood can reset. That is preferable to one shared overflow bucket, which a flood
+    /// could drain to lock out all other new clients.
     fn bucket(&mut self, key: (Key, bool), rate: f64, now: Instant) -> &mut Bucket {
         let len = self.buckets.len();
         let due = |(left, at): (usize, Instant)| {
@@ -127,7 +128,7 @@ impl Table {
     }
 }
 
-/// The limits of one entry, with their counts.
+/// The limits of one config entry, with their token buckets.
 pub(super) struct Limiter {
     limit: RequestLimit,
     /// By accessor ID.
@@ -181,8 +182,8 @@ impl Limiter {
         per_second(own.or_else(|| tokens.rates.get(writes)))
     }
 
-    /// Counts a request against the address and token limits. If it exceeds either, it consumes neither, so a noisy token does not
-    /// starve the other clients of its agent.
+    /// Counts a request against the address and token limits. A request that exceeds either limit is charged to neither, so a noisy token
+    /// does not starve other clients behind the same agent.
     pub(super) fn count(&mut self, call: Call, holder: &Holder, now: Instant) -> Result<(), Excess> {
         let (by_address, by_token) = (self.address_rate(call), self.token_rate(holder, call.writes));
         let (table, address) = match call.source {

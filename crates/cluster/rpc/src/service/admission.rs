@@ -1,4 +1,4 @@
-//! Counts the requests on the server port against the limits per client.
+//! Applies the per-client rate limits to requests on the server port.
 
 use super::Service;
 use crate::{
@@ -28,13 +28,13 @@ impl Service {
         };
         let call = self.call(origin, &envelope);
         let resolves = matches!(envelope.body, Body::Query { query: Query::Acl(AclQuery::Resolve), .. });
-        // Resolving a token does not count against that token's limit, or it would use up the quota of the request that needs it.
+        // Token resolution is exempt from that token's limit. Otherwise it would use up the quota of the request that triggered it.
         let token =
             Some(&envelope.token).filter(|token| !resolves || self.token_tenancy_now(token).is_none());
         let Some(Err(refusal)) = call.map(|call| limits.admit(call, token, Instant::now())) else {
             return self.handle(envelope);
         };
-        // Delay token resolution instead of rejecting it: an older agent would apply its down policy, which may allow more.
+        // Delay token resolution instead of rejecting it: an older agent would apply its ACL down policy, which may grant more access.
         let delayed = resolves.then_some(envelope);
         Box::pin(async move {
             limits.hold().await;
@@ -64,7 +64,7 @@ impl Service {
             Standing::Client => return false,
             Standing::Unverified => {}
         }
-        // A client agent may share a server's address, so only requests that such a server would send are exempt.
+        // A client agent may share a server's IP address, so exempt only the kinds of request that a server would send.
         let sent_by = |servers: &ServerList| {
             servers.all().iter().any(|server| server.ip().to_canonical() == origin.address.to_canonical())
         };

@@ -11,8 +11,8 @@ use types::{
     query::{Query, QueryOptions, QueryResponse},
 };
 
-/// The RPC service as a server's own tasks use it. Requests without a token have all permissions in this datacenter, and use the
-/// replication token in others.
+/// The RPC service for a server's own tasks. Requests without a token have all permissions in this datacenter, and use the replication
+/// token in other datacenters.
 #[derive(Clone)]
 pub struct AsServer(pub(super) Arc<Service>);
 

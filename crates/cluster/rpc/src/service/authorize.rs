@@ -95,11 +95,11 @@ impl Service {
         }
         let done = store.bootstrapped_at();
         if done == 0 && server.initial_management {
-            // The leader is about to store the configured token; the request is retried and then refused.
+            // The leader is about to store the configured management token. `NoLeader` makes the caller retry, and the retry is rejected.
             return Err(RequestError::NoLeader);
         }
         match self.server_tasks.get().and_then(|tasks| tasks.take_reset_index(done)) {
-            // Refused before it enters the log, where it could land behind a restore that reopens the bootstrap.
+            // Reject before proposing. In the log, the command could follow a restore that resets the bootstrap, and then succeed.
             None if done > 0 => Err(RequestError::Refused(Str::from(bootstrap_closed(done)))),
             reset => Ok(reset),
         }
@@ -140,7 +140,7 @@ impl Service {
                     None => Ok(()),
                 },
                 Body::Desk(DeskRequest::Fire(event)) => fire("", &event.name),
-                // Rules of the default partition covered the events of all partitions in earlier releases.
+                // Also accept the default partition's event rules, because they applied to all partitions in earlier releases.
                 Body::Desk(DeskRequest::FireInPartition { partition, event }) => {
                     fire(partition, &event.name).or_else(|_| fire("", &event.name))
                 }
@@ -179,8 +179,8 @@ impl Service {
         caller.require(&Permission::of(Resource::Acl, Level::Write))
     }
 
-    /// Converts a request to its wire form. The internal token is replaced with the server secret within this datacenter, and with
-    /// the replication token for others.
+    /// Converts a request to its wire form. The internal token is replaced with the server secret within this datacenter, and with the
+    /// replication token for other datacenters.
     pub(super) fn wire(&self, mut envelope: Envelope) -> Request {
         if envelope.token == *self.access.own_token() {
             envelope.token = match &self.server {
@@ -207,7 +207,6 @@ impl Service {
     }
 }
 
-/// The error for ACL requests while ACLs are disabled.
 pub(super) fn acl_disabled() -> RequestError {
     RequestError::Refused(Str::new_static("ACL support disabled"))
 }

@@ -12,7 +12,7 @@ use types::{
 const FAILOVERS_MAX: usize = 32;
 
 impl Service {
-    /// Whether this agent performs the failover, which only a server of the originally queried datacenter does.
+    /// Whether this agent performs the failover. Only a server of the originally queried datacenter does.
     pub(super) fn fails_over(&self, request: &Execute, options: &QueryOptions) -> bool {
         self.server.is_some()
             && self.is_own(options.datacenter.as_deref())

@@ -24,7 +24,7 @@ fn refused(why: impl ToString) -> RequestError {
     RequestError::Refused(why.to_string().into())
 }
 
-/// The partition, if an agent before format 4 asks for its `exported-services` entry.
+/// If an agent older than format 4 is reading an `exported-services` entry, returns that entry's partition.
 pub(super) fn read_by_older_agent(query: &Query, format: u8) -> Option<Str> {
     let Query::ConfigEntry { tenancy, kind: EntryKind::ExportedServices, name } = query else { return None };
     let is_own = *tenancy == tenancy.node_scope() && name.eq_ignore_ascii_case(tenancy.partition());
@@ -87,8 +87,9 @@ impl Service {
         Ok(Response::Query(QueryResponse { meta, result: QueryResult::ConfigEntry(entry) }))
     }
 
-    /// Submits an export command. The leader rejects it if a server lacks format 4 or if it changes nothing. It then falls back to a
-    /// read and a check-and-set of the entry, which runs the same validation and so reproduces any other rejection.
+    /// Submits an export command. The leader rejects the command if a server lacks format 4, or if the command changes nothing. After a
+    /// rejection, this falls back to reading the entry and writing it with check-and-set. The fallback runs the same validation, so an
+    /// invalid command is still rejected.
     pub(super) async fn submit_export(
         &self,
         datacenter: Option<Str>,

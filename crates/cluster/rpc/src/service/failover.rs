@@ -1,7 +1,7 @@
 //! Moves blocking queries away from a server that has stopped, become unresponsive or lost its leader.
 //!
-//! A blocked query produces no traffic, so servers with blocked queries are polled for their leader. If one has no leader and another
-//! does, its queries move. While no server has a leader they stay, and stale queries keep waiting.
+//! A blocked query produces no traffic, so servers with blocked queries are polled for their leader. Queries move from a leaderless server
+//! to a server that has a leader. While no server has a leader, queries do not move, and stale queries keep waiting.
 
 use super::{Service, freshness::CUT_OFF_AFTER};
 use crate::{
@@ -20,9 +20,9 @@ use types::RequestError;
 
 /// A blocking query that fails after this long is assumed to have been accepted by its server.
 const PARKED_AFTER: Duration = Duration::from_secs(1);
-/// The shortest wait of a query that has moved. Zero would mean the default.
+/// Minimum wait time of a query that has moved to another server. A wait of zero would select the server's default.
 const WAIT_MIN: Duration = Duration::from_millis(25);
-/// Time between two checks of a server in use.
+/// Interval between leader checks of a server that has blocked queries.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// Timeout for asking a server for its leader.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -83,7 +83,7 @@ impl Forwarded {
         };
         self.replaced = answer.is_none();
         if matches!(&answer, Some(Ok(Response::Query(found))) if found.meta.last_contact > CUT_OFF_AFTER) {
-            // Later reads go to a server with newer data, if there is one.
+            // Start monitoring this server, so that later reads move to a server with newer data if one exists.
             drop(servers.monitor(server));
         }
         answer.unwrap_or(Err(RequestError::NotLeader))
@@ -95,7 +95,7 @@ impl Forwarded {
         let Some(ends) = self.wait_ends.filter(|ends| self.attempt_started < *ends) else { return false };
         let parked = now - self.attempt_started >= PARKED_AFTER;
         let resumes = if *error == RequestError::NoLeader {
-            // If the next server has no leader either, the whole datacenter has none, so return the error.
+            // If the next server has no leader either, assume that the datacenter has no leader, and return the error.
             parked && self.leader_lost.replace(now).is_none_or(|at| now - at > 2 * hold)
         } else {
             let lost =
@@ -116,7 +116,7 @@ impl Forwarded {
 }
 
 impl Service {
-    /// Checks the servers on which queries wait, and this server itself. Ends with `shutdown`.
+    /// Until `shutdown`, checks for a lost leader on this server and on each server that has blocked queries.
     pub fn check_servers(self: Arc<Self>, shutdown: Shutdown) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             tokio::select! {

@@ -26,7 +26,7 @@ impl Service {
     ) -> BoxFuture<'a, Result<FormatReport, RequestError>> {
         Box::pin(async move {
             let request = Envelope::new(datacenter, token, Body::Formats { local: false });
-            // A client agent tries each server, because those before format 4 cannot decode the request.
+            // A client agent tries each server in turn, because servers older than format 4 cannot decode the request.
             for _ in 0..self.servers.all().len().max(1) {
                 let target = self.servers.pick();
                 match self.ask(request.clone()).await {

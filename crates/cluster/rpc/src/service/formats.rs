@@ -19,8 +19,8 @@ impl Service {
         command: Command,
     ) -> Result<(u64, CommandResponse), RequestError> {
         let needs = command.facts().format;
-        // Skip the local format check for checker heartbeats, so that a joining older server does not block them. The leader still
-        // checks, and an older leader cannot decode them.
+        // Skip the local format check for checker heartbeats, so that an older server that is joining does not block the heartbeats. This
+        // is safe: the leader repeats the check, and an older leader cannot decode the command at all.
         if self.is_own(datacenter.as_deref())
             && !is_checker_report(&command)
             && let Some(why) = self.server_tasks.get().and_then(|tasks| tasks.format_refusal(needs))
@@ -65,7 +65,6 @@ impl Service {
     }
 }
 
-/// Whether every release supports this command.
 pub(super) fn is_supported_by_all(command: &Command) -> bool {
     command.facts().format == FIRST
 }

@@ -44,15 +44,14 @@ impl ServerSide {
 
 impl Service {
     /// Whether a stale request must be forwarded, as on a client agent, because this server has no state or cannot keep it current.
-    /// Requests with the internal token wait instead, because it is valid only here.
+    /// Requests with the internal token wait instead, because that token is valid only on this server.
     pub(super) fn lacks_state_for(&self, server: &ServerSide, token: &SecretToken) -> bool {
         (!server.has_state() || server.consensus.is_stalled())
             && !server.consensus.leadership().is_leader
             && token != self.access.own_token()
     }
 
-    /// Whether to reject an inbound RPC immediately for lack of state, so that its sender tries another server. Forwarding it could
-    /// loop.
+    /// Whether to reject an inbound RPC because this server has no state. The sender then tries another server; forwarding could loop.
     pub(super) fn rejects_without_state(&self, server: &ServerSide, envelope: &Envelope) -> bool {
         let stale = if let Body::Query { options, .. } = &envelope.body {
             options.consistency == Consistency::Stale
@@ -75,8 +74,8 @@ impl Service {
         Box::pin(self.catch_up(server, Instant::now() + self.config.hold)).await
     }
 
-    /// Waits until this server has a state or its startup ends. Scripts take an answered stale read as the sign that a restarted server
-    /// has caught up, and then stop the next one.
+    /// Waits until this server has state or its startup period ends. Rolling-restart scripts treat a successful stale read as proof that a
+    /// restarted server has caught up, and then stop the next server.
     pub(super) async fn await_state_at_startup(&self, server: &ServerSide) {
         if !server.has_state() {
             let _ = timeout_at(self.startup_end, server.consensus.wait_for_state()).await;

@@ -10,7 +10,7 @@ use types::{
     query::{IntentionsAbout, Query, QueryResult},
 };
 
-/// The namespaces whose `*` entry gets the sources of `*/*`.
+/// The namespaces into whose `*` intentions entry the sources of the `*/*` entry are copied.
 pub(super) enum Inlining {
     /// Only the namespace of a proxy or an authorization request.
     Into(Tenancy),
@@ -55,7 +55,7 @@ impl Inlining {
     }
 }
 
-/// `*/*` with only the sources in `tenancy`, without their namespace, which format 1 cannot read.
+/// Returns the `*/*` entry reduced to the sources in `tenancy`. Source namespaces are cleared, because format 1 cannot read them.
 fn within(store: &Store, tenancy: &Tenancy) -> Option<Arc<ConfigEntry>> {
     let query = Query::Intentions {
         tenancy: tenancy.clone(),

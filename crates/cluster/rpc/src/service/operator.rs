@@ -30,7 +30,8 @@ impl Service {
         })
     }
 
-    /// The leader's Raft configuration, or else this server's. Client agents and requests for other datacenters need a leader.
+    /// Returns the leader's Raft configuration, falling back to this server's copy. There is no fallback on client agents or for other
+    /// datacenters.
     ///
     /// # Errors
     /// The token lacks `operator:read`, or the request was forwarded and there is no leader.

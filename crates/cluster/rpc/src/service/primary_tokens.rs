@@ -97,7 +97,8 @@ impl Service {
                 return self.read_with_retry(server, query, options).await;
             }
         }
-        // The sender considers this datacenter the primary. Do not forward, or two datacenters that name each other would loop.
+        // The sender considers this datacenter the primary. Do not forward: two datacenters that each name the other as primary would
+        // loop.
         if options.datacenter.is_some() && matches!(query, Query::Acl(AclQuery::Resolve)) {
             return Err(not_found());
         }

@@ -17,9 +17,10 @@ use types::{
     query::{Consistency, Query, QueryMeta, QueryOptions, QueryResponse, QueryResult},
 };
 
-/// How long a stale change query waits for this server to reach an index that another one reported.
+/// How long a stale change query waits for this server to reach an index that another server reported.
 const LAG_TIMEOUT: Duration = Duration::from_secs(1);
-/// Interval at which a lagging change query retries an unchanged leader. Thousands of queries may wait on a server that is cut off.
+/// Interval at which a lagging change query asks the same leader for confirmation again. It is long because thousands of queries may be
+/// waiting on a partitioned server.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
 
 impl ports::Reader for Service {
@@ -28,7 +29,7 @@ impl ports::Reader for Service {
         query: Query,
         options: QueryOptions,
     ) -> BoxFuture<'_, Result<QueryResponse, RequestError>> {
-        // Each path has its own future, which keeps the many parked local reads small.
+        // Box each path separately, so that the futures of the many blocked local reads stay small.
         if let Query::Execute(execute) = query {
             Box::pin(async move {
                 let fails_over = self.fails_over(&execute, &options);
@@ -82,7 +83,7 @@ impl ports::Reader for Service {
         }
         let server = self.readable_now(options)?;
         let store = server.hub.load();
-        // A rejected token gets no version.
+        // A rejected token gets no result version, so its request cannot be served from a cache.
         let caller = self.caller(server, &store, query, options).ok()?;
         let mut topics = topics_of(query, is_narrowed(options) || !caller.rights.allows_everything());
         topics.extend(acl::exports::topics(&caller, query).iter().cloned());
@@ -170,12 +171,12 @@ impl Service {
         }
     }
 
-    /// Returns a local read's deadlines for a change and for a leader.
+    /// Returns a local read's two deadlines: for waiting for a change, and for waiting for a leader.
     fn deadlines(&self, server: &ServerSide, options: &QueryOptions) -> (Instant, Instant) {
         let now = Instant::now();
         let (mut hold, deadline) = (now + self.config.hold, now + self.wait(options));
         if options.consistency == Consistency::Stale && !server.has_state() {
-            // Extend the hold for this server's internal watches, which would otherwise back off and see the initial state late.
+            // Extend the hold timeout for this server's internal watches. Otherwise they would back off, and see the initial state late.
             hold +=
                 options.max_wait.filter(|_| options.token == *self.access.own_token()).unwrap_or_default();
         }
@@ -229,7 +230,7 @@ impl Service {
         Ok(SharedResponse { meta: meta(server, &found, consistency), found })
     }
 
-    /// Lets a lagging server reach the index of a stale change query. If it does not, the query reports the gap.
+    /// Waits for a lagging server to reach the index of a stale change query. On timeout, the query reports a gap.
     async fn await_index(&self, server: &ServerSide, query: &ChangesQuery, until: Instant) {
         let entry = {
             let store = server.hub.load();
@@ -237,7 +238,7 @@ impl Service {
         };
         let give_up = async {
             sleep(LAG_TIMEOUT).await;
-            // An older listing would bring back failed instances. It is sent only if a leader confirms it, or the wait ends.
+            // A listing older than the client's would resurrect failed instances. Send it only once a leader confirms it or the wait ends.
             if query.relist {
                 let _ = timeout_at(until, self.await_confirmation(server, until)).await;
             }

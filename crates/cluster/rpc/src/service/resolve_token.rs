@@ -26,7 +26,7 @@ const TENANCY_REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the tenancy of a request with an optional `partition` and `namespace`.
 ///
-/// Empty values default to the token's. They default to the agent's instead if the token is in the default partition and namespace,
+/// Empty values default to the token's tenancy. The agent's tenancy is used instead if the token is in the default partition and namespace,
 /// or if the request names another partition.
 pub fn request_tenancy(agent: &Tenancy, token: &Tenancy, partition: &str, namespace: &str) -> Tenancy {
     let inherits =
@@ -81,7 +81,8 @@ impl Service {
             }
             match self.resolve(token, Consistency::Stale).await {
                 found @ (Ok(_) | Err(RequestError::PermissionDenied(_))) => found,
-                // The servers are up, so do not apply the down policy: a flood of requests must not gain its permissions.
+                // The servers are up, so do not apply the down policy. Otherwise a client could gain that policy's permissions by
+                // flooding.
                 Err(error @ (RequestError::Overloaded | RequestError::RateLimited(_))) => {
                     let cached = known.filter(|_| access.config().down_policy != DownPolicy::Deny);
                     cached.map(|(caller, _)| caller).ok_or(error)
@@ -131,7 +132,7 @@ impl Service {
         }
         let mut learned = self.learned.0.lock();
         let CachedToken { caller, tenancy_checked, .. } = learned.get(token.expose())?;
-        // Only tokens outside the default tenancy, which are rarer, are refreshed at the ACL cache TTL.
+        // Only the rarer tokens outside the default tenancy use the ACL cache TTL.
         let ttl = if caller.tenancy.is_default() { TENANCY_TTL } else { self.access.config().ttl };
         (tenancy_checked.elapsed() < ttl).then(|| caller.tenancy.clone())
     }

@@ -31,8 +31,8 @@ pub struct Restore<'a> {
 }
 
 impl<'a> Restore<'a> {
-    /// Bytes of the state that go into one entry of the log. With its header an entry stays below 512 KiB, so two fit a
-    /// replication request and the allocator reuses its buffer.
+    /// Snapshot bytes per log entry. Including its header, an entry stays below 512 KiB, so that two entries fit in one replication request
+    /// and the allocator can reuse the buffer.
     pub const CHUNK_BYTES: usize = 511 << 10;
 
     /// Creates a restore of `datacenter` (`None` for the local one). `id` must be unique.
@@ -40,7 +40,7 @@ impl<'a> Restore<'a> {
         Self { writer, datacenter, token, id, began: AtomicBool::new(false) }
     }
 
-    /// Stages `chunks` while `source` produces them, and commits them if it succeeds. Returns its result.
+    /// Stages `chunks` while `source` produces them. If `source` succeeds, commits the restore and returns the result of `source`.
     ///
     /// # Errors
     /// [`RestoreError`]. The state is unchanged, unless the outcome of the commit is unknown.
@@ -56,12 +56,12 @@ impl<'a> Restore<'a> {
                 tracing::info!(chunks, "the state was replaced by a snapshot");
                 return Ok(result);
             }
-            // A staging error also makes the source fail, so it takes precedence.
+            // A staging error also makes the source fail, so report the staging error as the root cause.
             (_, Err(error)) => RestoreError::Request(error),
             (Err(error), Ok(_)) => RestoreError::Source(error),
         };
         if self.began.load(Ordering::Relaxed) {
-            // If this is lost, the leader discards the chunks later.
+            // Best effort: if this command is lost, the leader discards the chunks later.
             let _refused = self.submit(Command::discard_restore(self.id.clone())).await;
         }
         Err(error)

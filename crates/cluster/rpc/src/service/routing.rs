@@ -44,7 +44,8 @@ impl Service {
         let begun = Instant::now();
         let timeout = IdleTimeout { since: begun, limit: deadline.saturating_duration_since(begun) };
         let result = match (self.pool.call_within(to, datacenter, request, timeout).await, request) {
-            // An older server cannot decode `ListEntries`. A plain query is equivalent, since it has no entries of newer kinds.
+            // An older server cannot decode `ListEntries`. A plain query is equivalent there, since that server stores no newer entry
+            // kinds.
             (
                 Err(CallError::Failed(RequestError::Malformed(_))),
                 Request::ListEntries { query, options, .. },
@@ -123,13 +124,14 @@ impl Service {
                 }
                 Err(e @ (RequestError::ShuttingDown | RequestError::NotLeader | RequestError::NoLeader)) => {
                     self.servers.failed(server);
-                    // A login may have used up its credential before it found no leader.
+                    // Do not retry: a login may have consumed its single-use credential before failing with `NoLeader`.
                     let is_final = e == RequestError::NoLeader && !facts.repeatable;
                     if is_final || Instant::now() + RETRY_PAUSE >= deadline {
                         return Err(if e == RequestError::NotLeader { RequestError::NoLeader } else { e });
                     }
                 }
-                // An older server cannot decode the request. Other new writes need every server to be upgraded.
+                // This server is too old to decode the request, so try another. That would not help other new writes, which need every
+                // server to be upgraded.
                 Err(RequestError::Malformed(_))
                     if lacks_fallback && failures + 1 < self.servers.all().len() =>
                 {
@@ -235,7 +237,8 @@ impl Service {
                 let found = self.query(query, options);
                 Box::pin(async move {
                     let mut found = found.await?;
-                    // One entry of an unknown kind would make the whole list undecodable.
+                    // Drop config entry kinds that the caller's format lacks, because a single such entry would make the whole list
+                    // undecodable.
                     if all_kinds && let QueryResult::ConfigEntries(rows) = &mut found.result {
                         rows.retain(|entry| entry.kind().format() <= format);
                     }
@@ -315,7 +318,7 @@ impl Service {
         }
     }
 
-    /// Asks a server for a new certificate, over a connection that presents the current one.
+    /// Asks a server for a new certificate, over a connection authenticated with the current certificate.
     ///
     /// # Errors
     /// No server answers, or `token` lacks `node:write`.
@@ -398,7 +401,7 @@ impl crate::server::Handler for Service {
     fn handle(&self, envelope: Envelope) -> BoxFuture<'_, Answer> {
         let admitted = match (&self.server, envelope.body.facts().load) {
             (None, _) => Err(RequestError::NoServers),
-            // Every release tries another server after this error.
+            // Agents of every release try another server after this error.
             (Some(server), _) if self.rejects_without_state(server, &envelope) => {
                 Err(RequestError::NotLeader)
             }

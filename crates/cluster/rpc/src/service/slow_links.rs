@@ -49,7 +49,7 @@ async fn list(agent: &Service) -> Result<usize, RequestError> {
     Ok(rows.len())
 }
 
-/// Runs `transfer`, and returns its result and the longest time that `small` took meanwhile, including a call that is still waiting.
+/// Runs `transfer` while repeating `small`. Returns the transfer's result and the worst latency of `small`, even if unfinished.
 async fn beside<T>(transfer: impl Future<Output = T>, small: impl AsyncFn()) -> (T, Duration) {
     let (mut transfer, mut longest, mut waiting) = (pin!(transfer), Duration::ZERO, None);
     let repeat = async {

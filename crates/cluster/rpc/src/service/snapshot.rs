@@ -36,7 +36,6 @@ const CHUNKS_AHEAD: usize = 4;
 /// Threads that compress one archive. Beyond this, encoding and hashing limit the speed.
 const THREADS_MAX: usize = 4;
 
-/// The source of a stream's chunks.
 #[derive(Clone)]
 enum Source {
     Local(Arc<tokio::sync::Mutex<mpsc::Receiver<io::Result<Bytes>>>>),
@@ -48,7 +47,6 @@ struct OpenStream {
     last_used: Instant,
 }
 
-/// The open snapshot streams.
 #[derive(Default)]
 pub(super) struct Snapshots {
     next: AtomicU64,
@@ -244,7 +242,6 @@ fn write(
     archive.finish().map_err(io::Error::other)?.send_chunk()
 }
 
-/// The sending side of the chunk channel.
 struct ChunkSender<'a> {
     chunks: &'a mpsc::Sender<io::Result<Bytes>>,
     runtime: tokio::runtime::Handle,

@@ -30,7 +30,7 @@ struct Write {
     datacenter: Option<Str>,
     token: SecretToken,
     command: Command,
-    /// How often servers of this datacenter have forwarded it.
+    /// How many times servers of this datacenter have forwarded the write.
     hops: u8,
 }
 
@@ -42,7 +42,7 @@ impl From<Write> for Envelope {
 
 impl Service {
     /// Whether a write must wait until this server is ready, because clients treat an acknowledged write as a sign of readiness. The
-    /// server's own writes do not wait, since they initialize it.
+    /// server's own writes do not wait, since they perform the initialization.
     fn is_starting(&self, server: &ServerSide, token: &SecretToken) -> bool {
         !server.readiness.is_ready() && token != self.access.own_token()
     }

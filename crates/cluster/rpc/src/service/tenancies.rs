@@ -54,11 +54,11 @@ fn find(result: &QueryResult, (partition, namespace): (&str, &str)) -> Option<Ro
 }
 
 impl Service {
-    /// Sends the write of a partition or namespace to the primary datacenter. `None` means that this datacenter has to apply it:
+    /// Sends a partition or namespace write to the primary datacenter. Returns `None` if this datacenter must apply the write itself:
     ///
-    /// - while either datacenter runs a release that does not replicate them;
-    /// - for a local token, which the primary does not know, unless the primary has the row;
-    /// - for a deletion, after the primary has applied it, because replication does not remove rows that were created here.
+    /// - while either datacenter runs a release that does not replicate partitions and namespaces;
+    /// - if the caller uses a local token, which the primary does not know, and the row does not exist in the primary;
+    /// - after the primary has applied a deletion, because replication does not remove rows that were created here.
     pub(super) async fn write_in_primary(
         &self,
         server: &ServerSide,

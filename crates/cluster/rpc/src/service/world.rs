@@ -154,9 +154,9 @@ pub(super) struct Mock {
     pub empty: watch::Sender<bool>,
     /// Whether a disk problem keeps the server from applying the log.
     pub is_stalled: Mutex<bool>,
-    /// The error of its next linearizable read, if it leads.
+    /// The error to return from the next linearizable read, if this server leads.
     pub read_error: Mutex<Option<RequestError>>,
-    /// The error of its next proposal.
+    /// The error to return from the next proposal.
     pub write_error: Mutex<Option<RequestError>>,
     /// The error to report for commands in newer formats.
     pub format_refusal: Mutex<Option<Str>>,
@@ -509,7 +509,7 @@ impl World {
             .send_modify(|l| *l = Leadership { is_leader: false, leader: Some(leader), term: l.term });
     }
 
-    /// Drops everything that is sent to a server or by it on its port. The connections stay open.
+    /// Drops all traffic in both directions on a server's RPC port. The connections stay open.
     pub fn silence(&self, server: &Server) {
         self.wire.1.lock().insert(server.at);
     }
@@ -542,7 +542,6 @@ impl World {
     }
 }
 
-/// Builds a KV write.
 pub(super) fn put(key: &str, flags: u64) -> Command {
     let op = KvOp::Set { key: key.into(), value: Bytes::new(), flags };
     Command::Kv { tenancy: types::Tenancy::default(), op }

@@ -12,7 +12,7 @@ use std::{
 };
 use tokio::time::Instant;
 
-/// After this long without a fragment in flight, the window is out of date.
+/// After this long without a fragment in flight, the flow control window is considered stale.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Bytes to deliver per queued message between progress reports, so that reports use at most a quarter of the bandwidth.
 const BYTES_PER_REPORT: usize = 4 * HEADER;
@@ -38,7 +38,6 @@ struct InFlight {
     in_flight: usize,
 }
 
-/// The messages that an acknowledgement has advanced.
 #[derive(Default)]
 pub(crate) struct Advanced {
     /// Messages with newly delivered fragments.
@@ -47,8 +46,8 @@ pub(crate) struct Advanced {
     pub queued: Vec<u64>,
 }
 
-/// Fragments alternate between the message with the lowest ID, so that none starves, and the one closest to its end, so that a short
-/// one does not wait for a long one. Messages of one size therefore arrive in order.
+/// Schedules the fragments of large messages. It alternates between the message with the lowest ID, to prevent starvation, and the message
+/// with the fewest remaining bytes, so that short messages do not wait for long messages. Messages of equal size therefore arrive in order.
 #[derive(Default)]
 pub(crate) struct Outgoing {
     messages: BTreeMap<u64, Message>,
@@ -84,7 +83,7 @@ impl Outgoing {
         self.remove(id).is_some_and(|message| message.sent > 0)
     }
 
-    /// Appends the next fragment, and returns whether the window admitted one.
+    /// Appends the next fragment if the flow control window allows. Returns whether a fragment was appended.
     pub(crate) fn put_fragment(&mut self, out: &mut BytesMut, now: Instant) -> bool {
         if self.in_flight.is_empty() && self.acknowledged_at.is_some_and(|at| now - at > PAUSE) {
             self.window.resume_after_pause();
@@ -110,7 +109,7 @@ impl Outgoing {
         true
     }
 
-    /// Appends the next message as one frame, for a receiver that knows no fragments. Returns whether there was one.
+    /// Appends the next message as one frame, for a receiver without fragment support. Returns whether a message was appended.
     pub(crate) fn put_whole(&mut self, out: &mut BytesMut) -> bool {
         let Some(&id) = self.messages.keys().next() else { return false };
         self.remove(id).inspect(|message| put_frame(out, message.kind, id, &message.payload)).is_some()

@@ -1,4 +1,5 @@
-//! Delay-based flow control: the window grows while fragments meet no queue, and shrinks to what the link drains in time.
+//! Delay-based flow control. The window grows while fragments see no queueing delay, and otherwise shrinks to the bytes that the link can
+//! deliver within the delay target.
 
 use std::time::Duration;
 
@@ -7,9 +8,9 @@ const DELAY_TARGET: Duration = Duration::from_millis(50);
 /// The smallest window: 65 ms at 1 Mbit/s.
 const MIN: usize = 8 << 10;
 const INITIAL: usize = 16 << 10;
-/// The largest window after a pause, in which the link may have changed.
+/// Maximum window after an idle period, during which the link's capacity may have changed.
 const AFTER_PAUSE: usize = 64 << 10;
-/// The bandwidth in bytes per second that the largest window can fill, capped by [`CEILING`]. A larger window would only lengthen the
+/// The bandwidth, in bytes per second, for which the maximum window is sized (up to [`CEILING`]). A larger window would only lengthen the
 /// queue if the link suddenly slows down.
 const FULL_RATE: f64 = 125e6;
 const CEILING: (usize, usize) = (512 << 10, 4 << 20);
@@ -54,9 +55,10 @@ impl Window {
     }
 
     pub(super) fn update(&mut self, sample: &Sample) {
-        // A delay that remains at the smallest window comes from other traffic or a longer route, and yielding to it would starve us.
+        // Reset the base RTT at the minimum window. Any remaining delay comes from other traffic or a longer route, and backing off
+        // further would starve this connection.
         self.base_rtt = if sample.window == MIN { sample.rtt } else { self.base_rtt.min(sample.rtt) };
-        // Allow half a round trip of queueing, which a doubling window causes before it fills the link.
+        // Allow half an RTT of queueing delay, because doubling the window causes that much even before the link is saturated.
         let allowed = self.base_rtt + DELAY_TARGET.max(self.base_rtt / 2);
         if sample.rtt > allowed {
             let drained = sample.window as f64 * allowed.div_duration_f64(sample.rtt);

@@ -64,13 +64,13 @@ pub(super) fn form(resource: Resource) -> String {
     format!("a rule has one name and a policy, as in {} \"web\" {{ policy = \"read\" }}", resource.name())
 }
 
-/// A warning for a label that matches less than it seems to.
+/// Returns a warning if a label matches fewer names than its author probably intended.
 pub(super) fn label(resource: Resource, label: &str, is_prefix: bool) -> Option<String> {
     let word = resource.name();
     let is_key = resource == Resource::Key;
     let name = if is_key { label.trim_start_matches('/') } else { label };
     let problem = if let Some((start, rest)) = name.split_once('*') {
-        // Suggest a prefix rule only for a trailing wildcard. For an inner one, it would grant more than intended.
+        // Suggest a prefix rule only for a trailing wildcard. With a wildcard in the middle, a prefix rule would grant more than intended.
         if rest.trim_start_matches('*').is_empty() {
             format!("* is not a wildcard; did you mean {word}_prefix {start:?}?")
         } else {

@@ -51,7 +51,7 @@ fn rule(id: &str, tenancy: &str) -> AclCommand {
     AclCommand::BindingRuleSet { rule: Box::new(rule), create: true }
 }
 
-/// Objects with the ID `inner` are in `shop`, the others in `default`. Those with the ID `shared` are the defaults of `shop`.
+/// Objects with the ID `inner` are in namespace `shop`, and all others in `default`. The `shared` objects are `shop`'s defaults.
 fn objects() -> Store {
     let create = TokenPurpose::Create;
     let commands =

@@ -111,8 +111,8 @@ fn txn(ops: Vec<TxnOp>) -> Command {
     Command::Txn { datacenter: Default::default(), ops }
 }
 
-/// Nodes `a` and `b` in each partition. In each namespace, one has `api` with the ID `x` and `db` with the ID `y`, and the other has
-/// the IDs swapped.
+/// Nodes `a` and `b` in each partition. In each namespace, one node has the service `api` with ID `x` and `db` with ID `y`. The other node
+/// has the IDs swapped.
 fn populated() -> Store {
     let mut store = Store::new();
     store.simulate(&Command::PartitionSet(Box::new(Partition { name: "p".into(), ..Default::default() })));

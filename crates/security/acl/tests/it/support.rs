@@ -1,4 +1,4 @@
-//! Tokens and states in a short notation.
+//! Test helpers that build tokens and states from a short notation.
 
 use acl::{Caller, Defaults, resolve};
 use catalog::Store;

@@ -31,7 +31,6 @@ pub(super) struct Signed {
 }
 
 impl Signed {
-    /// Parses the bearer token of a login.
     pub(super) fn from_bearer(bearer: &str) -> Result<Self, String> {
         let invalid = |reason: &str| format!("invalid login token: {reason}");
         let token: Value = serde_json::from_str(bearer).map_err(|_e| invalid("it is not JSON"))?;
@@ -176,7 +175,6 @@ impl Signed {
     }
 }
 
-/// Whether a URL is an official AWS endpoint of the service.
 fn is_aws_endpoint(url: &Url, hosts: &[&str]) -> bool {
     let Some(Host::Domain(host)) = url.host() else { return false };
     url.scheme() == "https" && url.port().is_none() && is_service_host(host, hosts)

@@ -61,7 +61,7 @@ impl AutoConfigAuthorizer {
     }
 }
 
-/// Fills in the variables of an assertion, in lower case. In the pattern of `matches`, a dot in the node name matches only a dot.
+/// Substitutes the lower-cased node and partition into an assertion. In a `matches` regex, dots in the node name are escaped.
 fn expand(assertion: &str, node: &str, partition: &str) -> Result<String, String> {
     const MATCHES: &str = "matches";
     let variables = |node: &str| -> Map {
@@ -84,7 +84,7 @@ fn expand(assertion: &str, node: &str, partition: &str) -> Result<String, String
     Ok(out + &fill(rest, &plain)?)
 }
 
-/// Refuses a name with a character that could change the meaning of an assertion. The name is not echoed.
+/// Rejects a name with a character that could change the meaning of an assertion. The error does not include the name.
 fn check_name(field: &str, name: &str, dots: bool) -> Result<(), RequestError> {
     let lower = name.to_ascii_lowercase();
     if is_identity_name(&if dots { lower.replace('.', "-") } else { lower }) {

@@ -1,5 +1,5 @@
-//! The AWS credential provider chain. A source that is configured but fails ends the search, because the next one would log
-//! in as a different principal.
+//! The AWS credential provider chain. If a configured source fails, the search ends, because the next source could authenticate as a
+//! different principal.
 
 use super::{
     endpoints::{self, Endpoint},
@@ -121,11 +121,11 @@ struct Chain<'a> {
 }
 
 impl Chain<'_> {
-    /// The credentials of a profile that is `depth` links down a chain of roles; `None` if it configures none.
+    /// Returns a profile's credentials, or `None` if it configures none. `depth` counts the `source_profile` links followed so far.
     async fn profile(&self, name: &str, depth: usize) -> Result<Option<Keys>, AwsError> {
         let profile = self.profiles.profile(name).ok_or_else(|| AwsError::UnknownProfile(name.to_owned()))?;
         let key_id = profile.get("aws_access_key_id");
-        // Static keys end a chain, so that a profile can be its own source.
+        // Static keys end a role chain, so that a profile can name itself as its `source_profile`.
         let keys = if let Some(role) = profile.get("role_arn").filter(|_| depth == 0 || key_id.is_none()) {
             self.role(profile, role, depth).await?
         } else if let Some(id) = key_id {
@@ -210,7 +210,7 @@ impl Chain<'_> {
         Ok(Keys { id, secret, session })
     }
 
-    /// Exchanges the token that `aws sso login` has cached.
+    /// Exchanges the token cached by `aws sso login` for role credentials.
     async fn sso(&self, profile: &Section, account: &str) -> Result<Keys, AwsError> {
         let (session, cache_key) = match profile.get("sso_session") {
             Some(name) => (

@@ -11,7 +11,7 @@ pub enum AwsError {
         "no AWS credentials found: configure an access key, a profile or a role, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY ({0})"
     )]
     NoCredentials(Box<Self>),
-    /// Only one half of a static key is set.
+    /// Only one of the access key ID and the secret access key is set.
     #[error("an AWS access key ID and its secret access key must be set together")]
     IncompleteKeys,
 
@@ -23,7 +23,7 @@ pub enum AwsError {
         /// The underlying error.
         error: Box<Self>,
     },
-    /// Neither shared file has this profile.
+    /// The profile is in neither the AWS config file nor the credentials file.
     #[error("no profile {0:?} in the config or credentials file")]
     UnknownProfile(String),
     /// A profile lacks this setting.
@@ -45,7 +45,7 @@ pub enum AwsError {
     /// `credential_source` has this unknown value.
     #[error("unknown credential_source {0:?}")]
     UnknownCredentialSource(String),
-    /// A role has no source of credentials, or two.
+    /// A role profile must set exactly one of `source_profile` and `credential_source`.
     #[error("role_arn needs either source_profile or credential_source")]
     AmbiguousRoleSource,
     /// The source of this role provides no credentials.

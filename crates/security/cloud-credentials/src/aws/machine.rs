@@ -56,7 +56,6 @@ impl<'a> Machine<'a> {
         (self.file)(&path)
     }
 
-    /// The value of the first of these variables that is set.
     pub(super) fn first_set(&self, names: &[&str]) -> Option<String> {
         names.iter().map(|name| self.variable(name)).find(|value| !value.is_empty())
     }
@@ -87,7 +86,7 @@ impl<'a> Machine<'a> {
         })
     }
 
-    /// Credentials of an ECS task or an EKS pod identity; `None` outside of one.
+    /// Credentials of an ECS task or an EKS pod identity; `None` in any other environment.
     pub(super) async fn container_keys(&self) -> Result<Option<Keys>, AwsError> {
         let relative = self.first_set(&["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"]);
         let full = self.first_set(&["AWS_CONTAINER_CREDENTIALS_FULL_URI"]);

@@ -36,7 +36,8 @@ pub struct Scope<'a> {
     pub unix_ms: i64,
 }
 
-/// Builds a signed POST, of a form unless `headers` has a `Content-Type`. `Host` is signed but not returned, because the HTTP client derives it from the URL.
+/// Builds a signed POST. The body is a form unless `headers` has a `Content-Type`. `Host` is signed but not returned, because the HTTP
+/// client derives it from the URL.
 ///
 /// # Errors
 /// The URL or a header is not valid in HTTP.
@@ -84,8 +85,8 @@ fn signature(
     let host = ("host", &url[Position::BeforeHost..Position::AfterPort]);
     let headers = headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).chain([host]);
     let request = SignableRequest::new("POST", url.as_str(), headers, SignableBody::Bytes(form.as_bytes()))?;
-    // The crate logs headers at trace level and redacts only the standard ones. One of ours embeds another signed request,
-    // including its session token, so logging is off during the call.
+    // Disable logging during the call. `aws-sigv4` logs non-standard headers unredacted at trace level, and one of our headers embeds
+    // another signed request, including its session token.
     let output = dispatcher::with_default(&Dispatch::none(), || sign(request, &params))?;
     Ok(output.into_parts().0)
 }

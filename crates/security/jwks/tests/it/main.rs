@@ -1,5 +1,5 @@
-//! Keys and signatures of `keys.json`, which Python's `cryptography` made for the text `message`. The `x` of its P-521 key lacks a
-//! leading zero, and the certificate of its P-256 key is signed with Ed25519.
+//! Tests with the keys in `keys.json` and their signatures of the text `message`, made with Python's `cryptography`. There are two edge
+//! cases: the P-521 key's `x` lacks a leading zero, and the P-256 key's certificate is signed with Ed25519.
 #![allow(clippy::unwrap_used, reason = "a failing test panics")]
 
 use base64::Engine as _;

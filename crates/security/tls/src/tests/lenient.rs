@@ -30,7 +30,7 @@ impl Files {
         self.0.path().join(name)
     }
 
-    /// Settings with full verification; host names only if `names`.
+    /// Settings that verify both directions. Host names are verified only if `names` is set.
     fn agent(&self, ca: &str, own: &str, names: bool) -> Settings {
         let internal_rpc = Part {
             name: "internal_rpc",

@@ -190,8 +190,8 @@ fn send_now(socket: &UdpSocket, responses: &[(Peer, &[u8])]) -> io::Result<usize
     })
 }
 
-/// Whether batch system calls are forbidden, as by some container profiles; the caller then falls back to single calls. A firewall
-/// that drops a response returns the same error, but also fails the single call.
+/// Whether batch system calls are forbidden, as in some container profiles. The caller then falls back to one call per datagram. A firewall
+/// that drops a response causes the same error, but in that case the fallback fails too.
 fn is_refused(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM))
 }

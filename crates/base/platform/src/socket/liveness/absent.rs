@@ -1,4 +1,4 @@
-//! Without Linux's counters, keepalive and the system's limit on retransmissions end the connections of vanished peers.
+//! The fallback for systems without Linux's TCP counters. Only keepalive and the system's retransmission limit detect dead peers.
 
 use std::{collections::BTreeSet, net::SocketAddr, ops::Deref, sync::Arc};
 use tokio::net::{

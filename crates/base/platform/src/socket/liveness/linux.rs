@@ -1,8 +1,8 @@
-//! Finds vanished peers by the kernel's counters.
+//! Detects dead peers from the kernel's TCP counters.
 //!
 //! Keepalive covers only an idle connection: with unacknowledged data, the kernel retransmits for 15 minutes. `TCP_USER_TIMEOUT` would
-//! shorten that, but it also ends the connection of a live peer that has paused reading. So [`Liveness::run`] reads the kernel's
-//! counters, which tell the two apart.
+//! shorten that time, but it also disconnects a live peer that has paused reading. So [`Liveness::run`] reads the kernel's counters, which
+//! distinguish a dead peer from a paused reader.
 #![expect(unsafe_code, reason = "our socket crates offer neither TCP_INFO nor SIOCOUTQ")]
 
 use parking_lot::Mutex;
@@ -36,14 +36,14 @@ const CLOSED: u8 = 7;
 pub struct Liveness(Mutex<BTreeSet<RawFd>>);
 
 impl Liveness {
-    /// Includes a connection in the sweeps until it is dropped.
+    /// Includes a connection in the periodic dead peer checks until the connection is dropped.
     pub fn monitor(self: &Arc<Self>, stream: TcpStream) -> MonitoredStream {
         self.0.lock().insert(stream.as_raw_fd());
         MonitoredStream { stream, liveness: self.clone() }
     }
 
-    /// Resets each connection with an outstanding acknowledgement whose peer has been silent for the socket's keepalive timeout.
-    /// Passes the peers with overdue acknowledgements to `overdue`. Runs until it is dropped.
+    /// Resets connections that have unacknowledged data once the peer has been silent for the socket's keepalive timeout. Passes the peers
+    /// with overdue acknowledgements to `overdue`. Runs until the future is dropped.
     pub async fn run(self: Arc<Self>, overdue: impl Fn(&BTreeSet<SocketAddr>)) {
         loop {
             tokio::time::sleep(SWEEP_INTERVAL).await;
@@ -83,7 +83,7 @@ impl Liveness {
     ) -> Option<T> {
         let open = self.0.lock();
         let descriptor = *open.range(among).next()?;
-        // SAFETY: its stream cannot be replaced, and takes this lock to leave the set before it closes.
+        // SAFETY: the descriptor is open: its stream cannot be replaced, and unregisters under this lock before closing.
         Some(visit(unsafe { BorrowedFd::borrow_raw(descriptor) }))
     }
 }
@@ -106,7 +106,7 @@ fn reset_if_dead(descriptor: BorrowedFd<'_>, info: &libc::tcp_info) -> io::Resul
 }
 
 fn info(socket: BorrowedFd<'_>) -> io::Result<libc::tcp_info> {
-    // SAFETY: it consists of integers.
+    // SAFETY: `tcp_info` consists of integers, so all zeros is a valid value.
     let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
     let mut length = size_of_val(&info) as libc::socklen_t;
     // SAFETY: the kernel writes at most `length` bytes.
@@ -134,7 +134,7 @@ impl MonitoredStream {
         self.stream.split()
     }
 
-    /// A handle that can be used while the stream is borrowed. It is meaningless once the stream is dropped.
+    /// Returns a send queue handle that is usable while the stream is borrowed. The handle is meaningless once the stream is dropped.
     pub fn send_queue(&self) -> Option<SendQueue> {
         Some(SendQueue { descriptor: self.as_raw_fd(), liveness: self.liveness.clone() })
     }

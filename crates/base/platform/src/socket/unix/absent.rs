@@ -1,4 +1,4 @@
-//! Types with the interface of tokio's Unix sockets, which it lacks on Windows. Their constructors fail, so no value exists.
+//! Stubs for tokio's Unix socket types, which do not exist on Windows. The constructors always fail.
 #![expect(missing_docs, reason = "see tokio")]
 
 use crate::Feature;

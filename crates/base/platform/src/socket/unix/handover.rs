@@ -18,7 +18,7 @@ use {
     tokio::io::Interest,
 };
 
-/// Fails unless the peer runs as this user. A process with the listeners can read the application's traffic.
+/// Fails unless the peer runs as this user, because a process that receives the listeners can read the application's traffic.
 pub fn require_same_user(stream: &UnixStream) -> io::Result<()> {
     cfg_select! {
         target_os = "linux" => {
@@ -31,7 +31,7 @@ pub fn require_same_user(stream: &UnixStream) -> io::Result<()> {
     }
 }
 
-/// Sends one byte with a socket.
+/// Sends one byte with a socket attached as ancillary data.
 pub async fn send(stream: &UnixStream, byte: u8, socket: &Socket) -> io::Result<()> {
     cfg_select! {
         target_os = "linux" => {
@@ -48,7 +48,7 @@ pub async fn send(stream: &UnixStream, byte: u8, socket: &Socket) -> io::Result<
     }
 }
 
-/// Receives one byte, and its socket if it has one. At the end of the stream the byte is 0.
+/// Receives one byte and the attached socket, if any. At the end of the stream the byte is 0.
 pub async fn receive(stream: &UnixStream) -> io::Result<(u8, Option<Socket>)> {
     cfg_select! {
         target_os = "linux" => {

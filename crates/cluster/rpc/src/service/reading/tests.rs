@@ -63,7 +63,7 @@ async fn a_blocked_read_ends_with_a_change_its_time_or_another_state() {
         assert_eq!(same.meta.index, second);
         assert!((60..65).contains(&begun.elapsed().as_secs()), "{:?}", begun.elapsed());
     }
-    // A restore wakes the query, although its index is lower than the query's.
+    // A restore wakes the query, although the restored index is lower than the query's index.
     let hub = &world.dc1(2).hub;
     let restore = async {
         sleep(Duration::from_secs(1)).await;
@@ -148,7 +148,7 @@ async fn list_again(leader: Option<usize>, lag: Duration) {
     let world = World::start().await;
     let follower = &world.dc1(1).service;
     let hub = &follower.server.as_ref().unwrap().hub;
-    // An empty state reports index 1, so the first write is never ahead of it.
+    // Write twice: an empty state already reports index 1, so a follower that lacks only the first write would not appear to lag.
     follower.submit(None, &SecretToken::default(), put("first", 1)).await.unwrap();
     let before = Arc::clone(&hub.load());
     let (since, _) = follower.submit(None, &SecretToken::default(), put("k", 1)).await.unwrap();

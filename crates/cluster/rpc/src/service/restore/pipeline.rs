@@ -1,7 +1,7 @@
-//! Submits the chunks of a restore several at a time, so that they share the log's syncs and round trips.
+//! Pipelines the chunks of a restore, so that several chunks share one log sync and round trip.
 //!
-//! Servers accept a chunk only directly after its predecessor, and a refused chunk leaves the accepted ones in place. Concurrent
-//! requests can overtake each other on their way to the leader, so this is go-back-N.
+//! Servers accept a chunk only directly after its predecessor, and a rejection leaves the accepted chunks in place. Concurrent requests can
+//! be reordered on the way to the leader, so rejected chunks are resent with go-back-N.
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream::FuturesOrdered};
@@ -9,7 +9,7 @@ use std::{collections::VecDeque, pin::pin, time::Duration};
 use tokio::time::Instant;
 use types::RequestError;
 
-/// Maximum number of chunks in flight. Other writes may wait behind all of them.
+/// Maximum number of chunks in flight, and so the number of chunks that another write may have to wait behind.
 const IN_FLIGHT_MAX: usize = 8;
 /// The window shrinks if its chunks would take longer than this, so that they do not time out on a slow link.
 const LATENCY_TARGET: Duration = Duration::from_secs(5);

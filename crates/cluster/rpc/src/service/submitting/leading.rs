@@ -40,7 +40,7 @@ impl Service {
     }
 }
 
-/// Returns the log index and the response of the client's own command.
+/// Proposes a prepared write. Returns the log index and the response to the client's command, unwrapped from any batch.
 async fn propose(server: &ServerSide, prepared: Prepared) -> Result<(u64, CommandResponse), RequestError> {
     if let Some(prerequisite) = prepared.prerequisite {
         server.consensus.propose(*prerequisite).await?;
@@ -55,7 +55,7 @@ async fn propose(server: &ServerSide, prepared: Prepared) -> Result<(u64, Comman
     }
 }
 
-/// Turns a refusal into an error, and removes what the caller may not read: a transaction that writes may read as well.
+/// Turns a refusal into an error, and applies ACL filtering to the response, because a write transaction may also contain reads.
 fn complete(caller: Option<&Caller>, mut response: CommandResponse) -> Result<CommandResponse, RequestError> {
     if let CommandResponse::Refused(text) = response {
         return Err(RequestError::Refused(text));

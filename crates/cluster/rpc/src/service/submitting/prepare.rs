@@ -72,7 +72,7 @@ pub(super) async fn before_routing(
     Ok(())
 }
 
-/// Applies a follower's rewrites. The leader may run an earlier release, which knows only stored indexes.
+/// Applies a follower's rewrites. The leader may run an earlier release, which cannot translate a derived check-and-set index.
 pub(super) fn before_forwarding(server: &ServerSide, command: &mut Command) {
     server.hub.load().use_stored_cas(command);
 }
@@ -95,7 +95,7 @@ pub(super) async fn for_log(
         ));
     }
     if matches!(command, Command::KvHistory(_) | Command::KvReplica(_)) {
-        // A new leader may not have applied the prefix yet.
+        // Catch up first: a new leader may not yet have applied the command that configured this KV prefix.
         Box::pin(service.reach_read_point(server, deadline)).await?;
     }
     {
@@ -108,7 +108,7 @@ pub(super) async fn for_log(
 
     let mut is_wrapped = false;
     if catalog::writes_exports(&command) {
-        // A new leader may not have applied the resources yet.
+        // Catch up first: a new leader may not yet have applied the latest export resources.
         Box::pin(service.reach_read_point(server, deadline)).await?;
         let conversion = server.hub.load().export_conversion(&command);
         if let Some(conversion) = conversion.filter(|conversion| is_understood(conversion.format())) {
@@ -136,7 +136,7 @@ pub(super) async fn for_log(
         command = Command::Stamped { stamp, command: Box::new(command) };
     }
 
-    // A write that is refused for its format must not change anything.
+    // Do not enable virtual IPs for a write that will be rejected for its format, because a rejected write must change nothing.
     let enables_vips = command.writes_terminating_gateway()
         && is_understood(Command::EnableGatewayVips.format().max(command.format()));
     let prerequisite = enables_vips.then(|| Box::new(Command::EnableGatewayVips));

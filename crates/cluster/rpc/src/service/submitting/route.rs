@@ -18,7 +18,7 @@ pub(super) enum Route {
 }
 
 impl Service {
-    /// Decides the route. Global data is written in the primary datacenter, so such a write is readdressed to it.
+    /// Decides which datacenter applies a write. A write of global data is readdressed to the primary datacenter.
     pub(super) fn route(&self, server: &ServerSide, write: &mut Write) -> Result<Route, RequestError> {
         if write.command.is_global() && !is_local_token(server, &write.command) {
             write.datacenter = Some(self.config.primary.0.clone());
