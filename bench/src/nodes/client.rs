@@ -134,7 +134,7 @@ impl Progress {
         self.round.fetch_add(1, Relaxed) + 1
     }
 
-    /// Waits until `wanted` queries have seen the current change.
+    /// Waits until `wanted` queries have reported their first response or the current change.
     pub async fn reached(&self, wanted: usize, limit: Duration) -> Result<()> {
         let mut count = self.count.subscribe();
         let waited = tokio::time::timeout(limit, count.wait_for(|count| *count >= wanted)).await;

@@ -167,7 +167,7 @@ pub fn redact(entry: &str) -> String {
             break;
         } else if is_sensitive(key) {
             words.push(format!("{key}=hidden"));
-            // Stop if the query has unknown keys, because the following words may be the tail of an unquoted secret.
+            // Stop for an unsupported provider: its keys are unknown, so the next words may be the tail of an unquoted secret.
             if !valid {
                 break;
             }

@@ -115,7 +115,7 @@ pub(crate) async fn addresses(net: &dyn Net, host: &Name, config: &DnsConfig, se
     partial
 }
 
-/// Parses a reply's records. Returns `None` if the reply reports an error or is malformed.
+/// Parses a reply's records. Returns `None` if the reply is malformed or reports an error other than NXDOMAIN.
 fn records(reply: &[u8]) -> Option<Vec<OwnedRecord>> {
     let message = Message::from_vec(reply).ok().filter(|_| is_conclusive(reply))?;
     let name = |n: &hickory_proto::rr::Name| Name::from_labels(n.iter());

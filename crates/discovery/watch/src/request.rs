@@ -14,7 +14,7 @@ pub struct Request {
     pub absent: &'static [u16],
 }
 
-/// Builds the request for `plan`. Every request after the first is a blocking query on `position`.
+/// Builds the request for `plan`. It is a blocking query unless `position` is `Start`.
 pub fn request(plan: &Plan, position: &Position) -> Request {
     let mut query = Vec::new();
     let mut put = |name: &'static str, value: &str| {

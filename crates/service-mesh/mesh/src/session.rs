@@ -79,7 +79,7 @@ struct Sent {
     at: u64,
 }
 
-/// The state of one resource type. Collections that are never empty use hash tables to save memory, because a B-tree allocates eleven
+/// The state of one resource type. Collections that every proxy fills use hash tables to save memory, because a B-tree allocates eleven
 /// entries up front.
 #[derive(Default)]
 struct Channel {

@@ -215,7 +215,7 @@ impl Sockets {
     }
 }
 
-/// Drains until no connection is left. `sockets` is `None` if another process has taken over the listening sockets.
+/// Drains until no connection is left. `sockets` is `None` if another process shares the listening sockets.
 async fn drain(admin: &Admin, sockets: Option<Sockets>, keeps_idle_connections: bool) {
     let proxy = &admin.plans.proxy;
     let wait_for_all = async || {

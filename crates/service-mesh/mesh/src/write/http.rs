@@ -19,7 +19,7 @@ use serde_json::{Value as Json, json};
 /// Matches a normalized path in which an application may still see a `..` segment: `..` next to an escaped slash or backslash, or followed
 /// by path parameters, as in `..;a`.
 const HIDDEN_PARENT: &str = r"(?i).*(?:/|%2f|%5c)(?:\.|%2e){2}(?:(?:/|%2f|%5c|;|%3b).*)?";
-/// Matches a canonical authority: a host name without a trailing dot or an IPv6 address, with an optional port.
+/// Matches a canonical authority: an IPv6 address or a host without a trailing dot, followed by an optional port.
 const PLAIN_AUTHORITY: &str = r"(?:[^:;%'\[\]]*[^:;%'.\[\]]|\[[0-9A-Fa-f:.]+\])?(?::[0-9]{1,5})?";
 /// Headers with which Envoy describes a request to the application. Envoy strips client-supplied values only with
 /// `use_remote_address`, if at all.

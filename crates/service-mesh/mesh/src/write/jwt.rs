@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 
 /// The filter that verifies tokens.
 pub(crate) const FILTER: &str = "envoy.filters.http.jwt_authn";
-/// The filter that strips client-supplied values from the headers that are filled from JWT claims.
+/// The filter that strips client-supplied values from the headers that are set from a JWT's claims or payload.
 pub(crate) const CLAIM_HEADERS: &str = "praetor.filters.http.claim_headers";
 
 /// The metadata key of the claims that a provider has verified.

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 /// Idle timeout of connections to the application. Common servers close idle connections after 2 s or more, which could race with a
 /// request.
 const APPLICATION_IDLE: Duration = Duration::from_secs(1);
-/// Default idle timeout of connections to upstreams other than the application. It is shorter than the remote proxy's timeout.
+/// Default idle timeout of upstream connections, except HTTP/1 to the application. It is shorter than the remote proxy's timeout.
 const IDLE: Duration = Duration::from_secs(300);
 
 /// The state that determines whether a connection may be reused.

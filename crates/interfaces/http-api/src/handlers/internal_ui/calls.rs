@@ -52,7 +52,7 @@ pub(super) struct Mesh {
     wildcard: Option<Arc<ConfigEntry>>,
     tenancy: Tenancy,
     pub(super) default_allow: bool,
-    /// Whether the implied calls of transparent proxies were omitted, because they exceed `IMPLIED_PAIRS_MAX`.
+    /// Whether the implied calls of transparent proxies were omitted, because the pairs to examine exceed `IMPLIED_PAIRS_MAX`.
     pub(super) implied_omitted: bool,
 }
 

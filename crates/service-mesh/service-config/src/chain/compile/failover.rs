@@ -1,6 +1,6 @@
 //! Failover targets, and sameness groups as targets.
 //!
-//! A sameness group never makes a chain invalid, because groups differ between datacenters and can change after the resolver was accepted.
+//! A sameness group never makes a chain invalid, because groups can differ between datacenters or change after the resolver was accepted.
 //! Members that do not resolve are skipped, e.g. a partition in which the service has a different protocol.
 
 use super::{Compiler, Found, TargetRef};
