@@ -72,7 +72,7 @@ class Pod:
         self, d: Deployment, name: str, number: int, account: str = "", **settings: Json
     ) -> None:
         self.d, self.name, self.ip = d, name, f"10.1.0.{number}"
-        # Maps each of the pod's IPv4 addresses to its IPv6 counterpart.
+        # Maps the IPv4 addresses of the pod and its Services to their IPv6 counterparts.
         self.ipv6 = {self.ip: f"fd00::{number}"}
         self.shared = d.dir / f"{name}-shared"
         self.shared.mkdir()

@@ -368,7 +368,7 @@ def repeated_headers(site: Site, at: Entrance) -> None:
 
 
 def repeated_forwarded_for(site: Site) -> None:
-    """The client IP is the last `X-Forwarded-For` entry. An unparsable entry matches every `RemoteIPs` deny rule."""
+    """The client IP is the last entry across all `X-Forwarded-For` fields. If unparsable, it matches every `RemoteIPs` denial."""
     for at in (site.inbound, site.outbound, site.gateway):
         for values in (("198.51.100.1", "203.0.113.7"), ("198.51.100.1", "203.0.113.7:5"), ("198.51.100.1", "unknown"), ("203.0.113.7", "")):
             site.refuses(at, {403}, *(f"X-Forwarded-For: {value}" for value in values))

@@ -90,7 +90,7 @@ class Ejection:
     def generate(cls, rng: random.Random, rule: str) -> Ejection:
         threshold = rng.randint(1, 4)
         thresholds = {rng.choice(cls.RULES): threshold + 1} | {rule: threshold}
-        # Envoy clears its local failure count on each connect, so only the built-in proxy counts resets towards ejection.
+        # Envoy clears its local failure count whenever a request gets a connection, so resets add up only in the built-in proxy.
         if "ConsecutiveLocalFailures" in thresholds:
             thresholds["ConsecutiveLocalFailures"] = 1 if rule == "ConsecutiveLocalFailures" else 1000
         return cls(thresholds, rng.choice(INSTANCES))

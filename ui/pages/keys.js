@@ -268,7 +268,7 @@ const left = ({ ExpirationTime }) => (ExpirationTime ? `${Math.max(1, Math.round
 
 const ENDS = /\r\n|\r|\n/g;
 /**
- * Restores the line endings that a text area normalizes. Unedited lines keep their endings; edited lines use the first line's ending.
+ * Restores the line endings that a text area normalizes. Lines outside the edited range keep their endings; the rest use the first line's.
  * @param {string} edited @param {string} stored
  */
 function withEnds(edited, stored) {

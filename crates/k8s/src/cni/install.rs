@@ -42,7 +42,7 @@ pub(super) struct Directories {
 /// The plugin's state on this node.
 pub(super) struct Installer {
     directories: Directories,
-    /// The result of test-running the installed plugin binary on the node.
+    /// The result of the last attempt to test-run and install the plugin binary on the node.
     runs: Result<(), String>,
     retry_at: Instant,
     backoff: Backoff,

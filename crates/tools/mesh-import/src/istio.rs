@@ -54,7 +54,7 @@ const SECURITY: &str = "security.istio.io";
 pub(crate) struct Converter<'c, 'a> {
     pub cx: &'c mut Context<'a>,
     pub gateways: Vec<Gateway<'a>>,
-    /// The `http-route` entries generated so far, kept for comparing their order with Istio's.
+    /// The `http-route` entries generated so far, kept so that their rules can be given priorities later.
     ranked: Vec<gateway_order::Ranked<'a>>,
     pub routers: BTreeMap<Name, Router<'a>>,
     config: MeshConfig,

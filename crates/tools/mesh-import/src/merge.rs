@@ -189,7 +189,7 @@ fn matching_source<'a>(
     levels.into_iter().find_map(|(owner, name)| {
         let get =
             |group: &Str| sources.get(&(peer.clone(), group.clone(), owner.clone(), name.clone())).copied();
-        // In this map, sources with a sameness group sort directly after sources with neither a peer nor a group.
+        // In this map, sources with a sameness group and no peer sort directly after sources with neither.
         let grouped = sources.range(("".into(), "\0".into(), Tenancy::default(), "".into())..);
         let mut grouped = grouped.take_while(|(key, _)| peer.is_empty() && key.0.is_empty());
         get(group)

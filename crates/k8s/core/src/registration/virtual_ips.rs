@@ -74,7 +74,7 @@ pub struct VirtualIps {
     /// The addresses that were last claimed with [`Rank::Alias`].
     aliases: BTreeSet<Str>,
     routers: Routers,
-    /// The addresses that only a router claims. They are withdrawn when the router is deleted.
+    /// The addresses that were assigned only because of a router. They are withdrawn when the router is deleted.
     routed: BTreeSet<Str>,
     /// Whether the assignments of the previous controller have been taken over.
     adopted: bool,

@@ -173,7 +173,7 @@ pub enum Action {
 pub struct Step<'a> {
     /// The name of the entry.
     pub name: String,
-    /// The resources that claim the entry. Finalizers of deleted resources are removed only after any required entry deletion.
+    /// The resources that claim the entry. Deleted resources lose their finalizers once any required entry deletion has succeeded.
     pub claims: Claims<'a>,
     /// The action to take.
     pub action: Action,

@@ -24,7 +24,7 @@ const GAP: Duration = Duration::from_millis(200);
 pub(super) struct Round {
     pub(super) watches: Vec<Watch>,
     pub(super) took: Duration,
-    /// The time since the last full comparison of the group.
+    /// The time since the last full comparison of the KV store. Zero for other groups.
     pub(super) age: Duration,
     pub(super) conflicts: bool,
     /// The number of consecutive copies that ended with errors.

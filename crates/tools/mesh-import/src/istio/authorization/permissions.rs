@@ -23,7 +23,7 @@ pub(super) struct Destination<'d, 'a> {
     pub plaintext: bool,
     /// Whether the destination is a gateway listener.
     pub at_gateway: bool,
-    /// If the destination's pods have a single port, the numbers by which a policy may refer to that port.
+    /// If the destination's pods have a single port, its possible numbers. There are several if a gateway's pod port is unknown.
     pub ports: Vec<u32>,
     pub issuers: Vec<&'d Issuer<'a>>,
 }
