@@ -1,4 +1,4 @@
-//! Measures this process's scheduling delay. On a CPU-starved host, acks from this member and its neighbors are late too.
+//! Measures this process's scheduling delay. On a CPU-starved host, acks from all members on that host are late too.
 
 use std::time::Duration;
 

@@ -64,7 +64,8 @@ impl Shared {
             let metrics = self.server_metrics.borrow_watched();
             let (now, committed_config) = (&metrics.membership_config, &metrics.committed_membership_config);
             // If the requester and this server are the only voters, every commit (including a membership change) needs both, so this
-            // server has all committed entries. During a membership change, the committed membership must also have only these two voters.
+            // server has all committed entries. During joint consensus, the pair must be one of the voter sets of both the current and the
+            // committed membership.
             let two = BTreeSet::from([self.id, id]);
             let (now_sets, committed_sets) = (now.get_joint_config(), committed_config.get_joint_config());
             let alone =

@@ -1,7 +1,7 @@
 //! Recovery from quorum loss, by rewriting the membership in a stopped server's files.
 //!
 //! Entries up to the *recovery point* are treated as committed. That point is the later of the known commit index and the last
-//! membership entry. The state at that point is written as a snapshot with the new membership, which no later entry can override.
+//! membership entry. The state at that point is written as a snapshot with the new membership, and no membership entry follows it.
 //! Later entries stay in the log for the new quorum to commit, as after any restart. No acknowledged write is lost, provided that the
 //! surviving server had it.
 

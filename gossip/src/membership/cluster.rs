@@ -3,9 +3,9 @@
 //! Servers get their cluster ID from Raft, and other members from the first pool that they join. A state exchange between different
 //! clusters merges nothing. Packets carry no cluster ID, so a foreign member learned from a packet is excluded when its record arrives.
 //!
-//! A member without a Raft log can switch clusters while its current cluster has no live server. It switches if it is told to join the
-//! other cluster, if a live member switches, or if a former server returns as part of the other cluster. This lets clients survive the
-//! replacement of all servers.
+//! A member without a Raft log can switch clusters only while its current cluster has no live server. Even then, it switches only if it is
+//! told to join the other cluster, if a live member switches, or if a former server returns as part of the other cluster. This lets clients
+//! survive the replacement of all servers.
 
 use super::{Core, Leave, Output};
 use crate::{

@@ -26,7 +26,7 @@ const PAUSE_GROWTH: u32 = 5;
 pub(super) enum Via {
     /// From a gossiped update.
     Gossip,
-    /// From a state exchange started by a previously unknown member.
+    /// From a state exchange with a member that was not known to be alive.
     Introduction,
     /// Incidentally, from a packet header or a routine push/pull. The member that accepted the join is responsible for announcing it.
     Incidental,
@@ -209,8 +209,8 @@ impl Core {
         }
     }
 
-    /// Picks a batch's relay targets: the ring successor, and as many random members as in a gossip round. The joiners in `batch` are
-    /// skipped, because the member that they joined through sends them the batch.
+    /// Picks a batch's relay targets: the ring successor, plus random members up to the gossip fanout. Joiners in `batch` do not count as
+    /// the successor, because the member that they joined through sends them the batch.
     fn relay_peers(&mut self, now: Duration, batch: &BTreeSet<NodeId>) -> Vec<NodeId> {
         let own = self.id();
         let after = self.roster.ring().after(&own.key()).take(BATCH_MAX + super::spread::SUCCESSORS_MAX);

@@ -19,7 +19,7 @@ const HEADER_BYTES_MAX: usize = 63;
 const FEW_SUSPECTS: usize = 8;
 /// Size of an update about an IPv4 member.
 const UPDATE_BYTES: usize = 20;
-/// Members per `Feed` response to an announcement: the most that fit with IPv6 addresses.
+/// Members per `Feed` response to an announcement. This many fit in a packet even with IPv6 addresses.
 const FEED_MEMBERS: usize = 38;
 /// Maximum consecutive suspects to skip when searching for the successor.
 pub(super) const SUCCESSORS_MAX: usize = 8;

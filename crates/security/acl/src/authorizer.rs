@@ -4,8 +4,8 @@
 //! policy. Rules with the same label are merged first: `deny` wins, then the highest level ([`Level::merged`]), so the order of policies is
 //! irrelevant.
 //!
-//! Labels are case-sensitive, but service names in the catalog are not. A rule that grants less than `write` therefore also applies to
-//! names that differ only in case.
+//! Labels are case-sensitive, but service names in the catalog are not. A service or intention rule that grants less than `write` therefore
+//! also blocks writes to names that differ only in case, unless an equally or more specific rule matches them.
 
 use crate::{
     permission::{Level, Permission, Resource},

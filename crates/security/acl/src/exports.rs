@@ -137,7 +137,8 @@ impl<'a> Exports<'a> {
             && self.store.is_exported_to_partition(owner, name, self.to)
     }
 
-    /// Whether this is an instance or sidecar of an exported service, or a mesh gateway that leads to such services.
+    /// Whether exports make this instance readable: an instance or sidecar of an exported service, or a mesh gateway that leads to such
+    /// services, unless a `deny` rule hides it.
     pub(crate) fn instance(self, node: &Node, service: &NodeService) -> bool {
         let proxy = service.proxy.as_ref().filter(|_| service.kind == ServiceKind::ConnectProxy);
         let granted = service.peer.is_local()
@@ -151,7 +152,7 @@ impl<'a> Exports<'a> {
         granted && self.stand_in(node, service)
     }
 
-    /// Whether this is a proxy or gateway that fronts an exported service.
+    /// Whether no `deny` rule hides this instance or its node. It does not check that the instance belongs to an exported service.
     pub(crate) fn stand_in(self, node: &Node, service: &NodeService) -> bool {
         !self.denies(Resource::Node, &node.tenancy.node_scope(), &node.name)
             && !self.denies(Resource::Service, &service.tenancy, &service.service)

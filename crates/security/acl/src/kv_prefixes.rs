@@ -44,7 +44,7 @@ pub(crate) fn sees_prefix(caller: &Caller, tenancy: &Tenancy, prefix: &str) -> b
         || caller.may(Resource::Key, Level::Read, tenancy, prefix)
 }
 
-/// Authorizes a KV history command. Operator access is required for commands that consume server memory or erase the audit trail.
+/// Authorizes a KV history command. All need `operator:write`, because they consume server memory or erase the audit trail.
 pub(crate) fn change_history(caller: &Caller, command: &HistoryCommand) -> Checked {
     caller.require(&Permission::of(Resource::Operator, Level::Write))?;
     match command {

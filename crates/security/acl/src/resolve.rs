@@ -89,7 +89,7 @@ fn identities(
         add(format!("service identity {}", identity.service), builtin::service_rules(identity), false);
     }
     for identity in grants.nodes.iter().filter(|i| i.datacenter.eq_ignore_ascii_case(datacenter)) {
-        // Do not confine a node identity to the token's namespace, because a node can host services of any namespace.
+        // A node hosts services of any namespace, so a node identity in the default namespace applies to all namespaces.
         add(format!("node identity {}", identity.node), builtin::node_rules(identity), true);
     }
     for policy in grants.templated.iter().filter(|p| applies_here(&p.datacenters)) {

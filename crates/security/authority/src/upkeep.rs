@@ -15,7 +15,7 @@ use types::{RequestError, ca::VAULT};
 const PERIOD: Duration = Duration::from_secs(60);
 /// Minimum interval between checks, and the initial backoff.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Maximum backoff between Vault checks while the CA cannot sign. Signing resumes only after a successful check.
+/// Maximum backoff between attempts to initialize the CA, which can sign nothing until one succeeds.
 const URGENT_PAUSE: Duration = Duration::from_secs(4);
 
 struct Checked {

@@ -46,7 +46,7 @@ pub struct Issuer {
     pub key_id: String,
     /// PEM.
     pub certificate: String,
-    /// Whether Vault can sign with this issuer: it has the key, and the issuer is not revoked.
+    /// Whether Vault can sign with this issuer: it has the key, its usage allows issuing, and it is not revoked.
     pub can_sign: bool,
 }
 
