@@ -11,7 +11,7 @@ const RETRY_MAX: Duration = Duration::from_secs(180);
 /// The index or hash on which the next query blocks.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum Position {
-    /// No response yet, so the query does not block.
+    /// No response yet, or the index was reset, so the query does not block.
     #[default]
     Start,
     /// The index of the last response.

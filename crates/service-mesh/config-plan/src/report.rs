@@ -94,7 +94,7 @@ pub struct Call {
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Requests {
-    /// The exact path or path prefix.
+    /// An exact path, or a prefix followed by `*`.
     pub path: String,
     /// Excluded paths under `path`.
     pub except_paths: Vec<String>,

@@ -26,7 +26,7 @@ impl Function {
     /// Returns the Lambda function configured in these extensions, if any.
     ///
     /// # Errors
-    /// The ARN or the invocation mode is missing or invalid.
+    /// The ARN is missing or invalid, or the invocation mode is unknown.
     pub(crate) fn of(list: &[EnvoyExtension]) -> Result<Option<Self>, String> {
         let found = list.iter().find(|e| e.name == NAME && extensions::fits(e, None));
         found.map(|e| Self::read(&Settings::new(e.arguments.as_ref()))).transpose()

@@ -62,7 +62,7 @@ pub(crate) fn tcp(
     }))
 }
 
-/// Builds a TCP proxy to a cluster, with no connection limits.
+/// Builds a TCP proxy to a cluster, without setting an idle timeout or a maximum duration.
 pub(crate) fn tcp_proxy(stat_prefix: &str, cluster: &str, logs: Option<&AccessLogs>) -> Handler {
     tcp(stat_prefix, Some(cluster), Lifetime::default(), logs)
 }

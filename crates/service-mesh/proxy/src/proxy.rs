@@ -64,8 +64,8 @@ impl Proxy {
         }
     }
 
-    /// Applies an update atomically. Open connections are kept unless the new rules deny them. Returns the listeners that could not
-    /// be bound, which are retried every second.
+    /// Applies an update immediately. Open connections are kept unless the new rules deny them. Returns the listeners that could not be
+    /// bound, which are retried every second.
     pub async fn apply(&self, update: Update) -> Vec<BindError> {
         if snapshot::update(&self.shared, update, &mut self.keys.lock()) {
             self.shared.changes.send_modify(|_| {});

@@ -138,7 +138,8 @@ fn refers_to_listener(parent: &ResourceReference, gateway: &str, listener: &ApiG
     matches!(parent.kind.as_str(), "" | GATEWAY) && parent.name.eq_ignore_ascii_case(gateway) && here
 }
 
-/// Returns the route's hostnames that match the listener's hostname. Empty if the route does not apply to the listener.
+/// Returns the route's hostnames that match the listener's hostname; empty if none does. A route without hostnames gets the listener's
+/// hostname, or else `*`.
 pub fn hosts(listener: &str, route: &[Str]) -> Vec<String> {
     if route.is_empty() {
         return vec![if listener.is_empty() { "*" } else { listener }.to_lowercase()];

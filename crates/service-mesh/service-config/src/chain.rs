@@ -124,7 +124,7 @@ pub struct Resolver {
     pub default: bool,
     /// The connect timeout, in nanoseconds.
     pub connect_timeout_ns: i64,
-    /// The request timeout in nanoseconds; 0 for unlimited.
+    /// The request timeout in nanoseconds; 0 if unset.
     pub request_timeout_ns: i64,
     /// The ID of the primary target.
     pub target: Str,

@@ -18,7 +18,7 @@ use thiserror::Error;
 use tokio::time::{Instant, timeout_at};
 use types::{RequestError, SecretToken, Str, Tenancy};
 
-/// Timeout for building a proxy's first configuration.
+/// How long a polling proxy's request waits for its first configuration.
 const FIRST_CONFIG_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Settings of the service.

@@ -99,7 +99,7 @@ pub struct Model {
     names: Option<BTreeSet<String>>,
     resolvers: BTreeMap<String, Resolver>,
     endpoints: BTreeMap<InstancesOf, Vec<HostPort>>,
-    /// Queries that have returned, excluding endpoint queries.
+    /// Queries that have returned, excluding endpoint and peering queries.
     answered: BTreeSet<Read>,
     peers: Peers,
 }

@@ -96,7 +96,7 @@ impl Watch {
         }
     }
 
-    /// Acquires a connection permit for an endpoint query; other queries need none. Also returns the wait time, which shrinks when
+    /// Acquires a connection permit if the number of such queries grows with the catalog. Also returns the wait time, which shrinks when
     /// queries must share connections.
     async fn acquire_slot(&self) -> (Option<SemaphorePermit<'_>>, Duration) {
         if !self.counted {

@@ -145,7 +145,7 @@ impl Port<'_> {
     }
 }
 
-/// A listener's name prefix, handler and ALPN protocol.
+/// A listener's name prefix, its handler, and the service protocol that determines its ALPN list.
 type Serving = (String, Handler, &'static str);
 
 /// A listener's name prefix and filter chains.

@@ -11,7 +11,7 @@ use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use types::{Str, names::fold, record::ServiceKind};
 
-/// The case-folded source and destination names of a connection.
+/// The case-folded source and destination names of a connection, and the destination's location.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Ends {
     source: Str,
