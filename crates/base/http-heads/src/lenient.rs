@@ -8,13 +8,13 @@ use std::borrow::Cow;
 const TARGET_MAX: usize = u16::MAX as usize - 1;
 /// Number of headers that hyper parses without allocating.
 const HEADERS_PLAIN: usize = 100;
-/// Number of headers that hyper still sees in a rewritten head, in addition to the framing headers.
+/// Number of headers that hyper still sees when a large head is stripped, in addition to connection-level headers.
 const HEADERS_KEPT: usize = 50;
 /// Maximum number of headers in a request.
 pub const HEADERS_MAX: usize = 10_000;
 /// Largest request head that is passed to hyper without being rewritten.
 const BYTES_PLAIN: usize = 256 << 10;
-/// Longest header that hyper still sees in a rewritten head, in bytes.
+/// Longest header that hyper still sees when a large head is stripped, in bytes. Connection-level headers are always kept.
 const KEPT_HEADER_BYTES_MAX: usize = 4096;
 
 /// Classification of the input where a request head is expected.

@@ -38,7 +38,7 @@ pub enum DownPolicy {
     /// Keeps using cached results.
     #[default]
     ExtendCache,
-    /// Like `ExtendCache`, and also serves cached results while refreshing them.
+    /// Behaves like `ExtendCache`.
     AsyncCache,
     /// Denies the request.
     Deny,

@@ -60,7 +60,7 @@ pub struct ServerReport {
     pub last_term: u64,
     /// Index of the last entry known to be in its log.
     pub last_index: u64,
-    /// Whether the server is alive and caught up.
+    /// Whether the server is alive and caught up, and reports no disk problem.
     pub healthy: bool,
     /// When the server's health last changed, in Unix milliseconds on the leader's clock.
     pub stable_since_ms: u64,

@@ -182,7 +182,7 @@ impl Reconciler<'_> {
                     }
                 }
                 (Err(reason), [change]) => self.refuse(change, reason),
-                // Retry individually, so that one rejected instance does not block the batch.
+                // Retry each half, so that one rejected instance does not block the others.
                 (Err(_), _) => {
                     let (first, second) = batch.split_at(batch.len() / 2);
                     batches.extend([second, first]);

@@ -13,7 +13,7 @@ const EXPIRY_MARGIN_MS: u64 = 5_000;
 /// The cluster properties that affect the meaning of an object.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Profile {
-    /// The cluster's identity, which is stable across server restarts and replacements.
+    /// The cluster's identity: its trust domain or, without a mesh, the lowest server ID.
     pub(crate) id: String,
     pub(crate) datacenter: String,
     pub(crate) praetor: bool,

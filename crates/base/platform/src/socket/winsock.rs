@@ -1,4 +1,4 @@
-//! Socket options that make Windows sockets behave like Unix sockets.
+//! Socket options that make sockets on Windows behave as they do on Unix.
 #![expect(unsafe_code, reason = "socket2 has neither option")]
 
 use socket2::Socket;

@@ -97,7 +97,7 @@ impl Service {
         Ok(Some(std::mem::take(&mut **found)))
     }
 
-    /// Returns a query's failover targets in order, without duplicate datacenters.
+    /// Returns a query's explicit failover targets, or else the nearest and then the listed datacenters, without duplicates.
     fn failover_targets(&self, query: &PreparedQuery) -> Vec<FailoverTarget> {
         let failover = &query.service.failover;
         if let Some(targets) = failover.targets.as_ref().filter(|t| !t.is_empty()) {

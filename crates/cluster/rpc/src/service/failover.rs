@@ -83,7 +83,7 @@ impl Forwarded {
         };
         self.replaced = answer.is_none();
         if matches!(&answer, Some(Ok(Response::Query(found))) if found.meta.last_contact > CUT_OFF_AFTER) {
-            // Start monitoring this server, so that later reads move to a server with newer data if one exists.
+            // Schedule one leader check of this server, so that later reads move to a server with newer data if one exists.
             drop(servers.monitor(server));
         }
         answer.unwrap_or(Err(RequestError::NotLeader))

@@ -228,7 +228,7 @@ fn shutdown_grace(reader: &Reader<'_>, chart: u32, native: bool) -> Result<u32, 
     Ok(seconds)
 }
 
-/// Whether the pod has no owner. A bare pod's manifest may be reapplied, which fails if an immutable field differs.
+/// Whether the pod has neither an owner nor `generateName`. Its manifest may be reapplied, which fails if an immutable field differs.
 fn is_bare(reader: &Reader<'_>) -> bool {
     let metadata = &reader.target.pod.metadata;
     metadata.generate_name.is_none() && metadata.owner_references.as_ref().is_none_or(Vec::is_empty)

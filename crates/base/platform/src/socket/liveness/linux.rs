@@ -42,8 +42,8 @@ impl Liveness {
         MonitoredStream { stream, liveness: self.clone() }
     }
 
-    /// Resets connections that have unacknowledged data once the peer has been silent for the socket's keepalive timeout. Passes the peers
-    /// with overdue acknowledgements to `overdue`. Runs until the future is dropped.
+    /// Resets connections with unacknowledged data or window probes once the peer has been silent for the socket's keepalive timeout.
+    /// Passes the peers with overdue acknowledgements to `overdue`. Runs until the future is dropped.
     pub async fn run(self: Arc<Self>, overdue: impl Fn(&BTreeSet<SocketAddr>)) {
         loop {
             tokio::time::sleep(SWEEP_INTERVAL).await;

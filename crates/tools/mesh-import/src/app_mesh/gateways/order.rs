@@ -13,8 +13,8 @@ pub(super) enum Outcome {
     Unreachable,
 }
 
-/// A match's precedence at an API gateway; the highest wins. Compares exact path, path length, header count, parameter count, then
-/// route name.
+/// A match's precedence at an API gateway; the highest wins. Prefers, in order: an exact path, a longer path, more headers, more
+/// parameters, an earlier route name.
 type Rank = (bool, usize, usize, usize, Reverse<Str>);
 
 struct Earlier {
