@@ -52,7 +52,7 @@ struct DelayedPacket {
 
 struct Inner {
     devices: Vec<Arc<File>>,
-    /// The first `servers` devices belong to servers. Rules apply only between them.
+    /// The first `servers` devices belong to servers. Rules other than `cut` apply only between them.
     servers: usize,
     prefix: [u8; 3],
     rules: RwLock<Rules>,

@@ -27,7 +27,7 @@ const INTENTIONS: Entry = Entry { kind: "service-intentions", name: SERVICE, que
 pub(super) enum Caller {
     Allowed,
     Denied,
-    /// The only caller whose intention changes during the test.
+    /// The only caller whose intention changes after the setup.
     Switched,
 }
 

@@ -31,7 +31,7 @@ pub struct Shared<'a> {
     pub values: AtomicU64,
     /// The number of calls started, which drives key rotation.
     pub calls: AtomicU64,
-    /// Maps session IDs to their numbers in the history.
+    /// Maps session IDs (in the token workload, keys) to their numbers in the history.
     pub sessions: Mutex<HashMap<String, u64>>,
     /// Query parameter of linearizable reads: empty, or `consistent`.
     pub linear: &'static str,

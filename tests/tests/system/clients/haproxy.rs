@@ -95,7 +95,7 @@ fn server_template() -> Result<()> {
     command.stdin(Stdio::null()).stdout(out.try_clone()?).stderr(out);
     let mut haproxy = Child::start(&mut command)?;
 
-    // The backends that respond to a series of requests. Empty while HAProxy has no server.
+    // The backends that respond to a series of requests. A failed request yields its status instead.
     let answering = || -> BTreeSet<String> {
         let row = (0..6).map(|_| call(front, "GET", "/", "", ""));
         row.map(|a| if a.status == 200 { a.body } else { a.status.to_string() }).collect()

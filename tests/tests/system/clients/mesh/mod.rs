@@ -34,7 +34,7 @@ fn local(port: u16) -> SocketAddr {
     ([127, 0, 0, 1], port).into()
 }
 
-/// Starts an application that responds with its name and the caller's identity.
+/// Starts an application that responds with its name and the request head.
 fn application(name: &'static str) -> Result<u16> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let port = listener.local_addr()?.port();

@@ -33,7 +33,7 @@ fn intentions(sources: &Value) -> Value {
     json!({ "Kind": "service-intentions", "Name": "db", "Sources": sources })
 }
 
-/// Returns the resources that the proxy of `db` has rejected, once no update is in flight to any proxy.
+/// Returns a function that lists the refused resources of the proxy of `db`.
 fn refused(mesh: &Mesh) -> impl Fn() -> Vec<Value> {
     let (http, token) = (mesh.http, mesh.token);
     move || {
