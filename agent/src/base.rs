@@ -21,7 +21,6 @@ pub(crate) struct Base {
     /// The current configuration, replaced on reload.
     pub(crate) config: ArcSwap<RuntimeConfig>,
     pub(crate) node_id: Str,
-    /// The node ID as a Raft server ID.
     pub(crate) server_id: ServerId,
     pub(crate) world: World,
     pub(crate) tasks: Tasks,

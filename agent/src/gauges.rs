@@ -23,7 +23,6 @@ use types::member::{Member, MemberStatus};
 
 /// Minimum interval between catalog usage counts.
 const USAGE_INTERVAL: Duration = Duration::from_secs(5);
-/// Sampling interval of the gauges.
 const PERIOD: Duration = Duration::from_secs(1);
 /// Sampling interval of host metrics.
 const HOST_PERIOD: Duration = Duration::from_secs(10);

@@ -93,7 +93,6 @@ fn bind_grpc(
     Ok(out)
 }
 
-/// A bound listener, independent of its protocol.
 enum Bound {
     Tcp(tokio::net::TcpListener),
     Unix(UnixListener),

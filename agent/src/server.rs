@@ -22,7 +22,6 @@ pub(crate) struct Server {
     pub(crate) hub: Arc<ViewHub>,
     /// Autopilot's per-server state.
     pub(crate) pilot: Arc<leader::Memory>,
-    /// Status of replication from the primary datacenter.
     pub(crate) replication: federation::Status,
     /// Dials other datacenters through mesh gateways.
     pub(crate) dialer: Option<Arc<Dialer>>,

@@ -36,7 +36,6 @@ pub(crate) struct Tokens {
 }
 
 impl Tokens {
-    /// Loads the configured and persisted tokens.
     pub(crate) fn new(config: &RuntimeConfig, data: Option<&DataDir>) -> Self {
         let file = data.filter(|_| config.acl.enable_token_persistence).map(|data| data.path(FILE));
         let this = Self { slots: ArcSwap::default(), file, disk: disk::Queue::default() };

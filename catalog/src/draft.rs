@@ -55,7 +55,6 @@ impl Draft {
         ))
     }
 
-    /// Runs the leader's admission checks on the command.
     fn admit(&mut self, command: &Command) -> Result<EntryCheck, Str> {
         self.store.admit(command)?;
         self.index += 1;

@@ -18,7 +18,6 @@ use types::{
     query::QueryResult,
 };
 
-/// The key of a partition's `exported-services` entry.
 pub(crate) fn key_of(owner: &Tenancy) -> EntryKey {
     EntryKey::new(EntryKind::ExportedServices, owner.partition())
 }

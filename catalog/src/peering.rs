@@ -20,7 +20,6 @@ use types::{
     query::QueryResult,
 };
 
-/// The scope of the nodes imported through a peering.
 fn nodes_of(peering: &Peering) -> Scope {
     Scope { tenancy: Tenancy::new(&peering.partition, ""), peer: PeerName::new(&peering.name) }
 }

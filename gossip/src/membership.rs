@@ -506,7 +506,6 @@ fn foca_config(timing: &Timing) -> foca::Config {
 
 #[cfg(test)]
 impl Core {
-    /// Seals an arbitrary payload as a packet from this member.
     pub(crate) fn seal_for_tests(&mut self, content: &[u8]) -> Vec<u8> {
         self.seal.seal_packet(content)
     }

@@ -178,7 +178,6 @@ impl Meta {
         Ok(Self(Arc::new(Fields { id, version, leaving, name, claim, encoded: bytes.into(), tags_at })))
     }
 
-    /// The record's wire encoding.
     pub(crate) fn encoded(&self) -> &[u8] {
         &self.encoded
     }

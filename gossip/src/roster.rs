@@ -250,7 +250,6 @@ impl Roster {
         }
     }
 
-    /// Removes a record and emits a reap event.
     fn reap_record(&mut self, name: &Str) -> Option<Record> {
         let record = self.names.remove(name)?;
         self.counts[record.status as usize] -= 1;

@@ -288,7 +288,6 @@ impl Seal {
         }
     }
 
-    /// Opens one record, and returns whether it was the last.
     pub(crate) fn open_record(
         &mut self,
         reader: &mut StreamReader,

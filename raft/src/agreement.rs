@@ -18,7 +18,6 @@ use openraft::{ServerState, async_runtime::watch::WatchReceiver};
 use poll::Backoff;
 use std::{io, sync::Arc, time::Duration};
 
-/// Backoff between proposals.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(2));
 
 impl Shared {
@@ -96,7 +95,6 @@ impl Shared {
         })
     }
 
-    /// The leader, if `term` is the current term.
     fn leader_in(&self, term: u64) -> Option<ServerId> {
         let metrics = self.server_metrics.borrow_watched();
         metrics.current_leader.filter(|_| metrics.vote.leader_id.term == term)

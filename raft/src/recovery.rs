@@ -57,7 +57,6 @@ pub enum RecoveryError {
     Write(#[source] io::Error),
 }
 
-/// The state at the recovery point.
 struct RecoveryState {
     record: Record,
     snapshots: SnapshotDir,

@@ -88,7 +88,6 @@ impl Shared {
         let id = metrics.current_leader?;
         Some((id, metrics.membership_config.get_node(&id)?.clone()))
     }
-    /// Decodes a request, with the sender's identity if it has one.
     pub(crate) fn decode(&self, request: &[u8]) -> Result<(Option<Identity>, Envelope), String> {
         let decoded = if types::format::of_message(request) >= IDENTITY_FORMAT {
             codec::decode::<Identified>(request).map(|r| (Some(r.identity), r.envelope))
@@ -139,7 +138,6 @@ impl Shared {
         };
         leads.then(|| self.clock.lead(term, || self.published.store.load().last_deadline()))
     }
-    /// Waits for [`Self::leader_time`] while this server leads.
     pub(crate) async fn wait_for_leader_time(&self) -> Option<u64> {
         let (mut metrics, mut applied) = (self.server_metrics.clone(), self.published.applied.subscribe());
         while metrics.borrow_watched().current_leader == Some(self.id) {

@@ -7,7 +7,6 @@ use std::io;
 use tokio::sync::mpsc;
 use types::{SecretToken, Str};
 
-/// Number of chunks buffered for a slow client.
 const BUFFERED_CHUNKS: usize = 2;
 
 impl SnapshotPort for Agent {

@@ -19,7 +19,6 @@ use types::{
     query::{IntentionsAbout, Query, ServiceLookup},
 };
 
-/// Kinds of entries that discovery chains are compiled from.
 const CHAIN_KINDS: [EntryKind; 7] = [
     EntryKind::ServiceRouter,
     EntryKind::ServiceSplitter,
@@ -43,7 +42,6 @@ pub(crate) fn merge_tenancy(query: &Query) -> Option<&Tenancy> {
     Some(tenancy)
 }
 
-/// The topic of the sameness groups of a tenancy's partition.
 fn groups_of(tenancy: &Tenancy) -> Topic {
     Topic::ConfigKind(tenancy.node_scope(), EntryKind::SamenessGroup)
 }

@@ -45,7 +45,6 @@ impl Store {
         self.entries.entry(&tenancy.node_scope(), EntryKind::SamenessGroup, name).filter(|_| !name.is_empty())
     }
 
-    /// One query per member, in order.
     fn member_queries(&self, lookup: &GroupLookup) -> Vec<Query> {
         let (tenancy, view) = (&lookup.tenancy, View::new(&*self.entries, &lookup.tenancy));
         let members = |group: Option<&ConfigEntry>| group.map(|g| self.members(tenancy, g, &lookup.service));

@@ -43,7 +43,6 @@ use tokio::{
 const INTERVAL: Duration = Duration::from_secs(60);
 /// Objects per list request. A decoded page is the audit's largest allocation.
 const PAGE_SIZE: u32 = 100;
-/// The total timeout for the list requests of one audit.
 const LISTS_TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum number of sidecars queried concurrently.
 const REQUESTS_MAX: usize = 256;

@@ -36,7 +36,6 @@ impl Drop for ClearOnDrop<'_> {
     }
 }
 
-/// State shared by the registration controller's tasks.
 struct State {
     cluster: Mutex<Cluster>,
     /// `None` until the routers have been listed.

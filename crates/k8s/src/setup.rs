@@ -23,7 +23,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 use types::SecretToken;
 
-/// The pause between attempts.
 const PAUSE: Duration = Duration::from_millis(250);
 /// How long to retry while Kubernetes is unavailable. After a node loss, requests go to its API server until that endpoint expires.
 const OUTAGE: Duration = Duration::from_secs(120);
@@ -134,7 +133,6 @@ fn is_outage(error: &anyhow::Error) -> bool {
     }
 }
 
-/// Whether the servers rejected the request's token as unknown.
 fn is_unknown_token(error: &anyhow::Error) -> bool {
     match error.downcast_ref::<ClientError>() {
         // `/v1/acl/token/self` reports an unknown token as a missing object.

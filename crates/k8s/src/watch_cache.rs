@@ -22,7 +22,6 @@ use std::{
 
 pub(crate) use watcher::Config;
 
-/// The effect of a watch event on the cache.
 #[derive(Debug)]
 pub(crate) enum Update<T> {
     /// A complete list has replaced the `previous` objects.
@@ -118,7 +117,6 @@ impl<T: Clone + Send + Sync> Cache<T> {
     }
 }
 
-/// Applies the events of one watch to a cache.
 pub(crate) struct Writer<T: Clone + 'static> {
     store: store::Writer<Entry<T>>,
     cache: Cache<T>,

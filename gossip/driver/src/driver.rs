@@ -31,7 +31,6 @@ use types::member::{Member, MemberStatus};
 
 /// Timeout of one request and response on a stream.
 pub(crate) const STREAM_LIMIT: Duration = Duration::from_secs(10);
-/// Maximum concurrent inbound streams.
 const STREAMS_IN_MAX: usize = 64;
 /// Maximum concurrent outbound push/pulls and TCP probes. Joins and keyring requests are limited by their callers.
 const STREAMS_OUT_MAX: usize = 8;

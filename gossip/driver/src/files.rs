@@ -9,7 +9,6 @@ use types::Str;
 
 const FORMAT: u32 = 1;
 const MEMBERS_MAX: usize = 10_000;
-/// Largest file that is read.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// A pool's known members, persisted for rejoining.

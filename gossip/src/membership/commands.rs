@@ -5,7 +5,6 @@ use crate::{MemberError, NodeId, meta::CLONE_TAG, packet::Item};
 use std::{collections::BTreeMap, time::Duration};
 use types::{Str, member::MemberStatus};
 
-/// Maximum number of pruned members to remember.
 const PRUNED_MAX: usize = 4096;
 
 impl Core {

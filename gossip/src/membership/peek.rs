@@ -45,7 +45,6 @@ impl Core {
     }
 }
 
-/// The member of an entry, if its record is known.
 pub(super) fn member(entry: &SyncEntry<'_>) -> Option<Member> {
     let meta = Meta::decode(entry.record).ok()?;
     let status = match entry.state {

@@ -9,7 +9,6 @@ use crate::{
 use foca::{Codec as _, Header, Member, Message, State};
 use std::time::Duration;
 
-/// Capacity of the broadcast queue.
 const BROADCASTS_MAX: usize = 8_192;
 /// Room for header, updates and broadcasts, after the packet's kind and digest.
 pub(super) const SWIM_BYTES_MAX: usize = CONTENT_BYTES_MAX - 9;

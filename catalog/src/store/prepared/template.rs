@@ -13,7 +13,6 @@ use types::{
     prepared::{NAME_PREFIX_MATCH, PreparedQuery},
 };
 
-/// Maximum total size of a template's rendered strings.
 const RENDERED_BYTES_MAX: usize = 1 << 18;
 
 /// Maximum characters of a string to quote in an error.

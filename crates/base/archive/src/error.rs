@@ -62,7 +62,6 @@ pub enum ArchiveError {
 }
 
 impl ArchiveError {
-    /// Classifies an error from reading compressed data.
     pub(crate) fn of_read(error: io::Error, place: &'static str) -> Self {
         match error.kind() {
             io::ErrorKind::UnexpectedEof => Self::Truncated(place),

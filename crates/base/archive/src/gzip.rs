@@ -17,7 +17,6 @@ const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 4, 255];
 const FINAL_BLOCK: [u8; 2] = [3, 0];
 /// Uncompressed bytes of a block.
 pub(crate) const BLOCK_BYTES: usize = 256 << 10;
-/// Number of blocks that each compression thread takes.
 const BLOCKS_PER_THREAD: usize = 4;
 /// zlib's notation for a gzip wrapper around a window of 32 KiB.
 const GZIP_WINDOW_BITS: u8 = 16 + 15;

@@ -18,7 +18,6 @@ use tokio::{
 
 /// Maximum concurrent lookups per thread pool, including lookups whose caller has timed out.
 const LOOKUPS_MAX: usize = 512;
-/// Maximum number of names remembered as slow or unresponsive.
 const SLOW_NAMES_MAX: usize = 65_536;
 /// A failure after this long counts as a timeout: `getaddrinfo` has no timeout error, and its shortest timeout is one second.
 const TIMEOUT_MIN: Duration = Duration::from_millis(900);

@@ -18,7 +18,6 @@ use std::{
 };
 use thiserror::Error;
 
-/// Maximum number of queued audit records.
 const BACKLOG: usize = 4096;
 /// Maximum number of records per write.
 const BATCH: usize = 256;

@@ -8,7 +8,6 @@ use std::{sync::Arc, time::Duration};
 use telemetry::{Counter, Metrics};
 use url::Url;
 
-/// Largest page of a provider's response, in bytes.
 pub(crate) const PAGE_BYTES_MAX: usize = 16 << 20;
 /// Timeout of a whole lookup, including fetching credentials and all pages.
 pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);

@@ -72,7 +72,6 @@ pub struct Dialer {
     config: DialerConfig,
     net: Arc<dyn Net>,
     tls: Arc<Tls>,
-    /// The gateways known now.
     pub(crate) gateways: ArcSwap<Gateways>,
     /// Routes for synthetic server addresses.
     pub routes: Arc<Routes>,

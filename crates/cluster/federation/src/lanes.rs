@@ -18,7 +18,6 @@ use tokio::{
 
 /// Maximum number of queued packets per connection.
 const QUEUE: usize = 256;
-/// Bytes batched into one write.
 const BATCH_BYTES: usize = 32 << 10;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Interval between pings. The peer counts as dead if it has not responded by the next ping.

@@ -20,7 +20,6 @@ use types::{
     query::{Consistency, Query, QueryOptions, QueryResponse, QueryResult},
 };
 
-/// Interval for polling the list of replicated prefixes.
 const LIST_INTERVAL: Duration = Duration::from_secs(1);
 /// `wait` also bounds the replication lag reported for an idle prefix.
 const PACE: Pace = Pace {

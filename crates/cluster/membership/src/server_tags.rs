@@ -67,7 +67,6 @@ pub(crate) fn follow(
     });
 }
 
-/// Sets or removes tags of this member.
 async fn set_tags(pool: &GossipHandle, wanted: &[(&'static str, Option<Str>)]) {
     let own = pool.local_member();
     if own.status != MemberStatus::Alive

@@ -35,7 +35,6 @@ use types::{
 
 /// For services of at least this many bytes, per-instance digests are cached, so that unchanged instances need not be decoded.
 const LARGE_SERVICE_BYTES: usize = 64 << 10;
-/// Most resources in a step.
 const STEP_UPDATES_MAX: usize = 1024;
 
 /// A Raft write.

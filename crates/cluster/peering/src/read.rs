@@ -46,7 +46,6 @@ pub(crate) fn instances(store: &Store, query: &Query) -> Vec<CheckServiceNode> {
     if let QueryResult::ServiceHealth(rows) = run_query(store, query, &[]).0 { rows } else { Vec::new() }
 }
 
-/// The CA's roots, once it has any.
 pub(crate) fn roots(store: &Store) -> Option<CaRoots> {
     let QueryResult::CaRoots(roots) = run_query(store, &Query::CaRoots, &[]).0 else { return None };
     (!roots.roots.is_empty()).then_some(roots)

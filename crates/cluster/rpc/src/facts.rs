@@ -135,7 +135,6 @@ pub(crate) struct Facts {
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Facts {
-    /// Returns a client agent's timeout for a server's response.
     pub(crate) fn server_timeout(&self, config: &ServiceConfig) -> Duration {
         match self.wait {
             // Wait longer than the hold timeout, after which the server itself reports that there is no leader.

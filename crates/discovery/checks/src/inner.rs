@@ -87,7 +87,6 @@ impl Inner {
         self.started.elapsed().as_millis() as u64
     }
 
-    /// Converts a [`Self::now_ms`] timestamp to an `Instant`.
     pub(crate) fn at_ms(&self, ms: u64) -> Instant {
         self.started + std::time::Duration::from_millis(ms)
     }
@@ -260,12 +259,10 @@ impl Inner {
         if own { self.agent_token() } else { self.given_or_default(operation.token()) }
     }
 
-    /// Returns `token`, or the default token if it is empty.
     pub(crate) fn given_or_default(&self, token: &SecretToken) -> SecretToken {
         if token.is_empty() { self.config.lock().default_token.clone() } else { token.clone() }
     }
 
-    /// The token for the agent's own requests.
     pub(crate) fn agent_token(&self) -> SecretToken {
         self.config.lock().agent_token.clone()
     }

@@ -104,7 +104,6 @@ struct Loop {
     late_writes_until: Option<Instant>,
 }
 
-/// Logs a successfully synced command.
 fn report(command: &Command) {
     match command {
         Command::Register(r) if r.service.is_none() && r.checks.is_empty() => {

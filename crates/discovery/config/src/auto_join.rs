@@ -284,7 +284,6 @@ impl Query {
     }
 }
 
-/// Returns the command after `exec=`.
 fn command_line(entry: &str) -> Option<&str> {
     let (key, line) = entry.split_once('=')?;
     key.trim().eq_ignore_ascii_case("exec").then_some(line)

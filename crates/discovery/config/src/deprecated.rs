@@ -194,7 +194,6 @@ fn walk(s: &mut Settings, path: &mut String, fields: &[Field], warnings: &mut Ve
     }
 }
 
-/// Whether a value is empty or disabled.
 fn is_empty(v: &Value) -> bool {
     match v {
         Value::Map(m) => m.0.values().all(is_empty),

@@ -14,7 +14,6 @@ use types::{
 
 /// Maximum cached lookups. Each holds a blocking query on a server.
 const LOOKUPS_MAX: usize = 1024;
-/// Maximum total rows across all cached results.
 const ROWS_MAX: usize = 100_000;
 /// An entry that is unused for this long is evicted.
 const UNUSED_MAX: Duration = Duration::from_secs(3600);

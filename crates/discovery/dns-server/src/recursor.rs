@@ -52,7 +52,6 @@ pub async fn resolve_recursors<S: AsRef<str>>(list: &[S]) -> Result<Vec<SocketAd
     Ok(out)
 }
 
-/// The order in which one query tries the recursors.
 fn order(config: &DnsConfig, rng: &mut SmallRng) -> Vec<SocketAddr> {
     let mut list = config.recursors.clone();
     if config.recursor_strategy == RecursorStrategy::Random {

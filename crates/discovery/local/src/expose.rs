@@ -174,7 +174,6 @@ impl Registry {
         }
     }
 
-    /// Frees the exposed port of a removed check.
     pub(crate) fn free_port(&mut self, port: i64) {
         self.exposure.ports.remove(&port);
     }

@@ -61,7 +61,6 @@ pub fn request(plan: &Plan, position: &Position) -> Request {
     Request { path, query, absent: if may_be_missing { &[404] } else { &[] } }
 }
 
-/// The path of the change query for a target, if it has one.
 pub(crate) fn changes_path(target: &Target) -> Option<String> {
     match target {
         Target::KeyPrefix(prefix) => Some(format!("/v1/changes/kv/{prefix}")),

@@ -36,7 +36,6 @@ pub(crate) fn circle(settings: &Settings, method: &Method, ask: &Ask) -> ClientE
     network(settings, method, ask, format!("stopped after {HOPS_MAX} redirects"), None)
 }
 
-/// Encodes one query parameter.
 pub(crate) fn parameter(name: &str, value: &str) -> String {
     format!("{name}={}", utf8_percent_encode(value, PART))
 }

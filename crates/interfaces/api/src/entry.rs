@@ -90,7 +90,6 @@ fn kind(fields: &Map<String, Json>) -> Result<EntryKind, EntryError> {
     EntryKind::parse(name).ok_or_else(|| EntryError::UnknownKind(name.to_owned()))
 }
 
-/// Fields that all kinds have.
 fn common_field(entry: &mut ConfigEntry, key: &str, v: &Json, cx: &mut Reading<'_>) -> bool {
     let is = |name: &str| key.eq_ignore_ascii_case(name);
     if is("Kind")
@@ -224,7 +223,6 @@ pub fn content_hash(entry: &ConfigEntry) -> u64 {
     types::hash::fnv1a(&text)
 }
 
-/// Writes compact JSON.
 pub(crate) struct JsonSink<'a> {
     out: &'a mut Vec<u8>,
     /// Whether the next token needs no leading comma.

@@ -32,7 +32,6 @@ pub struct IntentionBody {
     pub details: IntentionSource,
 }
 
-/// Fields of an intention whose value is a string.
 const TEXT_FIELDS: [&str; 9] = [
     "ID",
     "SourcePartition",

@@ -45,7 +45,6 @@ const SECRET_PATHS: [&str; 4] = ["/acl/token/", "/acl/info/", "/acl/clone/", "/a
 /// Text that precedes a secret, such as a token appended with the wrong separator.
 const SECRET_PREFIXES: [&str; 3] = ["token=", "token%3d", "value: '"];
 
-/// A request's path and query for the log.
 pub(crate) fn url(path: &str, query: Option<&str>) -> String {
     let mut out = match secret_in(path) {
         Some((start, _)) => scrub(start) + HIDDEN,
@@ -69,7 +68,6 @@ pub(crate) fn url(path: &str, query: Option<&str>) -> String {
     elide(&out, LOGGED_BYTES_MAX).into_owned()
 }
 
-/// The error message of a request to `path`, for the log.
 pub(crate) fn error(path: &str, message: &str) -> String {
     let scrubbed = match secret_in(path) {
         Some((_, secret)) => scrub(&message.replace(&*unescape(secret), HIDDEN)),

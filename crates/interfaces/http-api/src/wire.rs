@@ -24,7 +24,6 @@ use tokio::io::AsyncWrite;
 
 /// Bodies up to this size are copied into the same buffer as the response head.
 const JOINED_MAX: usize = 16 << 10;
-/// Maximum body size that is cached for the next request.
 const CACHED_BODY_MAX: usize = 4 << 20;
 
 /// Headers that hyper treats specially. They can occur because operators may configure arbitrary response headers.

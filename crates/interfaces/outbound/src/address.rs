@@ -144,7 +144,6 @@ fn without_zone(text: &str) -> (String, Option<String>) {
     (format!("{}[{address}]{}", &text[..open], &text[close + 1..]), Some(zone))
 }
 
-/// Whether headers and parameters of this name carry secrets.
 pub(crate) fn is_secret(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     let inside = ["auth", "cookie", "token", "secret", "passw", "pwd", "credential", "signature"];

@@ -223,7 +223,6 @@ impl Dialer {
         Ok(self.handshake(stream, &host, &TlsOptions::default(), &[b"http/1.1"]).await.map_err(failed)?.0)
     }
 
-    /// Opens a `CONNECT` tunnel.
     async fn tunnel(&self, proxy: &Proxy, host: &str, port: u16) -> Result<Stream, DialError> {
         let stream = self.connect_to_proxy(proxy).await?;
         let authority =

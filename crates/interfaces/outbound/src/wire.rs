@@ -98,7 +98,6 @@ pub async fn read(mut body: impl Body<Data = Bytes> + Unpin, tail: &mut Tail) {
     }
 }
 
-/// Formats an error with its source.
 pub(crate) fn with_cause(e: &dyn std::error::Error) -> String {
     match e.source() {
         Some(cause) => format!("{e}: {cause}"),

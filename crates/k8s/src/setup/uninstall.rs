@@ -19,7 +19,6 @@ const FINALIZER: &str = "finalizers.consul.hashicorp.com";
 const GROUPS: [&str; 2] = ["consul.hashicorp.com", "gateway.networking.k8s.io"];
 /// Selects the GatewayClass that the controller creates.
 const MANAGED_CLASS: &str = "gateway.consul.hashicorp.com/managed=true";
-/// The timeout of each step.
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Objects per list request.
 const PAGE: u32 = 500;

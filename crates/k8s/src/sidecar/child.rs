@@ -65,7 +65,6 @@ fn has_envoy() -> bool {
     api_client::program::exists("envoy", &path)
 }
 
-/// Whether a sidecar of this image runs the built-in proxy.
 pub(super) fn is_built_in(choice: MeshProxy) -> bool {
     choice == MeshProxy::BuiltIn || choice == MeshProxy::Auto && !has_envoy()
 }

@@ -11,7 +11,6 @@ use tokio::{net::TcpStream, time::timeout};
 
 /// The timeout of connecting to one address, including the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The ALPN protocols of an HTTP/1 connection.
 pub(super) const HTTP1: &[&[u8]] = &[b"http/1.1"];
 
 /// Re-resolves the hosts and tries them and their addresses in random order, to spread pods across the servers.

@@ -63,7 +63,6 @@ struct Resolver {
     name_servers: Vec<SocketAddr>,
 }
 
-/// A query as it was received.
 struct Query {
     packet: Vec<u8>,
     message: Message,

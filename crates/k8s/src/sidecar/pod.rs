@@ -28,11 +28,9 @@ const REDIRECTION_FILE: &str = "redirection.json";
 /// The kubelet copies this file into the container's status.
 const TERMINATION_LOG: &str = "/dev/termination-log";
 
-/// The pod that this process runs in.
 pub(super) struct Pod {
     pub(super) settings: Settings,
     pub(super) uid: String,
-    /// The catalog node of the pod's registration.
     pub(super) node: String,
     pub(super) directory: String,
     pub(super) consul: Consul,

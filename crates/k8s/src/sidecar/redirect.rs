@@ -14,7 +14,6 @@ use k8s_core::{
     },
 };
 
-/// Valid redirection settings.
 pub(super) struct Redirection(Exclusions);
 
 impl Redirection {

@@ -55,7 +55,6 @@ impl<'a> Lookup<'a> {
         Ok(Self { kube, cache, namespace: path_segment(namespace)?, is_owned, started: Instant::now() })
     }
 
-    /// The namespace's current labels.
     pub(super) async fn labels(&self) -> Result<BTreeMap<String, String>> {
         let found = bounded(Api::<Namespace>::all(self.kube.clone()).get(self.namespace)).await;
         let found = found.with_context(|| format!("cannot read the namespace {}", self.namespace))?;

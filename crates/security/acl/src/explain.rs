@@ -137,7 +137,6 @@ fn deciding_rule<'a>(
     best.map(|(source, rule, _)| (source, rule))
 }
 
-/// Formats a rule as one line of HCL.
 fn format_rule(rule: &Rule) -> Str {
     let (resource, level) = (rule.resource.name(), rule.level.name());
     Str::from(match &rule.label {

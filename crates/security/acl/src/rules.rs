@@ -24,7 +24,6 @@ pub enum Label {
 }
 
 impl Label {
-    /// Returns the label in lower case.
     pub(crate) fn folded(&self) -> Self {
         match self {
             Self::Exact(name) => Self::Exact(types::names::fold(name)),

@@ -21,7 +21,6 @@ use serde_json::Value;
 use signed::{SERVER_ID, Service, Signed};
 use types::Str;
 
-/// Maximum number of attempts per AWS request.
 const ATTEMPTS_MAX: i64 = 5;
 
 /// The `Config` of an `aws-iam` auth method.

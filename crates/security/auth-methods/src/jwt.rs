@@ -10,7 +10,6 @@ use serde_json::{Map as Object, Value};
 const TOKEN_BYTES_MAX: usize = 64 << 10;
 /// Assumed lifetime of a token that lacks `exp` or `nbf`, in seconds.
 const LEEWAY_DEFAULT_S: i64 = 150;
-/// Tolerated clock skew, in seconds.
 const CLOCK_SKEW_DEFAULT_S: i64 = 60;
 const INVALID_SIGNATURE: &str = "no known key successfully validated the token signature";
 
@@ -108,7 +107,6 @@ impl<'a> Token<'a> {
         Ok(Self { message, algorithm, key_id, signature, claims })
     }
 
-    /// Whether any of `keys` verifies the token's signature.
     pub(crate) fn is_signed_by(&self, keys: &[Key]) -> bool {
         let signed = Signed {
             algorithm: self.algorithm,

@@ -30,7 +30,6 @@ use types::{
     record::Map,
 };
 
-/// Timeout for verification with an identity provider.
 const PROVIDER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Access to the replicated state with the server's own permissions.

@@ -13,7 +13,6 @@ use serde_json::Value;
 use types::{SecretToken, Str, acl::AuthMethod};
 use x509_parser::pem::Pem;
 
-/// Maximum length of an auth method name.
 const NAME_MAX: usize = 128;
 /// Minimum value of `MaxTokenTTL`.
 const TTL_MIN_NS: u64 = 60_000_000_000;

@@ -187,7 +187,6 @@ impl CertificateAuthority {
         }
     }
 
-    /// Attributes `error` to the primary datacenter.
     fn primary_error(&self, error: RequestError) -> RequestError {
         let primary = &self.config.primary;
         refused(match error {

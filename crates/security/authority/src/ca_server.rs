@@ -125,7 +125,6 @@ impl Stored {
         Provider::stored(&self.config, &self.state).map_err(refused)
     }
 
-    /// The CA certificate that signs leaves.
     pub(crate) fn signing_cert(&self) -> Result<CaCert, CaError> {
         CaCert::read(&self.state.root_pem)
     }

@@ -19,7 +19,6 @@ pub(crate) enum Step {
     Intermediate(&'static str),
 }
 
-/// Extracts the cluster ID from the primary's trust domain.
 pub(crate) fn cluster_id(primary: &CaRoots) -> &str {
     primary.trust_domain.strip_suffix(".consul").unwrap_or(&primary.trust_domain)
 }

@@ -59,7 +59,6 @@ impl Connections {
     }
 }
 
-/// The Vault PKI mounts of one CA configuration.
 pub(crate) struct VaultCa<'a> {
     connection: Arc<Connection>,
     pub(crate) settings: &'a VaultSettings,

@@ -14,7 +14,6 @@ use types::SecretToken;
 const DAY_S: i64 = 86_400;
 /// OID of the `streetAddress` attribute.
 const STREET: [u64; 4] = [2, 5, 4, 9];
-/// OID of the `postalCode` attribute.
 const POSTAL_CODE: [u64; 4] = [2, 5, 4, 17];
 
 /// A certificate and its key, both PEM.

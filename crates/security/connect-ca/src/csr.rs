@@ -24,7 +24,6 @@ use x509_parser::{
 
 /// Maximum size of a CSR in PEM.
 pub const CSR_BYTES_MAX: usize = 64 << 10;
-/// Maximum number of SANs in a CSR.
 const NAMES_MAX: usize = 1024;
 
 /// An invalid CSR.

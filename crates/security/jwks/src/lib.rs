@@ -25,7 +25,6 @@ use x509_parser::{
     x509::SubjectPublicKeyInfo,
 };
 
-/// Maximum number of keys read from one JWKS.
 const KEYS_MAX: usize = 256;
 /// Accepted sizes of an RSA modulus: 2048 to 8192 bits.
 const RSA_MODULUS_BYTES: RangeInclusive<usize> = 256..=1024;

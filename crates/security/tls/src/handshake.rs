@@ -14,7 +14,6 @@ use std::io;
 use tokio::io::AsyncWriteExt as _;
 use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, TlsConnector};
 
-/// First byte of a TLS hello.
 pub(crate) const TLS_HELLO: u8 = 0x16;
 
 /// The preamble with which a client asks for its first certificate. It precedes the TLS hello.

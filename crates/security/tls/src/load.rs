@@ -18,9 +18,7 @@ use std::{
 };
 use types::{Str, text::os_words};
 
-/// Maximum size of a PEM file.
 const FILE_BYTES_MAX: u64 = 8 << 20;
-/// Maximum number of files under `ca_path`.
 const CA_FILES_MAX: usize = 4096;
 const NO_PEM: &str = "tls: failed to find any PEM data in certificate input";
 

@@ -20,7 +20,6 @@ use types::SecretToken;
 pub const TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum interval between logins, and between renewals.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Maximum interval between renewals.
 const RENEWAL_PERIOD_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// A connection pool and a token for one Vault server.

@@ -31,7 +31,6 @@ use table::{Rule, Table};
 use types::{entry::ConfigEntry, record::ServiceKind};
 use version::Version;
 
-/// Maximum number of changed calls in a plan.
 const CALLS_MAX: usize = 5_000;
 
 /// Returns the changed calls, and whether the list was truncated.

@@ -50,7 +50,6 @@ pub(crate) fn is_hostname(host: &str) -> bool {
         })
 }
 
-/// The HTTP methods that conditions may name.
 pub(crate) const HTTP_METHODS: [&str; 9] =
     ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "CONNECT", "OPTIONS", "TRACE"];
 

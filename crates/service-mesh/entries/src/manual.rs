@@ -60,7 +60,6 @@ struct Tables {
 }
 
 impl Tables {
-    /// Describes the type of the field at `path`.
     fn type_of(&mut self, shape: Shape, path: &str) -> String {
         match shape {
             Shape::Text => "string".to_owned(),

@@ -76,7 +76,6 @@ pub(crate) fn clear_legacy_fields(entry: &mut ConfigEntry) {
     }
 }
 
-/// Validates a normalized entry.
 pub(crate) fn check(entry: &ConfigEntry) -> Checked {
     let name = &entry.name;
     ensure(name.len() <= NAME_MAX, || format!("Name exceeds maximum length {NAME_MAX}"))?;

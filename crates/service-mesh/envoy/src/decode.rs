@@ -50,7 +50,6 @@ fn little_endian(bytes: &[u8]) -> u64 {
     bytes.iter().rev().fold(0, |n, byte| n << 8 | u64::from(*byte))
 }
 
-/// Reads the next field's number and raw value.
 fn next<'a>(bytes: &mut &'a [u8]) -> DecodeResult<(u32, Raw<'a>)> {
     let (number, wire) = decode_key(bytes).map_err(|_e| DecodeError("invalid field key"))?;
     let raw = match wire {

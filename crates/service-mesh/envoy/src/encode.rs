@@ -73,7 +73,6 @@ impl Writer {
         self.out.extend_from_slice(bytes);
     }
 
-    /// Writes a length-delimited field.
     fn length_delimited(
         &mut self,
         number: u32,

@@ -142,7 +142,6 @@ impl Schema {
         })
     }
 
-    /// Returns the index of the named message.
     pub(crate) fn find(&self, name: &str) -> Option<usize> {
         self.messages.binary_search_by(|m| m.name.cmp(name)).ok()
     }

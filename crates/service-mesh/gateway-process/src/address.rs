@@ -4,7 +4,6 @@ use crate::table::HostPort;
 use config::sockaddr::{IfAddr, expand};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-/// The default gateway port.
 pub(crate) const PORT: u16 = 8443;
 
 /// An invalid flag. The message names the flag and the reason.

@@ -11,7 +11,6 @@ use std::{
 
 /// The size that is requested for each pipe.
 const PIPE_BYTES: usize = 256 << 10;
-/// Maximum number of idle pipes kept for reuse.
 const IDLE_MAX: usize = 32;
 
 /// A bounded pool of pipes.

@@ -73,7 +73,6 @@ pub(crate) fn chain(
     )
 }
 
-/// The name prefix of the members of an aggregate cluster.
 pub(crate) const FAILOVER_PREFIX: &str = "failover-target~";
 
 /// Builds a handler that forwards TCP connections to a resolver's cluster.
@@ -131,7 +130,6 @@ impl Clusters<'_> {
         peers::named(&peers::all(self.inputs, partition), &target.peer).cloned()
     }
 
-    /// Adds a cluster for each target of a discovery chain.
     pub(crate) fn add_all(&self, out: &mut Resources, chain: &Chain, settings: &Settings) {
         for node in chain.nodes.values() {
             if let Node::Resolver(resolver) = node {

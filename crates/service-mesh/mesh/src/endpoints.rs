@@ -24,7 +24,6 @@ pub(crate) enum AddressScope {
     Wan,
 }
 
-/// The endpoint of a catalog instance.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Endpoint {
     pub(crate) address: String,

@@ -27,7 +27,6 @@ use types::{
 
 const OTEL_LOG: &str = "builtin/otel-access-logging";
 
-/// A proxy's extensions, in order.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Extensions {
     list: Vec<Extension>,
@@ -108,7 +107,6 @@ impl Side {
     }
 }
 
-/// The upstream that a resource belongs to.
 fn upstream(kind: Kind, name: &str) -> &str {
     match kind {
         Kind::Listener | Kind::Route => name.split([':', '?']).next().unwrap_or_default(),
@@ -147,7 +145,6 @@ impl Extensions {
         Self { list: each.collect(), clusters }
     }
 
-    /// Returns the clusters for the services that extensions call.
     pub(crate) fn clusters(&self) -> &[(String, Json)] {
         &self.clusters
     }

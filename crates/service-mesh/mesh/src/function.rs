@@ -7,7 +7,6 @@ use types::record::EnvoyExtension;
 
 pub(crate) const NAME: &str = "builtin/aws/lambda";
 
-/// Whether the Lambda extension is marked `Required`.
 pub(crate) fn is_required(list: &[EnvoyExtension]) -> bool {
     list.iter().any(|e| e.name == NAME && e.required)
 }

@@ -30,7 +30,6 @@ pub(crate) struct Guard {
     via: Via,
 }
 
-/// Queries the intentions of a service.
 pub(crate) fn intentions_for(
     inputs: &Inputs<'_>,
     tenancy: &Tenancy,

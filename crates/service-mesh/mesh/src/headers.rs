@@ -46,7 +46,6 @@ pub(crate) fn plan(
     (headers, host)
 }
 
-/// Sets the `Host` of the requests that a route forwards.
 pub(crate) fn rewrite_host(route: &mut Route, host: Option<&Str>) {
     if let (Action::Forward(forward), Some(host)) = (&mut route.action, host) {
         forward.host = Some(host.clone());

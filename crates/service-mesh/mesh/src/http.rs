@@ -96,7 +96,6 @@ pub(crate) fn accept_from_mesh(http: &mut Http, mesh: Option<&Mesh>, via: Via) {
     };
 }
 
-/// Returns the ALPN protocols that a listener offers.
 pub(crate) fn alpn(protocol: &str) -> &'static [&'static str] {
     match protocol {
         "http" => &["http/1.1"],

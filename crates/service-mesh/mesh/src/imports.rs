@@ -15,7 +15,6 @@ use types::{
 /// The tagged address that holds a service's virtual IP. The local catalog sets it, never the peer.
 const VIRTUAL_TAG: &str = "consul-virtual";
 
-/// An imported mesh service.
 pub(crate) struct Import {
     pub(crate) peer: Peer,
     /// The server name that the peer's mesh gateways route on.

@@ -294,7 +294,6 @@ pub(crate) fn peer_health(tenancy: &Tenancy, peer: PeerName, service: &str, look
     }
 }
 
-/// The body of a single entry, if it exists.
 pub(crate) fn entry_body(result: &QueryResult) -> Option<&EntryBody> {
     match result {
         QueryResult::ConfigEntry(Some(entry)) => Some(&entry.body),

@@ -26,7 +26,6 @@ use types::{
     names::fold,
 };
 
-/// The default base interval of the retry backoff.
 const BASE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The usable providers of a listener.

@@ -71,7 +71,6 @@ impl Peer {
     }
 }
 
-/// Whether the text is one label of a host name.
 pub(crate) fn is_label(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'))
 }
@@ -110,7 +109,6 @@ pub(crate) fn id_prefix(trust_domain: &str, partition: &str) -> String {
     }
 }
 
-/// Runs a peering query.
 pub(crate) fn read<T>(
     inputs: &Inputs<'_>,
     query: PeeringQuery,

@@ -64,7 +64,6 @@ pub struct Response {
     pub nonce: Str,
 }
 
-/// A resource that the proxy holds.
 #[derive(Clone, Default, Debug)]
 struct HeldResource {
     version: Str,
@@ -116,7 +115,6 @@ pub struct Session {
     generation: u64,
 }
 
-/// Whether a resource holds a peer's roots.
 fn is_peer_roots(kind: Kind, name: &str) -> bool {
     kind == Kind::Secret && name.starts_with(SECRET_PREFIX)
 }
@@ -179,7 +177,6 @@ impl Channel {
         }
     }
 
-    /// Returns the next fallback to send for a rejected resource.
     fn next_fallback(&mut self) -> Option<(Str, Option<Arc<Resource>>)> {
         while let Some((name, left)) = self.fallbacks.first_key_value() {
             let previous = self.has.get(name).filter(|_| !self.due.contains(name));

@@ -45,7 +45,6 @@ pub(crate) fn server_name(name: &str) -> &str {
     if entries::proxy::check_sni("SNI", name).is_ok() { name } else { "" }
 }
 
-/// The versions and cipher suites of a configuration entry.
 pub(crate) fn params(min_version: &str, max_version: &str, cipher_suites: &[Str]) -> TlsParams {
     let version = |text: &str| match text {
         "" => None,
@@ -98,7 +97,6 @@ impl Identity<'_> {
         format!("leaf:{}{}", self.leaf.service, self.qualifier).into()
     }
 
-    /// Adds the certificate and the roots.
     pub(crate) fn add_secrets(&self, out: &mut Resources) {
         let chain = Source::Inline(self.leaf.cert.cert_pem.clone());
         let key = Source::Inline(self.leaf.private_key_pem.expose().into());

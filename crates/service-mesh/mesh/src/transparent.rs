@@ -31,7 +31,6 @@ use types::{
     record::ServiceProxy,
 };
 
-/// The default port of the listener.
 const PORT: i64 = 15_001;
 /// The cluster that connects to the address that was dialed.
 pub(crate) const ORIGINAL: &str = "original-destination";

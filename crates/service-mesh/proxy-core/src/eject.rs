@@ -52,7 +52,6 @@ fn reaches(streak: &mut u32, failed: bool, limit: Option<u32>) -> bool {
     reached
 }
 
-/// The ejection state of an endpoint.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Ejections {
     /// When the latest ejection ends.

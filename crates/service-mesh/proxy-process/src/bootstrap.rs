@@ -116,7 +116,6 @@ fn named<'a>(document: &'a Json, kind: &str, name: &str) -> &'a Json {
     all.iter().find(|resource| text(resource, "name") == name).unwrap_or(&Json::Null)
 }
 
-/// The first endpoint of a static cluster.
 fn endpoint(cluster: &Json) -> Option<Address> {
     address(first(first(cluster, "load_assignment.endpoints"), "lb_endpoints"), "endpoint.address")
 }

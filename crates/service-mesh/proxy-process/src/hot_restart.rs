@@ -29,7 +29,6 @@ const SOCKET: u8 = b'S';
 const END: u8 = b'E';
 const OTHER_PROXY: u8 = b'O';
 const READY: u8 = b'R';
-/// Timeout for transferring all sockets.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after a failed handover.
 const PAUSE: Duration = Duration::from_millis(500);

@@ -11,7 +11,6 @@ use proxy_plan::{
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 
-/// The secret with the roots of the local CA.
 const LOCAL_ROOTS: &str = "roots";
 
 /// The plans, and what was left out of them.

@@ -13,7 +13,6 @@ use std::{
     hash::{BuildHasher as _, RandomState},
 };
 
-/// Maximum number of problems listed in a NACK.
 const PROBLEMS_MAX: usize = 20;
 
 /// The proxy and its plans.

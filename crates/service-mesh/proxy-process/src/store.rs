@@ -30,7 +30,6 @@ pub(crate) struct Rejected {
 #[derive(Default)]
 pub(crate) struct Change {
     pub(crate) update: Update,
-    /// The keys of the rejected plans.
     pub(crate) rejected: Vec<Str>,
 }
 
@@ -86,7 +85,6 @@ impl Store {
         known.filter(|key| !present.contains(key.as_str())).map(Str::to_string).collect()
     }
 
-    /// Returns the names of the active listeners.
     pub(crate) fn listeners(&self) -> impl Iterator<Item = &str> {
         self.accepted.keys().filter_map(|key| key.strip_prefix("listener/"))
     }

@@ -141,7 +141,6 @@ impl Common {
     }
 }
 
-/// Maps a zero duration to unlimited.
 pub(crate) fn unless_zero(limit: Duration) -> Duration {
     if limit.is_zero() { Duration::MAX } else { limit }
 }

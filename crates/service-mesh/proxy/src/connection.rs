@@ -23,7 +23,6 @@ use tokio_rustls::LazyConfigAcceptor;
 
 /// Maximum length of a request line that the built-in proxy inspects to detect HTTP.
 const INSPECTED_BYTES_MAX: usize = 16 << 10;
-/// The type of the record that begins a TLS connection.
 const TLS_HANDSHAKE: u8 = 22;
 
 pub(crate) async fn serve(
@@ -240,7 +239,6 @@ async fn handshake(
     Ok(Stream::tls(stream))
 }
 
-/// Applies the rules of a chain to a new connection.
 fn authorize(client: &Client, chain: &Chain) -> bool {
     let Some(guard) = &chain.plan().access else { return true };
     let (global, allowed) = (&client.shared.common.stats.global, client.is_allowed_by(chain.plan()));

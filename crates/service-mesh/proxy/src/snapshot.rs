@@ -38,7 +38,6 @@ pub(crate) struct Table {
 
 pub(crate) struct Listener {
     pub(crate) plan: Box<plan::Listener>,
-    /// The bind address as text.
     pub(crate) address: Str,
     pub(crate) stats: Arc<ListenerStats>,
     refusals: Throttle,
@@ -154,7 +153,6 @@ impl Chain {
         snapshot.tables.get(name).cloned()
     }
 
-    /// Returns the sink and format of the chain's access log.
     pub(crate) fn log(&self) -> Option<(&plan::LogSink, &LogLine)> {
         let log = match &self.plan().handler {
             Handler::Close => None,

@@ -131,7 +131,6 @@ impl Responses {
     }
 }
 
-/// The decisions of access rules.
 #[derive(Default)]
 pub(crate) struct Decisions([[Counter; 2]; 2]);
 

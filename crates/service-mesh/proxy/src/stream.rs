@@ -209,7 +209,6 @@ impl Stream {
         }
     }
 
-    /// Writes `last` and closes the connection gracefully.
     pub(crate) async fn close(mut self, last: &[u8]) {
         let close = async {
             self.write_all(last).await?;

@@ -54,7 +54,6 @@ impl<T> Cached<T> {
     }
 }
 
-/// The server TLS configuration of a filter chain.
 pub(crate) struct Server {
     config: Arc<ServerConfig>,
     /// The fallback for clients with no ALPN protocol in common, which rustls would reject but Envoy accepts.

@@ -114,7 +114,6 @@ fn fill_transparent<'a>(proxy: &mut ServiceProxy, central: impl Iterator<Item = 
     proxy.transparent_proxy = (out != TransparentProxy::default()).then_some(out);
 }
 
-/// Merges the proxy's opaque `Config` map.
 fn fill_config(proxy: &mut ServiceProxy, all: Option<Json>, own: Option<&ServiceDefaults>) {
     let mut out = match all {
         Some(Json::Object(fields)) => fields,

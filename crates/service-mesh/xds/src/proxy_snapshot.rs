@@ -62,7 +62,6 @@ impl Subscriptions {
     }
 }
 
-/// A proxy's configuration and its inputs.
 pub(crate) struct ProxySnapshot {
     shared: Arc<Shared>,
     token: SecretToken,
@@ -72,7 +71,6 @@ pub(crate) struct ProxySnapshot {
     inputs: Subscriptions,
     /// The service that the proxy represents; `None` until the proxy is registered.
     pub(crate) service: Option<Str>,
-    /// The error that prevents configuring this registration.
     pub(crate) config_error: Option<String>,
     /// `None` until the first complete configuration; nothing is sent before.
     pub(crate) resources: Option<Resources>,

@@ -43,7 +43,6 @@ pub enum ResourcesError {
     Request(#[from] RequestError),
 }
 
-/// State shared by all streams.
 pub(crate) struct Shared {
     pub(crate) config: XdsConfig,
     pub(crate) agent: Arc<dyn Agent>,

@@ -129,7 +129,6 @@ impl Drop for Entry {
     }
 }
 
-/// A guard for a built-in proxy's pending poll.
 pub(crate) struct PollGuard {
     all: Arc<Statuses>,
     key: (Tenancy, Str, Str),

@@ -67,7 +67,6 @@ impl Protocol {
         }
     }
 
-    /// The responses that the proxy rejected.
     fn rejections(&self) -> Vec<Refused> {
         let rejection =
             |kind: &str, why: &Str| Refused { kind: kind.into(), name: Str::default(), why: why.clone() };
@@ -248,7 +247,6 @@ impl Stream<'_> {
     }
 }
 
-/// Derives a proxy's status from its configuration.
 pub(crate) fn status(snapshot: &ProxySnapshot) -> ProxyStatus {
     let resources = snapshot.resources.as_ref();
     let count = |kind: Kind| (kind_name(kind), resources.map_or(0, |r| r.of_kind(kind).count()));

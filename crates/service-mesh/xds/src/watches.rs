@@ -181,7 +181,6 @@ impl WatchSet {
         Subscription(entry)
     }
 
-    /// Keeps watches running for [`LINGER`].
     pub(crate) fn linger(&self, subscriptions: Vec<Subscription>) {
         let Ok(permit) = self.lingering.clone().try_acquire_owned() else { return };
         self.tasks.spawn(async move {

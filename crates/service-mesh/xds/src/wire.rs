@@ -71,7 +71,6 @@ impl From<DeltaDiscoveryRequest> for Message {
     }
 }
 
-/// Converts a response for Envoy to protobuf.
 pub(crate) fn of_envoy(Response { kind, changed, removed, nonce }: Response) -> DeltaDiscoveryResponse {
     response(format!("{}{}", envoy::TYPE_PREFIX, kind.message()), changed, removed, nonce)
 }

@@ -232,7 +232,6 @@ impl<'a> Backups<'a> {
     }
 }
 
-/// Returns the error of the destination's last attempt.
 pub(crate) fn problem(destination: &Destination) -> Option<DestinationError> {
     let status = destination.status.lock();
     let label = destination.label.clone();

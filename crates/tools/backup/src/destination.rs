@@ -19,7 +19,6 @@ pub(crate) struct Snapshot {
     pub(crate) taken: Instant,
 }
 
-/// A backup that this process has verified.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct VerifiedBackup {
     pub(crate) taken_ms: u64,

@@ -55,7 +55,6 @@ impl Scratch {
         .await
     }
 
-    /// Reads up to `length` bytes at `offset`.
     pub(crate) async fn read(&self, offset: u64, length: u64) -> Result<Bytes, String> {
         let file = Arc::clone(&self.file);
         let mut buffer = vec![0; length.min(self.size - offset) as usize];

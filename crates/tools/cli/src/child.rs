@@ -12,7 +12,6 @@ use std::{
 };
 use tokio::io::AsyncWriteExt;
 
-/// The standard input of a child.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Stdin<'a> {
     /// No input.

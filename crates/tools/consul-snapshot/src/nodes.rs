@@ -10,7 +10,6 @@ use types::{
     record::{Node, NodeService},
 };
 
-/// The maximum number of unknown fields dropped from one record.
 const UNKNOWN_FIELDS_MAX: usize = 16;
 
 #[derive(Default)]

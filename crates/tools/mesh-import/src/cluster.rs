@@ -69,7 +69,6 @@ impl<'a, T: Clone> LabelIndex<'a, T> {
     }
 }
 
-/// Whether `labels` has every label of `selector`.
 pub(crate) fn matches(selector: &Labels<'_>, labels: &Labels<'_>) -> bool {
     selector.iter().all(|(key, value)| labels.get(key) == Some(value))
 }

@@ -19,7 +19,6 @@ use types::{
 /// The estimated memory of an empty entry, with its validated copy and its text.
 const ENTRY_BYTES: usize = 2 << 10;
 
-/// An entry under construction.
 pub(crate) struct Draft<'a> {
     pub entry: ConfigEntry,
     /// The source objects. May contain duplicates.

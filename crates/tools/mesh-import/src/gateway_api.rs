@@ -31,7 +31,6 @@ const ROUTE_KINDS: [(&str, Protocol); 4] = [
     ("TCPRoute", Protocol::Tcp),
 ];
 
-/// Whether a Gateway is a waypoint of Istio's ambient mode.
 pub(crate) fn is_waypoint(gateway: &Object) -> bool {
     gateway.spec().get("gatewayClassName").text().contains("waypoint")
 }

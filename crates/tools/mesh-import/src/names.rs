@@ -47,7 +47,6 @@ impl fmt::Display for Name {
     }
 }
 
-/// The service metadata key for a label.
 pub(crate) fn meta_key(label: &str) -> String {
     label.replace(|c: char| !c.is_ascii_alphanumeric() && c != '-', "_")
 }

@@ -20,7 +20,6 @@ use std::{
 };
 use types::{Str, entry::Span};
 
-/// The API group of the App Mesh controller.
 pub(crate) const APP_MESH_GROUP: &str = "appmesh.k8s.aws";
 /// The pseudo API group of AWS CLI documents and CloudFormation resources.
 pub(crate) const AWS_CLI: &str = "aws appmesh";

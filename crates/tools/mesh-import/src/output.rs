@@ -9,7 +9,6 @@ use types::entry::{ConfigEntry, EntryKind};
 
 /// The preferred maximum width of HCL lines.
 const WIDTH: usize = 100;
-/// The maximum length of an escaped entry name in a file name.
 const FILE_NAME_MAX: usize = 120;
 /// The maximum number of source objects listed in a file's header comment.
 const ORIGINS_MAX: usize = 5;

@@ -136,7 +136,6 @@ impl Cluster {
         Ok(identity)
     }
 
-    /// Returns the IDs of the cluster's servers.
     pub(crate) async fn servers(&self) -> Result<BTreeSet<String>, Error> {
         let raft = self.json("/v1/operator/raft/configuration").await?;
         Ok(items(&raft["Servers"]).iter().map(|server| text(server, "ID").to_owned()).collect())

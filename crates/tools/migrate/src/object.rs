@@ -52,7 +52,6 @@ impl Group {
     }
 }
 
-/// Every kind with its name and group.
 pub(crate) const KINDS: [(Kind, &str, Group); 12] = [
     (Kind::Partition, "partition", Group::Access),
     (Kind::Policy, "policy", Group::Access),
@@ -146,7 +145,6 @@ impl fmt::Display for Id {
     }
 }
 
-/// A hash of an object's content.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Digest(String);
 
@@ -187,7 +185,6 @@ fn hash(value: &Value) -> [u8; 32] {
     sha.finalize().into()
 }
 
-/// A hash that is short enough for a name.
 pub(crate) fn short_hash(value: &Value) -> String {
     types::text::hex(&hash(value)[..8])
 }
@@ -245,7 +242,6 @@ impl Object {
         self.unsorted.as_deref().unwrap_or(&self.body).clone()
     }
 
-    /// A string field of the body, or `""`.
     pub(crate) fn text(&self, field: &str) -> &str {
         text(&self.body, field)
     }
@@ -261,7 +257,6 @@ pub(crate) fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// The objects of one group in one cluster.
 #[derive(Clone, Default)]
 pub(crate) struct Listing {
     pub(crate) objects: BTreeMap<Id, Object>,

@@ -25,7 +25,6 @@ pub(crate) struct Watch {
     pub(crate) path: Path,
     pub(crate) params: Params,
     pub(crate) index: u64,
-    /// The watched KV prefix, if any.
     pub(crate) prefix: Option<(Scope, String)>,
 }
 

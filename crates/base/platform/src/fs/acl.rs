@@ -152,7 +152,6 @@ pub(super) fn create_dir(path: &Path) -> io::Result<()> {
     check(unsafe { CreateDirectoryW(path.as_ptr(), &attributes(&descriptor)) })
 }
 
-/// The security descriptor of a file, with its owner and ACL.
 fn descriptor_of(path: &U16CStr) -> io::Result<Allocated> {
     let mut found = Allocated(null_mut());
     // SAFETY: the path is NUL-terminated, and the out-pointers for the parts of the descriptor may be null.

@@ -51,7 +51,6 @@ impl<'a> Cursor<'a> {
         self.advance(n);
         &rest[..n]
     }
-    /// Skips whitespace and comments.
     pub(super) fn skip_blank(&mut self) -> Result<(), SyntaxError> {
         loop {
             self.take_while(|ch| matches!(ch, ' ' | '\t' | '\n' | '\r'));

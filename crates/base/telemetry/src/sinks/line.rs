@@ -6,7 +6,6 @@ use std::fmt::Write;
 /// Maximum lines per histogram bucket for statsite, which does not support sample rates on timers.
 const REPEATS_MAX: u32 = 256;
 
-/// The line protocol of a sink.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Dialect {
     /// Label values are appended to the name.

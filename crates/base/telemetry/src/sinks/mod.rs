@@ -21,7 +21,6 @@ const FLUSH: Duration = Duration::from_secs(1);
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 /// Interval for resolving a sink's name again, because packets to a stale address are lost silently.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(60);
-/// Timeout for connecting and sending.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const DOGSTATSD: &str = "dogstatsd_addr";
 const DOGSTATSD_PORT: u16 = 8125;

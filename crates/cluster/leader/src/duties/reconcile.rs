@@ -16,7 +16,6 @@ use types::{
     record::SERF_HEALTH,
 };
 
-/// Maximum number of member events in one batch.
 const EVENTS_MAX: usize = 256;
 /// Attempts to reconcile a node that changes concurrently. After that it is left to the next full pass.
 const ATTEMPTS_MAX: u32 = 4;

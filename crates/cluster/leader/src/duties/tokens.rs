@@ -10,7 +10,6 @@ use types::{
     query::{Query, QueryResult},
 };
 
-/// Interval between scans for expired tokens.
 pub(crate) const TOKENS_INTERVAL: Duration = Duration::from_secs(1);
 
 impl<R: RngCore> Duties<'_, R> {

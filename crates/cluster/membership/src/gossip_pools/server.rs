@@ -102,7 +102,6 @@ impl Pools {
         }
     }
 
-    /// Publishes the default pool's state to the partition pools.
     async fn observe_default(&mut self) {
         let own = self.members.pool();
         let seen = DefaultPool::of(&own.members(), &own.local_member().name);

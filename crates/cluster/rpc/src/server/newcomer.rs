@@ -26,7 +26,6 @@ use types::{RequestError, Str, codec};
 const REQUEST_BYTES_MAX: usize = 160 << 10;
 /// `auto_config` requests per second from one address, and their burst.
 const RATE: (f64, f64) = (5.0, 20.0);
-/// Maximum number of tracked source addresses.
 const SOURCES_MAX: NonZeroUsize = NonZeroUsize::new(4096).unwrap();
 
 /// A rate limit per source address, so that one caller cannot lock out the others.

@@ -11,7 +11,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 use types::{RequestError, SecretToken, Str, format::FORMAT};
 
-/// Timeout for querying another server.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Service {

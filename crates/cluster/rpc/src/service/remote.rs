@@ -13,7 +13,6 @@ use types::{Outcome, RequestError, SecretToken, Str};
 
 /// Number of remote servers tried before a datacenter counts as unreachable.
 const REMOTE_TRIES: usize = 3;
-/// Interval between probes of a reachable datacenter.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// Probe interval after a recent failure, so that an outage or a recovery is detected quickly.
 const FAST_PROBE_INTERVAL: Duration = Duration::from_secs(1);

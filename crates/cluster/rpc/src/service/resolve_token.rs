@@ -14,7 +14,6 @@ use types::{
     query::{Consistency, Query, QueryOptions, QueryResult},
 };
 
-/// Capacity of a client agent's token cache.
 const CACHE_CAPACITY: NonZeroUsize = NonZeroUsize::new(4096).unwrap();
 /// Accessor ID of callers that the down policy handles.
 const DOWN_ACCESSOR: &str = "primary-dc-down";

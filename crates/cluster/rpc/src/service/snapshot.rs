@@ -28,10 +28,8 @@ use types::{RequestError, SecretToken, Str};
 
 /// Maximum number of snapshot streams that a server produces or proxies concurrently.
 const OPEN_MAX: usize = 8;
-/// Idle timeout of a snapshot stream.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 const CHUNK_BYTES: usize = 256 << 10;
-/// Number of chunks produced ahead of the reader.
 const CHUNKS_AHEAD: usize = 4;
 /// Threads that compress one archive. Beyond this, encoding and hashing limit the speed.
 const THREADS_MAX: usize = 4;

@@ -29,7 +29,6 @@ enum Address {
     Unsupported(String),
 }
 
-/// A client for the Docker Engine API.
 pub(super) struct Engine(Address);
 
 impl Engine {

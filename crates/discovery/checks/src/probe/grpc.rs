@@ -26,7 +26,6 @@ use tonic::{
 use tonic_prost::ProstCodec;
 use types::definition::CheckDefinition;
 
-/// Largest response body, in bytes.
 const RESPONSE_BYTES_MAX: usize = 4096;
 const SERVING: i32 = 1;
 

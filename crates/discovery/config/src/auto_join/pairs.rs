@@ -84,7 +84,6 @@ fn word(text: &str) -> (&str, &str) {
     text.split_at(text.find(|c: char| c.is_whitespace() || c == '=').unwrap_or(text.len()))
 }
 
-/// Splits off one value.
 fn value(text: &str) -> Result<(String, &str), &'static str> {
     if let Some(quoted) = text.strip_prefix('"') {
         return unquote(quoted);

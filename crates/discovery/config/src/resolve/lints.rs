@@ -17,7 +17,6 @@ fn text<'a>(block: &'a Settings, key: &str) -> &'a str {
     if let Some(Value::Text(text)) = block.get(key) { text } else { "" }
 }
 
-/// The port of `host:port` or `[host]:port`.
 fn port_of(address: &str) -> Option<u16> {
     let (host, port) = address.rsplit_once(':')?;
     port.parse().ok().filter(|_| host.ends_with(']') || !host.contains(':'))

@@ -20,7 +20,6 @@ use types::{
     validate::{self, Violation},
 };
 
-/// The default `output_max_size` of a check.
 const OUTPUT_MAX_SIZE: i64 = 4096;
 
 /// Reads one block, and reports errors to the shared reader.

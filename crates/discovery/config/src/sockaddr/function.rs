@@ -275,7 +275,6 @@ fn join_ips(list: &[IfAddr]) -> Value {
     Value::Text(texts.join(" "))
 }
 
-/// Formats a command for error messages.
 fn format_command(c: &Command) -> String {
     let parts: Vec<String> = c.operands.iter().map(format_operand).collect();
     parts.join(" ")

@@ -9,7 +9,6 @@ use types::{
     record::{SERF_HEALTH, Session, SessionBehavior, SessionServiceCheck},
 };
 
-/// Default lock delay, in nanoseconds.
 const LOCK_DELAY_NS: u64 = 15_000_000_000;
 /// A numeric lock delay below this value is taken as seconds.
 const SECONDS_BELOW: u64 = 1_000;

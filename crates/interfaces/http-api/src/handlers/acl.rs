@@ -47,7 +47,6 @@ fn plan_read(ctx: &Ctx<'_>, query: AclQuery, shape: Shape) -> Result<Read, HttpE
     Ok(Read { shape, ..Read::plain(Query::Acl(query), options(ctx)?) })
 }
 
-/// Plans a read of a single ACL object.
 pub(super) fn plan_one(ctx: &Ctx<'_>, query: AclQuery) -> Result<Read, HttpError> {
     plan_read(ctx, query, if ctx.names_tenancy() { Shape::OneWithTenancy } else { Shape::OneOrSilence })
 }

@@ -51,7 +51,6 @@ pub(super) fn unexpected() -> HttpError {
     HttpError::internal("unexpected answer from a server")
 }
 
-/// Builds a JSON reply with query metadata headers.
 pub(super) fn with_meta(body: Vec<u8>, meta: QueryMeta, options: &QueryOptions) -> Reply {
     let filtered = meta.filtered_by_acls && !options.token.is_empty();
     let mut reply = Reply::json(body);
@@ -92,7 +91,6 @@ pub(super) async fn configure(ctx: &Ctx<'_>, command: Command) -> Result<Command
     }
 }
 
-/// A list of JSON objects.
 pub(super) fn objects<T>(rows: &[T], fields: fn(&mut Object<'_>, &T)) -> Vec<u8> {
     let mut out = Vec::new();
     let mut list = Array::open(&mut out);

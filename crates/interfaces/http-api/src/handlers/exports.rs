@@ -84,7 +84,6 @@ pub(crate) fn imported<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Resu
     })
 }
 
-/// The exports of the request's partition.
 pub(super) async fn exports(
     ctx: &Ctx<'_>,
     options: &QueryOptions,

@@ -124,7 +124,6 @@ async fn instances_of(
     }
 }
 
-/// The services and checks of one node.
 #[derive(Default)]
 struct NodeContents {
     services: Vec<Arc<NodeService>>,

@@ -200,7 +200,6 @@ fn check_exports(ctx: &Ctx<'_>, resource: &ExportResource) -> Result<(), HttpErr
     entries::prepare(&mut entry).map_err(|e| invalid(&e.to_string()))
 }
 
-/// The resources of the request's partition.
 async fn load(ctx: &Ctx<'_>) -> Result<Vec<Arc<ExportResource>>, HttpError> {
     let query = Query::ExportResources { partition: Str::new(ctx.tenancy().partition()) };
     let datacenter = ctx.datacenter().map(Into::into);

@@ -19,7 +19,6 @@ use types::{
     query::{Query, QueryMeta, QueryOptions, QueryResponse, QueryResult},
 };
 
-/// Length of a UUID string.
 const ID_LENGTH: usize = 36;
 const QUERY_NOT_FOUND: &str = "Query not found";
 const INVALID_ID: &str = "failed prepared query lookup: index error: UUID must be 36 characters";

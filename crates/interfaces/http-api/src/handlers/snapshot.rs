@@ -24,9 +24,7 @@ use types::{
     query::{Consistency, QueryMeta},
 };
 
-/// Idle timeout while a client uploads an archive.
 const UPLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum number of body chunks queued for unpacking.
 const QUEUED_CHUNKS_MAX: usize = 8;
 
 pub(crate) fn save<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {

@@ -16,7 +16,6 @@ use types::{
     summary::ServiceUsage as Usage,
 };
 
-/// Maximum number of concurrent per-service queries.
 const CONCURRENT_QUERIES: usize = 16;
 
 fn to_json(usage: &Usage) -> Value {

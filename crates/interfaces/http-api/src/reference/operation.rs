@@ -122,7 +122,6 @@ impl<'a> Operation<'a> {
             && self.described.scope.is_none()
     }
 
-    /// The names of the operation's response headers.
     pub(super) fn headers(&self) -> Vec<&'a str> {
         let mut names: Vec<_> = self.described.headers.iter().map(String::as_str).collect();
         match self.meta() {

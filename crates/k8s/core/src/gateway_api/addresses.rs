@@ -14,7 +14,6 @@ use super::{
 };
 use std::net::IpAddr;
 
-/// The maximum number of addresses in a Gateway's status.
 const ADDRESSES_MAX: usize = 16;
 pub(super) const NOT_USABLE: &str = "AddressNotUsable";
 
@@ -48,7 +47,6 @@ pub(super) fn requested(
     }
 }
 
-/// The addresses for the Gateway's status.
 pub(super) fn assigned(service: Option<&Service>) -> Vec<Address> {
     let Some(service) = service else { return Vec::new() };
     let address =

@@ -25,7 +25,6 @@ const HTTP2: [&str; 4] = ["kubernetes.io/h2c", "h2c", "http2", "grpc"];
 /// The values of `appProtocol` that mean TLS.
 const SECURE: [&str; 2] = ["kubernetes.io/wss", "https"];
 
-/// A resolved backend reference.
 pub(super) enum Backend {
     /// A mesh service and its `Port`, which is `None` for the default port.
     Mesh(ServiceRef, Option<u32>),

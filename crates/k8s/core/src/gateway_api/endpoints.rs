@@ -74,7 +74,6 @@ pub struct Slice {
 pub(super) struct Endpoint {
     pub(super) address: IpAddr,
     pub(super) is_ready: bool,
-    /// Whether the slice identifies the endpoint as a pod.
     pub(super) is_pod: bool,
 }
 
@@ -107,7 +106,6 @@ impl Slice {
         }
     }
 
-    /// Returns the target port for the named Service port.
     pub(super) fn target(&self, name: &str) -> Option<u16> {
         self.ports.iter().find(|(own, _)| own == name).map(|(_, number)| *number)
     }

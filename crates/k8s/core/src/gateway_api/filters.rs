@@ -46,7 +46,6 @@ pub(super) struct Filters<'a> {
     without_headers: Vec<HttpNamedMatch>,
 }
 
-/// Makes an entry's match ignore the case of the path.
 pub(super) fn ignore_case(matched: &mut HttpMatch) {
     let path = &mut matched.path;
     if path.matching == "regex" {

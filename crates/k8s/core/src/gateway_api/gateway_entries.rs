@@ -111,7 +111,6 @@ impl Gateway<'_> {
         entry::reference(EntryKind::FileSystemCertificate, &self.entry_name(&certificate.id))
     }
 
-    /// Adds the entry of a mounted certificate.
     fn write_certificate(
         &self,
         certificate: &Certificate<'_>,

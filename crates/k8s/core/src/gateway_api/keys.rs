@@ -5,7 +5,6 @@ use types::entry::{ConfigEntry, EntryKind};
 
 pub(super) const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
 pub(super) const CONSUL_GROUP: &str = "consul.hashicorp.com";
-/// The key of CA certificates in a ConfigMap.
 pub(super) const CA_KEY: &str = "ca.crt";
 /// The label, with the value `true`, on every object that the controller creates.
 pub const MANAGED_LABEL: &str = "gateway.consul.hashicorp.com/managed";

@@ -70,7 +70,6 @@ pub(super) struct Links {
     pub(super) target_refs: Option<Vec<Reference>>,
 }
 
-/// The decoded content of an object kind.
 pub(super) trait Content {
     fn of(body: &Body) -> Option<&Self>;
 }

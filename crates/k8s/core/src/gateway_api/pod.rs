@@ -30,7 +30,6 @@ const READY_PORT: u16 = 21000;
 /// The prefix of a certificate's volume name, followed by the certificate ID.
 pub(super) const CERTIFICATE_VOLUME: &str = "tls-";
 
-/// The ports reserved for the gateway pod's own use.
 pub(super) fn reserved_ports(config: &Config) -> Vec<u16> {
     let metrics = metrics(config).map(|metrics| metrics.port);
     [sidecar::ADMIN_PORT, READY_PORT, Lifecycle::default().port].into_iter().chain(metrics).collect()

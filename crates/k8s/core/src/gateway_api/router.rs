@@ -28,7 +28,6 @@ pub(super) struct Part {
     /// Why the route is not accepted. If set, all its requests fail.
     pub(super) rejected: Option<Problem>,
     pub(super) unresolved: Option<Problem>,
-    /// The route's backend Services.
     pub(super) services: BTreeSet<Key>,
 }
 

@@ -45,7 +45,6 @@ pub(super) fn copy_key(own: &Key, certificate: &Certificate<'_>) -> Option<Key> 
     })
 }
 
-/// The name of the Secret that the pods of a Gateway mount.
 pub(super) fn secret_name(gateway: &Key, certificate: &Certificate<'_>) -> String {
     copy_key(gateway, certificate).map_or_else(|| certificate.key.name.clone(), |copy| copy.name)
 }

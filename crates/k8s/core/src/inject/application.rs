@@ -9,7 +9,6 @@ use std::{collections::BTreeSet, net::Ipv4Addr};
 
 /// The sidecar's environment variable that stores [`Adapted`]. An annotation would make older injectors warn about an unknown key.
 const ADAPTED_VARIABLE: &str = "PRAETOR_INJECTOR";
-/// The default of `terminationGracePeriodSeconds`.
 pub(super) const DEFAULT_GRACE_SECONDS: i64 = 30;
 
 /// A record of the injector's changes to a pod's application containers.

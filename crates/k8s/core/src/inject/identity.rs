@@ -27,7 +27,6 @@ pub(super) fn login(injector: &Injector) -> Option<Login> {
     Some(Login { method: injector.auth_method.clone()?, datacenter: None, namespace })
 }
 
-/// Parses the `service-name` annotation of a ServiceAccount.
 pub(super) fn service_of_account(name: &str) -> Result<String, Refusal> {
     match registration::is_service_name(name) {
         true => Ok(name.to_owned()),

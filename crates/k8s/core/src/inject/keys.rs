@@ -3,7 +3,6 @@
 use crate::annotations::{Annotations, PREFIX};
 use k8s_openapi::api::core::v1::Pod;
 
-/// The maximum number of unknown keys reported per pod.
 const REPORTED_MAX: usize = 10;
 /// A longer name is not a valid annotation, and is slow to compare.
 const NAME_BYTES_MAX: usize = 80;

@@ -39,7 +39,6 @@ impl Bounds {
         self.ratio = self.ratio.into_iter().chain(ratio).min();
     }
 
-    /// Returns the bound that the usage violates, if any.
     pub(super) fn violation(&self, Usage { request, limit }: Usage) -> Option<String> {
         let is_below = |min: &Milli| request < Some(*min) || limit.is_some_and(|limit| limit < *min);
         let is_above = |max: &Milli| limit.is_none() || limit.max(request) > Some(*max);

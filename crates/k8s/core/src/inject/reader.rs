@@ -54,7 +54,6 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// The first TCP port of the first container.
     pub(super) fn first_port(&self) -> Option<u16> {
         let mut ports = self.spec.containers[0].ports.iter().flatten();
         let port = ports.find(|port| port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP"))?;
@@ -70,7 +69,6 @@ impl<'a> Reader<'a> {
         self.annotations.text(name).map(|text| self.resolve_port(name, text)).transpose()
     }
 
-    /// The default port of the first service.
     pub(super) fn service_port(&self) -> Result<Option<u16>, Invalid> {
         if let Some(port) = self.port("connect-service-default-port")? {
             return Ok(Some(port));

@@ -107,7 +107,6 @@ pub(super) struct Resources {
     pub(super) limits: BTreeMap<String, Quantity>,
 }
 
-/// A valid resource quantity.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(try_from = "Value")]
 pub(super) struct Quantity(pub(super) String);

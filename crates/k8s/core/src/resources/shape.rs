@@ -121,7 +121,6 @@ impl Shape {
         }
     }
 
-    /// Returns the OpenAPI type name.
     pub(super) fn type_name(&self) -> &'static str {
         match self {
             Self::Text => "string",

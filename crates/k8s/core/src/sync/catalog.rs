@@ -52,7 +52,6 @@ pub struct Instance {
     pub(super) check: Option<Check>,
 }
 
-/// The readiness check of an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Check {
     pub(super) id: String,

@@ -18,7 +18,6 @@ use runtime::{SystemClock, WallClock as _};
 use serde_json::Value;
 use url::form_urlencoded::Serializer;
 
-/// Maximum length of a `source_profile` role chain.
 const ROLE_CHAIN_MAX: usize = 8;
 
 /// Configured AWS credentials. Empty fields are unset; with none set, the provider chain decides.

@@ -193,7 +193,6 @@ fn ends(version: &Version<'_>, chain: &Chain, node: &str, share: i64) -> Vec<End
     }
 }
 
-/// Adds a split's header modifiers to its targets.
 pub(super) fn with_split_headers(split: &Split, mut ends: Vec<End>) -> Vec<End> {
     let headers = split.request_headers.clone().map(Rc::new);
     for end in &mut ends {

@@ -43,7 +43,6 @@ impl<'a> Version<'a> {
         View::new(&self.index, tenancy)
     }
 
-    /// Returns the terminating gateways linked to a service.
     pub(super) fn gateways_to(&self, service: &ServiceId) -> BTreeSet<&ServiceId> {
         service.with_wildcards().iter().filter_map(|name| self.linked.get(name)).flatten().collect()
     }

@@ -99,7 +99,6 @@ pub(crate) fn check_jwt(field_path: &str, jwt: &IntentionJwt) -> Checked {
     check_claims(field_path, jwt)
 }
 
-/// Validates the claims of a JWT requirement.
 pub(crate) fn check_claims(field_path: &str, jwt: &IntentionJwt) -> Checked {
     for (i, provider) in jwt.providers.iter().enumerate() {
         for (j, claim) in provider.verify_claims.iter().enumerate() {

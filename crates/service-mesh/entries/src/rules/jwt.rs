@@ -12,7 +12,6 @@ use types::entry::{
     JsonWebKeySet, JwtLocation, JwtProvider, KeySetCluster, LocalKeySet, Nanos, RemoteKeySet,
 };
 
-/// The default tolerated clock skew.
 const CLOCK_SKEW_SECONDS: i64 = 30;
 
 /// Longest issuer, in bytes. It is repeated in each RBAC rule that requires a token.
@@ -22,7 +21,6 @@ const JWKS_DURATION_HOURS_MAX: i64 = 87_600;
 /// Upper bound for a provider's token cache size and its other counts.
 const COUNT_MAX: i64 = i32::MAX as i64;
 
-/// Maximum number of claims that a provider copies to headers.
 const CLAIM_HEADERS_MAX: usize = 64;
 /// Maximum length of a copied claim's name or header name, in bytes.
 const CLAIM_HEADER_NAME_MAX: usize = 256;

@@ -14,7 +14,6 @@ pub(crate) fn entry_budget() -> Budget {
     Budget::new(ENTRY_REGEX_SIZE_MAX)
 }
 
-/// Validates all regexes in an entry.
 pub(crate) fn check(body: &EntryBody) -> Checked {
     let budget = &mut entry_budget();
     match body {
@@ -37,7 +36,6 @@ pub(crate) fn one(budget: &mut Budget, field_path: impl FnOnce() -> String, rege
     })
 }
 
-/// Whether Envoy accepts all regexes of an intention source.
 pub(crate) fn has_valid_regexes(source: &IntentionSource) -> bool {
     let permissions = source.permissions.iter();
     let matches =

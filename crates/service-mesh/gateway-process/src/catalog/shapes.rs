@@ -7,7 +7,6 @@ use crate::table::{HostPort, RemoteGateway, Server};
 use serde::{Deserialize, Deserializer, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Deserializes `null` as the default value.
 fn nullable<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(d: D) -> Result<T, D::Error> {
     Option::deserialize(d).map(Option::unwrap_or_default)
 }
@@ -90,7 +89,6 @@ fn decode<T: DeserializeOwned + Default>(body: &[u8]) -> Result<T, String> {
     Ok(value.unwrap_or_default())
 }
 
-/// Decodes `/v1/agent/self`.
 pub(super) fn agent_self(body: &[u8]) -> Result<AgentSelf, String> {
     #[derive(Default, Deserialize)]
     #[serde(rename_all = "PascalCase", default)]

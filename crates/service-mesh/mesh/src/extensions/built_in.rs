@@ -111,7 +111,6 @@ impl Extensions {
         self.list.iter().filter(is_ignored).map(|e| e.name.as_str())
     }
 
-    /// The faults for every request of a listener.
     pub(crate) fn faults(&self, listener: &str) -> impl Iterator<Item = Fault> {
         let wanted = Side::of(Kind::Listener, listener);
         self.list.iter().filter_map(move |e| match e.effect {

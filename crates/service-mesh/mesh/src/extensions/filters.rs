@@ -39,12 +39,10 @@ pub(crate) struct ExtensionContext<'a> {
 pub(super) struct Filter {
     pub(super) side: Side,
     pub(super) http: Option<Json>,
-    /// The filter for TCP chains.
     pub(super) network: Option<Json>,
     pub(super) insert_at: InsertPosition,
 }
 
-/// The position at which to insert a filter.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct InsertPosition {
     location: String,
@@ -167,7 +165,6 @@ pub(super) fn inbound(args: &Settings, key: &str) -> Result<Side, String> {
     }
 }
 
-/// A mesh service that a filter calls.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct TargetService {
     pub(crate) tenancy: Tenancy,

@@ -180,7 +180,6 @@ impl Gateway<'_> {
             || self.referenced.http_routes().any(|(_, route, _)| route.rules.iter().any(requests::denies))
     }
 
-    /// Adds a certificate and its key as a secret.
     fn add_certificate(
         &self,
         out: &mut Resources,

@@ -259,7 +259,6 @@ impl Gateway<'_> {
         Handler::Http(http)
     }
 
-    /// A virtual host for each service.
     fn virtual_hosts(&self, out: &mut Resources, port: i64, backends: &[&Backend]) -> Vec<VirtualHost> {
         // Envoy rejects duplicate domains. Configured hosts take precedence over the generated `host:port` variants.
         let mut taken = BTreeSet::new();

@@ -175,7 +175,6 @@ struct Gateway<'a> {
 }
 
 impl Gateway<'_> {
-    /// Returns the DNS domain of the servers.
     fn domain(&self) -> Str {
         self.agent.domains.first().map_or(Str::new_static("consul"), |domain| fold(domain))
     }

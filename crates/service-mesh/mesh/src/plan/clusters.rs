@@ -19,7 +19,6 @@ use types::{
     entry::{self, DestinationPolicy, LoadBalancer, OutlierDetection, PoolLimits, Span},
 };
 
-/// Envoy's default minimum ring size.
 const RING_SIZE_DEFAULT: u64 = 1024;
 
 pub(crate) fn name(chain: &Chain, target: &Str) -> String {
@@ -54,7 +53,6 @@ pub(crate) fn plain(name: &str, discovery: Discovery, connect_timeout: Duration)
     Cluster { discovery, connect_timeout: Some(connect_timeout), ..empty(name) }
 }
 
-/// Returns the upstream HTTP version for a service protocol.
 pub(crate) fn upstream_protocol(protocol: &str) -> UpstreamProtocol {
     if matches!(protocol, "http2" | "grpc") { UpstreamProtocol::Http2 } else { UpstreamProtocol::Http1 }
 }

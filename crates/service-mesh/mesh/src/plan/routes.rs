@@ -54,7 +54,6 @@ pub(crate) fn to_cluster(cluster: &str, defaults: Option<&RouteDefaults>) -> For
     forward(Destination::Cluster(cluster.into()), None, None, defaults, &mut Vec::new())
 }
 
-/// The route that forwards every request.
 pub(crate) fn catch_all(forward: Forward) -> Route {
     Route { action: Action::Forward(Box::new(forward)), ..Route::default() }
 }
@@ -81,7 +80,6 @@ pub(crate) fn fault(fault: &entry::Fault) -> Fault {
     }
 }
 
-/// The fault of a route, if the callee injects it.
 pub(crate) fn callee_fault(to: &RouteDestination) -> Option<Fault> {
     to.policy.fault.as_ref().filter(|fault| fault.at == "callee").map(fault)
 }

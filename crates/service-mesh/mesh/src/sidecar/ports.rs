@@ -32,7 +32,6 @@ pub(super) struct Ports {
 /// Inputs for the port mapping, besides the registration and the service's entries.
 #[derive(Clone, Copy)]
 pub(super) struct Context<'a> {
-    /// The TLS server name of the service.
     pub(super) server_name: &'a str,
     /// The port of the public listener.
     pub(super) listener: i64,

@@ -107,7 +107,6 @@ pub(crate) fn rbac_filter(name: &str, settings: Json) -> Json {
     filter(name, "http.rbac.v3.RBAC", settings)
 }
 
-/// Translates one plan filter into Envoy's HTTP filters.
 pub(crate) fn http_filter(plan: &Filter) -> Vec<Json> {
     vec![match plan {
         Filter::Jwt(plan) => return jwt::filters(plan),

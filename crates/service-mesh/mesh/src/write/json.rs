@@ -60,7 +60,6 @@ pub(super) fn address(address: &Address) -> Json {
     }
 }
 
-/// The `load_assignment` of a cluster with one address.
 pub(super) fn single_address(cluster: &str, address: Json) -> Json {
     json!({ "cluster_name": cluster, "endpoints": [{ "lb_endpoints": [{ "endpoint": { "address": address } }] }] })
 }

@@ -8,7 +8,6 @@ use super::{
 use proxy_plan::{Jwt, Keys, Provider, ProviderGroup, RemoteKeys};
 use serde_json::{Value as Json, json};
 
-/// The filter that verifies tokens.
 pub(crate) const FILTER: &str = "envoy.filters.http.jwt_authn";
 /// The filter that strips client-supplied values from the headers that are set from a JWT's claims or payload.
 pub(crate) const CLAIM_HEADERS: &str = "praetor.filters.http.claim_headers";

@@ -28,7 +28,6 @@ pub(crate) const REQUESTS: &str = "envoy.filters.http.rbac";
 /// The filter for the `Access` of an API gateway listener. Its distinct name prevents per-route rules from overriding it.
 pub(crate) const LISTENER_ACCESS: &str = "praetor.listener_access";
 
-/// The policies of a filter, by name.
 #[derive(Default)]
 struct Policies(Map<String, Json>);
 

@@ -155,7 +155,6 @@ fn scope_labels(kind: &str, owner: &str, tags: &Tags) -> Labels {
     out
 }
 
-/// Converts a name to a valid Prometheus identifier.
 fn identifier(name: &str) -> String {
     let start = if name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') { "" } else { "_" };
     start.chars().chain(name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' })).collect()

@@ -26,7 +26,6 @@ use std::{
     time::Duration,
 };
 
-/// The kind of timeout that expired.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Timeout {
     Request,
@@ -159,7 +158,6 @@ impl Exchange {
         self.state.lock().received.is_some()
     }
 
-    /// Counts bytes from the client.
     pub(super) fn receive(&self, bytes: usize, is_last: bool) {
         let (now, mut state) = (self.shared().common.now(), self.state.lock());
         state.record.received += bytes as u64;
@@ -167,7 +165,6 @@ impl Exchange {
         state.record.request_duration = is_last.then(|| now - self.start);
     }
 
-    /// Counts bytes to the client.
     pub(super) fn send(&self, bytes: usize) {
         let (now, mut state) = (self.shared().common.now(), self.state.lock());
         state.record.sent += bytes as u64;

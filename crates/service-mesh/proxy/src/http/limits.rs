@@ -2,7 +2,6 @@
 
 /// Buffer size per direction of an HTTP/1 connection in the built-in proxy.
 pub(crate) const BUFFER_BYTES: usize = 128 << 10;
-/// The receive window of an HTTP/2 stream.
 pub(crate) const STREAM_WINDOW: u32 = 512 << 10;
 /// Largest HTTP/2 frame that a built-in sidecar accepts. Each frame costs a read and a wakeup.
 pub(crate) const FRAME_BYTES_MAX: u32 = 64 << 10;

@@ -25,7 +25,6 @@ use std::{
 };
 use tokio::{sync::watch, time::Sleep};
 
-/// Idle timeout of a downstream connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Idle timeout while draining. An active client sends another request within this time, and is told in the response to close.
 const DRAIN_IDLE_TIMEOUT: Duration = Duration::from_secs(1);

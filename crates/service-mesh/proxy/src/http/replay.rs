@@ -27,7 +27,6 @@ pub(super) type OnEnd = Box<dyn FnOnce(Bytes, Option<Reserved>) + Send>;
 pub(super) trait Owner: Send + Sync {
     /// Gives the request a handle for abandoning the body. Returns the recording's budget reservation.
     fn adopt(&self, recording: Weak<Mutex<Recording>>) -> Reserved;
-    /// Counts bytes from the client.
     fn arrived(&self, bytes: usize, is_last: bool);
     /// Returns the trailers that may be forwarded.
     fn clean(&self, trailers: HeaderMap) -> Option<HeaderMap>;

@@ -37,7 +37,6 @@ pub(crate) struct UpstreamResponse {
     pub(crate) head: Parts,
     pub(crate) body: Source,
     pub(crate) lease: Lease,
-    /// The local address of the upstream connection.
     pub(crate) local: Option<SocketAddr>,
 }
 
@@ -49,7 +48,6 @@ pub(crate) struct Call<'a> {
     pub(crate) hash: Option<u64>,
     /// The address that the client dialed.
     pub(crate) destination: Option<SocketAddr>,
-    /// Whether to rewrite the authority to the endpoint's host name.
     pub(crate) rewrites_host: bool,
     /// The snapshot that the route came from.
     pub(crate) earlier: Option<Arc<Snapshot>>,
@@ -181,7 +179,6 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// Opens a TCP connection.
     pub(crate) async fn connect(&mut self) -> Result<Stream, Failure> {
         let (mut failed, mut last) = (Unreachable::default(), None);
         while let Some((cluster, host)) = self.choose(&failed).await {

@@ -24,7 +24,6 @@ const TIMEOUT: Duration = Duration::from_millis(3500);
 const PAUSE: Duration = Duration::from_secs(1);
 
 impl Cluster {
-    /// Probes the endpoints with these addresses.
     pub(crate) fn probe_among(&self, common: &Arc<Common>, addresses: &BTreeSet<SocketAddr>) {
         let is_listed = |host: &&Arc<Host>| {
             host.load.connections.get() > 0 && host.name.parse().is_ok_and(|at| addresses.contains(&at))

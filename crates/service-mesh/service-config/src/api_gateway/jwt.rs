@@ -52,7 +52,6 @@ pub fn effective_jwt(listener: &ApiGatewayListener, filters: &HttpFilters) -> Op
     Some(IntentionJwt { providers, unknown: Default::default() })
 }
 
-/// The providers that a listener names.
 pub(super) fn of_listener(listener: &ApiGatewayListener) -> impl Iterator<Item = &Str> {
     let both = override_jwt(listener).into_iter().chain(default_jwt(listener));
     both.chain(listener.access.iter().flat_map(jwts_of)).flat_map(|jwt| &jwt.providers).map(|p| &p.name)

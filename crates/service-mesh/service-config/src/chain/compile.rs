@@ -124,7 +124,6 @@ struct TargetRef {
 type Found<'a> = (TargetRef, Option<&'a ServiceResolver>);
 
 impl TargetRef {
-    /// Returns the failover settings for the target's subset.
     fn failover<'r>(&self, resolver: Option<&'r ServiceResolver>) -> Option<&'r Failover> {
         resolver.and_then(|r| r.failover.get(&self.subset).or_else(|| r.failover.get("*")))
     }
@@ -221,7 +220,6 @@ impl<'v, 'a> Compiler<'v, 'a> {
         self.resolve(self.target_ref(self.view.tenancy(), self.request.service, ""))
     }
 
-    /// Removes whatever is unreachable from `start`.
     fn prune_unreachable(&mut self, start: &Str) {
         let mut todo = vec![start.clone()];
         let (mut nodes, mut targets) = (BTreeMap::new(), BTreeMap::new());
@@ -335,7 +333,6 @@ impl<'v, 'a> Compiler<'v, 'a> {
         Ok(key)
     }
 
-    /// Flattens nested splitters.
     fn flatten(&mut self) -> Result<(), String> {
         let mut flat = BTreeMap::new();
         let splitters = self.nodes.iter().filter(|(_, node)| matches!(node, Node::Splitter { .. }));

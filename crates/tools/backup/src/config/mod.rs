@@ -17,7 +17,6 @@ use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration}
 use telemetry::{Level, LogConfig, logs::Facility};
 use values::{Collected, Values};
 
-/// Default prefix of S3 keys.
 const S3_PREFIX: &str = "consul-snapshot";
 
 /// A validated configuration. It has no `Debug`, because it holds secrets.

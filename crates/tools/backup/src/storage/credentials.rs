@@ -14,13 +14,11 @@ use tokio::{sync::Mutex, time::Instant};
 /// Shorter than any credential's remaining life: AWS rotates credentials at least five minutes before they expire, and Google's tokens last
 /// at least ten minutes.
 const CACHE_TTL: Duration = Duration::from_secs(180);
-/// Timeout for obtaining a Google token.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The types of Google's credential files that `object_store` cannot read.
 const EXCHANGED_TYPES: [&str; 3] =
     ["external_account", "external_account_authorized_user", "impersonated_service_account"];
 
-/// Our AWS credential chain.
 pub(super) fn aws(source: AwsSource) -> AwsCredentialProvider {
     cached("S3", move || {
         let source = source.clone();

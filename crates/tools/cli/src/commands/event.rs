@@ -39,7 +39,6 @@ pub(super) fn check_filters(flags: &Parsed) -> Outcome {
     Ok(())
 }
 
-/// Adds the filter flags to an event's query parameters.
 pub(super) fn filters(flags: &Parsed, query: Params) -> Params {
     ["node", "service", "tag"].into_iter().fold(query, |q, name| q.with_some(name, flags.text(name)))
 }

@@ -282,7 +282,6 @@ fn create(session: &mut Context<'_, '_>) -> Outcome {
     Ok(())
 }
 
-/// The arguments `SRC DST` or `ID`.
 fn id_or_pair<'s>(session: &'s Context<'_, '_>) -> Result<(&'s str, Option<&'s str>), Failure> {
     match session.flags.args.as_slice() {
         [id] => Ok((id, None)),

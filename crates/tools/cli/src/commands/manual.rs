@@ -67,7 +67,6 @@ fn options(out: &mut String, flags: &[Flag]) {
     }
 }
 
-/// The implemented entries directly below a group.
 fn implemented(group: &str) -> Vec<&'static Entry> {
     let exists = |entry: &&Entry| match entry {
         Entry::Command(_) => true,

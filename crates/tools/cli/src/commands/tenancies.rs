@@ -281,7 +281,6 @@ fn format_details(out: &mut String, shown: &Shown, indexes: bool, indent: &str) 
     }
 }
 
-/// Returns the required `-name` flag.
 fn required(session: &Context<'_, '_>) -> Result<String, Failure> {
     session.at_most(0)?;
     match session.flags.text("name") {

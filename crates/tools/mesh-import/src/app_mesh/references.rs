@@ -142,7 +142,6 @@ impl ServiceNames {
     }
 }
 
-/// A Kubernetes label selector.
 pub(super) struct Selector<'a> {
     labels: Labels<'a>,
     /// Key, operator and values.

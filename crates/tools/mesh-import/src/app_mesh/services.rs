@@ -42,7 +42,6 @@ pub(super) struct Services<'a> {
 }
 
 impl Service<'_> {
-    /// Returns the nodes that the service routes to.
     fn targets(&self) -> impl Iterator<Item = usize> {
         self.routes.iter().flat_map(|route| &route.targets).map(|(node, _)| *node)
     }

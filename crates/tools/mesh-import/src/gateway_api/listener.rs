@@ -168,7 +168,6 @@ impl<'a> Routes<'_, '_, 'a> {
         out
     }
 
-    /// Whether a listener's `allowedRoutes` lets a route attach.
     pub(super) fn admits(&self, listener: &Field<'a>, route: &Object) -> bool {
         let (allowed, namespace) = (listener.get("allowedRoutes"), route.namespace.as_str());
         let kind = |item: &Field<'a>| (item.get("group").str().unwrap_or(GROUP), item.get("kind").str());

@@ -61,7 +61,6 @@ pub(super) fn read(
     }
 }
 
-/// The kind of an App Mesh resource.
 fn kind_of(resource: &Node) -> Option<&'static str> {
     let name = text_of(resource, "Type")?.strip_prefix("AWS::AppMesh::")?;
     AWS_KINDS.iter().map(|(kind, _)| *kind).find(|kind| *kind == name)

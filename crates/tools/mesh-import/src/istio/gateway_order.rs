@@ -58,7 +58,6 @@ pub(super) struct Ranked<'a> {
 /// The matches of one port and host, keyed by lowercase path prefix.
 type Matches = BTreeMap<String, Vec<(RouteHttpMatch, Precedence, Rank)>>;
 
-/// The ordering state of one gateway's routes.
 #[derive(Default)]
 pub(crate) struct Order {
     /// Whether ordering by specificity alone would misroute some request.

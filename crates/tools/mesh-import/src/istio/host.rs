@@ -2,7 +2,6 @@
 
 use crate::{names::Name, object::Field};
 
-/// A host of a ServiceEntry.
 pub(super) struct Host<'a> {
     /// The service behind the host, if the ServiceEntry lists its instances.
     pub service: Option<Name>,

@@ -69,7 +69,6 @@ pub(super) fn target_refs<'a>(spec: &Field<'a>) -> Vec<Field<'a>> {
     spec.get("targetRefs").items().into_iter().chain(spec.get("targetRef").present()).collect()
 }
 
-/// The application that a selector names.
 pub(super) fn app_label<'a>(selector: &Labels<'a>) -> Option<&'a str> {
     selector.get("app").or_else(|| selector.get("app.kubernetes.io/name")).copied()
 }

@@ -13,7 +13,6 @@ use types::entry::{EntryBody, EntryKind, MESH_NAME};
 /// The annotation that hides a Service from other namespaces.
 const EXPORT_TO: &str = "networking.istio.io/exportTo";
 
-/// The egress restrictions of all Sidecar resources.
 #[derive(Default)]
 pub(super) struct Egress<'a> {
     root: String,

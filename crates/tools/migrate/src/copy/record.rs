@@ -15,7 +15,6 @@ use std::{
 /// The number of obsolete lines tolerated in a small file before it is compacted.
 const SLACK_LINES: usize = 10_000;
 
-/// The recorded state of one object.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Entry {
     /// The object's digests in the source and the destination when they were last in sync.

@@ -40,7 +40,6 @@ pub(super) async fn exports(
     Ok((rows.collect(), meta))
 }
 
-/// Reads a partition's `exported-services` entry.
 async fn read_entry(
     ctx: &Ctx<'_>,
     partition: &Tenancy,

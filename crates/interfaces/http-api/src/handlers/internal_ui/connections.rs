@@ -140,7 +140,6 @@ impl Connections {
         c.close();
     }
 
-    /// One edge for each route of a connection.
     fn edges(&self, ends: &Ends, connection: &Connection) -> Vec<Json> {
         let denied = connection.verdict.as_ref().is_some_and(|v| !v.allowed && !v.has_l7_rules);
         let edge = |(leaf, reason): &(Leaf, CallReason)| {

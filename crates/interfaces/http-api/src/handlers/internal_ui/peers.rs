@@ -26,7 +26,6 @@ use types::{
     record::ServiceKind,
 };
 
-/// The names of the services exported to a peer.
 pub(crate) fn exported<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let peer = peer(ctx);

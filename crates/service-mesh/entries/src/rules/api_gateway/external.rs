@@ -9,7 +9,6 @@ use service_config::api_gateway::host_and_port;
 use std::{collections::BTreeSet, net::IpAddr};
 use types::entry::{ExternalService, ExternalTls, ServiceRef};
 
-/// Maximum number of addresses per external service.
 const EXTERNAL_ADDRESSES_MAX: usize = 10_000;
 
 /// Validates a route's external services. `ports` lists the route's backend services, each with its `Port`.

@@ -24,7 +24,6 @@ use types::{
 
 /// Maximum number of trusted proxies in front of a listener.
 const LISTENER_HOPS_MAX: u32 = 16;
-/// Maximum number of server names in a `tcp-route`.
 const SERVER_NAMES_MAX: usize = 256;
 
 pub(super) fn check_listeners(listeners: &[ApiGatewayListener]) -> Checked {

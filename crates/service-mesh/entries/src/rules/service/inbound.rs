@@ -6,7 +6,6 @@ use types::entry::{InstanceRateLimits, ServiceDefaults};
 
 /// Maximum number of items in `Ports`.
 const PORT_SETTINGS_MAX: usize = 64;
-/// Maximum number of items in `RateLimits.InstanceLevel.Routes`.
 const RATE_LIMIT_ROUTES_MAX: usize = 256;
 const TRUSTED_HOPS_MAX: u32 = 16;
 

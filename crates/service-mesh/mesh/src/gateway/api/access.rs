@@ -92,7 +92,6 @@ impl Guard<'_> {
         access::of_gateway(list, jwt, self.listener.trusted_hops, &self.providers.issuers)
     }
 
-    /// The rules for all routes of the listener.
     pub(super) fn of_listener(&self) -> Option<Box<Access>> {
         (!self.listener.access.is_empty()).then(|| Box::new(self.rules(&self.listener.access, None)))
     }

@@ -25,7 +25,6 @@ struct Rule<'a> {
     required: Required<'a>,
 }
 
-/// Whether a rule denies some or all of its requests.
 pub(super) fn denies(rule: &HttpRule) -> bool {
     let is_error = |response: &DirectResponse| response.status >= 400;
     rule.authenticates() || rule.filters.policy.direct_response.as_ref().is_some_and(is_error)

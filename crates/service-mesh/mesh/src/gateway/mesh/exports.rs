@@ -30,7 +30,6 @@ use types::{
 /// The name prefix of the clusters of exported services.
 const PREFIX: &str = "exported~";
 
-/// The exports of a gateway's partition.
 pub(super) struct Exports<'a> {
     pub(super) gateway: &'a Gateway<'a>,
     /// The default namespace of the partition.

@@ -51,7 +51,6 @@ commands! { Method, "acl auth-method";
         "Deletes an auth method, its binding rules and the tokens it issued.", [NAME]);
 }
 
-/// An auth method, as returned by the API.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Method {

@@ -37,7 +37,6 @@ commands! { Rule, "acl binding-rule";
         "Deletes a binding rule. Existing tokens keep the permissions it granted.", [ID]);
 }
 
-/// A binding rule, as returned by the API.
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "PascalCase", default)]
 struct Rule {

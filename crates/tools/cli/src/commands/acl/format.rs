@@ -122,7 +122,6 @@ impl Lines {
         }
     }
 
-    /// Adds a line, indented by `depth` levels.
     pub(super) fn line(&mut self, depth: usize, line: impl Display) {
         let indent = self.indent + 3 * depth;
         // Writing to a `String` cannot fail.
@@ -140,7 +139,6 @@ impl Lines {
         }
     }
 
-    /// Indents the lines that `add` writes by `depth` levels.
     pub(super) fn nested(&mut self, depth: usize, add: impl FnOnce(&mut Self)) {
         self.indent += 3 * depth;
         add(self);

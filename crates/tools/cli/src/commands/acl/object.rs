@@ -15,7 +15,6 @@ use api_client::{
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-/// Length of a full ID, a UUID.
 const ID_LENGTH: usize = 36;
 
 pub(super) const NO_MERGE: Flag = Flag::new("no-merge", Kind::Bool, "Clear fields that are not specified.");
@@ -29,14 +28,12 @@ pub(super) trait Object: DeserializeOwned {
     /// The endpoint that creates an object. It is also the path prefix of existing objects.
     const PATH: &str;
     const LIST_PATH: &str;
-    /// JSON field that holds the ID.
     const ID_FIELD: &str = "ID";
     /// Start of the message for a failed update.
     const UPDATE_ERROR: &str = "Error updating";
 
     /// Formats one object, with its hash and indexes if `meta` is set.
     fn pretty(&self, meta: bool) -> String;
-    /// Formats the output of `list`.
     fn pretty_list(all: Vec<&Self>, meta: bool) -> String;
     /// Connects and resolves the key of the object that the flags select.
     fn select(context: &mut Context<'_, '_>) -> Result<(Client, String), Failure>;
@@ -187,7 +184,6 @@ pub(super) fn get<T: DeserializeOwned>(
     client.get(path, client.scoped(Params::new())).and_then(|a| a.json()).map_err(Failure::request(action))
 }
 
-/// A response that holds one object.
 pub(super) struct Found {
     pub(super) answer: Answer,
     action: String,

@@ -38,7 +38,6 @@ commands! { Policy, "acl policy";
         "Deletes a policy. Tokens and roles that use it lose its permissions.", [ID, NAME]);
 }
 
-/// A policy, as returned by the API.
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct Policy {
@@ -127,7 +126,6 @@ fn describe(policy: &Policy, meta: bool, in_list: bool) -> String {
     lines.finish()
 }
 
-/// The text of `-rules`, if given.
 fn rules(context: &mut Context<'_, '_>) -> Result<Option<String>, Failure> {
     let Some(given) = context.flags.given("rules").map(str::to_owned) else { return Ok(None) };
     let rules =

@@ -33,7 +33,6 @@ commands! { Role, "acl role";
         "Deletes a role. Tokens that use it lose its permissions.", [ID, NAME]);
 }
 
-/// A role, as returned by the API.
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct Role {

@@ -58,7 +58,6 @@ pub(in crate::commands) static PREVIEW: Command = Command {
     run: preview,
 };
 
-/// A templated policy, as the API shows it.
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "PascalCase", default)]
 struct Template {

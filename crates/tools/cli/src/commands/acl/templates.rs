@@ -17,7 +17,6 @@ pub(super) fn of_flags(template: &str, variables: &[String]) -> Result<Value, Fa
     Ok(Value::Object(object))
 }
 
-/// Parses the values of `-var`.
 pub(super) fn variables_of(given: &[String]) -> Result<Value, Failure> {
     let mut out = Map::new();
     for pair in given {
@@ -29,7 +28,6 @@ pub(super) fn variables_of(given: &[String]) -> Result<Value, Failure> {
     Ok(Value::Object(out))
 }
 
-/// Reads the templated policies in a file.
 pub(super) fn of_file(path: &str) -> Result<Vec<Value>, Failure> {
     let refuse = |why: String| Failure::new(format!("Error reading templated policies of {path}: {why}"));
     let text = text_file(path).map_err(|e| refuse(e.to_string()))?;

@@ -82,7 +82,6 @@ const MERGE: [(&str, &str); 4] = [
     ("NodeIdentities", "merge-node-identities"),
 ];
 
-/// A token, as returned by the API.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Token {

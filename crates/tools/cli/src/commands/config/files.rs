@@ -18,7 +18,6 @@ use syntax::{
 };
 use types::{Tenancy, entry::ConfigEntry};
 
-/// A file that holds an entry.
 pub(super) struct File {
     pub(super) name: String,
     node: Node,
@@ -169,7 +168,6 @@ fn lists_kind(written: &Node) -> bool {
     members.iter().any(|m| matches!(m.key.as_str(), "Kind" | "kind") && matches!(m.value.data, Data::List(_)))
 }
 
-/// The files that the arguments name.
 #[derive(Default)]
 pub(super) struct Files {
     /// The valid files, each with its normalized entry.

@@ -75,7 +75,6 @@ fn failed(kind: &str, what: String) -> impl FnOnce(ClientError) -> Failure {
     move |error| with_kinds(kind, Failure::request(what)(error))
 }
 
-/// Returns the required flags `-kind` and `-name`.
 fn kind_and_name(session: &Context<'_, '_>) -> Result<(String, String), Failure> {
     let (kind, name) = (session.flags.text("kind"), session.flags.text("name"));
     if kind.is_empty() {

@@ -159,7 +159,6 @@ impl RunError {
     }
 }
 
-/// Runs a tool in a network namespace with `text` on its stdin.
 fn run_tool(namespace: &str, program: &str, args: &[&str], text: &str) -> Result<(), RunError> {
     let failed = |what: &str, e: &dyn std::fmt::Display| RunError::Failed(format!("{program} {what}: {e}"));
     let mut command = match namespace {

@@ -21,7 +21,6 @@ pub(crate) static COMMAND: Command = Command {
     run,
 };
 
-/// One proxy, as the API shows it.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Proxy {

@@ -19,7 +19,6 @@ pub(super) const RETRY: Duration = Duration::from_secs(5);
 /// The timeout of a non-blocking request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// An error acquiring or holding a lock.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LockError {
     /// A signal arrived or the timeout expired.

@@ -19,7 +19,6 @@ pub(crate) static COMMAND: Command = Command {
     run,
 };
 
-/// The maximum number of names per row.
 const NAMES_MAX: usize = 5;
 
 #[derive(Deserialize)]

@@ -140,7 +140,6 @@ fn failed(what: &str, path: &Path) -> impl FnOnce(std::io::Error) -> Failure {
     move |e| Failure::new(os_error(&what, &e))
 }
 
-/// Loads the plan saved by an earlier run.
 fn load_plan(dir: &Path) -> Result<Option<Plan>, Failure> {
     let path = dir.join(PLAN);
     let text = match fs::read_to_string(&path) {
@@ -298,7 +297,6 @@ fn write_ca_and_credentials(dir: &Path, plan: &Plan) -> Result<bool, Failure> {
     Ok(created | write_if_missing(&dir.join(ENV), &text, CERT_MODE)?)
 }
 
-/// Creates a new agent's token in the running datacenter.
 fn create_agent_token(session: &mut Context<'_, '_>, dir: &Path, plan: &Plan, agent: &Agent) -> Outcome {
     let url = plan.servers().next().map(Agent::url).unwrap_or_default();
     let (ca, token) = (dir.join(CA).display().to_string(), dir.join(TOKEN).display().to_string());

@@ -5,7 +5,6 @@ use serde_json::json;
 use std::net::IpAddr;
 use types::SecretToken;
 
-/// The agents' HTTPS port.
 pub(super) const HTTPS: u16 = 8501;
 /// The gRPC port with TLS, which servers open by default.
 const GRPC_TLS: u16 = 8503;
@@ -72,7 +71,6 @@ impl Agent {
         self.ip().filter(IpAddr::is_loopback).unwrap_or(IpAddr::from([127, 0, 0, 1]))
     }
 
-    /// Returns the HTTPS URL of the agent's API.
     pub(super) fn url(&self) -> String {
         format!("https://{}", std::net::SocketAddr::from((self.local_address(), HTTPS)))
     }

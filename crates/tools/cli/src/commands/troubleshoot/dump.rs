@@ -19,7 +19,6 @@ pub(super) struct Upstream {
     pub(super) route: Option<(String, bool)>,
 }
 
-/// A parsed config dump.
 #[derive(Default, Debug)]
 pub(super) struct Dump {
     pub(super) upstreams: Vec<Upstream>,

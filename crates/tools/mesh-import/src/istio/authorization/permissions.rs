@@ -15,7 +15,6 @@ use types::{
     entry::{IntentionExclusion, IntentionHeaderMatch, IntentionHttp, IntentionJwt, IntentionPermission},
 };
 
-/// The destination that intentions are generated for.
 pub(super) struct Destination<'d, 'a> {
     pub name: &'d Name,
     pub http: bool,

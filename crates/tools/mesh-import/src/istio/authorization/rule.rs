@@ -7,7 +7,6 @@ use crate::{
 };
 use std::rc::Rc;
 
-/// The attribute that a condition tests.
 #[derive(Clone, PartialEq)]
 pub(super) enum Attribute<'a> {
     Caller(Subject),

@@ -16,7 +16,6 @@ use types::{
     names::DEFAULT,
 };
 
-/// The maximum number of exclusions per permission.
 const EXCLUSIONS_MAX: usize = 64;
 
 /// A clause with the permissions for its conditions.

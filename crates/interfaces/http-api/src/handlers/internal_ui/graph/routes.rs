@@ -79,7 +79,6 @@ pub(crate) struct Leaf {
     pub(crate) weight: Option<f64>,
     /// The percentage of requests mirrored to this destination.
     pub(crate) mirror: Option<f64>,
-    /// A description of the fault injected on the route.
     pub(crate) fault: Option<String>,
 }
 
@@ -226,7 +225,6 @@ impl<'a> Routes<'a> {
         known.cloned().unwrap_or_else(|| vec![Leaf::plain(&service.name, location)])
     }
 
-    /// The destinations of one rule of an `http-route`.
     pub(super) fn of_rule(
         &mut self,
         rule: &HttpRule,

@@ -228,7 +228,6 @@ fn run(session: &mut Context<'_, '_>) -> Outcome {
     exec_envoy(session, &text)
 }
 
-/// Validates the flags and returns the requested gateway kind.
 fn gateway_kind(session: &Context<'_, '_>) -> Result<Option<&'static str>, Failure> {
     let flags = &session.flags;
     let refuse = |text: &str| Err(Failure::new(text));
@@ -596,7 +595,6 @@ fn has_envoy(session: &Context<'_, '_>) -> bool {
     api_client::program::exists(binary(session), session.env.get("PATH").unwrap_or_default())
 }
 
-/// Replaces this process with Envoy.
 fn exec_envoy(session: &Context<'_, '_>, document: &str) -> Outcome {
     platform::Feature::Envoy.require().map_err(|e| Failure::new(e.to_string()))?;
     let binary = binary(session);

@@ -15,7 +15,6 @@ pub(crate) fn healthy(rows: &[Json]) -> usize {
     rows.iter().filter(|row| list(&row["Checks"]).iter().all(|c| text(c, "Status") != "critical")).count()
 }
 
-/// Maps an empty namespace to `default`.
 pub(crate) fn or_default(namespace: &str) -> &str {
     if namespace.is_empty() { DEFAULT } else { namespace }
 }

@@ -19,7 +19,6 @@ pub(crate) struct ChainTarget {
     pub(crate) path: String,
 }
 
-/// Applies a route's path rewrite.
 pub(super) fn rewritten(path: &str, http: &Json, destination: &Json) -> String {
     match text(destination, "PrefixRewrite") {
         "" => path.to_owned(),

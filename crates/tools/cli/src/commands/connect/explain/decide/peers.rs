@@ -109,7 +109,6 @@ pub(crate) fn decided_by_peer(service: Service<'_>) -> Step {
     Step::warning("intention", text)
 }
 
-/// The service of a discovery chain's target.
 pub(crate) fn of_target(target: &Json) -> Service<'_> {
     Service {
         peer: text(target, "Peer"),
