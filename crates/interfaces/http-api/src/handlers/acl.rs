@@ -16,6 +16,7 @@ pub(super) use token::{
     bootstrap, create_token, delete_token, logout, own_token, token, tokens, update_token,
 };
 
+use super::common::ReplyFuture;
 use crate::{
     context::Ctx,
     error::HttpError,
@@ -26,7 +27,6 @@ use crate::{
 };
 use api::{decode::DecodeError, encode as e};
 use http::StatusCode;
-use runtime::BoxFuture;
 use std::sync::Arc;
 use types::{
     RequestError, SecretToken, Str, Tenancy,
@@ -36,8 +36,6 @@ use types::{
 };
 
 const NO_TOKEN: &str = "token does not exist: ACL not found";
-
-pub(super) type ReplyFuture<'a> = BoxFuture<'a, Result<Reply, HttpError>>;
 
 fn options(ctx: &Ctx<'_>) -> Result<QueryOptions, HttpError> {
     Ok(QueryOptions { filter: None, ..query_options(ctx, Family::Other)? })

@@ -2,19 +2,17 @@
 
 use super::{
     acl::{bad, name, plan_list, plan_one, stored, submit, uuid},
+    common::ReplyFuture,
     read_back::or_submitted,
 };
 use crate::{context::Ctx, error::HttpError, read::Read, reply::Reply};
 use api::{encode as e, request};
 use bytes::Bytes;
-use runtime::BoxFuture;
 use types::{
     RequestError, SecretToken, Str,
     acl::{AclAnswer, AclCommand, AclQuery, AuthMethod, BindingRule},
     login::{Login, LoginAnswer, LoginRequest},
 };
-
-type ReplyFuture<'a> = BoxFuture<'a, Result<Reply, HttpError>>;
 
 async fn login_rpc(
     ctx: &Ctx<'_>,

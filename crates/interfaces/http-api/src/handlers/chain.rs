@@ -1,6 +1,7 @@
 //! `/v1/discovery-chain/*`: the routing, splitting and resolution of a service's traffic. Servers return the config entries, and the
 //! agent that handles the request compiles them.
 
+use super::common::ReplyFuture;
 use crate::{
     context::Ctx,
     error::HttpError,
@@ -10,7 +11,6 @@ use crate::{
     reply::Reply,
 };
 use bytes::Bytes;
-use runtime::BoxFuture;
 use service_config::{
     View,
     chain::{Overrides, Request, compile},
@@ -35,7 +35,7 @@ fn with(ctx: &Ctx<'_>, overrides: Overrides) -> Result<Read, HttpError> {
     Ok(Read { compile, ..Read::plain(Query::Chain { tenancy: ctx.tenancy(), service }, options) })
 }
 
-pub(crate) fn post<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn post<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let overrides = api::chain::overrides(&body).map_err(|e| HttpError::bad_request(e.to_string()))?;
         let read = Read { form: show, meta: Meta::ConsistencyAlways, ..with(ctx, overrides)? };

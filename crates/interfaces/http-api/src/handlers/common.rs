@@ -40,6 +40,8 @@ pub(super) fn refused(e: local::LocalError) -> HttpError {
     PortError::from(e).into()
 }
 
+pub(super) type ReplyFuture<'a> = runtime::BoxFuture<'a, Result<Reply, HttpError>>;
+
 /// Submits a write with the request's datacenter and token.
 pub(super) async fn submit(ctx: &Ctx<'_>, command: Command) -> Result<(), HttpError> {
     ctx.server.submit.submit(ctx.datacenter().as_deref(), &ctx.token(), command).await?;

@@ -1,6 +1,6 @@
 //! `/v1/config*`: configuration entries.
 
-use super::common::ask;
+use super::common::{ReplyFuture, ask};
 use crate::{
     context::Ctx,
     error::HttpError,
@@ -14,7 +14,6 @@ use api::entry::{
     older_clients::{self, FIELDS_KEY},
 };
 use bytes::Bytes;
-use runtime::BoxFuture;
 use std::sync::Arc;
 use types::{
     Str,
@@ -74,7 +73,7 @@ fn parse_kind(kind_name: &str) -> Result<EntryKind, String> {
     EntryKind::parse(kind_name).ok_or_else(|| EntryError::UnknownKind(kind_name.to_owned()).to_string())
 }
 
-pub(crate) fn put<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn put<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let refuse = |reason: String| HttpError::bad_request(format!("Request decoding failed: {reason}"));
         let body = api::decode::first_value(&body).map_err(|e| refuse(e.to_string()))?;
@@ -129,7 +128,7 @@ async fn set_with_stored_fields(
     Ok(false)
 }
 
-pub(crate) fn delete<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn delete<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let (kind_name, name) = ctx.tail.split_once('/').unwrap_or((ctx.tail, ""));
         if name.is_empty() {

@@ -3,11 +3,11 @@
 mod cluster;
 mod request;
 
+use super::common::ReplyFuture;
 use crate::{context::Ctx, error::HttpError, reply::Reply};
 use acl::Caller;
 use bytes::Bytes;
 use config_plan::Permissions;
-use runtime::BoxFuture;
 use serde::Serialize;
 use serde_json::json;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -40,7 +40,7 @@ impl Permissions for Token {
     }
 }
 
-pub(crate) fn check<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn check<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let permit = acquire_permit().await?;
         let mut cluster = cluster::entries(ctx, &[], false).await?;
@@ -52,7 +52,7 @@ pub(crate) fn check<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<
     })
 }
 
-pub(crate) fn plan<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn plan<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let permit = acquire_permit().await?;
         let mut proposals = request::decode(&body, &ctx.tenancy())?;

@@ -1,9 +1,9 @@
 //! `/v1/event/*`: user events of this agent.
 
+use super::common::ReplyFuture;
 use crate::{context::Ctx, error::HttpError, reply::Reply};
 use acl::{Level, Resource};
 use bytes::Bytes;
-use runtime::BoxFuture;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 use types::{Str, Tenancy, event::UserEvent};
@@ -16,7 +16,7 @@ fn may(ctx: &Ctx<'_>, level: Level, partition: &Tenancy, name: &str) -> bool {
     [partition, &Tenancy::default()].into_iter().any(|scope| ctx.may(Resource::Event, level, scope, name))
 }
 
-pub(crate) fn fire<'a>(ctx: &'a Ctx<'a>, payload: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn fire<'a>(ctx: &'a Ctx<'a>, payload: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let event = UserEvent {
             name: Str::new(ctx.required_tail("Missing name")?),
@@ -39,7 +39,7 @@ pub(crate) fn fire<'a>(ctx: &'a Ctx<'a>, payload: Bytes) -> BoxFuture<'a, Result
     })
 }
 
-pub(crate) fn list<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn list<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let name = ctx.params.get("name");
         match ctx.params.get("watch") {

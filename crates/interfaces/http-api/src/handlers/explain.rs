@@ -1,6 +1,9 @@
 //! Explains ACL decisions, through an endpoint and through a header on denied requests.
 
-use super::acl::{ReplyFuture, no_token, resolve, stored, stored_token, uuid};
+use super::{
+    acl::{no_token, resolve, stored, stored_token, uuid},
+    common::ReplyFuture,
+};
 use crate::{
     context::{ASIDE_MAX, Ctx},
     error::HttpError,

@@ -2,17 +2,15 @@
 
 mod older;
 
-use super::common::{unexpected, with_meta};
+use super::common::{ReplyFuture, unexpected, with_meta};
 use crate::{
     context::Ctx,
     error::HttpError,
     options::{Family, query_options},
-    reply::Reply,
 };
 use api::encode::{Array, Object, string, strings};
 use bytes::Bytes;
 use filter::{Filter, Named, Shape};
-use futures_util::future::BoxFuture;
 use types::{
     RequestError, Str, Tenancy,
     names::DEFAULT,
@@ -20,7 +18,7 @@ use types::{
     query::{Query, QueryMeta, QueryOptions, QueryResponse, QueryResult},
 };
 
-pub(crate) fn list<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn list<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let mut options = query_options(ctx, Family::Other)?;
         let filter = take_filter(&mut options, |name| match name {
@@ -53,7 +51,7 @@ pub(crate) fn list<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<R
     })
 }
 
-pub(crate) fn imported<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn imported<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let mut options = query_options(ctx, Family::Other)?;
         let filter = take_filter(&mut options, |name| {

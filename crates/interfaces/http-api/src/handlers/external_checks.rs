@@ -1,17 +1,16 @@
 //! `/v1/operator/external-checks`. Not in Consul.
 
-use super::common::{configure, objects, read_once, unexpected};
-use crate::{context::Ctx, error::HttpError, reply::Reply};
+use super::common::{ReplyFuture, configure, objects, read_once, unexpected};
+use crate::{context::Ctx, reply::Reply};
 use api::encode;
 use bytes::Bytes;
-use runtime::BoxFuture;
 use types::{
     command::Command,
     external::{ExternalCommand, ExternalOp, ExternalQuery, ExternalRows},
     query::{Query, QueryResult},
 };
 
-pub(crate) fn list<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn list<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let (response, _) =
             read_once(ctx, Query::External(ExternalQuery::Partitions { count_checks: true })).await?;
@@ -28,7 +27,7 @@ pub(crate) fn list<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<R
     })
 }
 
-pub(crate) fn release<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn release<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let command =
             ExternalCommand { partition: ctx.tenancy().partition().into(), op: ExternalOp::Release };

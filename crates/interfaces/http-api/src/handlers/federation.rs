@@ -1,5 +1,6 @@
 //! `/v1/internal/federation-state*`: mesh gateways of the datacenters.
 
+use super::common::ReplyFuture;
 use crate::{
     context::Ctx,
     error::HttpError,
@@ -9,13 +10,12 @@ use crate::{
     shape::Shape,
 };
 use bytes::Bytes;
-use runtime::BoxFuture;
 use serde_json::{Value, json};
 use std::time::Duration;
 use types::query::{Query, QueryResponse, QueryResult};
 
 /// `/v1/operator/federation`: a server's view of the other datacenters. Not in Consul.
-pub(crate) fn view<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn view<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let view =
             ctx.agent().federation(ctx.datacenter().as_deref(), ctx.params.has("stale"), ctx.token()).await?;

@@ -1,13 +1,13 @@
 //! `/v1/operator/format`: which storage format a datacenter has written, and why. Not in Consul.
 
-use crate::{context::Ctx, error::HttpError, reply::Reply};
+use super::common::ReplyFuture;
+use crate::{context::Ctx, reply::Reply};
 use bytes::Bytes;
 use rpc::message::{FormatReport, ServerFormat};
-use runtime::BoxFuture;
 use serde_json::{Value, json};
 use types::format::{FIRST, Requirement};
 
-pub(crate) fn report<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn report<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let FormatReport { servers, requirements } =
             ctx.agent().formats(ctx.datacenter().as_deref(), ctx.token()).await?;

@@ -10,6 +10,7 @@ pub(crate) use decision::check;
 pub(super) use decision::{allowed_by_default, authorized};
 
 use super::acl::uuid;
+use super::common::ReplyFuture;
 use crate::{
     context::Ctx,
     error::HttpError,
@@ -26,7 +27,6 @@ use entries::{
 use filter::{Filter, Named, Shape};
 use http::StatusCode;
 use names::{named, pair, required};
-use runtime::BoxFuture;
 use std::sync::Arc;
 use types::{
     DatacenterName, Denial, RequestError, Str, Tenancy,
@@ -34,8 +34,6 @@ use types::{
     entry::{ConfigEntry, EntryKind, IntentionSource},
     query::{IntentionsAbout, Query, QueryOptions, QueryResponse, QueryResult},
 };
-
-type ReplyFuture<'a> = BoxFuture<'a, Result<Reply, HttpError>>;
 
 /// Maximum number of check-and-set attempts when writes to a destination conflict.
 const ATTEMPTS: usize = 16;

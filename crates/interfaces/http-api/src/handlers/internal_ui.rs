@@ -14,7 +14,7 @@ pub(crate) use overview::overview;
 pub(crate) use peers::{exported, imported};
 
 use super::{
-    common::{ask, unexpected, with_meta},
+    common::{ReplyFuture, ask, unexpected, with_meta},
     intentions,
 };
 use crate::{
@@ -31,7 +31,6 @@ use calls::Mesh;
 use connections::Connections;
 use graph::Graph;
 use http::StatusCode;
-use runtime::BoxFuture;
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
     sync::Arc,
@@ -44,8 +43,6 @@ use types::{
     query::{Query, QueryMeta, QueryOptions, QueryResponse, QueryResult},
     record::{CheckServiceNode, HealthCheck, Node, NodeService},
 };
-
-type ReplyFuture<'a> = BoxFuture<'a, Result<Reply, HttpError>>;
 
 pub(crate) fn services(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
     let options = query_options(ctx, Family::Other)?;

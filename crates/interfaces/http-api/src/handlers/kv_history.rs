@@ -1,7 +1,7 @@
 //! `/v1/kv-history/*`: earlier versions of keys. Not in Consul.
 
 use super::{
-    common::{configure, objects, read_once, unexpected, with_meta},
+    common::{ReplyFuture, configure, objects, read_once, unexpected, with_meta},
     kv::{self, NO_KEY},
 };
 use crate::{context::Ctx, error::HttpError, read::missing, reply::Reply};
@@ -11,7 +11,6 @@ use api::{
 };
 use bytes::Bytes;
 use http::StatusCode;
-use runtime::BoxFuture;
 use similar::TextDiff;
 use std::{sync::Arc, time::Duration};
 use types::{
@@ -27,7 +26,7 @@ const DIFF_TIMEOUT: Duration = Duration::from_millis(100);
 /// The index that selects the current version.
 const CURRENT: u64 = u64::MAX;
 
-type Handled<'a> = BoxFuture<'a, Result<Reply, HttpError>>;
+type Handled<'a> = ReplyFuture<'a>;
 
 pub(crate) fn prefixes<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> Handled<'a> {
     Box::pin(async move {

@@ -1,17 +1,16 @@
 //! `/v1/kv-replication/*`: the prefixes that a secondary datacenter replicates. Not in Consul.
 
-use super::common::{configure, objects, read_once, unexpected, with_meta};
+use super::common::{ReplyFuture, configure, objects, read_once, unexpected, with_meta};
 use crate::{context::Ctx, error::HttpError, reply::Reply};
 use api::encode;
 use bytes::Bytes;
-use runtime::BoxFuture;
 use types::{
     command::Command,
     kv_replica::{ReplicaCommand, ReplicaOp},
     query::{Query, QueryResult},
 };
 
-pub(crate) fn prefixes<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn prefixes<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let (response, options) = read_once(ctx, Query::KvReplicas(Some(ctx.tenancy()))).await?;
         let QueryResult::KvReplicas(rows) = response.result else { return Err(unexpected()) };
@@ -30,11 +29,11 @@ pub(crate) fn prefixes<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Resu
     })
 }
 
-pub(crate) fn enable<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn enable<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move { write(ctx, ReplicaOp::Enable { overwrite: ctx.flag("overwrite")? }).await })
 }
 
-pub(crate) fn disable<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn disable<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(write(ctx, ReplicaOp::Disable))
 }
 

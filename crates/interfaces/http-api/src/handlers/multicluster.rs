@@ -1,6 +1,6 @@
 //! `/api/multicluster/v2/<kind>[/<name>]`: exports as resources.
 
-use super::common::{ask, unexpected};
+use super::common::{ReplyFuture, ask, unexpected};
 use crate::{
     context::Ctx,
     error::HttpError,
@@ -9,7 +9,6 @@ use crate::{
 use api::decode::quote;
 use bytes::Bytes;
 use http::StatusCode;
-use runtime::BoxFuture;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, sync::Arc};
@@ -24,8 +23,6 @@ use types::{
     names::ANY,
     query::{Query, QueryOptions, QueryResult},
 };
-
-type ReplyFuture<'a> = BoxFuture<'a, Result<Reply, HttpError>>;
 
 /// Maximum number of exports per resource, counted as services times consumers.
 const EXPORTS_MAX: usize = 10_000;

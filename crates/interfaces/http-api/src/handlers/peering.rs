@@ -1,6 +1,6 @@
 //! `/v1/peering/*` and `/v1/peerings`. They always refer to the local datacenter.
 
-use super::common::{ask, unexpected, with_meta};
+use super::common::{ReplyFuture, ask, unexpected, with_meta};
 use crate::{
     context::Ctx,
     error::HttpError,
@@ -13,15 +13,12 @@ use api::{
     request::PeeringBody,
 };
 use bytes::Bytes;
-use runtime::BoxFuture;
 use std::collections::BTreeMap;
 use types::{
     Str,
     peering::{PeeringAnswer, PeeringOp, PeeringQuery, PeeringRequest, PeeringRows},
     query::{Consistency, Query, QueryOptions, QueryResult},
 };
-
-type ReplyFuture<'a> = BoxFuture<'a, Result<Reply, HttpError>>;
 
 const NO_NAME: &str = "Must specify a name to fetch.";
 

@@ -1,6 +1,6 @@
 //! `/v1/query*`: prepared queries.
 
-use super::common::submit;
+use super::common::{ReplyFuture, submit};
 use crate::{
     context::{Ctx, parse_bool},
     error::HttpError,
@@ -10,7 +10,6 @@ use crate::{
 };
 use acl::{Level, Permission, Resource};
 use bytes::Bytes;
-use runtime::BoxFuture;
 use types::{
     Str,
     command::Command,
@@ -86,7 +85,7 @@ pub(crate) fn execute(ctx: &Ctx<'_>) -> Result<Read, HttpError> {
     Ok(Read { missing_is_failure, ..Read::plain(Query::Execute(Box::new(execution)), options) })
 }
 
-pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let mut submitted = api::request::prepared_query(&body).map_err(|e| HttpError::decode(&e))?;
         if ctx.params.has("keep-id") {
@@ -119,7 +118,7 @@ async fn kept_id(ctx: &Ctx<'_>, id: &str) -> Result<Str, HttpError> {
     Ok(types::names::fold(id))
 }
 
-pub(crate) fn update<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn update<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let mut submitted = match body.is_empty() {
             true => api::request::PreparedQueryBody::default(),
@@ -136,7 +135,7 @@ pub(crate) fn update<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<
     })
 }
 
-pub(crate) fn delete<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn delete<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         submit(ctx, Command::PreparedQueryDelete { id: id(ctx)? }).await?;
         Ok(Reply::empty())

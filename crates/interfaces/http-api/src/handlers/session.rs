@@ -1,5 +1,6 @@
 //! `/v1/session/*`
 
+use super::common::ReplyFuture;
 use crate::{
     context::Ctx,
     error::HttpError,
@@ -8,7 +9,6 @@ use crate::{
     reply::Reply,
 };
 use bytes::Bytes;
-use runtime::BoxFuture;
 use std::sync::Arc;
 use types::{
     NodeName, RequestError,
@@ -21,7 +21,7 @@ use types::{
 
 const NO_SESSION: &str = "Missing session";
 
-pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let request = api::request::session(&body).map_err(|e| HttpError::decode(&e))?;
         let datacenter = ctx.datacenter();
@@ -58,7 +58,7 @@ pub(crate) fn create<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<
     })
 }
 
-pub(crate) fn destroy<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn destroy<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let id = fold_id(ctx.required_tail(NO_SESSION)?);
         let command = Command::SessionDestroy { tenancy: ctx.tenancy(), id };
@@ -67,7 +67,7 @@ pub(crate) fn destroy<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Resul
     })
 }
 
-pub(crate) fn renew<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn renew<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let id = fold_id(ctx.required_tail(NO_SESSION)?);
         let (dc, token) = (ctx.datacenter(), ctx.token());

@@ -2,6 +2,7 @@
 
 mod unpack;
 
+use super::common::ReplyFuture;
 use crate::{
     context::Ctx,
     error::HttpError,
@@ -13,7 +14,6 @@ use consul_snapshot::Loss;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use rpc::{Restore, RestoreError};
-use runtime::BoxFuture;
 use std::{
     io::{self, Read},
     time::Duration,
@@ -27,7 +27,7 @@ use types::{
 const UPLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const QUEUED_CHUNKS_MAX: usize = 8;
 
-pub(crate) fn save<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn save<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let options = query_options(ctx, Family::Other)?;
         let stale = options.consistency == Consistency::Stale;
@@ -52,7 +52,7 @@ pub(crate) fn save<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<R
 /// Restores a datacenter's state from an archive. The state is forwarded as it arrives and committed only after the whole archive is
 /// verified, so a corrupt archive changes nothing. Consul's archives are converted first; records that cannot be converted fail the
 /// restore unless `allow-loss` is set.
-pub(crate) fn restore<'a>(ctx: &'a Ctx<'a>, body: Incoming) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn restore<'a>(ctx: &'a Ctx<'a>, body: Incoming) -> ReplyFuture<'a> {
     Box::pin(async move {
         if ctx.params.has("stale") {
             return Err(HttpError::internal("stale not allowed for restore"));

@@ -1,6 +1,9 @@
 //! `/v1/partition*` and `/v1/namespace*`, and the check that a request's partition and namespace exist.
 
-use super::{common::submit, read_back::or_submitted};
+use super::{
+    common::{ReplyFuture, submit},
+    read_back::or_submitted,
+};
 use crate::{
     context::Ctx,
     error::HttpError,
@@ -11,7 +14,6 @@ use crate::{
 };
 use api::decode::DecodeError;
 use bytes::Bytes;
-use runtime::BoxFuture;
 use std::sync::Arc;
 use types::{
     Str, Tenancy,
@@ -50,7 +52,7 @@ fn partition_of(ctx: &Ctx<'_>) -> Str {
     Str::new(ctx.tenancy().partition())
 }
 
-pub(crate) fn set_partition<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn set_partition<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let (mut row, disable_gossip) = api::request::partition(&body).map_err(decode_error)?;
         row.name = name(ctx, &row.name)?;
@@ -69,7 +71,7 @@ pub(crate) fn set_partition<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, 
     })
 }
 
-pub(crate) fn set_namespace<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn set_namespace<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let mut row = api::request::namespace(&body).map_err(decode_error)?;
         row.name = name(ctx, &row.name)?;
@@ -87,20 +89,14 @@ pub(crate) fn set_namespace<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, 
     })
 }
 
-pub(crate) fn delete_partition<'a>(
-    ctx: &'a Ctx<'a>,
-    _body: Bytes,
-) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn delete_partition<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let name = fold(ctx.required_tail(NO_NAME)?);
         submit(ctx, Command::PartitionDelete { name }).await.map(|()| Reply::empty())
     })
 }
 
-pub(crate) fn delete_namespace<'a>(
-    ctx: &'a Ctx<'a>,
-    _body: Bytes,
-) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn delete_namespace<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let name = fold(ctx.required_tail(NO_NAME)?);
         submit(ctx, Command::NamespaceDelete { partition: partition_of(ctx), name })

@@ -1,5 +1,6 @@
 //! `PUT /v1/txn`
 
+use super::common::ReplyFuture;
 use crate::{
     context::Ctx,
     error::{HttpError, bounded},
@@ -8,7 +9,6 @@ use crate::{
 };
 use bytes::Bytes;
 use http::StatusCode;
-use runtime::BoxFuture;
 use types::{
     RequestError,
     command::{Command, CommandResponse},
@@ -16,7 +16,7 @@ use types::{
     txn::{TXN_OPS_MAX, TxnAnswer, TxnOp},
 };
 
-pub(crate) fn run<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn run<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let ops = api::request::txn(&body, &ctx.tenancy())
             .map_err(|e| HttpError::bad_request(format!("Failed to parse body: {e}")))?;

@@ -1,5 +1,6 @@
 //! `/v1/operator/usage`: counts of nodes, services and instances.
 
+use super::common::ReplyFuture;
 use crate::{
     context::Ctx,
     error::HttpError,
@@ -8,7 +9,6 @@ use crate::{
 };
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use runtime::BoxFuture;
 use serde_json::{Map, Value, json};
 use types::{
     DatacenterName, PeerName, RequestError, ServiceName, Str, Tenancy,
@@ -32,7 +32,7 @@ fn to_json(usage: &Usage) -> Value {
     })
 }
 
-pub(crate) fn usage<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn usage<'a>(ctx: &'a Ctx<'a>, _body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let mut options = query_options(ctx, Family::Other)?;
         options.filter = None;

@@ -1,15 +1,15 @@
 //! `/v1/internal/service-virtual-ip`: manual virtual IPs for a mesh service, in addition to its automatic one.
 
+use super::common::ReplyFuture;
 use crate::{context::Ctx, error::HttpError, reply::Reply};
 use bytes::Bytes;
-use runtime::BoxFuture;
 use serde_json::{Map, Value, json};
 use types::{
     RequestError, Str, Tenancy,
     command::{Command, CommandResponse},
 };
 
-pub(crate) fn assign<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> BoxFuture<'a, Result<Reply, HttpError>> {
+pub(crate) fn assign<'a>(ctx: &'a Ctx<'a>, body: Bytes) -> ReplyFuture<'a> {
     Box::pin(async move {
         let given = api::request::manual_vips(&body).map_err(|e| HttpError::decode(&e))?;
         let addresses = given.addresses().map_err(|e| HttpError::internal(e.to_string()))?;
