@@ -229,7 +229,7 @@ fn long_and_wide_chains_are_bounded() {
         (100..300).map(|n| write(&mut w, splitter(&format!("t{n}"), &[&format!("t{}", n + 1)]), None));
     let refused: Vec<_> = refused.filter(|r| *r != CommandResponse::Bool(true)).collect();
     assert!(
-        matches!(&refused[0], CommandResponse::Refused(t) if t.contains("more than 64 splitters")),
+        matches!(&refused[0], CommandResponse::Refused(t) if t.contains("more than 64 nested splitters")),
         "{refused:?}"
     );
 }
