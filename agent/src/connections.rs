@@ -22,9 +22,6 @@ pub(crate) struct Connections {
 
 impl Connections {
     /// Builds the pool without opening a connection.
-    ///
-    /// # Errors
-    /// The mesh gateway federation settings are invalid.
     pub(crate) fn new(base: &Base) -> Result<Self, StartError> {
         let (config, world) = (base.config.load(), &base.world);
         let tunnels = tunnels::federate(&config, world, &base.tls, base.source())?;

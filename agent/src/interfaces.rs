@@ -88,9 +88,6 @@ pub(crate) fn start_grpc(
 }
 
 /// Starts serving HTTP on `listeners`, and runs the configured watches.
-///
-/// # Errors
-/// A watch definition is invalid.
 pub(crate) fn start_http(
     base: &Base,
     requests: Requests,

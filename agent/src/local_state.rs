@@ -34,9 +34,6 @@ fn checker_settings(base: &Arc<Base>) -> checks::external::Settings {
 }
 
 /// Loads the local services and checks, and starts anti-entropy.
-///
-/// # Errors
-/// A definition is invalid, or the data directory is unusable.
 pub(crate) async fn start(
     base: &Arc<Base>,
     requests: &Requests,

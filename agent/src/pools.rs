@@ -8,9 +8,6 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 
 /// Starts the gossip pools. Also returns the member events of the LAN pools.
-///
-/// # Errors
-/// The gossip key is invalid, or a pool cannot start.
 pub(crate) async fn start(
     base: &Base,
     settings: &Settings,

@@ -87,9 +87,6 @@ impl Stored {
     }
 
     /// Reads the file in `dir`, if there is one. Blocks.
-    ///
-    /// # Errors
-    /// The disk fails, or the file is damaged.
     pub(crate) fn load(files: &dyn Files, dir: &Path) -> Result<Option<Self>, StartError> {
         let path = dir.join(FILE);
         let read = || {

@@ -27,9 +27,6 @@ pub(crate) fn missing(recorded: Option<LogEnd>, found: LogEnd, has_snapshot: boo
 }
 
 /// Whether the remaining data shows this server as the only voter, so no peer can have the missing entries. Blocks.
-///
-/// # Errors
-/// The last membership entry cannot be read.
 pub(crate) fn is_only_voter(
     config: &RaftConfig,
     segments: &Segments,

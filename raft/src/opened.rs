@@ -41,9 +41,6 @@ pub(crate) struct Ready {
 
 impl Opened {
     /// Loads the snapshots, the log and the markers. Blocks.
-    ///
-    /// # Errors
-    /// An I/O error, or corrupt or inconsistent data.
     pub(crate) fn find(config: &RaftConfig, storage: &Storage) -> Result<Self, StartError> {
         let (files, dir) = (storage.files.clone(), &storage.dir);
         let io = |source| StartError::Io { path: dir.clone(), source };
@@ -94,9 +91,6 @@ impl Opened {
     }
 
     /// Starts the log's writer.
-    ///
-    /// # Errors
-    /// The disk fails, or an entry cannot be decoded.
     pub(crate) async fn start(
         self,
         config: &RaftConfig,

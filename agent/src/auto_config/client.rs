@@ -99,9 +99,6 @@ impl Client {
 
 /// Returns the complete configuration, from the data directory or else from a server, and retries until it has one. `None` means
 /// that the agent starts with its `local` configuration alone.
-///
-/// # Errors
-/// The data directory or the TLS files are unusable.
 pub(crate) async fn prepare(
     local: &RuntimeConfig,
     loader: &Loader,

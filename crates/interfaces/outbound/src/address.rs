@@ -50,9 +50,6 @@ impl Target {
     }
 
     /// Resolves a `Location` header. Returns the target, its credentials, and whether the header names a host.
-    ///
-    /// # Errors
-    /// As [`Self::parse`].
     pub(crate) fn follow(&self, location: &str) -> Result<(Self, Option<User>, bool), String> {
         let url = self.url.join(location).map_err(|e| e.to_string())?;
         let has_host =

@@ -15,9 +15,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Returns once the rules are in place. Waits for as long as the agent is absent, which keeps the pod from starting.
-///
-/// # Errors
-/// The agent could not install the rules.
 pub(crate) async fn install(rules: &Rules) -> Result<Outcome> {
     call_agent(Some(rules)).await
 }

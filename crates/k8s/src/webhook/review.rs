@@ -80,9 +80,6 @@ impl Admitted {
 }
 
 /// The response to the review in `body`.
-///
-/// # Errors
-/// The body is not an AdmissionReview.
 pub(super) async fn answer(state: &State, body: &[u8]) -> Result<Value> {
     let Review { api_version, request } = serde_json::from_slice(body).context("invalid AdmissionReview")?;
     let mut response = Response { uid: &request.uid, ..Response::default() };
